@@ -23,11 +23,11 @@ const (
 // toneOf returns the tone of the state of a disk, a link or a brick.
 func toneOf(state string) tone {
 	switch state {
-	case api.DiskHealthy, "ok":
+	case api.DiskHealthy, "ok", "listening":
 		return good
-	case api.DiskUnavailable, "failed", "failing":
+	case api.DiskUnavailable, api.SnapshotLost, api.SeverityCritical, "failed", "failing":
 		return bad
-	case "running", "waiting":
+	case "running", "waiting", api.SeverityInfo:
 		return neutral
 	}
 	return warning

@@ -47,6 +47,7 @@ func plain(text string) []piece { return []piece{{Text: text}} }
 
 func message(text string) piece { return piece{Text: text, Kind: messagePiece} }
 func hint(text string) piece    { return piece{Text: text, Kind: hintPiece} }
+func trouble(text string) piece { return piece{Text: text, Kind: troublePiece} }
 func tag(text string) piece     { return piece{Text: text, Kind: tagPiece} }
 
 func badge(t tone, text string) piece { return piece{Text: text, Kind: badgePiece, Tone: t} }
@@ -62,6 +63,18 @@ func pieceIf(ok bool, p piece) piece {
 // textColumn returns a column of text.
 func textColumn[T any](head string, of func(T) string) column[T] {
 	return column[T]{head: head, name: strings.ReplaceAll(strings.ToLower(head), " ", "_"), text: of, show: func(row T) []piece { return plain(of(row)) }}
+}
+
+// piecesColumn returns a column whose text is that of its pieces. It suits short lists, because a search builds the
+// pieces of all rows.
+func piecesColumn[T any](head string, of func(T) []piece) column[T] {
+	return textColumn(head, func(row T) string {
+		var texts []string
+		for _, p := range of(row) {
+			texts = append(texts, p.Text)
+		}
+		return listed(texts...)
+	}).showing(of)
 }
 
 // namesInCell limits the names that one cell shows. The search and the CSV file cover all of them.
@@ -151,6 +164,12 @@ func (c column[T]) hidden() column[T] { return c.showing(nil) }
 // minor leaves the column out where the window is narrow.
 func (c column[T]) minor() column[T] { return c.styled("minor") }
 
+// unaligned aligns a column of numbers like text.
+func (c column[T]) unaligned() column[T] {
+	c.class = ""
+	return c
+}
+
 func (c column[T]) styled(class string) column[T] {
 	c.class = strings.TrimSpace(c.class + " " + class)
 	return c
@@ -216,6 +235,14 @@ type button struct {
 // formButton returns a button that opens a form. The pairs are its parameters, as for link.
 func formButton(label, form string, pairs ...any) button {
 	return button{Label: label, URL: link("do/"+form, pairs...), form: form}
+}
+
+// repeated returns the pairs that give a parameter several values.
+func repeated(key string, values []string) (pairs []any) {
+	for _, value := range values {
+		pairs = append(pairs, key, value)
+	}
+	return pairs
 }
 
 // offered returns the buttons that a role may use.

@@ -30,6 +30,7 @@ type Source interface {
 	Snapshots(ctx context.Context, disk string) ([]api.Snapshot, error)
 	Target(ctx context.Context, name string) (api.Target, error)
 	Targets(ctx context.Context) ([]api.Target, error)
+	Groups(ctx context.Context) ([]api.Group, error)
 	Replications(ctx context.Context) ([]api.Replication, error)
 	Events(ctx context.Context, after uint64) ([]api.Event, error)
 }

@@ -22,8 +22,11 @@ import (
 
 // cluster is a fake node with fixed lists. It records the changes that it receives.
 type cluster struct {
-	api.Service // nil; supplies the methods that no page calls
-	Lists       struct {
+	api.Service // these refuse the calls that the fake does not implement
+	api.TrashService
+	api.LockService
+	api.BackupService
+	Lists struct {
 		Status       api.Status
 		Nodes        []api.Node
 		Links        []api.Link
@@ -37,6 +40,17 @@ type cluster struct {
 		Activity     api.Activity
 		Sessions     []api.NodeSession
 		Target       api.Target
+		Groups       []api.Group
+		Discovery    api.CHAP
+		Schedules    []api.Schedule
+		Scrub        api.Scrub
+		Sealing      api.Sealing
+		Tokens       []api.Access
+		Trash        api.Trash
+		Entries      []api.TrashEntry
+		Locks        api.Locks
+		Stores       []api.BackupStore
+		Plans        []api.BackupPlan
 	}
 	mu      sync.Mutex
 	hangs   chan struct{} // if set, Moves waits for it
@@ -79,6 +93,18 @@ func (c *cluster) AllSessions(ctx) ([]api.NodeSession, error)    { return c.List
 func (c *cluster) Target(ctx, string) (api.Target, error) { return c.Lists.Target, nil }
 
 func (c *cluster) Targets(ctx) ([]api.Target, error) { return []api.Target{c.Lists.Target}, nil }
+
+func (c *cluster) Groups(ctx) ([]api.Group, error)             { return c.Lists.Groups, nil }
+func (c *cluster) DiscoveryCHAP(ctx) (api.CHAP, error)         { return c.Lists.Discovery, nil }
+func (c *cluster) Schedules(ctx) ([]api.Schedule, error)       { return c.Lists.Schedules, nil }
+func (c *cluster) Scrub(ctx) (api.Scrub, error)                { return c.Lists.Scrub, nil }
+func (c *cluster) Sealing(ctx, string) (api.Sealing, error)    { return c.Lists.Sealing, nil }
+func (c *cluster) AccessTokens(ctx) ([]api.Access, error)      { return c.Lists.Tokens, nil }
+func (c *cluster) Trash(ctx) (api.Trash, error)                { return c.Lists.Trash, nil }
+func (c *cluster) TrashEntries(ctx) ([]api.TrashEntry, error)  { return c.Lists.Entries, nil }
+func (c *cluster) Locks(ctx) (api.Locks, error)                { return c.Lists.Locks, nil }
+func (c *cluster) BackupStores(ctx) ([]api.BackupStore, error) { return c.Lists.Stores, nil }
+func (c *cluster) BackupPlans(ctx) ([]api.BackupPlan, error)   { return c.Lists.Plans, nil }
 
 func (c *cluster) Moves(ctx) (api.Moves, error) {
 	if hangs, _ := locked(c, &c.hangs); hangs != nil {
@@ -127,6 +153,8 @@ type site struct {
 // newSite returns a site with node n1, disk data and its snapshot old. No user is logged in.
 func newSite(t *testing.T) *site {
 	c := &cluster{callers: map[[32]byte]api.Caller{}}
+	refusing := api.Unusable(&api.Error{Kind: api.Invalid, Message: "refused"})
+	c.Service, c.TrashService, c.LockService, c.BackupService = refusing, refusing, refusing, refusing
 	c.Lists.Status = api.Status{Node: "n1", Cluster: api.Cluster{Quorum: true}}
 	c.Lists.Nodes = []api.Node{{Name: "n1", State: "up"}}
 	c.Lists.Disks = []api.Disk{{Name: "data", Size: 1 << 30, BlockSize: 512, Exports: []api.Export{{Target: "t", LUN: 3}}}}

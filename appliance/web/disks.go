@@ -26,7 +26,8 @@ var diskTable = table[diskRow]{
 	},
 	columns: append([]column[diskRow]{
 		textColumn("Disk", func(d diskRow) string { return d.Name }).called("name").linked("disk").adding(func(d diskRow) []piece {
-			return []piece{pieceIf(d.Replica, tag("replica")), pieceIf(d.ReadOnly, tag("read-only")), pieceIf(d.Limits != nil, tag("limited"))}
+			marks := []piece{pieceIf(d.Replica, tag("replica")), pieceIf(d.ReadOnly, tag("read-only")), pieceIf(d.Limits != nil, tag("limited"))}
+			return append(marks, first(labelTags(d.Labels), namesInCell)...)
 		}),
 		stateColumn("Health", func(d diskRow) string { return d.Health.State }),
 		textColumn("Scheme", func(d diskRow) string { return d.Scheme }).styled("word"),
@@ -36,6 +37,7 @@ var diskTable = table[diskRow]{
 		sizeColumn("Used", func(d diskRow) uint64 { return d.Used }),
 		countColumn("Snapshots", func(d diskRow) int { return d.Snapshots }).minor(),
 		timeColumn("Created", func(d diskRow) time.Time { return d.Created }).hidden(),
+		namesColumn("Labels", func(d diskRow) []string { return labelsOf(d.Labels) }).hidden(),
 	}, loadColumns(func(d diskRow) api.Load { return d.load })...),
 	several: []button{formButton("Snapshot", "create-snapshots"), formButton("Schedule", "set-schedule"), formButton("Back up", "set-backup-plan"),
 		formButton("Replicate", "set-replication"), formButton("Limit", "limit-disk"), formButton("Delete", "delete-disk")},
@@ -60,14 +62,11 @@ func labelsOf(labels map[string]string) (out []string) {
 	return out
 }
 
-// labelsColumn returns a column that shows labels as tags.
-func labelsColumn[T any](of func(T) map[string]string) column[T] {
-	return namesColumn("Labels", func(row T) []string { return labelsOf(of(row)) }).showing(func(row T) (out []piece) {
-		for _, label := range labelsOf(of(row)) {
-			out = append(out, tag(label))
-		}
-		return out
-	})
+func labelTags(labels map[string]string) (out []piece) {
+	for _, label := range labelsOf(labels) {
+		out = append(out, tag(label))
+	}
+	return out
 }
 
 var snapshotTable = table[api.Snapshot]{
@@ -83,7 +82,8 @@ var snapshotTable = table[api.Snapshot]{
 		timeColumn("Taken", func(s api.Snapshot) time.Time { return s.Created }).called("created"),
 		sizeColumn("Size", func(s api.Snapshot) uint64 { return s.Size }).hidden(),
 		sizeColumn("Own space", func(s api.Snapshot) uint64 { return s.Own }).called("own"),
-		labelsColumn(func(s api.Snapshot) map[string]string { return s.Labels }),
+		namesColumn("Labels", func(s api.Snapshot) []string { return labelsOf(s.Labels) }).
+			showing(func(s api.Snapshot) []piece { return labelTags(s.Labels) }),
 		namesColumn("Clones", func(s api.Snapshot) []string { return s.Clones }).linked("disk"),
 	},
 	each: func(s api.Snapshot) []button {

@@ -3,6 +3,7 @@ package web
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	"petal/appliance/api"
 	"petal/cluster/phrase"
@@ -42,7 +43,7 @@ func (v *view) jobs() (out []job) {
 	for _, r := range read(v, &l.replications) {
 		if r.Sending != "" || r.Error != "" {
 			out = append(out, job{Title: "Replication of " + phrase.Some(r.Disks), Detail: strings.TrimSpace(r.Sending + " to " + phrase.Some(r.To)),
-				Percent: unknownShare, Trouble: r.Error})
+				Link: link("replications"), Percent: unknownShare, Trouble: r.Error})
 		}
 	}
 	if s := read(v, &l.status).Scrub; s != nil && s.Due > 0 {
@@ -107,7 +108,7 @@ func diskCopyJob(d api.Disk) job {
 }
 
 func scrubJob(s api.Scrub) job {
-	j := job{Title: "Scrub", Percent: percent(uint64(max(s.Links-s.Due, 0)), uint64(s.Links)),
+	j := job{Title: "Scrub", Link: link("scrub"), Percent: percent(uint64(max(s.Links-s.Due, 0)), uint64(s.Links)),
 		Detail: fmt.Sprintf("%d of %s are due", s.Due, phrase.Count(s.Links, "link"))}
 	if s.Paused > 0 {
 		j.Detail += fmt.Sprintf("; %d are waiting for the scrub hours (%s UTC)", s.Paused, s.Between)
@@ -116,4 +117,39 @@ func scrubJob(s api.Scrub) job {
 		j.Trouble = phrase.Count(s.Unserved, "link") + " can't be scrubbed until a node is back"
 	}
 	return j
+}
+
+var jobTable = table[api.Job]{
+	name: "jobs",
+	key:  func(j api.Job) string { return j.Name + " of " + j.Node },
+	columns: []column[api.Job]{
+		textColumn("Job", func(j api.Job) string { return j.Name }).styled("word"),
+		textColumn("Node", func(j api.Job) string { return j.Node }).linked("node").styled("word"),
+		stateColumn("State", func(j api.Job) string { return j.State }),
+		piecesColumn("Progress", func(j api.Job) []piece {
+			out := plain(textIf(j.Total > 0, fmt.Sprintf("%d of %d", j.Done, j.Total)))
+			for _, item := range j.Items {
+				share := textIf(item.Percent > 0, fmt.Sprintf(" (%d\u00a0%%)", item.Percent))
+				out = append(out, hint(item.Name+" is "+item.State+share), trouble(item.Error), hint(item.Hint))
+			}
+			return out
+		}),
+		timeColumn("Last success", func(j api.Job) time.Time { return orZero(j.LastSuccess) }),
+		piecesColumn("Last error", func(j api.Job) []piece {
+			return []piece{pieceIf(j.LastFailure != nil, message(when(orZero(j.LastFailure))+": "+j.LastError))}
+		}),
+	},
+}
+
+func jobsPage(v *view) page {
+	all := read(v, &v.d.lists.jobs)
+	// Most jobs are idle, and must not push the others to a later page.
+	idle := func(j api.Job) bool { return j.State == "waiting" }
+	rows := append(where(all.Jobs, func(j api.Job) bool { return !idle(j) }), where(all.Jobs, idle)...)
+	data := struct {
+		Jobs   []job
+		Silent []string
+		List   listing
+	}{v.jobs(), all.Silent, jobTable.of(v, rows).titled("Background jobs")}
+	return page{Title: "Jobs", template: "jobs", Data: data}
 }

@@ -33,7 +33,6 @@ func (c auditedCluster) Audited(x server.Change) {
 
 func newAuditedSite(t *testing.T) *auditedSite {
 	s := &auditedSite{site: newSite(t)}
-	s.Service = api.Unusable(&api.Error{Kind: api.Invalid, Message: "refused"}) // for the changes that the cluster does not note
 	audit := slog.New(slog.NewTextHandler(&s.log, nil))
 	gate := &server.Authenticator{Refused: func(netip.Addr, string) {}, Current: func(context.Context) error { return s.stale },
 		Known: func(hash [32]byte) (api.Caller, error) { return s.callers[hash], nil }}

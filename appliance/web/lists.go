@@ -21,6 +21,7 @@ type lists struct {
 	snapshots    cached[[]api.Snapshot] // newest first
 	sessions     cached[[]api.NodeSession]
 	targets      cached[[]api.Target]
+	groups       cached[[]api.Group]
 	replications cached[[]api.Replication]
 	jobs         cached[api.Jobs]
 	moves        cached[api.Moves]
@@ -53,6 +54,7 @@ func newLists(s Source) *lists {
 	}, freshLong)
 	l.sessions.from(s.AllSessions, freshLong)
 	l.targets.from(s.Targets, freshLong)
+	l.groups.from(s.Groups, freshLong)
 	l.replications.from(s.Replications, freshLoad)
 	l.jobs.from(s.Jobs, freshLoad)
 	l.moves.from(s.Moves, freshLoad)
@@ -77,7 +79,7 @@ func newLists(s Source) *lists {
 // changed invalidates the cache, so that the next page shows the effect of a form.
 func (l *lists) changed() {
 	for _, k := range []interface{ forget() }{&l.status, &l.nodes, &l.links, &l.events, &l.disks, &l.snapshots, &l.moves, &l.space,
-		&l.sessions, &l.targets, &l.replications} {
+		&l.sessions, &l.targets, &l.groups, &l.replications} {
 		k.forget()
 	}
 }

@@ -43,13 +43,13 @@ func fill(v reflect.Value) {
 
 func allPages(name string) []string {
 	var out []string
-	for _, p := range strings.Fields("nodes node disks disk snapshots hosts host space jobs events") {
-		out = append(out, link(p, "name", name, "q", name))
+	for _, p := range places() {
+		out = append(out, link(p.path, "name", name), link(p.path, "name", name, "q", name))
 	}
 	for a := range actions {
 		out = append(out, link("do/"+a, "disk", name, "snapshot", name, "node", name, "target", name, "lun", name, "brick", name))
 	}
-	return append(out, root)
+	return out
 }
 
 // TestNamesStayText checks that hostile text from the cluster or the URL is always escaped.
@@ -202,7 +202,7 @@ func TestNoFalseComfort(t *testing.T) {
 		{"node?name=n1", "No data is lost", func(s *site) { s.Lists.Status.Cluster.Quorum = false }},
 		{"", "All is well", func(s *site) { s.Lists.Status.Conditions = []api.Condition{{Code: "brick-failed"}} }},
 		{"", "All is well", func(s *site) { s.Lists.Status.Conditions = []api.Condition{{Code: "job-failing"}} }},
-		{"disk?name=data", "every host", func(s *site) { s.Lists.Target.LUNs = []api.LUN{{Number: 3, Initiators: []string{"db"}}} }},
+		{"disk?name=data", "Every host", func(s *site) { s.Lists.Target.LUNs = []api.LUN{{Number: 3, Initiators: []string{"db"}}} }},
 		{"disk?name=data", "No host is logged in", func(s *site) { s.Lists.Activity.Silent = []string{"n1"} }},
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -27,16 +27,29 @@ func places() []place {
 		{path: "disk", under: "Disks", fill: diskPage},
 		{path: "snapshots", group: "Storage", label: "Snapshots", fill: snapshotsPage},
 		{path: "space", group: "Storage", label: "Space", fill: spacePage},
+		{path: "trash", group: "Storage", label: "Trash", fill: trashPage},
 
 		{path: "hosts", group: "Access", label: "Hosts", fill: hostsPage},
 		{path: "host", under: "Hosts", fill: hostPage},
+		{path: "targets", group: "Access", label: "Targets", fill: targetsPage},
+		{path: "target", under: "Targets", fill: targetPage},
+		{path: "groups", group: "Access", label: "Groups", fill: groupsPage},
 		{path: "sessions", group: "Access", label: "Sessions", fill: sessionsPage},
+
+		{path: "schedules", group: "Protection", label: "Schedules", fill: schedulesPage},
+		{path: "replications", group: "Protection", label: "Replication", fill: replicationsPage},
+		{path: "backups", group: "Protection", label: "Backups", fill: backupsPage},
+		{path: "locks", group: "Protection", label: "Locks", fill: locksPage},
+		{path: "scrub", group: "Protection", label: "Scrub", fill: scrubPage},
 
 		{path: "nodes", group: "Cluster", label: "Nodes", fill: nodesPage},
 		{path: "node", under: "Nodes", fill: nodePage},
+		{path: "links", group: "Cluster", label: "Placement", fill: linksPage},
 		{path: "jobs", group: "Cluster", label: "Jobs", fill: jobsPage},
+		{path: "settings", group: "Cluster", label: "Settings", fill: settingsPage},
 
 		{path: "events", group: "Administration", label: "Events", fill: eventsPage},
+		{path: "tokens", group: "Administration", label: "Access tokens", fill: tokensPage},
 	}
 }
 

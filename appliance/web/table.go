@@ -20,6 +20,7 @@ type table[T any] struct {
 	empty   string // what to say if there are no rows; the default is "There are no NAME."
 	rows    func(*view) []T
 	columns []column[T]
+	perPage int // the default is rowsOnPage
 
 	subject string           // the parameter by which forms identify a row
 	key     func(T) string   // the value of that parameter; the default is the text of the first column
@@ -96,9 +97,10 @@ func (t table[T]) of(v *view, rows []T) listing {
 	l.Search, l.Query, l.Keep = search, v.param(search), v.queryWith(search, "", page, "")
 	l.CSVPath, l.CSVQuery = v.r.URL.Path+".csv", v.queryWith("table", t.name, page, "").Encode()
 	number, _ := strconv.Atoi(v.param(page))
-	pages := max(1, (len(rows)+rowsOnPage-1)/rowsOnPage)
+	perPage := cmp.Or(t.perPage, rowsOnPage)
+	pages := max(1, (len(rows)+perPage-1)/perPage)
 	number = min(max(number, 1), pages)
-	l.First, l.Last, l.Found = (number-1)*rowsOnPage+1, min(number*rowsOnPage, len(rows)), len(rows)
+	l.First, l.Last, l.Found = (number-1)*perPage+1, min(number*perPage, len(rows)), len(rows)
 	if number > 1 {
 		l.Previous = to(page, strconv.Itoa(number-1))
 	}
@@ -174,7 +176,7 @@ func (t table[T]) display(row T) listRow {
 	r := listRow{Key: t.keyOf(row)}
 	for _, c := range t.columns {
 		if c.show != nil {
-			r.Cells = append(r.Cells, listCell{c.head, c.class, slices.DeleteFunc(c.show(row), func(p piece) bool { return p.Text == "" })})
+			r.Cells = append(r.Cells, listCell{c.head, c.class, visible(c.show(row))})
 		}
 	}
 	if t.each != nil {
@@ -190,11 +192,6 @@ func (l listing) CSV() string { return l.CSVPath + "?" + l.CSVQuery }
 func (l listing) titled(heading string, buttons ...button) listing {
 	l.Heading, l.Buttons = heading, offered(l.role, buttons)
 	return l
-}
-
-// listPage returns a page that consists of a list, with an introduction and buttons above it.
-func listPage(title, about string, list listing, buttons ...button) page {
-	return page{Title: title, About: about, Buttons: buttons, template: "lists", Data: []listing{list}}
 }
 
 func reversed[T any](list []T) []T {

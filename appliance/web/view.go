@@ -39,9 +39,15 @@ func read[T any](v *view, k *cached[T]) T {
 
 // ask is like read, for a call of the API that is not cached. With a method of v.client(), the API checks the role.
 func ask[T any](v *view, call func(context.Context) (T, error)) T {
+	value, _ := answerOf(v, call)
+	return value
+}
+
+// answerOf is like ask, and reports whether the call has succeeded.
+func answerOf[T any](v *view, call func(context.Context) (T, error)) (T, bool) {
 	value, err := call(v.r.Context())
 	v.note(err)
-	return value
+	return value, err == nil
 }
 
 func (v *view) note(err error) {

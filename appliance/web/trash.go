@@ -1,0 +1,49 @@
+package web
+
+import (
+	"time"
+
+	"petal/appliance/api"
+	"petal/cluster/phrase"
+)
+
+var trashTable = table[api.TrashEntry]{
+	name: "entries", subject: "entry", empty: "The trash is empty.",
+	rows: func(v *view) []api.TrashEntry { return reversed(ask(v, v.client().TrashEntries)) },
+	columns: []column[api.TrashEntry]{
+		textColumn("Entry", func(e api.TrashEntry) string { return e.Name }).adding(func(e api.TrashEntry) []piece {
+			return []piece{pieceIf(e.Health != api.DiskHealthy, badge(toneOf(e.Health), e.Health)),
+				pieceIf(e.Locked, badge(neutral, "locked")), pieceIf(e.Deleting, badge(neutral, "being deleted"))}
+		}),
+		textColumn("Cause", func(e api.TrashEntry) string { return e.Cause }).styled("word"),
+		sizeColumn("Size", func(e api.TrashEntry) uint64 { return e.Size }),
+		sizeColumn("Used", func(e api.TrashEntry) uint64 { return e.Used }),
+		countColumn("Snapshots", func(e api.TrashEntry) int { return e.Snapshots }).minor(),
+		timeColumn("Since", func(e api.TrashEntry) time.Time { return e.Since }).minor(),
+		timeColumn("Expires", func(e api.TrashEntry) time.Time { return e.Expires }),
+	},
+	each: func(e api.TrashEntry) (buttons []button) {
+		if !e.Deleting {
+			buttons = append(buttons, formButton("Restore", "restore-disk", "entry", e.Name))
+		}
+		if !e.Deleting && !e.Locked {
+			buttons = append(buttons, formButton("Delete", "delete-trash-entry", "entry", e.Name))
+		}
+		return buttons
+	},
+	several: []button{formButton("Restore", "restore-disk"), formButton("Delete permanently", "delete-trash-entry")},
+}
+
+func trashPage(v *view) page {
+	settings := factsOf(v, "Settings and space")
+	if t, ok := answerOf(v, v.client().Trash); ok {
+		keep := func(seconds uint64) string { return pick(seconds == 0, "off", "keeps entries for "+period(seconds)) }
+		next := orZero(t.Next)
+		settings.show("Trash", []piece{message(keep(t.Keep)), pieceIf(t.Next != nil, hint("From "+when(next.From)+": "+keep(next.Keep)))},
+			formButton("Change", "set-trash")).
+			add("Holds", size(t.Used)+textIf(t.Locked > 0, ", of which "+size(t.Locked)+" is locked")).
+			add("Deleted early", textIf(t.GaveWay > 0, phrase.Count(t.GaveWay, "entry")+", because a brick was short of space"))
+	}
+	return cardsPage("Trash", "The trash keeps deleted disks, and the contents of disks before a rollback or a shrink. "+
+		"Entries that are not locked give way when space runs short.", []card{trashTable.list(v), settings}, formButton("Empty the trash", "empty-trash"))
+}
