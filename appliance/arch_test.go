@@ -105,15 +105,17 @@ appliance                 > cluster, cluster/meta, target, appliance/admin, appl
                           > appliance/web, cluster/loop
 appliance/setup           > appliance/api, appliance/config, appliance/offline, cluster/credential
 appliance/demo            > appliance/api, appliance/config, target/initiator
+appliance/attach/host     > target/scsi
+appliance/attach          > appliance/attach/host, appliance/api, appliance/config
 appliance/cli             > appliance/doctor, appliance/setup, appliance/demo, cluster/meta, target/initiator, target/initiator/load, target/iscsi
-                          > appliance, appliance/api, appliance/config
+                          > appliance, appliance/api, appliance/config, appliance/attach
                           > appliance/health, appliance/image, appliance/offline, appliance/stream, appliance/transfer, appliance/backup
 appliance/cmd/petal       > appliance/cli
 appliance/benchtab        > target/initiator, target/initiator/load, appliance/api, appliance/config
 appliance/operator        > appliance/api, cluster/brick, cluster/slab, journal/vfs
 appliance/integration     > appliance/api, appliance/stream, target/initiator, target/initiator/load
-appliance/csi/host        > target/scsi
-appliance/csi             > appliance/csi/host, appliance/api, appliance/config, placement
+appliance/csi/filesystem  > appliance/attach/host
+appliance/csi             > appliance/attach/host, appliance/csi/filesystem, appliance/api, appliance/config, placement
 appliance/csi/cmd/petal-csi > appliance/csi, appliance/config
 target/peers/gotgt
 `
@@ -172,6 +174,7 @@ var modules = map[string]string{
 	"github.com/prometheus/client_golang": "metrics",
 	"github.com/urfave/cli/v2":            "command line, completion, manual page",
 	"go.etcd.io/raft/v3":                  "agreement",
+	"github.com/moby/sys/mountinfo":       "finding the mounts of an attached disk",
 	"golang.org/x/sys":                    "O_DIRECT, preadv, fallocate",
 	"golang.org/x/time":                   "throttles",
 	"google.golang.org/protobuf":          "the cluster state",
@@ -183,7 +186,6 @@ var modules = map[string]string{
 	"google.golang.org/grpc":                      "the transport of those calls",
 	"k8s.io/mount-utils":                          "mounting and growing file systems",
 	"k8s.io/utils":                                "mount-utils runs programs through it",
-	"github.com/moby/sys/mountinfo":               "finding the mounts of a file system that has failed; mount-utils needs it, too",
 }
 
 // maxLines is the maximum length of a source file.

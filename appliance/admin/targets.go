@@ -7,6 +7,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/apierr"
+	"petal/appliance/export"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 )
@@ -38,6 +39,9 @@ func (a targets) Target(_ context.Context, name string) (api.Target, error) {
 func describeTarget(state *meta.State, t *meta.Target, sessions map[string]int) api.Target {
 	out := api.Target{Name: t.Name, LUNs: []api.LUN{}, Initiators: append([]string{}, t.ACL...), Sessions: sessions[t.Name], CHAP: describeCHAP(t.CHAP),
 		PortalGroups: t.PortalGroups}
+	if len(t.PortalGroups) > 0 {
+		out.Portals = export.PortalsOf(state, t)
+	}
 	for _, u := range t.Users {
 		out.Users = append(out.Users, api.CHAPUser{For: u.Who, CHAP: describeCHAP(u.CHAP)})
 	}

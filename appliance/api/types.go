@@ -140,6 +140,7 @@ type Target struct {
 	Subnets      []string   `json:"subnets,omitempty" doc:"subnets that may log in; absent: all"`
 	Nodes        []string   `json:"nodes,omitempty" doc:"nodes that offer the target; absent: all"`
 	PortalGroups []uint16   `json:"portal_groups,omitempty" doc:"portal groups that offer the target; absent: all"`
+	Portals      []string   `json:"portals,omitempty" doc:"ADDRESS:PORT of the portals in those portal groups that offer the target"`
 }
 
 // CHAP holds the user names of an account. It never contains secrets.

@@ -301,7 +301,7 @@ func newApp(stdin io.Reader, stdout, stderr io.Writer) *cli.App {
 			setupCommand, serveCommand, demoCommand, statusCommand, doctorCommand, topCommand, diskCommand, snapshotCommand, trashCommand,
 			lockCommand, replicateCommand,
 			backupCommand, targetCommand, sessionCommand, clusterCommand, nodeCommand, linkCommand, scrubCommand, jobCommand,
-			eventsCommand, notifyCommand, accessCommand, witnessCommand, configCommand,
+			attachCommand, detachCommand, eventsCommand, notifyCommand, accessCommand, witnessCommand, configCommand,
 			brickCommand, benchCommand, debugCommand, versionCommand, completionCommand, manCommand,
 		),
 	}

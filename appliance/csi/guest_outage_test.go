@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/codes"
 
-	"petal/appliance/csi/host"
+	"petal/appliance/attach/host"
 )
 
 var fullOutage = flag.Bool("full-outage", false, "TestGuestOutage cuts the network until multipath gives up, which takes two minutes")

@@ -23,7 +23,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/codes"
 
-	"petal/appliance/csi/host"
+	"petal/appliance/attach/host"
 )
 
 var (

@@ -16,14 +16,15 @@ import (
 	"google.golang.org/grpc/status"
 	"k8s.io/mount-utils"
 
-	"petal/appliance/csi/host"
+	"petal/appliance/attach/host"
+	"petal/appliance/csi/filesystem"
 )
 
 // node serves the kubelet of one machine.
 type node struct {
 	spec.UnimplementedNodeServer
 	host  host.Host
-	fs    host.FileSystems
+	fs    filesystem.Mounter
 	notes notes
 	id    string
 	site  string
@@ -36,7 +37,7 @@ func newNode(conf Config) (*node, error) {
 	if n.id, err = n.host.InitiatorName(); err != nil {
 		return nil, err
 	}
-	n.fs = host.NewFileSystems()
+	n.fs = filesystem.New()
 	return n, os.MkdirAll(conf.StateDir, 0o700)
 }
 
@@ -72,8 +73,13 @@ func (n *node) NodeStageVolume(ctx context.Context, r *spec.NodeStageVolumeReque
 	if err != nil {
 		return nil, err
 	}
-	dev, missed, err := n.host.Attach(ctx, note.Disk, host.Account{User: r.Secrets[userKey], Secret: r.Secrets[secretKey]})
-	if missed != nil {
+	var reach host.Reach
+	if host.Sessions()[note.Target] < len(note.Portals) {
+		reach = host.Probe(note.Portals, host.PortalTimeout)
+	}
+	dev, missed, err := n.host.Attach(ctx, note.Disk, append(reach.Answering, reach.Silent...),
+		host.Account{User: r.Secrets[userKey], Secret: r.Secrets[secretKey]})
+	if missed = errors.Join(reach.Refused, missed); missed != nil {
 		n.log.Warn("a volume has fewer paths than it should", "volume", r.VolumeId, "error", missed)
 	}
 	_, keep := note.Device()
@@ -89,7 +95,7 @@ func (n *node) NodeStageVolume(ctx context.Context, r *spec.NodeStageVolumeReque
 			n.log.Warn("a volume could not be staged, and detaching it failed too", "volume", r.VolumeId, "error", err)
 		}
 	}
-	if errors.Is(err, host.ErrContents) {
+	if errors.Is(err, filesystem.ErrContents) {
 		return nil, status.Errorf(codes.FailedPrecondition, "volume %s: %v", r.VolumeId, err)
 	}
 	return &spec.NodeStageVolumeResponse{}, err

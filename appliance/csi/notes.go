@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"petal/appliance/csi/host"
+	"petal/appliance/attach/host"
 )
 
 // A note is the record that the node service keeps about a volume while the volume is staged. It is needed

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"petal/appliance/api"
-	"petal/appliance/csi/host"
+	"petal/appliance/attach/host"
 )
 
 // TestVolumeID checks that IDs never change, because existing volumes are found by them.

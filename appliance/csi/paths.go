@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"petal/appliance/csi/host"
+	"petal/appliance/attach/host"
 )
 
 // pathsInterval is how often the node service checks for missing paths.
@@ -34,7 +34,7 @@ func (n *node) addPaths(ctx context.Context, calls *calls, volume string, sessio
 	if have := sessions[note.Target]; have == 0 || have >= len(note.Portals) {
 		return
 	}
-	portals := note.Answering()
+	portals := host.Probe(note.Portals, host.PortalTimeout).Answering
 	leave, err := calls.enter(ctx, volume)
 	if err != nil {
 		return
@@ -44,7 +44,7 @@ func (n *node) addPaths(ctx context.Context, calls *calls, volume string, sessio
 	if had == 0 || len(portals) == 0 {
 		return
 	}
-	if err := n.host.Login(note.Disk, portals); err != nil {
+	if err := n.host.Login(note.Disk, portals, host.Account{}); err != nil {
 		n.log.Warn("a volume has fewer paths than it should", "volume", volume, "error", err)
 	} else if has := host.Sessions()[note.Target]; has > had {
 		n.log.Info("added paths to a volume", "volume", volume, "paths", has)

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"petal/appliance/csi/host"
+	"petal/appliance/attach/host"
 )
 
 // stagedOptions returns the options with which a volume's file system is mounted at its staging path.

@@ -1,4 +1,5 @@
-package host
+// Package filesystem creates, mounts and grows the file systems of volumes.
+package filesystem
 
 import (
 	"cmp"
@@ -7,19 +8,22 @@ import (
 	"fmt"
 	"os/exec"
 	"slices"
+	"strings"
 
 	"k8s.io/mount-utils"
 	utilexec "k8s.io/utils/exec"
+
+	"petal/appliance/attach/host"
 )
 
 // ErrContents is wrapped by errors that report unexpected contents on a disk.
 var ErrContents = errors.New("the disk was not changed")
 
-// FileSystems creates, mounts and grows ext4 and XFS file systems, using the programs in this process's PATH.
-type FileSystems struct{ *mount.SafeFormatAndMount }
+// Mounter creates, mounts and grows ext4 and XFS file systems, using the programs in this process's PATH.
+type Mounter struct{ *mount.SafeFormatAndMount }
 
-func NewFileSystems() FileSystems {
-	return FileSystems{mount.NewSafeFormatAndMount(mount.NewWithoutSystemd(""), utilexec.New())}
+func New() Mounter {
+	return Mounter{mount.NewSafeFormatAndMount(mount.NewWithoutSystemd(""), utilexec.New())}
 }
 
 // formats maps each supported file system to its mkfs arguments. Discards are skipped, because the disk is
@@ -35,7 +39,7 @@ var formats = map[string][]string{
 //
 // It does not use FormatAndMount of mount-utils, which formats any device that blkid does not recognize. That
 // would destroy raw data, a file system with a damaged superblock, or a disk that was briefly unreadable.
-func (f FileSystems) MountDevice(ctx context.Context, dev Device, dir, kind string, options []string) error {
+func (f Mounter) MountDevice(ctx context.Context, dev host.Device, dir, kind string, options []string) error {
 	readOnly := slices.Contains(options, "ro")
 	found, err := f.GetDiskFormat(dev.Path())
 	switch {
@@ -47,7 +51,7 @@ func (f FileSystems) MountDevice(ctx context.Context, dev Device, dir, kind stri
 		err = fmt.Errorf("the disk holds %s, not %s: %w", found, cmp.Or(kind, "ext4 or xfs"), ErrContents)
 	default:
 		if kind = found; kind == "ext4" && !readOnly {
-			err = except(run("e2fsck", exec.Command("e2fsck", "-p", dev.Path())), 1, 2) // 1 and 2: errors were repaired
+			err = run(exec.Command("e2fsck", "-p", dev.Path()), 1, 2) // 1 and 2: errors were repaired
 		}
 	}
 	if err != nil {
@@ -69,8 +73,8 @@ func (f FileSystems) MountDevice(ctx context.Context, dev Device, dir, kind stri
 	return f.Fill(dev, dir)
 }
 
-func format(ctx context.Context, dev Device, kind string, readOnly bool) error {
-	switch blank, err := dev.blank(ctx); {
+func format(ctx context.Context, dev host.Device, kind string, readOnly bool) error {
+	switch blank, err := dev.Blank(ctx); {
 	case err != nil:
 		return err
 	case !blank:
@@ -78,16 +82,25 @@ func format(ctx context.Context, dev Device, kind string, readOnly bool) error {
 	case readOnly:
 		return fmt.Errorf("the disk is blank and cannot be formatted because it is read-only: %w", ErrContents)
 	}
-	return run("mkfs."+kind, exec.Command("mkfs."+kind, append(slices.Clip(formats[kind]), dev.Path())...))
+	return run(exec.Command("mkfs."+kind, append(slices.Clip(formats[kind]), dev.Path())...))
 }
 
 // Fill grows the file system that is mounted at dir to the size of its device. It retries, because resize2fs
 // can miss the mount while other mounts change, and then reports the device as busy.
-func (f FileSystems) Fill(dev Device, dir string) (err error) {
+func (f Mounter) Fill(dev host.Device, dir string) (err error) {
 	for range 5 {
 		if _, err = mount.NewResizeFs(f.Exec).Resize(dev.Path(), dir); err == nil {
 			break
 		}
 	}
 	return err
+}
+
+// run runs a command, and fails unless it exits with 0 or one of the harmless codes.
+func run(cmd *exec.Cmd, harmless ...int) error {
+	out, err := cmd.CombinedOutput()
+	if err == nil || slices.Contains(harmless, cmd.ProcessState.ExitCode()) {
+		return nil
+	}
+	return fmt.Errorf("%s: %w: %s", cmd.Args[0], err, strings.Join(strings.Fields(string(out)), " "))
 }

@@ -69,9 +69,9 @@ func (d Device) flush() {
 	}
 }
 
-// blank reports whether no block of the device holds data. It asks for the provisioning status instead of
+// Blank reports whether no block of the device holds data. It asks for the provisioning status instead of
 // reading the blocks.
-func (d Device) blank(ctx context.Context) (bool, error) {
+func (d Device) Blank(ctx context.Context) (bool, error) {
 	f, err := os.Open(d.Path())
 	if err != nil {
 		return false, err

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 
@@ -19,7 +18,7 @@ import (
 // machine share that device, and Detach removes it. The loop device uses direct I/O, because a cache would miss
 // the writes of other machines.
 func (d Device) ReadOnly() (Device, error) {
-	if slices.ContainsFunc(glob(d.dir+"/slaves/*"), func(path string) bool { return attribute(path, "ro") == "1" }) {
+	if d.WriteProtected() {
 		return d, nil
 	}
 	if len(d.views()) == 0 {
@@ -33,6 +32,11 @@ func (d Device) ReadOnly() (Device, error) {
 		return Device{}, fmt.Errorf("the read-only loop device for %s has disappeared", d.Path())
 	}
 	return views[0], nil
+}
+
+// WriteProtected reports whether the disk was read-only when its paths were found.
+func (d Device) WriteProtected() bool {
+	return slices.ContainsFunc(glob(d.dir+"/slaves/*"), func(path string) bool { return attribute(path, "ro") == "1" })
 }
 
 // Serves is like IsAt, but also accepts the device that ReadOnly returns.
@@ -70,4 +74,4 @@ func (d Device) changeViews(option string) (err error) {
 	return err
 }
 
-func losetup(args ...string) error { return run("losetup", exec.Command("losetup", args...)) }
+func losetup(args ...string) error { return Host{}.run("losetup", args...) }

@@ -1,8 +1,8 @@
-// Package host attaches petal disks to the local Linux machine with its open-iscsi and multipathd, and
-// manages file systems on them. It does not depend on Kubernetes.
+// Package host attaches petal disks to the local Linux machine with its open-iscsi and multipathd. It
+// serves `petal attach` and the CSI driver, and never talks to the admin API.
 //
 // A disk always gets a multipath map, even with one path, and is always identified by its WWID. The current
-// state is read from /sys, so every function can be retried after a failure. Calls for different disks may
+// state is read from /sys, so every function can be retried after a failure. Calls for different targets may
 // run concurrently.
 package host
 
@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +18,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // Host is the local machine.
@@ -24,6 +27,9 @@ type Host struct {
 	// Root is the machine's root directory as seen from a container, or empty outside a container. iscsiadm
 	// and multipath run in that root, because their versions must match their daemons.
 	Root string
+	// Lock, if set, is inherited by the programs that the methods run. A lock on that file therefore lasts until
+	// they have ended, even if this process is killed.
+	Lock *os.File
 }
 
 // InitiatorName returns the machine's iSCSI name, in lower case.
@@ -45,24 +51,44 @@ func (h Host) InitiatorName() (string, error) {
 // caller gives up, because a partial login or logout is worse than a late one.
 const commandLimit = 3 * time.Minute
 
-// run runs a program in the machine's root directory.
+// run runs a program in the machine's root directory. The error includes the program's output.
+//
+// The program has its own process group and does not write to a pipe, so that it survives the death of this
+// process. If iscsiadm is killed, it may leave a lock file that stalls all its later runs.
 func (h Host) run(name string, args ...string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), commandLimit)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, name, args...)
+	cmd := exec.CommandContext(ctx, program(name), args...)
 	if h.Root != "" { // use /usr/bin/env, so that the program is looked up in PATH after the chroot
 		cmd = exec.CommandContext(ctx, "/usr/bin/env", append([]string{name}, args...)...)
-		cmd.SysProcAttr, cmd.Dir = &syscall.SysProcAttr{Chroot: h.Root}, "/"
+		cmd.Dir = "/"
 	}
-	return run(name, cmd)
-}
-
-// run runs a command. The error includes the output but not the arguments, which may be secret.
-func run(name string, cmd *exec.Cmd) error {
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w: %s", name, err, strings.Join(strings.Fields(string(out)), " "))
+	cmd.SysProcAttr = &syscall.SysProcAttr{Chroot: h.Root, Setpgid: true}
+	if h.Lock != nil {
+		cmd.ExtraFiles = []*os.File{h.Lock}
+	}
+	fd, err := unix.MemfdCreate(name, unix.MFD_CLOEXEC)
+	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	output := os.NewFile(uintptr(fd), name)
+	defer output.Close()
+	cmd.Stdout, cmd.Stderr = output, output
+	if err := cmd.Run(); err != nil {
+		text, _ := io.ReadAll(io.NewSectionReader(output, 0, 4096))
+		return fmt.Errorf("%s: %w: %s", name, err, strings.Join(strings.Fields(string(text)), " "))
 	}
 	return nil
+}
+
+// program returns the path of a system program. PATH lacks /sbin in cron jobs and after su.
+func program(name string) string {
+	for _, path := range []string{name, "/usr/sbin/" + name, "/sbin/" + name} {
+		if found, err := exec.LookPath(path); err == nil {
+			return found
+		}
+	}
+	return name
 }
 
 // except returns nil if err is an exit with one of the given codes, and err otherwise.
@@ -81,7 +107,7 @@ const stepTimeout = time.Minute
 func await(ctx context.Context, try func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	for pause := 20 * time.Millisecond; ; pause = min(pause*3/2, time.Second) {
+	for pause := 20 * time.Millisecond; ; pause = min(pause*5/4, 500*time.Millisecond) {
 		err := try()
 		if err == nil {
 			return nil

@@ -1,0 +1,222 @@
+package attach
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"petal/appliance/api"
+	"petal/cluster/phrase"
+)
+
+// grant names the list to which Attach adds the host, and from which Detach removes it.
+type grant string
+
+const (
+	inList grant = "access list" // of the target, which is created if the disk has none
+	inMask grant = "mask"        // of the LUN
+)
+
+// rules tells what the access rules of a target mean for this host.
+type rules struct {
+	api.Target
+	lun    api.LUN
+	groups []api.Group // those that the token may see
+	self   string      // the host's initiator name
+}
+
+// members returns the initiators of an access list or a mask. The second result reports that the list has a group
+// which the token may not see.
+func (r rules) members(list []string) (initiators []string, hidden bool) {
+	for _, name := range list {
+		if at := slices.IndexFunc(r.groups, func(g api.Group) bool { return g.Name == name }); at >= 0 {
+			initiators = append(initiators, r.groups[at].Initiators...)
+		} else if isInitiator(name) {
+			initiators = append(initiators, name)
+		} else {
+			hidden = true
+		}
+	}
+	return initiators, hidden
+}
+
+// mayAdmit reports whether an access list or a mask admits an initiator, or might do so.
+func (r rules) mayAdmit(list []string, initiator string) bool {
+	members, hidden := r.members(list)
+	return len(list) == 0 || hidden || slices.Contains(members, initiator)
+}
+
+func (r rules) maySee(initiator string) bool {
+	return r.mayAdmit(r.Initiators, initiator) && r.mayAdmit(r.lun.Initiators, initiator)
+}
+
+// needed returns the grant that lets the host see the disk, or "" if it needs none. It refuses to add the host to
+// other hosts unless o.Shared is set, because they may use the disk even while they are not logged in.
+func (r rules) needed(o Options) (grant, error) {
+	g, list := inMask, r.lun.Initiators
+	if r.maySee(r.self) {
+		return "", nil
+	} else if !r.mayAdmit(r.Initiators, r.self) {
+		g, list = inList, r.Initiators
+	}
+	admit := fmt.Sprintf("admit this host with `petal target acl %s --add %s`", r.Name, r.self)
+	if g == inMask {
+		admit = fmt.Sprintf("add %s to the mask with `petal target mask %s %d`", r.self, r.Name, r.lun.Number)
+	}
+	refusal := &api.Error{Kind: api.Forbidden, Message: fmt.Sprintf("the %s of target %s does not admit this host", g, r.Name), Advice: admit}
+	switch others, _ := r.members(list); {
+	case o.NoGrant:
+	case g == inList && (len(r.LUNs) > 1 || !r.mayAdmit(r.lun.Initiators, r.self)):
+		refusal.Message += ", and the target has other disks or a mask"
+	case len(others) > 0 && !o.Shared:
+		refusal.Kind, refusal.Message = api.InUse, "it is reserved for "+phrase.Some(list)
+		refusal.Advice = "if those hosts no longer use the disk, " + admit + "; " + sharedAdvice
+	default:
+		return g, nil
+	}
+	return "", refusal
+}
+
+const sharedAdvice = "--shared attaches it anyway, which destroys an ordinary file system if two hosts mount it"
+
+// account returns the names of the CHAP account that applies to the host. They are empty if there is none, or if it
+// belongs to a group that the token may not see and there are several such accounts.
+func (r rules) account() api.CHAP {
+	var ofGroup, ofHidden []api.CHAP
+	for _, u := range r.Users {
+		switch members, hidden := r.members([]string{u.For}); {
+		case u.For == r.self:
+			return u.CHAP
+		case slices.Contains(members, r.self):
+			ofGroup = append(ofGroup, u.CHAP)
+		case hidden:
+			ofHidden = append(ofHidden, u.CHAP)
+		}
+	}
+	switch {
+	case len(ofGroup) > 0:
+		return ofGroup[0]
+	case len(ofHidden) == 1 && r.CHAP.User == "":
+		return ofHidden[0]
+	}
+	return r.CHAP
+}
+
+// rulesOf returns the rules of the export through which the host should use a disk: the one in the given target, else
+// one that admits the host, else the first. The disk must be exported.
+func (op *operation) rulesOf(ctx context.Context, d api.Disk, target string) (best rules, _ error) {
+	groups, err := op.groups(ctx)
+	if err != nil {
+		return best, err
+	}
+	for _, x := range d.Exports {
+		if !isInitiator(x.Target) { // targets are named like initiators, unless the name is hidden from the token
+			continue
+		}
+		t, err := op.Node.Target(ctx, x.Target)
+		if err != nil {
+			return best, err
+		}
+		at := slices.IndexFunc(t.LUNs, func(l api.LUN) bool { return l.Number == x.LUN })
+		if at < 0 {
+			continue
+		}
+		r := rules{t, t.LUNs[at], groups, op.self}
+		if t.Name == target {
+			return r, nil
+		} else if best.Name == "" || r.maySee(r.self) && !best.maySee(r.self) {
+			best = r
+		}
+	}
+	if best.Name == "" {
+		return best, &api.Error{Kind: api.Forbidden, Message: "it is in no target that the token may use", Advice: "use a token without a prefix"}
+	}
+	return best, nil
+}
+
+// checkAlone fails if another host that sees the disk is logged in to its target.
+func (op *operation) checkAlone(ctx context.Context, r rules) error {
+	logins, err := op.Node.Logins(ctx, r.Name)
+	var others []string
+	for _, l := range logins {
+		if l.Initiator != r.self && r.maySee(l.Initiator) && !slices.Contains(others, l.Initiator) {
+			others = append(others, l.Initiator)
+		}
+	}
+	if len(others) > 0 {
+		return &api.Error{Kind: api.InUse, Message: "it is in use by " + phrase.Some(others), Advice: "detach it there first; " + sharedAdvice}
+	}
+	return err
+}
+
+// export gives a disk that has no target its own, which admits only this host.
+func (op *operation) export(ctx context.Context, d api.Disk, o Options) (api.Disk, error) {
+	if _, err := op.Node.ShareDisk(ctx, d.Name, []string{op.self}); err != nil {
+		return d, err
+	}
+	if d.WriteBack && !o.Shared { // ShareDisk has made it write-through
+		return op.Node.ChangeDisk(ctx, d.Name, api.DiskChange{WriteBack: new(true)})
+	}
+	return op.Node.Disk(ctx, d.Name)
+}
+
+// setList replaces the access list or the mask with a list that edit derives from it.
+func (op *operation) setList(ctx context.Context, r rules, g grant, edit func([]string) []string) (err error) {
+	if g == inMask {
+		_, err = op.Node.MaskLUN(ctx, r.Name, r.lun.Number, edit(r.lun.Initiators))
+	} else {
+		_, err = op.Node.SetACL(ctx, r.Name, edit(r.Initiators))
+	}
+	return err
+}
+
+// revoke takes back the access that the note records. An empty list would admit everybody. If the host is the last
+// name, revoke therefore deletes the target, or leaves the name if the target has other disks or settings.
+func (op *operation) revoke(ctx context.Context, n note) error {
+	r, found, err := op.grantedRules(ctx, n)
+	list := r.Initiators
+	if n.Granted == inMask {
+		list = r.lun.Initiators
+	}
+	switch {
+	case !found || !slices.Contains(list, op.self):
+		return err
+	case len(list) > 1:
+		return op.setList(ctx, r, n.Granted, func(list []string) []string {
+			return slices.DeleteFunc(list, func(name string) bool { return name == op.self })
+		})
+	case n.Granted == inMask || len(r.LUNs) > 1 || r.CHAP.User != "" || len(r.Users)+len(r.Subnets)+len(r.Nodes)+len(r.PortalGroups) > 0:
+		op.warn("this host stays in the %s of target %s, because an empty list would admit every host", n.Granted, r.Name)
+		return nil
+	}
+	for { // the nodes may not have noticed the logout yet
+		if err := op.Node.DeleteTarget(ctx, r.Name, false); !api.IsKind(err, api.InUse) || pause(ctx, 200*time.Millisecond) != nil {
+			return err
+		}
+	}
+}
+
+// grantedRules returns the current rules of the target in which the note records a grant, if it still exists.
+func (op *operation) grantedRules(ctx context.Context, n note) (r rules, found bool, err error) {
+	if err := op.Node.Sync(ctx); err != nil {
+		return r, false, err
+	}
+	if n.reachable() {
+		if r.Target, err = op.Node.Target(ctx, n.Target); err == nil {
+			if at := slices.IndexFunc(r.LUNs, func(l api.LUN) bool { return l.Number == *n.LUN }); at >= 0 {
+				r.lun = r.LUNs[at]
+			}
+			return r, true, nil
+		} else if !api.IsKind(err, api.NotFound) {
+			return r, false, err
+		}
+	}
+	d, err := op.Node.Disk(ctx, op.name) // the target is new, or was renamed
+	if api.IsKind(err, api.NotFound) || err == nil && (d.WWID != n.WWID || len(d.Exports) == 0) {
+		return r, false, nil
+	} else if err == nil {
+		r, err = op.rulesOf(ctx, d, "")
+	}
+	return r, err == nil, err
+}

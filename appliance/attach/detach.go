@@ -1,0 +1,103 @@
+package attach
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/attach/host"
+	"petal/appliance/config"
+	"petal/cluster/phrase"
+)
+
+// Keep says what remains of a disk after Detach.
+type Keep int
+
+const (
+	KeepNothing Keep = iota
+	KeepNote         // the note and the access, so that Attach works without the API; the disk is no longer persistent
+	KeepAll          // also the records of open-iscsi and the persistence, for the next boot
+)
+
+// Detach removes a disk's device from this host. It refuses a device that is in use. It needs the API only to revoke
+// access that Attach has granted. The result found is false if the host does not know the disk.
+func (m *Machine) Detach(ctx context.Context, name string, keep Keep) (_ Status, found bool, err error) {
+	op, err := m.begin(ctx, name)
+	if err != nil {
+		return Status{}, false, err
+	}
+	defer op.locks.release()
+	if !op.known {
+		return Status{}, false, op.notes.remove(name) // an interrupted Attach may have left a draft
+	}
+	if err := op.checkUnused(ctx); err != nil {
+		return Status{}, true, err
+	}
+	if keep != KeepAll { // first, so that Restore does not bring back a disk that is half detached
+		op.note.Persistent = false
+		if err := op.save(); err != nil {
+			return Status{}, true, err
+		}
+	}
+	switch keep {
+	case KeepAll:
+		err = op.disconnect(ctx, op.host.Disconnect)
+	case KeepNote:
+		err = op.disconnect(ctx, op.host.Detach)
+	default:
+		err = op.forget(ctx)
+	}
+	return op.note.status(name), true, err
+}
+
+// usePatience is how long a user of the device may take to go away. Programs that udev starts open it for a moment.
+const usePatience = time.Second
+
+func (op *operation) checkUnused(ctx context.Context) error {
+	for began := time.Now(); ; {
+		dev, attached := op.note.Device()
+		if !attached {
+			return nil
+		}
+		users := dev.Users()
+		if len(users) == 0 {
+			return nil
+		}
+		if time.Since(began) > usePatience || pause(ctx, usePatience/4) != nil {
+			return &api.Error{Kind: api.InUse, Message: api.OneLine("it is in use by " + phrase.Some(users)),
+				Advice: "unmount or stop whatever uses " + host.LinkTo(op.name) + ", and try again"}
+		}
+	}
+}
+
+// disconnect removes the disk's device with one of the methods of Host, and then its link.
+func (op *operation) disconnect(ctx context.Context, remove func(context.Context, host.Disk) error) error {
+	if !op.note.reachable() {
+		return nil
+	}
+	if err := op.locks.take(ctx, "target", op.note.Target); err != nil {
+		return err
+	}
+	if err := remove(ctx, op.note.Disk); err != nil {
+		return err
+	}
+	return op.note.Unlink(op.name)
+}
+
+// forget removes the disk's device, the access that Attach has granted, and finally the note.
+func (op *operation) forget(ctx context.Context) (err error) {
+	if err := op.disconnect(ctx, op.host.Detach); err != nil {
+		return err
+	}
+	if op.note.Granted != "" {
+		if op.self, err = op.host.InitiatorName(); err == nil {
+			err = op.revoke(ctx, op.note)
+		}
+		if err != nil {
+			return config.WithHint(fmt.Errorf("it is detached, but this host still has access to it: %w", err),
+				"repeat the command when the cluster answers; "+nodeAdvice)
+		}
+	}
+	return op.notes.remove(op.name)
+}
