@@ -316,8 +316,8 @@ func (x *Trust) renewNow(own *pki.Identity) error {
 // reencryptBatch is the maximum number of secrets in one command.
 const reencryptBatch = 256
 
-// reencrypt encrypts with the current key all CHAP secrets, replication tokens and secrets of backup stores that
-// still use a former key, so that a removed node cannot decrypt any secret in the cluster state. Only the leader does this.
+// reencrypt encrypts with the current key all CHAP secrets, replication tokens, secrets of backup stores and settings
+// that still use a former key, so that a removed node cannot decrypt any secret in the cluster state. Only the leader does this.
 func (x *Trust) reencrypt() {
 	s, keys := x.State(), x.ring.now.Load()
 	if len(keys.ciphers) == 1 || x.ctx.Err() != nil || x.group.Status().Leader != x.self || !x.reencrypting.CompareAndSwap(false, true) {
@@ -354,6 +354,7 @@ func (x *Trust) reencrypt() {
 	for _, store := range meta.BackupStores(s) {
 		addToken(storeOwner, store.Secrets)
 	}
+	meta.EncryptedSettings(s, func(owner meta.SettingOwner, was []byte) { addToken(string(owner), was) })
 	if len(cmd.Secrets) == 0 {
 		x.reencrypting.Store(false)
 		return

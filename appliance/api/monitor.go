@@ -16,7 +16,7 @@ type MonitorService interface {
 
 // Notified is the result of sending a test message to one receiver.
 type Notified struct {
-	Receiver string `json:"receiver" enum:"webhook,mail"`
+	Receiver string `json:"receiver" enum:"webhook,mail,cluster-webhook,cluster-mail" doc:"the first two are those of petal.toml"`
 	Error    string `json:"error,omitempty" doc:"absent if the receiver accepted the message"`
 }
 

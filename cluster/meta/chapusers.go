@@ -107,6 +107,7 @@ func (n *State) reencrypt(c *metapb.Reencrypt) error {
 		if r.Token {
 			n.reencryptToken(r)
 			reencryptBackupStore(n, r)
+			reencryptSetting(n, r)
 		} else if len(r.GuardOf) > 0 {
 			n.reencryptGuard(r)
 		} else if r.Target == "" {

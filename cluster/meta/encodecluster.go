@@ -67,6 +67,7 @@ func (s *State) encodeCluster(p *metapb.State) {
 			ExpiresMs: toMs(t.Expires), UsesLeft: t.UsesLeft, UsedBy: t.UsedBy})
 	}
 	p.Access = mapAll(s.Access(), Access.Command)
+	p.People, p.Destinations = s.people.encode(), mapAll(s.receivers, Destination.encode)
 	p.Deliveries = mapAll(s.deliveries.values(), Delivery.encode)
 	for _, e := range s.events {
 		p.Events = append(p.Events, &metapb.Event{Number: e.Number, UnixMs: toMs(e.Time), Kind: e.Kind, Code: string(e.Code),
@@ -138,7 +139,8 @@ func (s *State) decodeCluster(p *metapb.State) error {
 		s.events = append(s.events, &Event{Number: e.Number, Time: unixMs(e.UnixMs), Kind: e.Kind, Code: EventCode(e.Code),
 			About: aboutOf(e.Node, e.About), Text: e.Text, Caller: e.Caller})
 	}
-	return nil
+	s.receivers = mapAll(p.Destinations, destinationOf)
+	return s.people.decode(p.People)
 }
 
 // decodeGMap also accepts the format of single-node versions, which has no table because the ring has one

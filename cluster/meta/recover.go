@@ -106,8 +106,11 @@ func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, 
 	if r.Certificate != nil {
 		n.caCert, n.caKey, n.trust = r.Certificate, r.EncryptedKey, trust{}
 		n.tokens, n.access = map[string]Token{}, table[string, Access, byText]{}
+		if n.Supports(Users) {
+			n.people.revoke()
+		}
 		n.event("access.authority-replaced", About{},
-			"the cluster has a new certificate authority, because the key of the old one is lost; create all tokens again")
+			"the cluster has a new certificate authority, because the key of the old one is lost; create all tokens and users again")
 	}
 	for _, id := range n.Links() {
 		l := n.LinkInfo(id)

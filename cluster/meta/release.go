@@ -87,6 +87,8 @@ const (
 	Replacements       Feature = 4 // another machine can take the place of a dead node
 	Trashes            Feature = 4 // deleted disks, and the contents before a rollback or shrink, can go into a trash
 	Backups            Feature = 4 // disks are backed up to stores
+	Users              Feature = 4 // people log in with passwords, links or OpenID Connect
+	ClusterReceivers   Feature = 4 // the state holds notification settings
 	Checkups           Feature = 4 // a node examines its machine on request, and accepts probes of the network
 	EqualBricks        Feature = 4 // a node starts without its first brick, and any brick can be removed or replaced
 	EncryptedBricks    Feature = 4 // the state records which bricks are encrypted or locked, and can require encryption

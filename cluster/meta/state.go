@@ -53,6 +53,9 @@ type State struct {
 	rebalancing bool // a requested rebalancing is in progress
 	encrypted   bool // bricks must be encrypted
 
+	people    People
+	receivers []Destination // oldest first; replaced, not modified
+
 	clock            Clock
 	lockLimit        *time.Duration // nil means DefaultLockLimit
 	pendingSchedules table[string, *PendingSchedule, byText]

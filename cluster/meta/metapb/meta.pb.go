@@ -269,7 +269,7 @@ func (x EmptyTrash_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EmptyTrash_Reason.Descriptor instead.
 func (EmptyTrash_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161, 0}
 }
 
 // Record is one record of the log. Its parts become durable together.
@@ -724,11 +724,13 @@ type State struct {
 	Scrub               *Scrub                 `protobuf:"bytes,151,opt,name=scrub,proto3" json:"scrub,omitempty"`                                               // absent: the defaults
 	Scrubbed            []*Scrubbed            `protobuf:"bytes,152,rep,name=scrubbed,proto3" json:"scrubbed,omitempty"`                                         // by link
 	Deliveries          []*Delivery            `protobuf:"bytes,170,rep,name=deliveries,proto3" json:"deliveries,omitempty"`                                     // by receiver
-	Troubles            []*Trouble             `protobuf:"bytes,260,rep,name=troubles,proto3" json:"troubles,omitempty"`                                         // by kind and subject
-	Trash               *Trash                 `protobuf:"bytes,410,opt,name=trash,proto3" json:"trash,omitempty"`                                               // absent if it has never been set
-	Guards              []*Guard               `protobuf:"bytes,261,rep,name=guards,proto3" json:"guards,omitempty"`                                             // by disk
-	LostBlocks          []*LostBlocks          `protobuf:"bytes,320,rep,name=lost_blocks,json=lostBlocks,proto3" json:"lost_blocks,omitempty"`                   // by link
-	Encrypted           bool                   `protobuf:"varint,440,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                                      // bricks must be encrypted
+	People              *People                `protobuf:"bytes,460,opt,name=people,proto3" json:"people,omitempty"`
+	Destinations        []*Destination         `protobuf:"bytes,461,rep,name=destinations,proto3" json:"destinations,omitempty"`               // oldest first
+	Troubles            []*Trouble             `protobuf:"bytes,260,rep,name=troubles,proto3" json:"troubles,omitempty"`                       // by kind and subject
+	Trash               *Trash                 `protobuf:"bytes,410,opt,name=trash,proto3" json:"trash,omitempty"`                             // absent if it has never been set
+	Guards              []*Guard               `protobuf:"bytes,261,rep,name=guards,proto3" json:"guards,omitempty"`                           // by disk
+	LostBlocks          []*LostBlocks          `protobuf:"bytes,320,rep,name=lost_blocks,json=lostBlocks,proto3" json:"lost_blocks,omitempty"` // by link
+	Encrypted           bool                   `protobuf:"varint,440,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                    // bricks must be encrypted
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -1092,6 +1094,20 @@ func (x *State) GetDeliveries() []*Delivery {
 	return nil
 }
 
+func (x *State) GetPeople() *People {
+	if x != nil {
+		return x.People
+	}
+	return nil
+}
+
+func (x *State) GetDestinations() []*Destination {
+	if x != nil {
+		return x.Destinations
+	}
+	return nil
+}
+
 func (x *State) GetTroubles() []*Trouble {
 	if x != nil {
 		return x.Troubles
@@ -1221,6 +1237,860 @@ func (x *Delivery) GetFailed() string {
 	return ""
 }
 
+// Destination is a webhook or a mail configuration of the cluster.
+type Destination struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Receiver          string                 `protobuf:"bytes,1,opt,name=receiver,proto3" json:"receiver,omitempty"` // of its Delivery
+	Kind              string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	EncryptedSettings []byte                 `protobuf:"bytes,3,opt,name=encrypted_settings,json=encryptedSettings,proto3" json:"encrypted_settings,omitempty"`
+	After             uint64                 `protobuf:"varint,4,opt,name=after,proto3" json:"after,omitempty"` // it gets the events with greater numbers
+	Until             uint64                 `protobuf:"varint,5,opt,name=until,proto3" json:"until,omitempty"` // number of the event that retired it; 0 while it is in use
+	CreatedMs         int64                  `protobuf:"varint,6,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
+	RetiredMs         int64                  `protobuf:"varint,7,opt,name=retired_ms,json=retiredMs,proto3" json:"retired_ms,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *Destination) Reset() {
+	*x = Destination{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Destination) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Destination) ProtoMessage() {}
+
+func (x *Destination) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Destination.ProtoReflect.Descriptor instead.
+func (*Destination) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Destination) GetReceiver() string {
+	if x != nil {
+		return x.Receiver
+	}
+	return ""
+}
+
+func (x *Destination) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Destination) GetEncryptedSettings() []byte {
+	if x != nil {
+		return x.EncryptedSettings
+	}
+	return nil
+}
+
+func (x *Destination) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+func (x *Destination) GetUntil() uint64 {
+	if x != nil {
+		return x.Until
+	}
+	return 0
+}
+
+func (x *Destination) GetCreatedMs() int64 {
+	if x != nil {
+		return x.CreatedMs
+	}
+	return 0
+}
+
+func (x *Destination) GetRetiredMs() int64 {
+	if x != nil {
+		return x.RetiredMs
+	}
+	return 0
+}
+
+type SetDestination struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Kind              string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	EncryptedSettings []byte                 `protobuf:"bytes,2,opt,name=encrypted_settings,json=encryptedSettings,proto3" json:"encrypted_settings,omitempty"` // empty: remove the destination
+	Replaces          string                 `protobuf:"bytes,3,opt,name=replaces,proto3" json:"replaces,omitempty"`                                            // receiver of the destination in use; empty if there is none
+	SameAddress       bool                   `protobuf:"varint,4,opt,name=same_address,json=sameAddress,proto3" json:"same_address,omitempty"`                  // messages still reach the same webhook or recipients
+	Text              string                 `protobuf:"bytes,5,opt,name=text,proto3" json:"text,omitempty"`                                                    // where notifications go, for the event
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *SetDestination) Reset() {
+	*x = SetDestination{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetDestination) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetDestination) ProtoMessage() {}
+
+func (x *SetDestination) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetDestination.ProtoReflect.Descriptor instead.
+func (*SetDestination) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *SetDestination) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *SetDestination) GetEncryptedSettings() []byte {
+	if x != nil {
+		return x.EncryptedSettings
+	}
+	return nil
+}
+
+func (x *SetDestination) GetReplaces() string {
+	if x != nil {
+		return x.Replaces
+	}
+	return ""
+}
+
+func (x *SetDestination) GetSameAddress() bool {
+	if x != nil {
+		return x.SameAddress
+	}
+	return false
+}
+
+func (x *SetDestination) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+type DropDestination struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Receiver      string                 `protobuf:"bytes,1,opt,name=receiver,proto3" json:"receiver,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DropDestination) Reset() {
+	*x = DropDestination{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DropDestination) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DropDestination) ProtoMessage() {}
+
+func (x *DropDestination) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DropDestination.ProtoReflect.Descriptor instead.
+func (*DropDestination) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *DropDestination) GetReceiver() string {
+	if x != nil {
+		return x.Receiver
+	}
+	return ""
+}
+
+// People holds the means by which persons log in to the dashboard.
+type People struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Users         []*User                `protobuf:"bytes,1,rep,name=users,proto3" json:"users,omitempty"` // by name
+	Links         []*LoginLink           `protobuf:"bytes,2,rep,name=links,proto3" json:"links,omitempty"` // oldest first
+	Provider      *OpenID                `protobuf:"bytes,3,opt,name=provider,proto3" json:"provider,omitempty"`
+	Revocations   uint64                 `protobuf:"varint,4,opt,name=revocations,proto3" json:"revocations,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *People) Reset() {
+	*x = People{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *People) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*People) ProtoMessage() {}
+
+func (x *People) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use People.ProtoReflect.Descriptor instead.
+func (*People) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *People) GetUsers() []*User {
+	if x != nil {
+		return x.Users
+	}
+	return nil
+}
+
+func (x *People) GetLinks() []*LoginLink {
+	if x != nil {
+		return x.Links
+	}
+	return nil
+}
+
+func (x *People) GetProvider() *OpenID {
+	if x != nil {
+		return x.Provider
+	}
+	return nil
+}
+
+func (x *People) GetRevocations() uint64 {
+	if x != nil {
+		return x.Revocations
+	}
+	return 0
+}
+
+type User struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Name              string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Role              string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
+	EncryptedPassword []byte                 `protobuf:"bytes,3,opt,name=encrypted_password,json=encryptedPassword,proto3" json:"encrypted_password,omitempty"` // its hash
+	Stamp             uint64                 `protobuf:"varint,4,opt,name=stamp,proto3" json:"stamp,omitempty"`
+	CreatedMs         int64                  `protobuf:"varint,5,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
+	ChangedMs         int64                  `protobuf:"varint,6,opt,name=changed_ms,json=changedMs,proto3" json:"changed_ms,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *User) Reset() {
+	*x = User{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *User) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*User) ProtoMessage() {}
+
+func (x *User) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use User.ProtoReflect.Descriptor instead.
+func (*User) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *User) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *User) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *User) GetEncryptedPassword() []byte {
+	if x != nil {
+		return x.EncryptedPassword
+	}
+	return nil
+}
+
+func (x *User) GetStamp() uint64 {
+	if x != nil {
+		return x.Stamp
+	}
+	return 0
+}
+
+func (x *User) GetCreatedMs() int64 {
+	if x != nil {
+		return x.CreatedMs
+	}
+	return 0
+}
+
+func (x *User) GetChangedMs() int64 {
+	if x != nil {
+		return x.ChangedMs
+	}
+	return 0
+}
+
+type LoginLink struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Hash          []byte                 `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"`
+	CreatedMs     int64                  `protobuf:"varint,2,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoginLink) Reset() {
+	*x = LoginLink{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoginLink) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoginLink) ProtoMessage() {}
+
+func (x *LoginLink) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LoginLink.ProtoReflect.Descriptor instead.
+func (*LoginLink) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *LoginLink) GetHash() []byte {
+	if x != nil {
+		return x.Hash
+	}
+	return nil
+}
+
+func (x *LoginLink) GetCreatedMs() int64 {
+	if x != nil {
+		return x.CreatedMs
+	}
+	return 0
+}
+
+type OpenID struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Issuer          string                 `protobuf:"bytes,1,opt,name=issuer,proto3" json:"issuer,omitempty"`
+	ClientId        string                 `protobuf:"bytes,2,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
+	EncryptedSecret []byte                 `protobuf:"bytes,3,opt,name=encrypted_secret,json=encryptedSecret,proto3" json:"encrypted_secret,omitempty"`
+	Ca              []byte                 `protobuf:"bytes,4,opt,name=ca,proto3" json:"ca,omitempty"`
+	Scopes          []string               `protobuf:"bytes,5,rep,name=scopes,proto3" json:"scopes,omitempty"`
+	GroupsClaim     string                 `protobuf:"bytes,6,opt,name=groups_claim,json=groupsClaim,proto3" json:"groups_claim,omitempty"`
+	AdminGroups     []string               `protobuf:"bytes,7,rep,name=admin_groups,json=adminGroups,proto3" json:"admin_groups,omitempty"`
+	OperatorGroups  []string               `protobuf:"bytes,8,rep,name=operator_groups,json=operatorGroups,proto3" json:"operator_groups,omitempty"`
+	ViewerGroups    []string               `protobuf:"bytes,9,rep,name=viewer_groups,json=viewerGroups,proto3" json:"viewer_groups,omitempty"`
+	Stamp           uint64                 `protobuf:"varint,10,opt,name=stamp,proto3" json:"stamp,omitempty"` // ignored in a command
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *OpenID) Reset() {
+	*x = OpenID{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OpenID) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OpenID) ProtoMessage() {}
+
+func (x *OpenID) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OpenID.ProtoReflect.Descriptor instead.
+func (*OpenID) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *OpenID) GetIssuer() string {
+	if x != nil {
+		return x.Issuer
+	}
+	return ""
+}
+
+func (x *OpenID) GetClientId() string {
+	if x != nil {
+		return x.ClientId
+	}
+	return ""
+}
+
+func (x *OpenID) GetEncryptedSecret() []byte {
+	if x != nil {
+		return x.EncryptedSecret
+	}
+	return nil
+}
+
+func (x *OpenID) GetCa() []byte {
+	if x != nil {
+		return x.Ca
+	}
+	return nil
+}
+
+func (x *OpenID) GetScopes() []string {
+	if x != nil {
+		return x.Scopes
+	}
+	return nil
+}
+
+func (x *OpenID) GetGroupsClaim() string {
+	if x != nil {
+		return x.GroupsClaim
+	}
+	return ""
+}
+
+func (x *OpenID) GetAdminGroups() []string {
+	if x != nil {
+		return x.AdminGroups
+	}
+	return nil
+}
+
+func (x *OpenID) GetOperatorGroups() []string {
+	if x != nil {
+		return x.OperatorGroups
+	}
+	return nil
+}
+
+func (x *OpenID) GetViewerGroups() []string {
+	if x != nil {
+		return x.ViewerGroups
+	}
+	return nil
+}
+
+func (x *OpenID) GetStamp() uint64 {
+	if x != nil {
+		return x.Stamp
+	}
+	return 0
+}
+
+type AddUser struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Name              string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Role              string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
+	EncryptedPassword []byte                 `protobuf:"bytes,3,opt,name=encrypted_password,json=encryptedPassword,proto3" json:"encrypted_password,omitempty"`
+	Revocations       uint64                 `protobuf:"varint,4,opt,name=revocations,proto3" json:"revocations,omitempty"` // as the proposer has seen them
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *AddUser) Reset() {
+	*x = AddUser{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddUser) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddUser) ProtoMessage() {}
+
+func (x *AddUser) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddUser.ProtoReflect.Descriptor instead.
+func (*AddUser) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *AddUser) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AddUser) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *AddUser) GetEncryptedPassword() []byte {
+	if x != nil {
+		return x.EncryptedPassword
+	}
+	return nil
+}
+
+func (x *AddUser) GetRevocations() uint64 {
+	if x != nil {
+		return x.Revocations
+	}
+	return 0
+}
+
+type ChangeUser struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Name              string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Role              string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`                                                    // empty: as before
+	EncryptedPassword []byte                 `protobuf:"bytes,3,opt,name=encrypted_password,json=encryptedPassword,proto3" json:"encrypted_password,omitempty"` // empty: as before
+	Stamp             uint64                 `protobuf:"varint,4,opt,name=stamp,proto3" json:"stamp,omitempty"`                                                 // if not 0, the user must still have this password
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *ChangeUser) Reset() {
+	*x = ChangeUser{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeUser) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeUser) ProtoMessage() {}
+
+func (x *ChangeUser) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeUser.ProtoReflect.Descriptor instead.
+func (*ChangeUser) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *ChangeUser) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ChangeUser) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *ChangeUser) GetEncryptedPassword() []byte {
+	if x != nil {
+		return x.EncryptedPassword
+	}
+	return nil
+}
+
+func (x *ChangeUser) GetStamp() uint64 {
+	if x != nil {
+		return x.Stamp
+	}
+	return 0
+}
+
+type RemoveUser struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveUser) Reset() {
+	*x = RemoveUser{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveUser) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveUser) ProtoMessage() {}
+
+func (x *RemoveUser) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveUser.ProtoReflect.Descriptor instead.
+func (*RemoveUser) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *RemoveUser) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type CreateLoginLink struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Hash          []byte                 `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateLoginLink) Reset() {
+	*x = CreateLoginLink{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateLoginLink) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateLoginLink) ProtoMessage() {}
+
+func (x *CreateLoginLink) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateLoginLink.ProtoReflect.Descriptor instead.
+func (*CreateLoginLink) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *CreateLoginLink) GetHash() []byte {
+	if x != nil {
+		return x.Hash
+	}
+	return nil
+}
+
+type UseLoginLink struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Hash          []byte                 `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UseLoginLink) Reset() {
+	*x = UseLoginLink{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UseLoginLink) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UseLoginLink) ProtoMessage() {}
+
+func (x *UseLoginLink) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UseLoginLink.ProtoReflect.Descriptor instead.
+func (*UseLoginLink) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *UseLoginLink) GetHash() []byte {
+	if x != nil {
+		return x.Hash
+	}
+	return nil
+}
+
+type SetOpenID struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Provider      *OpenID                `protobuf:"bytes,1,opt,name=provider,proto3" json:"provider,omitempty"`        // absent: remove the provider
+	Revocations   uint64                 `protobuf:"varint,2,opt,name=revocations,proto3" json:"revocations,omitempty"` // as the proposer has seen them
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetOpenID) Reset() {
+	*x = SetOpenID{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetOpenID) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetOpenID) ProtoMessage() {}
+
+func (x *SetOpenID) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetOpenID.ProtoReflect.Descriptor instead.
+func (*SetOpenID) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *SetOpenID) GetProvider() *OpenID {
+	if x != nil {
+		return x.Provider
+	}
+	return nil
+}
+
+func (x *SetOpenID) GetRevocations() uint64 {
+	if x != nil {
+		return x.Revocations
+	}
+	return 0
+}
+
 // Trouble is a lasting failure of background work. As a command it begins, updates or ends one.
 type Trouble struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1238,7 +2108,7 @@ type Trouble struct {
 
 func (x *Trouble) Reset() {
 	*x = Trouble{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[8]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1250,7 +2120,7 @@ func (x *Trouble) String() string {
 func (*Trouble) ProtoMessage() {}
 
 func (x *Trouble) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[8]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1263,7 +2133,7 @@ func (x *Trouble) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trouble.ProtoReflect.Descriptor instead.
 func (*Trouble) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{8}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Trouble) GetKind() string {
@@ -1334,7 +2204,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[9]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1346,7 +2216,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[9]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1359,7 +2229,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{9}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Guard) GetDisk() []byte {
@@ -1394,7 +2264,7 @@ type RenameSnapshot struct {
 
 func (x *RenameSnapshot) Reset() {
 	*x = RenameSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[10]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1406,7 +2276,7 @@ func (x *RenameSnapshot) String() string {
 func (*RenameSnapshot) ProtoMessage() {}
 
 func (x *RenameSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[10]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1419,7 +2289,7 @@ func (x *RenameSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameSnapshot.ProtoReflect.Descriptor instead.
 func (*RenameSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{10}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RenameSnapshot) GetDisk() string {
@@ -1455,7 +2325,7 @@ type Recovered struct {
 
 func (x *Recovered) Reset() {
 	*x = Recovered{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[11]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1467,7 +2337,7 @@ func (x *Recovered) String() string {
 func (*Recovered) ProtoMessage() {}
 
 func (x *Recovered) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[11]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1480,7 +2350,7 @@ func (x *Recovered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovered.ProtoReflect.Descriptor instead.
 func (*Recovered) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{11}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Recovered) GetTerm() uint64 {
@@ -1515,7 +2385,7 @@ type Former struct {
 
 func (x *Former) Reset() {
 	*x = Former{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[12]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1527,7 +2397,7 @@ func (x *Former) String() string {
 func (*Former) ProtoMessage() {}
 
 func (x *Former) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[12]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1540,7 +2410,7 @@ func (x *Former) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Former.ProtoReflect.Descriptor instead.
 func (*Former) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{12}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Former) GetId() uint32 {
@@ -1572,7 +2442,7 @@ type Trust struct {
 
 func (x *Trust) Reset() {
 	*x = Trust{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[13]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1584,7 +2454,7 @@ func (x *Trust) String() string {
 func (*Trust) ProtoMessage() {}
 
 func (x *Trust) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[13]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1597,7 +2467,7 @@ func (x *Trust) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trust.ProtoReflect.Descriptor instead.
 func (*Trust) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{13}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Trust) GetKeys() []*NodeKey {
@@ -1653,7 +2523,7 @@ type NodeKey struct {
 
 func (x *NodeKey) Reset() {
 	*x = NodeKey{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[14]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1665,7 +2535,7 @@ func (x *NodeKey) String() string {
 func (*NodeKey) ProtoMessage() {}
 
 func (x *NodeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[14]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1678,7 +2548,7 @@ func (x *NodeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeKey.ProtoReflect.Descriptor instead.
 func (*NodeKey) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{14}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *NodeKey) GetNode() uint32 {
@@ -1716,7 +2586,7 @@ type Conf struct {
 
 func (x *Conf) Reset() {
 	*x = Conf{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[15]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1728,7 +2598,7 @@ func (x *Conf) String() string {
 func (*Conf) ProtoMessage() {}
 
 func (x *Conf) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[15]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1741,7 +2611,7 @@ func (x *Conf) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Conf.ProtoReflect.Descriptor instead.
 func (*Conf) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{15}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Conf) GetVoters() []uint64 {
@@ -1792,7 +2662,7 @@ type Session struct {
 
 func (x *Session) Reset() {
 	*x = Session{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[16]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1804,7 +2674,7 @@ func (x *Session) String() string {
 func (*Session) ProtoMessage() {}
 
 func (x *Session) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[16]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1817,7 +2687,7 @@ func (x *Session) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Session.ProtoReflect.Descriptor instead.
 func (*Session) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{16}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Session) GetNode() uint32 {
@@ -1885,7 +2755,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[17]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1897,7 +2767,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[17]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1910,7 +2780,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{17}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Node) GetId() uint32 {
@@ -2135,7 +3005,7 @@ type Brick struct {
 
 func (x *Brick) Reset() {
 	*x = Brick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[18]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2147,7 +3017,7 @@ func (x *Brick) String() string {
 func (*Brick) ProtoMessage() {}
 
 func (x *Brick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[18]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2160,7 +3030,7 @@ func (x *Brick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Brick.ProtoReflect.Descriptor instead.
 func (*Brick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{18}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Brick) GetNumber() uint32 {
@@ -2256,7 +3126,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[19]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2268,7 +3138,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[19]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2281,7 +3151,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{19}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Link) GetGmap() uint32 {
@@ -2393,7 +3263,7 @@ type LinkMember struct {
 
 func (x *LinkMember) Reset() {
 	*x = LinkMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[20]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2405,7 +3275,7 @@ func (x *LinkMember) String() string {
 func (*LinkMember) ProtoMessage() {}
 
 func (x *LinkMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[20]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2418,7 +3288,7 @@ func (x *LinkMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkMember.ProtoReflect.Descriptor instead.
 func (*LinkMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{20}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *LinkMember) GetNode() uint32 {
@@ -2448,7 +3318,7 @@ type Shards struct {
 
 func (x *Shards) Reset() {
 	*x = Shards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[21]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2460,7 +3330,7 @@ func (x *Shards) String() string {
 func (*Shards) ProtoMessage() {}
 
 func (x *Shards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[21]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2473,7 +3343,7 @@ func (x *Shards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Shards.ProtoReflect.Descriptor instead.
 func (*Shards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{21}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Shards) GetGmap() uint32 {
@@ -2515,7 +3385,7 @@ type ShardPlace struct {
 
 func (x *ShardPlace) Reset() {
 	*x = ShardPlace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[22]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2527,7 +3397,7 @@ func (x *ShardPlace) String() string {
 func (*ShardPlace) ProtoMessage() {}
 
 func (x *ShardPlace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[22]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2540,7 +3410,7 @@ func (x *ShardPlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPlace.ProtoReflect.Descriptor instead.
 func (*ShardPlace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{22}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ShardPlace) GetAt() *LinkMember {
@@ -2577,7 +3447,7 @@ type Scrub struct {
 
 func (x *Scrub) Reset() {
 	*x = Scrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[23]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2589,7 +3459,7 @@ func (x *Scrub) String() string {
 func (*Scrub) ProtoMessage() {}
 
 func (x *Scrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[23]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2602,7 +3472,7 @@ func (x *Scrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrub.ProtoReflect.Descriptor instead.
 func (*Scrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{23}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Scrub) GetEveryS() uint32 {
@@ -2644,7 +3514,7 @@ type ScrubWindow struct {
 
 func (x *ScrubWindow) Reset() {
 	*x = ScrubWindow{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[24]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2656,7 +3526,7 @@ func (x *ScrubWindow) String() string {
 func (*ScrubWindow) ProtoMessage() {}
 
 func (x *ScrubWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[24]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2669,7 +3539,7 @@ func (x *ScrubWindow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubWindow.ProtoReflect.Descriptor instead.
 func (*ScrubWindow) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{24}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ScrubWindow) GetFromS() uint32 {
@@ -2700,7 +3570,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[25]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2712,7 +3582,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[25]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2725,7 +3595,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{25}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Token) GetHash() []byte {
@@ -2783,7 +3653,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[26]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2795,7 +3665,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[26]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2808,7 +3678,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{26}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Access) GetName() string {
@@ -2898,7 +3768,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[27]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2910,7 +3780,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[27]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2923,7 +3793,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{27}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -2994,7 +3864,7 @@ type About struct {
 
 func (x *About) Reset() {
 	*x = About{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[28]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3006,7 +3876,7 @@ func (x *About) String() string {
 func (*About) ProtoMessage() {}
 
 func (x *About) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[28]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3019,7 +3889,7 @@ func (x *About) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use About.ProtoReflect.Descriptor instead.
 func (*About) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{28}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *About) GetType() string {
@@ -3058,7 +3928,7 @@ type GMap struct {
 
 func (x *GMap) Reset() {
 	*x = GMap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[29]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3070,7 +3940,7 @@ func (x *GMap) String() string {
 func (*GMap) ProtoMessage() {}
 
 func (x *GMap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[29]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3083,7 +3953,7 @@ func (x *GMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMap.ProtoReflect.Descriptor instead.
 func (*GMap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{29}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *GMap) GetId() uint32 {
@@ -3155,7 +4025,7 @@ type Family struct {
 
 func (x *Family) Reset() {
 	*x = Family{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[30]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3167,7 +4037,7 @@ func (x *Family) String() string {
 func (*Family) ProtoMessage() {}
 
 func (x *Family) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[30]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3180,7 +4050,7 @@ func (x *Family) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Family.ProtoReflect.Descriptor instead.
 func (*Family) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{30}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Family) GetId() uint32 {
@@ -3276,7 +4146,7 @@ type Epoch struct {
 
 func (x *Epoch) Reset() {
 	*x = Epoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3288,7 +4158,7 @@ func (x *Epoch) String() string {
 func (*Epoch) ProtoMessage() {}
 
 func (x *Epoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3301,7 +4171,7 @@ func (x *Epoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Epoch.ProtoReflect.Descriptor instead.
 func (*Epoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{31}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Epoch) GetId() uint32 {
@@ -3376,7 +4246,7 @@ type Reference struct {
 
 func (x *Reference) Reset() {
 	*x = Reference{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[32]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3388,7 +4258,7 @@ func (x *Reference) String() string {
 func (*Reference) ProtoMessage() {}
 
 func (x *Reference) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[32]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3401,7 +4271,7 @@ func (x *Reference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reference.ProtoReflect.Descriptor instead.
 func (*Reference) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{32}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Reference) GetAt() uint64 {
@@ -3467,7 +4337,7 @@ type AddReference struct {
 
 func (x *AddReference) Reset() {
 	*x = AddReference{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3479,7 +4349,7 @@ func (x *AddReference) String() string {
 func (*AddReference) ProtoMessage() {}
 
 func (x *AddReference) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3492,7 +4362,7 @@ func (x *AddReference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddReference.ProtoReflect.Descriptor instead.
 func (*AddReference) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{33}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *AddReference) GetDisk() []byte {
@@ -3555,7 +4425,7 @@ type DiskSnapshot struct {
 
 func (x *DiskSnapshot) Reset() {
 	*x = DiskSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3567,7 +4437,7 @@ func (x *DiskSnapshot) String() string {
 func (*DiskSnapshot) ProtoMessage() {}
 
 func (x *DiskSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3580,7 +4450,7 @@ func (x *DiskSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSnapshot.ProtoReflect.Descriptor instead.
 func (*DiskSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{34}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *DiskSnapshot) GetDisk() []byte {
@@ -3717,7 +4587,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3729,7 +4599,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3742,7 +4612,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{35}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Schedule) GetName() string {
@@ -3835,7 +4705,7 @@ type Clock struct {
 
 func (x *Clock) Reset() {
 	*x = Clock{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3847,7 +4717,7 @@ func (x *Clock) String() string {
 func (*Clock) ProtoMessage() {}
 
 func (x *Clock) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3860,7 +4730,7 @@ func (x *Clock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Clock.ProtoReflect.Descriptor instead.
 func (*Clock) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{36}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Clock) GetCountMs() int64 {
@@ -3903,7 +4773,7 @@ type Deadline struct {
 
 func (x *Deadline) Reset() {
 	*x = Deadline{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3915,7 +4785,7 @@ func (x *Deadline) String() string {
 func (*Deadline) ProtoMessage() {}
 
 func (x *Deadline) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3928,7 +4798,7 @@ func (x *Deadline) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deadline.ProtoReflect.Descriptor instead.
 func (*Deadline) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{37}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Deadline) GetAtMs() int64 {
@@ -3963,7 +4833,7 @@ type AdvanceClock struct {
 
 func (x *AdvanceClock) Reset() {
 	*x = AdvanceClock{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3975,7 +4845,7 @@ func (x *AdvanceClock) String() string {
 func (*AdvanceClock) ProtoMessage() {}
 
 func (x *AdvanceClock) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3988,7 +4858,7 @@ func (x *AdvanceClock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceClock.ProtoReflect.Descriptor instead.
 func (*AdvanceClock) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{38}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *AdvanceClock) GetSteps() uint64 {
@@ -4017,7 +4887,7 @@ type LockSnapshot struct {
 
 func (x *LockSnapshot) Reset() {
 	*x = LockSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4029,7 +4899,7 @@ func (x *LockSnapshot) String() string {
 func (*LockSnapshot) ProtoMessage() {}
 
 func (x *LockSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4042,7 +4912,7 @@ func (x *LockSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockSnapshot.ProtoReflect.Descriptor instead.
 func (*LockSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{39}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *LockSnapshot) GetDisk() string {
@@ -4076,7 +4946,7 @@ type SetLockLimit struct {
 
 func (x *SetLockLimit) Reset() {
 	*x = SetLockLimit{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4088,7 +4958,7 @@ func (x *SetLockLimit) String() string {
 func (*SetLockLimit) ProtoMessage() {}
 
 func (x *SetLockLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4101,7 +4971,7 @@ func (x *SetLockLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLockLimit.ProtoReflect.Descriptor instead.
 func (*SetLockLimit) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{40}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SetLockLimit) GetLimitS() uint64 {
@@ -4123,7 +4993,7 @@ type PendingSchedule struct {
 
 func (x *PendingSchedule) Reset() {
 	*x = PendingSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4135,7 +5005,7 @@ func (x *PendingSchedule) String() string {
 func (*PendingSchedule) ProtoMessage() {}
 
 func (x *PendingSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4148,7 +5018,7 @@ func (x *PendingSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingSchedule.ProtoReflect.Descriptor instead.
 func (*PendingSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{41}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *PendingSchedule) GetName() string {
@@ -4190,7 +5060,7 @@ type AutoLock struct {
 
 func (x *AutoLock) Reset() {
 	*x = AutoLock{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4202,7 +5072,7 @@ func (x *AutoLock) String() string {
 func (*AutoLock) ProtoMessage() {}
 
 func (x *AutoLock) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4215,7 +5085,7 @@ func (x *AutoLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AutoLock.ProtoReflect.Descriptor instead.
 func (*AutoLock) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{42}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *AutoLock) GetDisk() []byte {
@@ -4291,7 +5161,7 @@ type SetAutoLock struct {
 
 func (x *SetAutoLock) Reset() {
 	*x = SetAutoLock{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4303,7 +5173,7 @@ func (x *SetAutoLock) String() string {
 func (*SetAutoLock) ProtoMessage() {}
 
 func (x *SetAutoLock) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4316,7 +5186,7 @@ func (x *SetAutoLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAutoLock.ProtoReflect.Descriptor instead.
 func (*SetAutoLock) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *SetAutoLock) GetDisk() string {
@@ -4347,7 +5217,7 @@ type RecordRewrites struct {
 
 func (x *RecordRewrites) Reset() {
 	*x = RecordRewrites{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4359,7 +5229,7 @@ func (x *RecordRewrites) String() string {
 func (*RecordRewrites) ProtoMessage() {}
 
 func (x *RecordRewrites) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4372,7 +5242,7 @@ func (x *RecordRewrites) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordRewrites.ProtoReflect.Descriptor instead.
 func (*RecordRewrites) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{44}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RecordRewrites) GetDisk() []byte {
@@ -4427,7 +5297,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4439,7 +5309,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4452,7 +5322,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{45}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Replication) GetDisks() [][]byte {
@@ -4527,7 +5397,7 @@ type Replicated struct {
 
 func (x *Replicated) Reset() {
 	*x = Replicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4539,7 +5409,7 @@ func (x *Replicated) String() string {
 func (*Replicated) ProtoMessage() {}
 
 func (x *Replicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4552,7 +5422,7 @@ func (x *Replicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replicated.ProtoReflect.Descriptor instead.
 func (*Replicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{46}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Replicated) GetSent() []byte {
@@ -4623,7 +5493,7 @@ type BackupStore struct {
 
 func (x *BackupStore) Reset() {
 	*x = BackupStore{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4635,7 +5505,7 @@ func (x *BackupStore) String() string {
 func (*BackupStore) ProtoMessage() {}
 
 func (x *BackupStore) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4648,7 +5518,7 @@ func (x *BackupStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStore.ProtoReflect.Descriptor instead.
 func (*BackupStore) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *BackupStore) GetName() string {
@@ -4732,7 +5602,7 @@ type SetBackupStore struct {
 
 func (x *SetBackupStore) Reset() {
 	*x = SetBackupStore{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4744,7 +5614,7 @@ func (x *SetBackupStore) String() string {
 func (*SetBackupStore) ProtoMessage() {}
 
 func (x *SetBackupStore) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4757,7 +5627,7 @@ func (x *SetBackupStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBackupStore.ProtoReflect.Descriptor instead.
 func (*SetBackupStore) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *SetBackupStore) GetStore() *BackupStore {
@@ -4783,7 +5653,7 @@ type RemoveBackupStore struct {
 
 func (x *RemoveBackupStore) Reset() {
 	*x = RemoveBackupStore{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4795,7 +5665,7 @@ func (x *RemoveBackupStore) String() string {
 func (*RemoveBackupStore) ProtoMessage() {}
 
 func (x *RemoveBackupStore) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4808,7 +5678,7 @@ func (x *RemoveBackupStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBackupStore.ProtoReflect.Descriptor instead.
 func (*RemoveBackupStore) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RemoveBackupStore) GetName() string {
@@ -4839,7 +5709,7 @@ type BackupPlan struct {
 
 func (x *BackupPlan) Reset() {
 	*x = BackupPlan{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4851,7 +5721,7 @@ func (x *BackupPlan) String() string {
 func (*BackupPlan) ProtoMessage() {}
 
 func (x *BackupPlan) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4864,7 +5734,7 @@ func (x *BackupPlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupPlan.ProtoReflect.Descriptor instead.
 func (*BackupPlan) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{50}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *BackupPlan) GetId() []byte {
@@ -4955,7 +5825,7 @@ type BackupResult struct {
 
 func (x *BackupResult) Reset() {
 	*x = BackupResult{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4967,7 +5837,7 @@ func (x *BackupResult) String() string {
 func (*BackupResult) ProtoMessage() {}
 
 func (x *BackupResult) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4980,7 +5850,7 @@ func (x *BackupResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupResult.ProtoReflect.Descriptor instead.
 func (*BackupResult) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{51}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *BackupResult) GetBytes() uint64 {
@@ -5006,7 +5876,7 @@ type RemoveBackupPlan struct {
 
 func (x *RemoveBackupPlan) Reset() {
 	*x = RemoveBackupPlan{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5018,7 +5888,7 @@ func (x *RemoveBackupPlan) String() string {
 func (*RemoveBackupPlan) ProtoMessage() {}
 
 func (x *RemoveBackupPlan) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5031,7 +5901,7 @@ func (x *RemoveBackupPlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBackupPlan.ProtoReflect.Descriptor instead.
 func (*RemoveBackupPlan) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{52}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RemoveBackupPlan) GetId() []byte {
@@ -5053,7 +5923,7 @@ type NoteBackup struct {
 
 func (x *NoteBackup) Reset() {
 	*x = NoteBackup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5065,7 +5935,7 @@ func (x *NoteBackup) String() string {
 func (*NoteBackup) ProtoMessage() {}
 
 func (x *NoteBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5078,7 +5948,7 @@ func (x *NoteBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteBackup.ProtoReflect.Descriptor instead.
 func (*NoteBackup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{53}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *NoteBackup) GetId() []byte {
@@ -5114,7 +5984,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5126,7 +5996,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5139,7 +6009,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{54}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Hold) GetCut() []byte {
@@ -5197,7 +6067,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5209,7 +6079,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5222,7 +6092,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{55}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Disk) GetId() []byte {
@@ -5419,7 +6289,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5431,7 +6301,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5444,7 +6314,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{56}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Limits) GetIops() uint64 {
@@ -5486,7 +6356,7 @@ type DiskCopy struct {
 
 func (x *DiskCopy) Reset() {
 	*x = DiskCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5498,7 +6368,7 @@ func (x *DiskCopy) String() string {
 func (*DiskCopy) ProtoMessage() {}
 
 func (x *DiskCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5511,7 +6381,7 @@ func (x *DiskCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskCopy.ProtoReflect.Descriptor instead.
 func (*DiskCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{57}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *DiskCopy) GetOf() []byte {
@@ -5588,7 +6458,7 @@ type Conversion struct {
 
 func (x *Conversion) Reset() {
 	*x = Conversion{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5600,7 +6470,7 @@ func (x *Conversion) String() string {
 func (*Conversion) ProtoMessage() {}
 
 func (x *Conversion) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5613,7 +6483,7 @@ func (x *Conversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Conversion.ProtoReflect.Descriptor instead.
 func (*Conversion) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Conversion) GetBase() string {
@@ -5641,7 +6511,7 @@ type Lun struct {
 
 func (x *Lun) Reset() {
 	*x = Lun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5653,7 +6523,7 @@ func (x *Lun) String() string {
 func (*Lun) ProtoMessage() {}
 
 func (x *Lun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5666,7 +6536,7 @@ func (x *Lun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lun.ProtoReflect.Descriptor instead.
 func (*Lun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{59}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Lun) GetNumber() uint32 {
@@ -5704,7 +6574,7 @@ type Chap struct {
 
 func (x *Chap) Reset() {
 	*x = Chap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5716,7 +6586,7 @@ func (x *Chap) String() string {
 func (*Chap) ProtoMessage() {}
 
 func (x *Chap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5729,7 +6599,7 @@ func (x *Chap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chap.ProtoReflect.Descriptor instead.
 func (*Chap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Chap) GetUser() string {
@@ -5777,7 +6647,7 @@ type Target struct {
 
 func (x *Target) Reset() {
 	*x = Target{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5789,7 +6659,7 @@ func (x *Target) String() string {
 func (*Target) ProtoMessage() {}
 
 func (x *Target) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5802,7 +6672,7 @@ func (x *Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Target.ProtoReflect.Descriptor instead.
 func (*Target) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Target) GetName() string {
@@ -5878,7 +6748,7 @@ type InitiatorGroup struct {
 
 func (x *InitiatorGroup) Reset() {
 	*x = InitiatorGroup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5890,7 +6760,7 @@ func (x *InitiatorGroup) String() string {
 func (*InitiatorGroup) ProtoMessage() {}
 
 func (x *InitiatorGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5903,7 +6773,7 @@ func (x *InitiatorGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitiatorGroup.ProtoReflect.Descriptor instead.
 func (*InitiatorGroup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *InitiatorGroup) GetName() string {
@@ -5931,7 +6801,7 @@ type ChapUser struct {
 
 func (x *ChapUser) Reset() {
 	*x = ChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5943,7 +6813,7 @@ func (x *ChapUser) String() string {
 func (*ChapUser) ProtoMessage() {}
 
 func (x *ChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5956,7 +6826,7 @@ func (x *ChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChapUser.ProtoReflect.Descriptor instead.
 func (*ChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ChapUser) GetWho() string {
@@ -5986,7 +6856,7 @@ type ChangeGroup struct {
 
 func (x *ChangeGroup) Reset() {
 	*x = ChangeGroup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5998,7 +6868,7 @@ func (x *ChangeGroup) String() string {
 func (*ChangeGroup) ProtoMessage() {}
 
 func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6011,7 +6881,7 @@ func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeGroup.ProtoReflect.Descriptor instead.
 func (*ChangeGroup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ChangeGroup) GetName() string {
@@ -6055,7 +6925,7 @@ type LimitTarget struct {
 
 func (x *LimitTarget) Reset() {
 	*x = LimitTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6067,7 +6937,7 @@ func (x *LimitTarget) String() string {
 func (*LimitTarget) ProtoMessage() {}
 
 func (x *LimitTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6080,7 +6950,7 @@ func (x *LimitTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget.ProtoReflect.Descriptor instead.
 func (*LimitTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *LimitTarget) GetTarget() string {
@@ -6123,7 +6993,7 @@ type MaskLun struct {
 
 func (x *MaskLun) Reset() {
 	*x = MaskLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6135,7 +7005,7 @@ func (x *MaskLun) String() string {
 func (*MaskLun) ProtoMessage() {}
 
 func (x *MaskLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6148,7 +7018,7 @@ func (x *MaskLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MaskLun.ProtoReflect.Descriptor instead.
 func (*MaskLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *MaskLun) GetTarget() string {
@@ -6190,7 +7060,7 @@ type SetChapUser struct {
 
 func (x *SetChapUser) Reset() {
 	*x = SetChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6202,7 +7072,7 @@ func (x *SetChapUser) String() string {
 func (*SetChapUser) ProtoMessage() {}
 
 func (x *SetChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6215,7 +7085,7 @@ func (x *SetChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChapUser.ProtoReflect.Descriptor instead.
 func (*SetChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *SetChapUser) GetTarget() string {
@@ -6252,7 +7122,7 @@ type RenameTarget struct {
 
 func (x *RenameTarget) Reset() {
 	*x = RenameTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6264,7 +7134,7 @@ func (x *RenameTarget) String() string {
 func (*RenameTarget) ProtoMessage() {}
 
 func (x *RenameTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6277,7 +7147,7 @@ func (x *RenameTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameTarget.ProtoReflect.Descriptor instead.
 func (*RenameTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *RenameTarget) GetName() string {
@@ -6325,7 +7195,7 @@ type Reencrypt struct {
 
 func (x *Reencrypt) Reset() {
 	*x = Reencrypt{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6337,7 +7207,7 @@ func (x *Reencrypt) String() string {
 func (*Reencrypt) ProtoMessage() {}
 
 func (x *Reencrypt) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6350,7 +7220,7 @@ func (x *Reencrypt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reencrypt.ProtoReflect.Descriptor instead.
 func (*Reencrypt) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Reencrypt) GetSecrets() []*Reencrypted {
@@ -6373,7 +7243,7 @@ type Reencrypted struct {
 
 func (x *Reencrypted) Reset() {
 	*x = Reencrypted{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6385,7 +7255,7 @@ func (x *Reencrypted) String() string {
 func (*Reencrypted) ProtoMessage() {}
 
 func (x *Reencrypted) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6398,7 +7268,7 @@ func (x *Reencrypted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reencrypted.ProtoReflect.Descriptor instead.
 func (*Reencrypted) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Reencrypted) GetTarget() string {
@@ -6447,7 +7317,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6459,7 +7329,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6472,7 +7342,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Reservation) GetDisk() []byte {
@@ -6508,7 +7378,7 @@ type Retired struct {
 
 func (x *Retired) Reset() {
 	*x = Retired{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6520,7 +7390,7 @@ func (x *Retired) String() string {
 func (*Retired) ProtoMessage() {}
 
 func (x *Retired) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6533,7 +7403,7 @@ func (x *Retired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retired.ProtoReflect.Descriptor instead.
 func (*Retired) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Retired) GetTarget() string {
@@ -6649,6 +7519,14 @@ type Command struct {
 	//	*Command_RequireEncryption
 	//	*Command_SetTimeScale
 	//	*Command_AdvanceTimeScale
+	//	*Command_AddUser
+	//	*Command_ChangeUser
+	//	*Command_RemoveUser
+	//	*Command_CreateLoginLink
+	//	*Command_UseLoginLink
+	//	*Command_SetOpenId
+	//	*Command_SetDestination
+	//	*Command_DropDestination
 	//	*Command_SetTrash
 	//	*Command_ShortenTrash
 	//	*Command_RestoreTrash
@@ -6667,7 +7545,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6679,7 +7557,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6692,7 +7570,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Command) GetKind() isCommand_Kind {
@@ -7494,6 +8372,78 @@ func (x *Command) GetAdvanceTimeScale() *AdvanceTimeScale {
 	return nil
 }
 
+func (x *Command) GetAddUser() *AddUser {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_AddUser); ok {
+			return x.AddUser
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetChangeUser() *ChangeUser {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ChangeUser); ok {
+			return x.ChangeUser
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRemoveUser() *RemoveUser {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_RemoveUser); ok {
+			return x.RemoveUser
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetCreateLoginLink() *CreateLoginLink {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_CreateLoginLink); ok {
+			return x.CreateLoginLink
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetUseLoginLink() *UseLoginLink {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_UseLoginLink); ok {
+			return x.UseLoginLink
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetSetOpenId() *SetOpenID {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SetOpenId); ok {
+			return x.SetOpenId
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetSetDestination() *SetDestination {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SetDestination); ok {
+			return x.SetDestination
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetDropDestination() *DropDestination {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_DropDestination); ok {
+			return x.DropDestination
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetSetTrash() *SetTrash {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_SetTrash); ok {
@@ -7927,6 +8877,38 @@ type Command_AdvanceTimeScale struct {
 	AdvanceTimeScale *AdvanceTimeScale `protobuf:"bytes,331,opt,name=advance_time_scale,json=advanceTimeScale,proto3,oneof"`
 }
 
+type Command_AddUser struct {
+	AddUser *AddUser `protobuf:"bytes,460,opt,name=add_user,json=addUser,proto3,oneof"`
+}
+
+type Command_ChangeUser struct {
+	ChangeUser *ChangeUser `protobuf:"bytes,461,opt,name=change_user,json=changeUser,proto3,oneof"`
+}
+
+type Command_RemoveUser struct {
+	RemoveUser *RemoveUser `protobuf:"bytes,462,opt,name=remove_user,json=removeUser,proto3,oneof"`
+}
+
+type Command_CreateLoginLink struct {
+	CreateLoginLink *CreateLoginLink `protobuf:"bytes,463,opt,name=create_login_link,json=createLoginLink,proto3,oneof"`
+}
+
+type Command_UseLoginLink struct {
+	UseLoginLink *UseLoginLink `protobuf:"bytes,464,opt,name=use_login_link,json=useLoginLink,proto3,oneof"`
+}
+
+type Command_SetOpenId struct {
+	SetOpenId *SetOpenID `protobuf:"bytes,465,opt,name=set_open_id,json=setOpenId,proto3,oneof"`
+}
+
+type Command_SetDestination struct {
+	SetDestination *SetDestination `protobuf:"bytes,466,opt,name=set_destination,json=setDestination,proto3,oneof"`
+}
+
+type Command_DropDestination struct {
+	DropDestination *DropDestination `protobuf:"bytes,467,opt,name=drop_destination,json=dropDestination,proto3,oneof"`
+}
+
 type Command_SetTrash struct {
 	SetTrash *SetTrash `protobuf:"bytes,410,opt,name=set_trash,json=setTrash,proto3,oneof"`
 }
@@ -8131,6 +9113,22 @@ func (*Command_SetTimeScale) isCommand_Kind() {}
 
 func (*Command_AdvanceTimeScale) isCommand_Kind() {}
 
+func (*Command_AddUser) isCommand_Kind() {}
+
+func (*Command_ChangeUser) isCommand_Kind() {}
+
+func (*Command_RemoveUser) isCommand_Kind() {}
+
+func (*Command_CreateLoginLink) isCommand_Kind() {}
+
+func (*Command_UseLoginLink) isCommand_Kind() {}
+
+func (*Command_SetOpenId) isCommand_Kind() {}
+
+func (*Command_SetDestination) isCommand_Kind() {}
+
+func (*Command_DropDestination) isCommand_Kind() {}
+
 func (*Command_SetTrash) isCommand_Kind() {}
 
 func (*Command_ShortenTrash) isCommand_Kind() {}
@@ -8162,7 +9160,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8174,7 +9172,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8187,7 +9185,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Init) GetClusterId() []byte {
@@ -8275,7 +9273,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8287,7 +9285,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8300,7 +9298,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Start) GetNode() uint32 {
@@ -8405,7 +9403,7 @@ type SeenLink struct {
 
 func (x *SeenLink) Reset() {
 	*x = SeenLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8417,7 +9415,7 @@ func (x *SeenLink) String() string {
 func (*SeenLink) ProtoMessage() {}
 
 func (x *SeenLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8430,7 +9428,7 @@ func (x *SeenLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeenLink.ProtoReflect.Descriptor instead.
 func (*SeenLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *SeenLink) GetGmap() uint32 {
@@ -8472,7 +9470,7 @@ type Join struct {
 
 func (x *Join) Reset() {
 	*x = Join{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8484,7 +9482,7 @@ func (x *Join) String() string {
 func (*Join) ProtoMessage() {}
 
 func (x *Join) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8497,7 +9495,7 @@ func (x *Join) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Join.ProtoReflect.Descriptor instead.
 func (*Join) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Join) GetTokenHash() []byte {
@@ -8580,7 +9578,7 @@ type ReplaceNode struct {
 
 func (x *ReplaceNode) Reset() {
 	*x = ReplaceNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8592,7 +9590,7 @@ func (x *ReplaceNode) String() string {
 func (*ReplaceNode) ProtoMessage() {}
 
 func (x *ReplaceNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8605,7 +9603,7 @@ func (x *ReplaceNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceNode.ProtoReflect.Descriptor instead.
 func (*ReplaceNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ReplaceNode) GetName() string {
@@ -8677,7 +9675,7 @@ type FoundBrick struct {
 
 func (x *FoundBrick) Reset() {
 	*x = FoundBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8689,7 +9687,7 @@ func (x *FoundBrick) String() string {
 func (*FoundBrick) ProtoMessage() {}
 
 func (x *FoundBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8702,7 +9700,7 @@ func (x *FoundBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundBrick.ProtoReflect.Descriptor instead.
 func (*FoundBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *FoundBrick) GetId() []byte {
@@ -8743,7 +9741,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8755,7 +9753,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8768,7 +9766,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Leave) GetName() string {
@@ -8791,7 +9789,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8803,7 +9801,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8816,7 +9814,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Confirm) GetNode() uint32 {
@@ -8863,7 +9861,7 @@ type OpenBrick struct {
 
 func (x *OpenBrick) Reset() {
 	*x = OpenBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8875,7 +9873,7 @@ func (x *OpenBrick) String() string {
 func (*OpenBrick) ProtoMessage() {}
 
 func (x *OpenBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8888,7 +9886,7 @@ func (x *OpenBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenBrick.ProtoReflect.Descriptor instead.
 func (*OpenBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *OpenBrick) GetNode() uint32 {
@@ -8952,7 +9950,7 @@ type DrainBrick struct {
 
 func (x *DrainBrick) Reset() {
 	*x = DrainBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8964,7 +9962,7 @@ func (x *DrainBrick) String() string {
 func (*DrainBrick) ProtoMessage() {}
 
 func (x *DrainBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8977,7 +9975,7 @@ func (x *DrainBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrick.ProtoReflect.Descriptor instead.
 func (*DrainBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *DrainBrick) GetNode() string {
@@ -9013,7 +10011,7 @@ type RemoveBrick struct {
 
 func (x *RemoveBrick) Reset() {
 	*x = RemoveBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9025,7 +10023,7 @@ func (x *RemoveBrick) String() string {
 func (*RemoveBrick) ProtoMessage() {}
 
 func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9038,7 +10036,7 @@ func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBrick.ProtoReflect.Descriptor instead.
 func (*RemoveBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *RemoveBrick) GetNode() string {
@@ -9077,7 +10075,7 @@ type ReplaceBrick struct {
 
 func (x *ReplaceBrick) Reset() {
 	*x = ReplaceBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9089,7 +10087,7 @@ func (x *ReplaceBrick) String() string {
 func (*ReplaceBrick) ProtoMessage() {}
 
 func (x *ReplaceBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9102,7 +10100,7 @@ func (x *ReplaceBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceBrick.ProtoReflect.Descriptor instead.
 func (*ReplaceBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ReplaceBrick) GetNode() uint32 {
@@ -9152,7 +10150,7 @@ type BrickResponds struct {
 
 func (x *BrickResponds) Reset() {
 	*x = BrickResponds{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9164,7 +10162,7 @@ func (x *BrickResponds) String() string {
 func (*BrickResponds) ProtoMessage() {}
 
 func (x *BrickResponds) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9177,7 +10175,7 @@ func (x *BrickResponds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickResponds.ProtoReflect.Descriptor instead.
 func (*BrickResponds) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *BrickResponds) GetNode() uint32 {
@@ -9213,7 +10211,7 @@ type Gap struct {
 
 func (x *Gap) Reset() {
 	*x = Gap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9225,7 +10223,7 @@ func (x *Gap) String() string {
 func (*Gap) ProtoMessage() {}
 
 func (x *Gap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9238,7 +10236,7 @@ func (x *Gap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gap.ProtoReflect.Descriptor instead.
 func (*Gap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Gap) GetLinks() []byte {
@@ -9273,7 +10271,7 @@ type AcceptLoss struct {
 
 func (x *AcceptLoss) Reset() {
 	*x = AcceptLoss{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9285,7 +10283,7 @@ func (x *AcceptLoss) String() string {
 func (*AcceptLoss) ProtoMessage() {}
 
 func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9298,7 +10296,7 @@ func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptLoss.ProtoReflect.Descriptor instead.
 func (*AcceptLoss) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *AcceptLoss) GetBricks() []*LinkMember {
@@ -9327,7 +10325,7 @@ type SealsRestored struct {
 
 func (x *SealsRestored) Reset() {
 	*x = SealsRestored{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9339,7 +10337,7 @@ func (x *SealsRestored) String() string {
 func (*SealsRestored) ProtoMessage() {}
 
 func (x *SealsRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9352,7 +10350,7 @@ func (x *SealsRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealsRestored.ProtoReflect.Descriptor instead.
 func (*SealsRestored) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SealsRestored) GetGmap() uint32 {
@@ -9392,7 +10390,7 @@ type LostBlocks struct {
 
 func (x *LostBlocks) Reset() {
 	*x = LostBlocks{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9404,7 +10402,7 @@ func (x *LostBlocks) String() string {
 func (*LostBlocks) ProtoMessage() {}
 
 func (x *LostBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9417,7 +10415,7 @@ func (x *LostBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostBlocks.ProtoReflect.Descriptor instead.
 func (*LostBlocks) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *LostBlocks) GetGmap() uint32 {
@@ -9481,7 +10479,7 @@ type LostPart struct {
 
 func (x *LostPart) Reset() {
 	*x = LostPart{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9493,7 +10491,7 @@ func (x *LostPart) String() string {
 func (*LostPart) ProtoMessage() {}
 
 func (x *LostPart) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9506,7 +10504,7 @@ func (x *LostPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostPart.ProtoReflect.Descriptor instead.
 func (*LostPart) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *LostPart) GetDisk() []byte {
@@ -9549,7 +10547,7 @@ type OverwrittenGap struct {
 
 func (x *OverwrittenGap) Reset() {
 	*x = OverwrittenGap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9561,7 +10559,7 @@ func (x *OverwrittenGap) String() string {
 func (*OverwrittenGap) ProtoMessage() {}
 
 func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9574,7 +10572,7 @@ func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverwrittenGap.ProtoReflect.Descriptor instead.
 func (*OverwrittenGap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *OverwrittenGap) GetDisk() []byte {
@@ -9614,7 +10612,7 @@ type Reopen struct {
 
 func (x *Reopen) Reset() {
 	*x = Reopen{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9626,7 +10624,7 @@ func (x *Reopen) String() string {
 func (*Reopen) ProtoMessage() {}
 
 func (x *Reopen) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9639,7 +10637,7 @@ func (x *Reopen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reopen.ProtoReflect.Descriptor instead.
 func (*Reopen) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Reopen) GetNode() uint32 {
@@ -9697,7 +10695,7 @@ type Reconfigure struct {
 
 func (x *Reconfigure) Reset() {
 	*x = Reconfigure{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9709,7 +10707,7 @@ func (x *Reconfigure) String() string {
 func (*Reconfigure) ProtoMessage() {}
 
 func (x *Reconfigure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9722,7 +10720,7 @@ func (x *Reconfigure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconfigure.ProtoReflect.Descriptor instead.
 func (*Reconfigure) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Reconfigure) GetLinks() []*LinkChange {
@@ -9760,7 +10758,7 @@ type LinkChange struct {
 
 func (x *LinkChange) Reset() {
 	*x = LinkChange{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9772,7 +10770,7 @@ func (x *LinkChange) String() string {
 func (*LinkChange) ProtoMessage() {}
 
 func (x *LinkChange) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9785,7 +10783,7 @@ func (x *LinkChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkChange.ProtoReflect.Descriptor instead.
 func (*LinkChange) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *LinkChange) GetGmap() uint32 {
@@ -9848,7 +10846,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9860,7 +10858,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9873,7 +10871,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Fence) GetGmap() uint32 {
@@ -9939,7 +10937,7 @@ type FenceConfirm struct {
 
 func (x *FenceConfirm) Reset() {
 	*x = FenceConfirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9951,7 +10949,7 @@ func (x *FenceConfirm) String() string {
 func (*FenceConfirm) ProtoMessage() {}
 
 func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9964,7 +10962,7 @@ func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceConfirm.ProtoReflect.Descriptor instead.
 func (*FenceConfirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *FenceConfirm) GetGmap() uint32 {
@@ -10016,7 +11014,7 @@ type Rejoined struct {
 
 func (x *Rejoined) Reset() {
 	*x = Rejoined{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10028,7 +11026,7 @@ func (x *Rejoined) String() string {
 func (*Rejoined) ProtoMessage() {}
 
 func (x *Rejoined) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10041,7 +11039,7 @@ func (x *Rejoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoined.ProtoReflect.Descriptor instead.
 func (*Rejoined) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Rejoined) GetGmap() uint32 {
@@ -10094,7 +11092,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10106,7 +11104,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10119,7 +11117,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -10180,7 +11178,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10192,7 +11190,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10205,7 +11203,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -10266,7 +11264,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10278,7 +11276,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10291,7 +11289,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -10350,7 +11348,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10362,7 +11360,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10375,7 +11373,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *MoveShards) GetGmap() uint32 {
@@ -10429,7 +11427,7 @@ type ShardsChecked struct {
 
 func (x *ShardsChecked) Reset() {
 	*x = ShardsChecked{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10441,7 +11439,7 @@ func (x *ShardsChecked) String() string {
 func (*ShardsChecked) ProtoMessage() {}
 
 func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10454,7 +11452,7 @@ func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
 func (*ShardsChecked) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ShardsChecked) GetGmap() uint32 {
@@ -10516,7 +11514,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10528,7 +11526,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10541,7 +11539,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Freeze) GetFamily() uint32 {
@@ -10564,7 +11562,7 @@ type SetScrub struct {
 
 func (x *SetScrub) Reset() {
 	*x = SetScrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10576,7 +11574,7 @@ func (x *SetScrub) String() string {
 func (*SetScrub) ProtoMessage() {}
 
 func (x *SetScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10589,7 +11587,7 @@ func (x *SetScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
 func (*SetScrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *SetScrub) GetEveryS() uint32 {
@@ -10642,7 +11640,7 @@ type Scrubbed struct {
 
 func (x *Scrubbed) Reset() {
 	*x = Scrubbed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10654,7 +11652,7 @@ func (x *Scrubbed) String() string {
 func (*Scrubbed) ProtoMessage() {}
 
 func (x *Scrubbed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10667,7 +11665,7 @@ func (x *Scrubbed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
 func (*Scrubbed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Scrubbed) GetGmap() uint32 {
@@ -10776,7 +11774,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10788,7 +11786,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10801,7 +11799,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *ScrubFinding) GetKind() ScrubFindingKind {
@@ -10864,7 +11862,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10876,7 +11874,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10889,7 +11887,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Drain) GetName() string {
@@ -10917,7 +11915,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10929,7 +11927,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10942,7 +11940,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Maintain) GetName() string {
@@ -10971,7 +11969,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10983,7 +11981,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10996,7 +11994,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -11036,7 +12034,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11048,7 +12046,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11061,7 +12059,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -11117,7 +12115,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11129,7 +12127,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11142,7 +12140,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -11172,7 +12170,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11184,7 +12182,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11197,7 +12195,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -11240,7 +12238,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11252,7 +12250,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11265,7 +12263,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -11307,7 +12305,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11319,7 +12317,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11332,7 +12330,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -11365,7 +12363,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11377,7 +12375,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11390,7 +12388,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -11409,7 +12407,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11421,7 +12419,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11434,7 +12432,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -11457,7 +12455,7 @@ type ChangeAccess struct {
 
 func (x *ChangeAccess) Reset() {
 	*x = ChangeAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11469,7 +12467,7 @@ func (x *ChangeAccess) String() string {
 func (*ChangeAccess) ProtoMessage() {}
 
 func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11482,7 +12480,7 @@ func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
 func (*ChangeAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *ChangeAccess) GetName() string {
@@ -11527,7 +12525,7 @@ type NoteArrival struct {
 
 func (x *NoteArrival) Reset() {
 	*x = NoteArrival{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11539,7 +12537,7 @@ func (x *NoteArrival) String() string {
 func (*NoteArrival) ProtoMessage() {}
 
 func (x *NoteArrival) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11552,7 +12550,7 @@ func (x *NoteArrival) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteArrival.ProtoReflect.Descriptor instead.
 func (*NoteArrival) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *NoteArrival) GetDisk() string {
@@ -11607,7 +12605,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11619,7 +12617,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11632,7 +12630,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -11706,7 +12704,7 @@ type UpdateNode struct {
 
 func (x *UpdateNode) Reset() {
 	*x = UpdateNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11718,7 +12716,7 @@ func (x *UpdateNode) String() string {
 func (*UpdateNode) ProtoMessage() {}
 
 func (x *UpdateNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11731,7 +12729,7 @@ func (x *UpdateNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNode.ProtoReflect.Descriptor instead.
 func (*UpdateNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *UpdateNode) GetNode() uint32 {
@@ -11793,7 +12791,7 @@ type SetTimeScale struct {
 
 func (x *SetTimeScale) Reset() {
 	*x = SetTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11805,7 +12803,7 @@ func (x *SetTimeScale) String() string {
 func (*SetTimeScale) ProtoMessage() {}
 
 func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11818,7 +12816,7 @@ func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeScale.ProtoReflect.Descriptor instead.
 func (*SetTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *SetTimeScale) GetPermille() uint32 {
@@ -11838,7 +12836,7 @@ type RequireEncryption struct {
 
 func (x *RequireEncryption) Reset() {
 	*x = RequireEncryption{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11850,7 +12848,7 @@ func (x *RequireEncryption) String() string {
 func (*RequireEncryption) ProtoMessage() {}
 
 func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11863,7 +12861,7 @@ func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequireEncryption.ProtoReflect.Descriptor instead.
 func (*RequireEncryption) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *RequireEncryption) GetOff() bool {
@@ -11883,7 +12881,7 @@ type AdvanceTimeScale struct {
 
 func (x *AdvanceTimeScale) Reset() {
 	*x = AdvanceTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11895,7 +12893,7 @@ func (x *AdvanceTimeScale) String() string {
 func (*AdvanceTimeScale) ProtoMessage() {}
 
 func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11908,7 +12906,7 @@ func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceTimeScale.ProtoReflect.Descriptor instead.
 func (*AdvanceTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *AdvanceTimeScale) GetStep() uint64 {
@@ -11928,7 +12926,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11940,7 +12938,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11953,7 +12951,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -11978,7 +12976,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11990,7 +12988,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12003,7 +13001,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *BrickFailed) GetNode() uint32 {
@@ -12064,7 +13062,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12076,7 +13074,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12089,7 +13087,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *BrickSpace) GetNode() uint32 {
@@ -12156,7 +13154,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12168,7 +13166,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12181,7 +13179,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *Note) GetKind() string {
@@ -12260,7 +13258,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12272,7 +13270,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12285,7 +13283,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -12487,7 +13485,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12499,7 +13497,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12512,7 +13510,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -12583,7 +13581,7 @@ type AdvanceConversion struct {
 
 func (x *AdvanceConversion) Reset() {
 	*x = AdvanceConversion{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12595,7 +13593,7 @@ func (x *AdvanceConversion) String() string {
 func (*AdvanceConversion) ProtoMessage() {}
 
 func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12608,7 +13606,7 @@ func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceConversion.ProtoReflect.Descriptor instead.
 func (*AdvanceConversion) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *AdvanceConversion) GetDisk() []byte {
@@ -12642,7 +13640,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12654,7 +13652,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12667,7 +13665,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -12692,7 +13690,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12704,7 +13702,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12717,7 +13715,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -12772,7 +13770,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12784,7 +13782,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12797,7 +13795,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -12873,7 +13871,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12885,7 +13883,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12898,7 +13896,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -12924,7 +13922,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12936,7 +13934,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12949,7 +13947,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -12968,7 +13966,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12980,7 +13978,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12993,7 +13991,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -13015,7 +14013,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13027,7 +14025,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13040,7 +14038,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -13077,7 +14075,7 @@ type MergeEpoch struct {
 
 func (x *MergeEpoch) Reset() {
 	*x = MergeEpoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13089,7 +14087,7 @@ func (x *MergeEpoch) String() string {
 func (*MergeEpoch) ProtoMessage() {}
 
 func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13102,7 +14100,7 @@ func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
 func (*MergeEpoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *MergeEpoch) GetFamily() uint32 {
@@ -13143,7 +14141,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13155,7 +14153,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13168,7 +14166,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -13206,7 +14204,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13218,7 +14216,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13231,7 +14229,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -13336,7 +14334,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13348,7 +14346,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13361,7 +14359,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -13399,7 +14397,7 @@ type Trash struct {
 
 func (x *Trash) Reset() {
 	*x = Trash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13411,7 +14409,7 @@ func (x *Trash) String() string {
 func (*Trash) ProtoMessage() {}
 
 func (x *Trash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13424,7 +14422,7 @@ func (x *Trash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trash.ProtoReflect.Descriptor instead.
 func (*Trash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *Trash) GetKeepS() uint64 {
@@ -13476,7 +14474,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13488,7 +14486,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13501,7 +14499,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *TrashEntry) GetNumber() uint64 {
@@ -13555,7 +14553,7 @@ type SetTrash struct {
 
 func (x *SetTrash) Reset() {
 	*x = SetTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13567,7 +14565,7 @@ func (x *SetTrash) String() string {
 func (*SetTrash) ProtoMessage() {}
 
 func (x *SetTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13580,7 +14578,7 @@ func (x *SetTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTrash.ProtoReflect.Descriptor instead.
 func (*SetTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *SetTrash) GetKeepS() uint64 {
@@ -13599,7 +14597,7 @@ type ShortenTrash struct {
 
 func (x *ShortenTrash) Reset() {
 	*x = ShortenTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13611,7 +14609,7 @@ func (x *ShortenTrash) String() string {
 func (*ShortenTrash) ProtoMessage() {}
 
 func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13624,7 +14622,7 @@ func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenTrash.ProtoReflect.Descriptor instead.
 func (*ShortenTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
 }
 
 type RestoreTrash struct {
@@ -13638,7 +14636,7 @@ type RestoreTrash struct {
 
 func (x *RestoreTrash) Reset() {
 	*x = RestoreTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13650,7 +14648,7 @@ func (x *RestoreTrash) String() string {
 func (*RestoreTrash) ProtoMessage() {}
 
 func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13663,7 +14661,7 @@ func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrash.ProtoReflect.Descriptor instead.
 func (*RestoreTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *RestoreTrash) GetEntry() uint64 {
@@ -13698,7 +14696,7 @@ type EmptyTrash struct {
 
 func (x *EmptyTrash) Reset() {
 	*x = EmptyTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13710,7 +14708,7 @@ func (x *EmptyTrash) String() string {
 func (*EmptyTrash) ProtoMessage() {}
 
 func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13723,7 +14721,7 @@ func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyTrash.ProtoReflect.Descriptor instead.
 func (*EmptyTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *EmptyTrash) GetEntries() []uint64 {
@@ -13758,7 +14756,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13770,7 +14768,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13783,7 +14781,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -13816,7 +14814,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13828,7 +14826,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13841,7 +14839,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -13861,7 +14859,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13873,7 +14871,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13886,7 +14884,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -13920,7 +14918,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13932,7 +14930,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13945,7 +14943,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -14022,7 +15020,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14034,7 +15032,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14047,7 +15045,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -14082,7 +15080,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14094,7 +15092,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14107,7 +15105,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -14143,7 +15141,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14155,7 +15153,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14168,7 +15166,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -14197,7 +15195,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14209,7 +15207,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14222,7 +15220,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -14277,7 +15275,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14289,7 +15287,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14302,7 +15300,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -14498,7 +15496,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14510,7 +15508,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14523,7 +15521,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -14547,7 +15545,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14559,7 +15557,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14572,7 +15570,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -14627,7 +15625,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14639,7 +15637,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14652,7 +15650,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -14721,7 +15719,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14733,7 +15731,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14746,7 +15744,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -14771,7 +15769,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14783,7 +15781,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14796,7 +15794,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -14856,7 +15854,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14868,7 +15866,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14881,7 +15879,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -14936,7 +15934,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14948,7 +15946,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14961,7 +15959,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -14993,7 +15991,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15005,7 +16003,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15018,7 +16016,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -15073,7 +16071,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15085,7 +16083,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15098,7 +16096,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{166}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -15119,7 +16117,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15131,7 +16129,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15144,7 +16142,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{167}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -15170,7 +16168,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15182,7 +16180,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15195,7 +16193,7 @@ func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Texts.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Texts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78, 0}
 }
 
 func (x *LimitTarget_Texts) GetAll() []string {
@@ -15214,7 +16212,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15226,7 +16224,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15239,7 +16237,7 @@ func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Numbers.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Numbers) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65, 1}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78, 1}
 }
 
 func (x *LimitTarget_Numbers) GetAll() []uint32 {
@@ -15283,7 +16281,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12'\n" +
-	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xc4\x12\n" +
+	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xaf\x13\n" +
 	"\x05State\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
@@ -15342,7 +16340,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\bscrubbed\x18\x98\x01 \x03(\v2\x14.petal.meta.ScrubbedR\bscrubbed\x125\n" +
 	"\n" +
 	"deliveries\x18\xaa\x01 \x03(\v2\x14.petal.meta.DeliveryR\n" +
-	"deliveries\x120\n" +
+	"deliveries\x12+\n" +
+	"\x06people\x18\xcc\x03 \x01(\v2\x12.petal.meta.PeopleR\x06people\x12<\n" +
+	"\fdestinations\x18\xcd\x03 \x03(\v2\x17.petal.meta.DestinationR\fdestinations\x120\n" +
 	"\btroubles\x18\x84\x02 \x03(\v2\x13.petal.meta.TroubleR\btroubles\x12(\n" +
 	"\x05trash\x18\x9a\x03 \x01(\v2\x11.petal.meta.TrashR\x05trash\x12*\n" +
 	"\x06guards\x18\x85\x02 \x03(\v2\x11.petal.meta.GuardR\x06guards\x128\n" +
@@ -15357,7 +16357,76 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04node\x18\x04 \x01(\rR\x04node\x12\x18\n" +
 	"\asending\x18\x05 \x01(\bR\asending\x12\x1a\n" +
 	"\bfailures\x18\x06 \x01(\rR\bfailures\x12\x16\n" +
-	"\x06failed\x18\a \x01(\tR\x06failed\"\xcf\x01\n" +
+	"\x06failed\x18\a \x01(\tR\x06failed\"\xd6\x01\n" +
+	"\vDestination\x12\x1a\n" +
+	"\breceiver\x18\x01 \x01(\tR\breceiver\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12-\n" +
+	"\x12encrypted_settings\x18\x03 \x01(\fR\x11encryptedSettings\x12\x14\n" +
+	"\x05after\x18\x04 \x01(\x04R\x05after\x12\x14\n" +
+	"\x05until\x18\x05 \x01(\x04R\x05until\x12\x1d\n" +
+	"\n" +
+	"created_ms\x18\x06 \x01(\x03R\tcreatedMs\x12\x1d\n" +
+	"\n" +
+	"retired_ms\x18\a \x01(\x03R\tretiredMs\"\xa6\x01\n" +
+	"\x0eSetDestination\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12-\n" +
+	"\x12encrypted_settings\x18\x02 \x01(\fR\x11encryptedSettings\x12\x1a\n" +
+	"\breplaces\x18\x03 \x01(\tR\breplaces\x12!\n" +
+	"\fsame_address\x18\x04 \x01(\bR\vsameAddress\x12\x12\n" +
+	"\x04text\x18\x05 \x01(\tR\x04text\"-\n" +
+	"\x0fDropDestination\x12\x1a\n" +
+	"\breceiver\x18\x01 \x01(\tR\breceiver\"\xaf\x01\n" +
+	"\x06People\x12&\n" +
+	"\x05users\x18\x01 \x03(\v2\x10.petal.meta.UserR\x05users\x12+\n" +
+	"\x05links\x18\x02 \x03(\v2\x15.petal.meta.LoginLinkR\x05links\x12.\n" +
+	"\bprovider\x18\x03 \x01(\v2\x12.petal.meta.OpenIDR\bprovider\x12 \n" +
+	"\vrevocations\x18\x04 \x01(\x04R\vrevocations\"\xb1\x01\n" +
+	"\x04User\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04role\x18\x02 \x01(\tR\x04role\x12-\n" +
+	"\x12encrypted_password\x18\x03 \x01(\fR\x11encryptedPassword\x12\x14\n" +
+	"\x05stamp\x18\x04 \x01(\x04R\x05stamp\x12\x1d\n" +
+	"\n" +
+	"created_ms\x18\x05 \x01(\x03R\tcreatedMs\x12\x1d\n" +
+	"\n" +
+	"changed_ms\x18\x06 \x01(\x03R\tchangedMs\">\n" +
+	"\tLoginLink\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x1d\n" +
+	"\n" +
+	"created_ms\x18\x02 \x01(\x03R\tcreatedMs\"\xba\x02\n" +
+	"\x06OpenID\x12\x16\n" +
+	"\x06issuer\x18\x01 \x01(\tR\x06issuer\x12\x1b\n" +
+	"\tclient_id\x18\x02 \x01(\tR\bclientId\x12)\n" +
+	"\x10encrypted_secret\x18\x03 \x01(\fR\x0fencryptedSecret\x12\x0e\n" +
+	"\x02ca\x18\x04 \x01(\fR\x02ca\x12\x16\n" +
+	"\x06scopes\x18\x05 \x03(\tR\x06scopes\x12!\n" +
+	"\fgroups_claim\x18\x06 \x01(\tR\vgroupsClaim\x12!\n" +
+	"\fadmin_groups\x18\a \x03(\tR\vadminGroups\x12'\n" +
+	"\x0foperator_groups\x18\b \x03(\tR\x0eoperatorGroups\x12#\n" +
+	"\rviewer_groups\x18\t \x03(\tR\fviewerGroups\x12\x14\n" +
+	"\x05stamp\x18\n" +
+	" \x01(\x04R\x05stamp\"\x82\x01\n" +
+	"\aAddUser\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04role\x18\x02 \x01(\tR\x04role\x12-\n" +
+	"\x12encrypted_password\x18\x03 \x01(\fR\x11encryptedPassword\x12 \n" +
+	"\vrevocations\x18\x04 \x01(\x04R\vrevocations\"y\n" +
+	"\n" +
+	"ChangeUser\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04role\x18\x02 \x01(\tR\x04role\x12-\n" +
+	"\x12encrypted_password\x18\x03 \x01(\fR\x11encryptedPassword\x12\x14\n" +
+	"\x05stamp\x18\x04 \x01(\x04R\x05stamp\" \n" +
+	"\n" +
+	"RemoveUser\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"%\n" +
+	"\x0fCreateLoginLink\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\fR\x04hash\"\"\n" +
+	"\fUseLoginLink\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\fR\x04hash\"]\n" +
+	"\tSetOpenID\x12.\n" +
+	"\bprovider\x18\x01 \x01(\v2\x12.petal.meta.OpenIDR\bprovider\x12 \n" +
+	"\vrevocations\x18\x02 \x01(\x04R\vrevocations\"\xcf\x01\n" +
 	"\aTrouble\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x12\n" +
@@ -15847,7 +16916,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\x85-\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\x8c1\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -15953,7 +17022,17 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\tset_guard\x18\x85\x02 \x01(\v2\x11.petal.meta.GuardH\x00R\bsetGuard\x12O\n" +
 	"\x12require_encryption\x18\xb8\x03 \x01(\v2\x1d.petal.meta.RequireEncryptionH\x00R\x11requireEncryption\x12A\n" +
 	"\x0eset_time_scale\x18\xca\x02 \x01(\v2\x18.petal.meta.SetTimeScaleH\x00R\fsetTimeScale\x12M\n" +
-	"\x12advance_time_scale\x18\xcb\x02 \x01(\v2\x1c.petal.meta.AdvanceTimeScaleH\x00R\x10advanceTimeScale\x124\n" +
+	"\x12advance_time_scale\x18\xcb\x02 \x01(\v2\x1c.petal.meta.AdvanceTimeScaleH\x00R\x10advanceTimeScale\x121\n" +
+	"\badd_user\x18\xcc\x03 \x01(\v2\x13.petal.meta.AddUserH\x00R\aaddUser\x12:\n" +
+	"\vchange_user\x18\xcd\x03 \x01(\v2\x16.petal.meta.ChangeUserH\x00R\n" +
+	"changeUser\x12:\n" +
+	"\vremove_user\x18\xce\x03 \x01(\v2\x16.petal.meta.RemoveUserH\x00R\n" +
+	"removeUser\x12J\n" +
+	"\x11create_login_link\x18\xcf\x03 \x01(\v2\x1b.petal.meta.CreateLoginLinkH\x00R\x0fcreateLoginLink\x12A\n" +
+	"\x0euse_login_link\x18\xd0\x03 \x01(\v2\x18.petal.meta.UseLoginLinkH\x00R\fuseLoginLink\x128\n" +
+	"\vset_open_id\x18\xd1\x03 \x01(\v2\x15.petal.meta.SetOpenIDH\x00R\tsetOpenId\x12F\n" +
+	"\x0fset_destination\x18\xd2\x03 \x01(\v2\x1a.petal.meta.SetDestinationH\x00R\x0esetDestination\x12I\n" +
+	"\x10drop_destination\x18\xd3\x03 \x01(\v2\x1b.petal.meta.DropDestinationH\x00R\x0fdropDestination\x124\n" +
 	"\tset_trash\x18\x9a\x03 \x01(\v2\x14.petal.meta.SetTrashH\x00R\bsetTrash\x12@\n" +
 	"\rshorten_trash\x18\x9b\x03 \x01(\v2\x18.petal.meta.ShortenTrashH\x00R\fshortenTrash\x12@\n" +
 	"\rrestore_trash\x18\x9c\x03 \x01(\v2\x18.petal.meta.RestoreTrashH\x00R\frestoreTrash\x12:\n" +
@@ -16596,7 +17675,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 170)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 183)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ScrubFindingKind)(0),       // 1: petal.meta.ScrubFindingKind
@@ -16611,403 +17690,430 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*Snapshot)(nil),            // 10: petal.meta.Snapshot
 	(*State)(nil),               // 11: petal.meta.State
 	(*Delivery)(nil),            // 12: petal.meta.Delivery
-	(*Trouble)(nil),             // 13: petal.meta.Trouble
-	(*Guard)(nil),               // 14: petal.meta.Guard
-	(*RenameSnapshot)(nil),      // 15: petal.meta.RenameSnapshot
-	(*Recovered)(nil),           // 16: petal.meta.Recovered
-	(*Former)(nil),              // 17: petal.meta.Former
-	(*Trust)(nil),               // 18: petal.meta.Trust
-	(*NodeKey)(nil),             // 19: petal.meta.NodeKey
-	(*Conf)(nil),                // 20: petal.meta.Conf
-	(*Session)(nil),             // 21: petal.meta.Session
-	(*Node)(nil),                // 22: petal.meta.Node
-	(*Brick)(nil),               // 23: petal.meta.Brick
-	(*Link)(nil),                // 24: petal.meta.Link
-	(*LinkMember)(nil),          // 25: petal.meta.LinkMember
-	(*Shards)(nil),              // 26: petal.meta.Shards
-	(*ShardPlace)(nil),          // 27: petal.meta.ShardPlace
-	(*Scrub)(nil),               // 28: petal.meta.Scrub
-	(*ScrubWindow)(nil),         // 29: petal.meta.ScrubWindow
-	(*Token)(nil),               // 30: petal.meta.Token
-	(*Access)(nil),              // 31: petal.meta.Access
-	(*Event)(nil),               // 32: petal.meta.Event
-	(*About)(nil),               // 33: petal.meta.About
-	(*GMap)(nil),                // 34: petal.meta.GMap
-	(*Family)(nil),              // 35: petal.meta.Family
-	(*Epoch)(nil),               // 36: petal.meta.Epoch
-	(*Reference)(nil),           // 37: petal.meta.Reference
-	(*AddReference)(nil),        // 38: petal.meta.AddReference
-	(*DiskSnapshot)(nil),        // 39: petal.meta.DiskSnapshot
-	(*Schedule)(nil),            // 40: petal.meta.Schedule
-	(*Clock)(nil),               // 41: petal.meta.Clock
-	(*Deadline)(nil),            // 42: petal.meta.Deadline
-	(*AdvanceClock)(nil),        // 43: petal.meta.AdvanceClock
-	(*LockSnapshot)(nil),        // 44: petal.meta.LockSnapshot
-	(*SetLockLimit)(nil),        // 45: petal.meta.SetLockLimit
-	(*PendingSchedule)(nil),     // 46: petal.meta.PendingSchedule
-	(*AutoLock)(nil),            // 47: petal.meta.AutoLock
-	(*SetAutoLock)(nil),         // 48: petal.meta.SetAutoLock
-	(*RecordRewrites)(nil),      // 49: petal.meta.RecordRewrites
-	(*Replication)(nil),         // 50: petal.meta.Replication
-	(*Replicated)(nil),          // 51: petal.meta.Replicated
-	(*BackupStore)(nil),         // 52: petal.meta.BackupStore
-	(*SetBackupStore)(nil),      // 53: petal.meta.SetBackupStore
-	(*RemoveBackupStore)(nil),   // 54: petal.meta.RemoveBackupStore
-	(*BackupPlan)(nil),          // 55: petal.meta.BackupPlan
-	(*BackupResult)(nil),        // 56: petal.meta.BackupResult
-	(*RemoveBackupPlan)(nil),    // 57: petal.meta.RemoveBackupPlan
-	(*NoteBackup)(nil),          // 58: petal.meta.NoteBackup
-	(*Hold)(nil),                // 59: petal.meta.Hold
-	(*Disk)(nil),                // 60: petal.meta.Disk
-	(*Limits)(nil),              // 61: petal.meta.Limits
-	(*DiskCopy)(nil),            // 62: petal.meta.DiskCopy
-	(*Conversion)(nil),          // 63: petal.meta.Conversion
-	(*Lun)(nil),                 // 64: petal.meta.Lun
-	(*Chap)(nil),                // 65: petal.meta.Chap
-	(*Target)(nil),              // 66: petal.meta.Target
-	(*InitiatorGroup)(nil),      // 67: petal.meta.InitiatorGroup
-	(*ChapUser)(nil),            // 68: petal.meta.ChapUser
-	(*ChangeGroup)(nil),         // 69: petal.meta.ChangeGroup
-	(*LimitTarget)(nil),         // 70: petal.meta.LimitTarget
-	(*MaskLun)(nil),             // 71: petal.meta.MaskLun
-	(*SetChapUser)(nil),         // 72: petal.meta.SetChapUser
-	(*RenameTarget)(nil),        // 73: petal.meta.RenameTarget
-	(*Reencrypt)(nil),           // 74: petal.meta.Reencrypt
-	(*Reencrypted)(nil),         // 75: petal.meta.Reencrypted
-	(*Reservation)(nil),         // 76: petal.meta.Reservation
-	(*Retired)(nil),             // 77: petal.meta.Retired
-	(*Command)(nil),             // 78: petal.meta.Command
-	(*Init)(nil),                // 79: petal.meta.Init
-	(*Start)(nil),               // 80: petal.meta.Start
-	(*SeenLink)(nil),            // 81: petal.meta.SeenLink
-	(*Join)(nil),                // 82: petal.meta.Join
-	(*ReplaceNode)(nil),         // 83: petal.meta.ReplaceNode
-	(*FoundBrick)(nil),          // 84: petal.meta.FoundBrick
-	(*Leave)(nil),               // 85: petal.meta.Leave
-	(*Confirm)(nil),             // 86: petal.meta.Confirm
-	(*OpenBrick)(nil),           // 87: petal.meta.OpenBrick
-	(*DrainBrick)(nil),          // 88: petal.meta.DrainBrick
-	(*RemoveBrick)(nil),         // 89: petal.meta.RemoveBrick
-	(*ReplaceBrick)(nil),        // 90: petal.meta.ReplaceBrick
-	(*BrickResponds)(nil),       // 91: petal.meta.BrickResponds
-	(*Gap)(nil),                 // 92: petal.meta.Gap
-	(*AcceptLoss)(nil),          // 93: petal.meta.AcceptLoss
-	(*SealsRestored)(nil),       // 94: petal.meta.SealsRestored
-	(*LostBlocks)(nil),          // 95: petal.meta.LostBlocks
-	(*LostPart)(nil),            // 96: petal.meta.LostPart
-	(*OverwrittenGap)(nil),      // 97: petal.meta.OverwrittenGap
-	(*Reopen)(nil),              // 98: petal.meta.Reopen
-	(*Reconfigure)(nil),         // 99: petal.meta.Reconfigure
-	(*LinkChange)(nil),          // 100: petal.meta.LinkChange
-	(*Fence)(nil),               // 101: petal.meta.Fence
-	(*FenceConfirm)(nil),        // 102: petal.meta.FenceConfirm
-	(*Rejoined)(nil),            // 103: petal.meta.Rejoined
-	(*Filled)(nil),              // 104: petal.meta.Filled
-	(*AddMember)(nil),           // 105: petal.meta.AddMember
-	(*DropMember)(nil),          // 106: petal.meta.DropMember
-	(*MoveShards)(nil),          // 107: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 108: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 109: petal.meta.Freeze
-	(*SetScrub)(nil),            // 110: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 111: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 112: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 113: petal.meta.Drain
-	(*Maintain)(nil),            // 114: petal.meta.Maintain
-	(*Rebalance)(nil),           // 115: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 116: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 117: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 118: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 119: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 120: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 121: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 122: petal.meta.RemoveAccess
-	(*ChangeAccess)(nil),        // 123: petal.meta.ChangeAccess
-	(*NoteArrival)(nil),         // 124: petal.meta.NoteArrival
-	(*SetCA)(nil),               // 125: petal.meta.SetCA
-	(*UpdateNode)(nil),          // 126: petal.meta.UpdateNode
-	(*SetTimeScale)(nil),        // 127: petal.meta.SetTimeScale
-	(*RequireEncryption)(nil),   // 128: petal.meta.RequireEncryption
-	(*AdvanceTimeScale)(nil),    // 129: petal.meta.AdvanceTimeScale
-	(*Hosts)(nil),               // 130: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 131: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 132: petal.meta.BrickSpace
-	(*Note)(nil),                // 133: petal.meta.Note
-	(*CreateDisk)(nil),          // 134: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 135: petal.meta.StepCopy
-	(*AdvanceConversion)(nil),   // 136: petal.meta.AdvanceConversion
-	(*ReleaseHold)(nil),         // 137: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 138: petal.meta.Cut
-	(*CutDisk)(nil),             // 139: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 140: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 141: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 142: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 143: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 144: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 145: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 146: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 147: petal.meta.DeleteDisk
-	(*Trash)(nil),               // 148: petal.meta.Trash
-	(*TrashEntry)(nil),          // 149: petal.meta.TrashEntry
-	(*SetTrash)(nil),            // 150: petal.meta.SetTrash
-	(*ShortenTrash)(nil),        // 151: petal.meta.ShortenTrash
-	(*RestoreTrash)(nil),        // 152: petal.meta.RestoreTrash
-	(*EmptyTrash)(nil),          // 153: petal.meta.EmptyTrash
-	(*FamilyFreed)(nil),         // 154: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 155: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 156: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 157: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 158: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 159: petal.meta.SetAcl
-	(*SetChap)(nil),             // 160: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 161: petal.meta.SwapReservation
-	(*Message)(nil),             // 162: petal.meta.Message
-	(*Forgot)(nil),              // 163: petal.meta.Forgot
-	(*Renew)(nil),               // 164: petal.meta.Renew
-	(*Grant)(nil),               // 165: petal.meta.Grant
-	(*Propose)(nil),             // 166: petal.meta.Propose
-	(*Refused)(nil),             // 167: petal.meta.Refused
-	(*Piece)(nil),               // 168: petal.meta.Piece
-	(*PieceAck)(nil),            // 169: petal.meta.PieceAck
-	(*Complaint)(nil),           // 170: petal.meta.Complaint
-	(*Release)(nil),             // 171: petal.meta.Release
-	(*Death)(nil),               // 172: petal.meta.Death
-	(*LimitTarget_Texts)(nil),   // 173: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 174: petal.meta.LimitTarget.Numbers
+	(*Destination)(nil),         // 13: petal.meta.Destination
+	(*SetDestination)(nil),      // 14: petal.meta.SetDestination
+	(*DropDestination)(nil),     // 15: petal.meta.DropDestination
+	(*People)(nil),              // 16: petal.meta.People
+	(*User)(nil),                // 17: petal.meta.User
+	(*LoginLink)(nil),           // 18: petal.meta.LoginLink
+	(*OpenID)(nil),              // 19: petal.meta.OpenID
+	(*AddUser)(nil),             // 20: petal.meta.AddUser
+	(*ChangeUser)(nil),          // 21: petal.meta.ChangeUser
+	(*RemoveUser)(nil),          // 22: petal.meta.RemoveUser
+	(*CreateLoginLink)(nil),     // 23: petal.meta.CreateLoginLink
+	(*UseLoginLink)(nil),        // 24: petal.meta.UseLoginLink
+	(*SetOpenID)(nil),           // 25: petal.meta.SetOpenID
+	(*Trouble)(nil),             // 26: petal.meta.Trouble
+	(*Guard)(nil),               // 27: petal.meta.Guard
+	(*RenameSnapshot)(nil),      // 28: petal.meta.RenameSnapshot
+	(*Recovered)(nil),           // 29: petal.meta.Recovered
+	(*Former)(nil),              // 30: petal.meta.Former
+	(*Trust)(nil),               // 31: petal.meta.Trust
+	(*NodeKey)(nil),             // 32: petal.meta.NodeKey
+	(*Conf)(nil),                // 33: petal.meta.Conf
+	(*Session)(nil),             // 34: petal.meta.Session
+	(*Node)(nil),                // 35: petal.meta.Node
+	(*Brick)(nil),               // 36: petal.meta.Brick
+	(*Link)(nil),                // 37: petal.meta.Link
+	(*LinkMember)(nil),          // 38: petal.meta.LinkMember
+	(*Shards)(nil),              // 39: petal.meta.Shards
+	(*ShardPlace)(nil),          // 40: petal.meta.ShardPlace
+	(*Scrub)(nil),               // 41: petal.meta.Scrub
+	(*ScrubWindow)(nil),         // 42: petal.meta.ScrubWindow
+	(*Token)(nil),               // 43: petal.meta.Token
+	(*Access)(nil),              // 44: petal.meta.Access
+	(*Event)(nil),               // 45: petal.meta.Event
+	(*About)(nil),               // 46: petal.meta.About
+	(*GMap)(nil),                // 47: petal.meta.GMap
+	(*Family)(nil),              // 48: petal.meta.Family
+	(*Epoch)(nil),               // 49: petal.meta.Epoch
+	(*Reference)(nil),           // 50: petal.meta.Reference
+	(*AddReference)(nil),        // 51: petal.meta.AddReference
+	(*DiskSnapshot)(nil),        // 52: petal.meta.DiskSnapshot
+	(*Schedule)(nil),            // 53: petal.meta.Schedule
+	(*Clock)(nil),               // 54: petal.meta.Clock
+	(*Deadline)(nil),            // 55: petal.meta.Deadline
+	(*AdvanceClock)(nil),        // 56: petal.meta.AdvanceClock
+	(*LockSnapshot)(nil),        // 57: petal.meta.LockSnapshot
+	(*SetLockLimit)(nil),        // 58: petal.meta.SetLockLimit
+	(*PendingSchedule)(nil),     // 59: petal.meta.PendingSchedule
+	(*AutoLock)(nil),            // 60: petal.meta.AutoLock
+	(*SetAutoLock)(nil),         // 61: petal.meta.SetAutoLock
+	(*RecordRewrites)(nil),      // 62: petal.meta.RecordRewrites
+	(*Replication)(nil),         // 63: petal.meta.Replication
+	(*Replicated)(nil),          // 64: petal.meta.Replicated
+	(*BackupStore)(nil),         // 65: petal.meta.BackupStore
+	(*SetBackupStore)(nil),      // 66: petal.meta.SetBackupStore
+	(*RemoveBackupStore)(nil),   // 67: petal.meta.RemoveBackupStore
+	(*BackupPlan)(nil),          // 68: petal.meta.BackupPlan
+	(*BackupResult)(nil),        // 69: petal.meta.BackupResult
+	(*RemoveBackupPlan)(nil),    // 70: petal.meta.RemoveBackupPlan
+	(*NoteBackup)(nil),          // 71: petal.meta.NoteBackup
+	(*Hold)(nil),                // 72: petal.meta.Hold
+	(*Disk)(nil),                // 73: petal.meta.Disk
+	(*Limits)(nil),              // 74: petal.meta.Limits
+	(*DiskCopy)(nil),            // 75: petal.meta.DiskCopy
+	(*Conversion)(nil),          // 76: petal.meta.Conversion
+	(*Lun)(nil),                 // 77: petal.meta.Lun
+	(*Chap)(nil),                // 78: petal.meta.Chap
+	(*Target)(nil),              // 79: petal.meta.Target
+	(*InitiatorGroup)(nil),      // 80: petal.meta.InitiatorGroup
+	(*ChapUser)(nil),            // 81: petal.meta.ChapUser
+	(*ChangeGroup)(nil),         // 82: petal.meta.ChangeGroup
+	(*LimitTarget)(nil),         // 83: petal.meta.LimitTarget
+	(*MaskLun)(nil),             // 84: petal.meta.MaskLun
+	(*SetChapUser)(nil),         // 85: petal.meta.SetChapUser
+	(*RenameTarget)(nil),        // 86: petal.meta.RenameTarget
+	(*Reencrypt)(nil),           // 87: petal.meta.Reencrypt
+	(*Reencrypted)(nil),         // 88: petal.meta.Reencrypted
+	(*Reservation)(nil),         // 89: petal.meta.Reservation
+	(*Retired)(nil),             // 90: petal.meta.Retired
+	(*Command)(nil),             // 91: petal.meta.Command
+	(*Init)(nil),                // 92: petal.meta.Init
+	(*Start)(nil),               // 93: petal.meta.Start
+	(*SeenLink)(nil),            // 94: petal.meta.SeenLink
+	(*Join)(nil),                // 95: petal.meta.Join
+	(*ReplaceNode)(nil),         // 96: petal.meta.ReplaceNode
+	(*FoundBrick)(nil),          // 97: petal.meta.FoundBrick
+	(*Leave)(nil),               // 98: petal.meta.Leave
+	(*Confirm)(nil),             // 99: petal.meta.Confirm
+	(*OpenBrick)(nil),           // 100: petal.meta.OpenBrick
+	(*DrainBrick)(nil),          // 101: petal.meta.DrainBrick
+	(*RemoveBrick)(nil),         // 102: petal.meta.RemoveBrick
+	(*ReplaceBrick)(nil),        // 103: petal.meta.ReplaceBrick
+	(*BrickResponds)(nil),       // 104: petal.meta.BrickResponds
+	(*Gap)(nil),                 // 105: petal.meta.Gap
+	(*AcceptLoss)(nil),          // 106: petal.meta.AcceptLoss
+	(*SealsRestored)(nil),       // 107: petal.meta.SealsRestored
+	(*LostBlocks)(nil),          // 108: petal.meta.LostBlocks
+	(*LostPart)(nil),            // 109: petal.meta.LostPart
+	(*OverwrittenGap)(nil),      // 110: petal.meta.OverwrittenGap
+	(*Reopen)(nil),              // 111: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 112: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 113: petal.meta.LinkChange
+	(*Fence)(nil),               // 114: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 115: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 116: petal.meta.Rejoined
+	(*Filled)(nil),              // 117: petal.meta.Filled
+	(*AddMember)(nil),           // 118: petal.meta.AddMember
+	(*DropMember)(nil),          // 119: petal.meta.DropMember
+	(*MoveShards)(nil),          // 120: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 121: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 122: petal.meta.Freeze
+	(*SetScrub)(nil),            // 123: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 124: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 125: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 126: petal.meta.Drain
+	(*Maintain)(nil),            // 127: petal.meta.Maintain
+	(*Rebalance)(nil),           // 128: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 129: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 130: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 131: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 132: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 133: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 134: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 135: petal.meta.RemoveAccess
+	(*ChangeAccess)(nil),        // 136: petal.meta.ChangeAccess
+	(*NoteArrival)(nil),         // 137: petal.meta.NoteArrival
+	(*SetCA)(nil),               // 138: petal.meta.SetCA
+	(*UpdateNode)(nil),          // 139: petal.meta.UpdateNode
+	(*SetTimeScale)(nil),        // 140: petal.meta.SetTimeScale
+	(*RequireEncryption)(nil),   // 141: petal.meta.RequireEncryption
+	(*AdvanceTimeScale)(nil),    // 142: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 143: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 144: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 145: petal.meta.BrickSpace
+	(*Note)(nil),                // 146: petal.meta.Note
+	(*CreateDisk)(nil),          // 147: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 148: petal.meta.StepCopy
+	(*AdvanceConversion)(nil),   // 149: petal.meta.AdvanceConversion
+	(*ReleaseHold)(nil),         // 150: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 151: petal.meta.Cut
+	(*CutDisk)(nil),             // 152: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 153: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 154: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 155: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 156: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 157: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 158: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 159: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 160: petal.meta.DeleteDisk
+	(*Trash)(nil),               // 161: petal.meta.Trash
+	(*TrashEntry)(nil),          // 162: petal.meta.TrashEntry
+	(*SetTrash)(nil),            // 163: petal.meta.SetTrash
+	(*ShortenTrash)(nil),        // 164: petal.meta.ShortenTrash
+	(*RestoreTrash)(nil),        // 165: petal.meta.RestoreTrash
+	(*EmptyTrash)(nil),          // 166: petal.meta.EmptyTrash
+	(*FamilyFreed)(nil),         // 167: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 168: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 169: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 170: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 171: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 172: petal.meta.SetAcl
+	(*SetChap)(nil),             // 173: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 174: petal.meta.SwapReservation
+	(*Message)(nil),             // 175: petal.meta.Message
+	(*Forgot)(nil),              // 176: petal.meta.Forgot
+	(*Renew)(nil),               // 177: petal.meta.Renew
+	(*Grant)(nil),               // 178: petal.meta.Grant
+	(*Propose)(nil),             // 179: petal.meta.Propose
+	(*Refused)(nil),             // 180: petal.meta.Refused
+	(*Piece)(nil),               // 181: petal.meta.Piece
+	(*PieceAck)(nil),            // 182: petal.meta.PieceAck
+	(*Complaint)(nil),           // 183: petal.meta.Complaint
+	(*Release)(nil),             // 184: petal.meta.Release
+	(*Death)(nil),               // 185: petal.meta.Death
+	(*LimitTarget_Texts)(nil),   // 186: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 187: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	6,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
 	7,   // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
 	8,   // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
-	78,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
+	91,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
 	11,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
-	22,  // 5: petal.meta.State.nodes:type_name -> petal.meta.Node
-	34,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
-	35,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
-	60,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
-	66,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
-	65,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
-	76,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
-	77,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
-	24,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
-	20,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
-	21,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
-	30,  // 16: petal.meta.State.tokens:type_name -> petal.meta.Token
-	32,  // 17: petal.meta.State.events:type_name -> petal.meta.Event
-	18,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
-	16,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
-	17,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
-	77,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
-	31,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
-	67,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
-	39,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
-	59,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
-	40,  // 26: petal.meta.State.schedules:type_name -> petal.meta.Schedule
-	41,  // 27: petal.meta.State.clock:type_name -> petal.meta.Clock
-	46,  // 28: petal.meta.State.pending_schedules:type_name -> petal.meta.PendingSchedule
-	47,  // 29: petal.meta.State.auto_locks:type_name -> petal.meta.AutoLock
-	50,  // 30: petal.meta.State.replications:type_name -> petal.meta.Replication
-	52,  // 31: petal.meta.State.backup_stores:type_name -> petal.meta.BackupStore
-	55,  // 32: petal.meta.State.backup_plans:type_name -> petal.meta.BackupPlan
-	26,  // 33: petal.meta.State.shards:type_name -> petal.meta.Shards
-	28,  // 34: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	111, // 35: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	35,  // 5: petal.meta.State.nodes:type_name -> petal.meta.Node
+	47,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
+	48,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
+	73,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
+	79,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
+	78,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
+	89,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
+	90,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
+	37,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
+	33,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
+	34,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
+	43,  // 16: petal.meta.State.tokens:type_name -> petal.meta.Token
+	45,  // 17: petal.meta.State.events:type_name -> petal.meta.Event
+	31,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
+	29,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
+	30,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
+	90,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
+	44,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
+	80,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
+	52,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
+	72,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
+	53,  // 26: petal.meta.State.schedules:type_name -> petal.meta.Schedule
+	54,  // 27: petal.meta.State.clock:type_name -> petal.meta.Clock
+	59,  // 28: petal.meta.State.pending_schedules:type_name -> petal.meta.PendingSchedule
+	60,  // 29: petal.meta.State.auto_locks:type_name -> petal.meta.AutoLock
+	63,  // 30: petal.meta.State.replications:type_name -> petal.meta.Replication
+	65,  // 31: petal.meta.State.backup_stores:type_name -> petal.meta.BackupStore
+	68,  // 32: petal.meta.State.backup_plans:type_name -> petal.meta.BackupPlan
+	39,  // 33: petal.meta.State.shards:type_name -> petal.meta.Shards
+	41,  // 34: petal.meta.State.scrub:type_name -> petal.meta.Scrub
+	124, // 35: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
 	12,  // 36: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
-	13,  // 37: petal.meta.State.troubles:type_name -> petal.meta.Trouble
-	148, // 38: petal.meta.State.trash:type_name -> petal.meta.Trash
-	14,  // 39: petal.meta.State.guards:type_name -> petal.meta.Guard
-	95,  // 40: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
-	33,  // 41: petal.meta.Trouble.about:type_name -> petal.meta.About
-	66,  // 42: petal.meta.Guard.target:type_name -> petal.meta.Target
-	19,  // 43: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
-	0,   // 44: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
-	23,  // 45: petal.meta.Node.further:type_name -> petal.meta.Brick
-	25,  // 46: petal.meta.Link.members:type_name -> petal.meta.LinkMember
-	27,  // 47: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
-	25,  // 48: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
-	25,  // 49: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
-	29,  // 50: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
-	33,  // 51: petal.meta.Event.about:type_name -> petal.meta.About
-	36,  // 52: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
-	37,  // 53: petal.meta.Epoch.references:type_name -> petal.meta.Reference
-	37,  // 54: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
-	42,  // 55: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
-	92,  // 56: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
-	42,  // 57: petal.meta.DiskSnapshot.expires:type_name -> petal.meta.Deadline
-	40,  // 58: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
-	42,  // 59: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
-	42,  // 60: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
-	42,  // 61: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
-	51,  // 62: petal.meta.Replication.now:type_name -> petal.meta.Replicated
-	52,  // 63: petal.meta.SetBackupStore.store:type_name -> petal.meta.BackupStore
-	51,  // 64: petal.meta.BackupPlan.now:type_name -> petal.meta.Replicated
-	56,  // 65: petal.meta.BackupPlan.last:type_name -> petal.meta.BackupResult
-	51,  // 66: petal.meta.NoteBackup.now:type_name -> petal.meta.Replicated
-	56,  // 67: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
-	62,  // 68: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
-	61,  // 69: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	149, // 70: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
-	92,  // 71: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
-	63,  // 72: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
-	64,  // 73: petal.meta.Target.luns:type_name -> petal.meta.Lun
-	65,  // 74: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	68,  // 75: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	65,  // 76: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	173, // 77: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	174, // 78: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	174, // 79: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
-	68,  // 80: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
-	75,  // 81: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
-	75,  // 82: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
-	79,  // 83: petal.meta.Command.init:type_name -> petal.meta.Init
-	80,  // 84: petal.meta.Command.start:type_name -> petal.meta.Start
-	134, // 85: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	146, // 86: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	147, // 87: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	154, // 88: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	155, // 89: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	156, // 90: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	157, // 91: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	158, // 92: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	159, // 93: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	160, // 94: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	161, // 95: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	82,  // 96: petal.meta.Command.join:type_name -> petal.meta.Join
-	85,  // 97: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	86,  // 98: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	98,  // 99: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	99,  // 100: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	101, // 101: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	102, // 102: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	103, // 103: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	104, // 104: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	116, // 105: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	117, // 106: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	118, // 107: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	120, // 108: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	121, // 109: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	125, // 110: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	126, // 111: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	133, // 112: petal.meta.Command.note:type_name -> petal.meta.Note
-	131, // 113: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	132, // 114: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	105, // 115: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	106, // 116: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	113, // 117: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	115, // 118: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	114, // 119: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	87,  // 120: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	88,  // 121: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	89,  // 122: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	90,  // 123: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
-	91,  // 124: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
-	31,  // 125: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	122, // 126: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	123, // 127: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
-	124, // 128: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
-	59,  // 129: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	137, // 130: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	138, // 131: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	145, // 132: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	144, // 133: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
-	38,  // 134: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
-	40,  // 135: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	141, // 136: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	43,  // 137: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
-	44,  // 138: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
-	45,  // 139: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
-	48,  // 140: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
-	49,  // 141: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
-	50,  // 142: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	142, // 143: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	143, // 144: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	53,  // 145: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
-	54,  // 146: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
-	55,  // 147: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
-	57,  // 148: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
-	58,  // 149: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
-	135, // 150: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	107, // 151: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	108, // 152: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	109, // 153: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	110, // 154: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	111, // 155: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	69,  // 156: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	70,  // 157: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	71,  // 158: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	72,  // 159: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	73,  // 160: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	74,  // 161: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
-	12,  // 162: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
-	93,  // 163: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
-	95,  // 164: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
-	94,  // 165: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
-	13,  // 166: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
-	14,  // 167: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	128, // 168: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
-	127, // 169: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	129, // 170: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
-	150, // 171: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
-	151, // 172: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
-	152, // 173: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
-	153, // 174: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
-	15,  // 175: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	83,  // 176: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	136, // 177: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
-	0,   // 178: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	81,  // 179: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 180: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	82,  // 181: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	84,  // 182: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	81,  // 183: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	25,  // 184: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	96,  // 185: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	97,  // 186: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	98,  // 187: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	100, // 188: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	101, // 189: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	102, // 190: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	103, // 191: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	104, // 192: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	105, // 193: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	106, // 194: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	25,  // 195: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	107, // 196: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	29,  // 197: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	112, // 198: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	1,   // 199: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	119, // 200: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	19,  // 201: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	130, // 202: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	81,  // 203: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	33,  // 204: petal.meta.Note.about:type_name -> petal.meta.About
-	3,   // 205: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	14,  // 206: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	139, // 207: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	140, // 208: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 209: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	51,  // 210: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	61,  // 211: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	42,  // 212: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
-	42,  // 213: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
-	4,   // 214: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
-	3,   // 215: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	14,  // 216: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	65,  // 217: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	164, // 218: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	165, // 219: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	166, // 220: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	167, // 221: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	168, // 222: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	169, // 223: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	170, // 224: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	171, // 225: petal.meta.Message.release:type_name -> petal.meta.Release
-	172, // 226: petal.meta.Message.death:type_name -> petal.meta.Death
-	163, // 227: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	228, // [228:228] is the sub-list for method output_type
-	228, // [228:228] is the sub-list for method input_type
-	228, // [228:228] is the sub-list for extension type_name
-	228, // [228:228] is the sub-list for extension extendee
-	0,   // [0:228] is the sub-list for field type_name
+	16,  // 37: petal.meta.State.people:type_name -> petal.meta.People
+	13,  // 38: petal.meta.State.destinations:type_name -> petal.meta.Destination
+	26,  // 39: petal.meta.State.troubles:type_name -> petal.meta.Trouble
+	161, // 40: petal.meta.State.trash:type_name -> petal.meta.Trash
+	27,  // 41: petal.meta.State.guards:type_name -> petal.meta.Guard
+	108, // 42: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
+	17,  // 43: petal.meta.People.users:type_name -> petal.meta.User
+	18,  // 44: petal.meta.People.links:type_name -> petal.meta.LoginLink
+	19,  // 45: petal.meta.People.provider:type_name -> petal.meta.OpenID
+	19,  // 46: petal.meta.SetOpenID.provider:type_name -> petal.meta.OpenID
+	46,  // 47: petal.meta.Trouble.about:type_name -> petal.meta.About
+	79,  // 48: petal.meta.Guard.target:type_name -> petal.meta.Target
+	32,  // 49: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
+	0,   // 50: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
+	36,  // 51: petal.meta.Node.further:type_name -> petal.meta.Brick
+	38,  // 52: petal.meta.Link.members:type_name -> petal.meta.LinkMember
+	40,  // 53: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
+	38,  // 54: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
+	38,  // 55: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
+	42,  // 56: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
+	46,  // 57: petal.meta.Event.about:type_name -> petal.meta.About
+	49,  // 58: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
+	50,  // 59: petal.meta.Epoch.references:type_name -> petal.meta.Reference
+	50,  // 60: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
+	55,  // 61: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
+	105, // 62: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
+	55,  // 63: petal.meta.DiskSnapshot.expires:type_name -> petal.meta.Deadline
+	53,  // 64: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
+	55,  // 65: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
+	55,  // 66: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
+	55,  // 67: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
+	64,  // 68: petal.meta.Replication.now:type_name -> petal.meta.Replicated
+	65,  // 69: petal.meta.SetBackupStore.store:type_name -> petal.meta.BackupStore
+	64,  // 70: petal.meta.BackupPlan.now:type_name -> petal.meta.Replicated
+	69,  // 71: petal.meta.BackupPlan.last:type_name -> petal.meta.BackupResult
+	64,  // 72: petal.meta.NoteBackup.now:type_name -> petal.meta.Replicated
+	69,  // 73: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
+	75,  // 74: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
+	74,  // 75: petal.meta.Disk.limits:type_name -> petal.meta.Limits
+	162, // 76: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
+	105, // 77: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
+	76,  // 78: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
+	77,  // 79: petal.meta.Target.luns:type_name -> petal.meta.Lun
+	78,  // 80: petal.meta.Target.chap:type_name -> petal.meta.Chap
+	81,  // 81: petal.meta.Target.users:type_name -> petal.meta.ChapUser
+	78,  // 82: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
+	186, // 83: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	187, // 84: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	187, // 85: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	81,  // 86: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
+	88,  // 87: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
+	88,  // 88: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
+	92,  // 89: petal.meta.Command.init:type_name -> petal.meta.Init
+	93,  // 90: petal.meta.Command.start:type_name -> petal.meta.Start
+	147, // 91: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	159, // 92: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	160, // 93: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	167, // 94: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	168, // 95: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	169, // 96: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	170, // 97: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	171, // 98: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	172, // 99: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	173, // 100: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	174, // 101: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	95,  // 102: petal.meta.Command.join:type_name -> petal.meta.Join
+	98,  // 103: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	99,  // 104: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	111, // 105: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	112, // 106: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	114, // 107: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	115, // 108: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	116, // 109: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	117, // 110: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	129, // 111: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	130, // 112: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	131, // 113: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	133, // 114: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	134, // 115: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	138, // 116: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	139, // 117: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	146, // 118: petal.meta.Command.note:type_name -> petal.meta.Note
+	144, // 119: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	145, // 120: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	118, // 121: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	119, // 122: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	126, // 123: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	128, // 124: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	127, // 125: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	100, // 126: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	101, // 127: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	102, // 128: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	103, // 129: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
+	104, // 130: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
+	44,  // 131: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	135, // 132: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	136, // 133: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
+	137, // 134: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
+	72,  // 135: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	150, // 136: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	151, // 137: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	158, // 138: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	157, // 139: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	51,  // 140: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	53,  // 141: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	154, // 142: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	56,  // 143: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
+	57,  // 144: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
+	58,  // 145: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
+	61,  // 146: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
+	62,  // 147: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
+	63,  // 148: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	155, // 149: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	156, // 150: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	66,  // 151: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
+	67,  // 152: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
+	68,  // 153: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
+	70,  // 154: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
+	71,  // 155: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
+	148, // 156: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	120, // 157: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	121, // 158: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	122, // 159: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	123, // 160: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	124, // 161: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	82,  // 162: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	83,  // 163: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	84,  // 164: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	85,  // 165: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	86,  // 166: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	87,  // 167: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
+	12,  // 168: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
+	106, // 169: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
+	108, // 170: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
+	107, // 171: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
+	26,  // 172: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
+	27,  // 173: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
+	141, // 174: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
+	140, // 175: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	142, // 176: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	20,  // 177: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
+	21,  // 178: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
+	22,  // 179: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
+	23,  // 180: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
+	24,  // 181: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
+	25,  // 182: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
+	14,  // 183: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
+	15,  // 184: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
+	163, // 185: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
+	164, // 186: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
+	165, // 187: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
+	166, // 188: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
+	28,  // 189: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	96,  // 190: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	149, // 191: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
+	0,   // 192: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	94,  // 193: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 194: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	95,  // 195: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	97,  // 196: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	94,  // 197: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	38,  // 198: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	109, // 199: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	110, // 200: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	111, // 201: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	113, // 202: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	114, // 203: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	115, // 204: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	116, // 205: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	117, // 206: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	118, // 207: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	119, // 208: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	38,  // 209: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	120, // 210: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	42,  // 211: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	125, // 212: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	1,   // 213: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	132, // 214: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	32,  // 215: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	143, // 216: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	94,  // 217: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	46,  // 218: petal.meta.Note.about:type_name -> petal.meta.About
+	3,   // 219: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	27,  // 220: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	152, // 221: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	153, // 222: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 223: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	64,  // 224: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	74,  // 225: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	55,  // 226: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
+	55,  // 227: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
+	4,   // 228: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
+	3,   // 229: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	27,  // 230: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	78,  // 231: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	177, // 232: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	178, // 233: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	179, // 234: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	180, // 235: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	181, // 236: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	182, // 237: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	183, // 238: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	184, // 239: petal.meta.Message.release:type_name -> petal.meta.Release
+	185, // 240: petal.meta.Message.death:type_name -> petal.meta.Death
+	176, // 241: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	242, // [242:242] is the sub-list for method output_type
+	242, // [242:242] is the sub-list for method input_type
+	242, // [242:242] is the sub-list for extension type_name
+	242, // [242:242] is the sub-list for extension extendee
+	0,   // [0:242] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -17016,8 +18122,8 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		return
 	}
 	file_cluster_meta_metapb_meta_proto_msgTypes[6].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[56].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[73].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[69].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[86].OneofWrappers = []any{
 		(*Command_Init)(nil),
 		(*Command_Start)(nil),
 		(*Command_CreateDisk)(nil),
@@ -17106,6 +18212,14 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_RequireEncryption)(nil),
 		(*Command_SetTimeScale)(nil),
 		(*Command_AdvanceTimeScale)(nil),
+		(*Command_AddUser)(nil),
+		(*Command_ChangeUser)(nil),
+		(*Command_RemoveUser)(nil),
+		(*Command_CreateLoginLink)(nil),
+		(*Command_UseLoginLink)(nil),
+		(*Command_SetOpenId)(nil),
+		(*Command_SetDestination)(nil),
+		(*Command_DropDestination)(nil),
 		(*Command_SetTrash)(nil),
 		(*Command_ShortenTrash)(nil),
 		(*Command_RestoreTrash)(nil),
@@ -17114,15 +18228,15 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_ReplaceNode)(nil),
 		(*Command_AdvanceConversion)(nil),
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[81].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[100].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[101].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[105].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[94].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[113].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[114].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[118].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[121].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[127].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[141].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[157].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[131].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[134].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[140].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[154].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[170].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -17141,7 +18255,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   170,
+			NumMessages:   183,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,125 @@
+package api
+
+import (
+	"context"
+	"net/url"
+	"time"
+)
+
+// UserService manages the people who log in to the dashboard.
+type UserService interface {
+	ListUsers(ctx context.Context) ([]User, error)
+	AddUser(ctx context.Context, u NewUser) (User, error)
+	ChangeUser(ctx context.Context, name string, c UserChange) (User, error)
+	RemoveUser(ctx context.Context, name string) error
+	CreateLoginLink(ctx context.Context) (LoginLink, error)
+
+	OIDCProvider(ctx context.Context) (OIDCProvider, error)
+	SetOIDCProvider(ctx context.Context, c OIDCChange) (OIDCProvider, error)
+	RemoveOIDCProvider(ctx context.Context) error
+}
+
+// User is a person who logs in to the dashboard with a password.
+type User struct {
+	Name    string    `json:"name"`
+	Role    Role      `json:"role" enum:"viewer,operator,admin"`
+	Created time.Time `json:"created"`
+	Changed time.Time `json:"changed" doc:"when the password was set"`
+}
+
+// NewUser is a request to add a user.
+type NewUser struct {
+	Name     string `json:"name" doc:"letters, digits, '-', '_', '.' and '@'; case is ignored"`
+	Role     Role   `json:"role" enum:"viewer,operator,admin"`
+	Password string `json:"password" doc:"12 to 256 characters"`
+}
+
+// UserChange changes the role or the password of a user. An empty field stays as it is.
+type UserChange struct {
+	Role     Role   `json:"role,omitempty" enum:"viewer,operator,admin" doc:"also applies to the user's open logins"`
+	Password string `json:"password,omitempty" doc:"12 to 256 characters; ends the user's logins on all nodes"`
+}
+
+// LoginLink is an address that logs a browser in once, as an admin.
+type LoginLink struct {
+	URL     string    `json:"url" doc:"its fragment is a secret, which works at the dashboard of any node"`
+	Expires time.Time `json:"expires"`
+}
+
+// OIDCProvider describes the OpenID Connect provider. Its Issuer is empty if there is none.
+type OIDCProvider struct {
+	Issuer         string   `json:"issuer,omitempty"`
+	ClientID       string   `json:"client_id,omitempty"`
+	Confidential   bool     `json:"confidential,omitempty" doc:"a client secret is stored"`
+	OwnCA          bool     `json:"own_ca,omitempty" doc:"the provider is verified with stored certificates instead of those of the system"`
+	Scopes         []string `json:"scopes,omitempty"`
+	GroupsClaim    string   `json:"groups_claim,omitempty"`
+	AdminGroups    []string `json:"admin_groups,omitempty"`
+	OperatorGroups []string `json:"operator_groups,omitempty"`
+	ViewerGroups   []string `json:"viewer_groups,omitempty"`
+	RedirectURLs   []string `json:"redirect_urls" doc:"the addresses to register at the provider, one for each node that answers and has a dashboard"`
+}
+
+// OIDCChange configures the OpenID Connect provider. An absent field stays as it is, and an empty list clears it.
+type OIDCChange struct {
+	Issuer         string   `json:"issuer,omitempty" doc:"the provider's HTTPS address, without /.well-known/openid-configuration"`
+	ClientID       string   `json:"client_id,omitempty" doc:"the name of petal at the provider"`
+	ClientSecret   string   `json:"client_secret,omitempty" doc:"must be given again if the issuer or the CA changes"`
+	Public         bool     `json:"public,omitempty" doc:"the client has no secret; deletes a stored one"`
+	AdminGroups    []string `json:"admin_groups,omitzero" doc:"members of these groups get the role admin"`
+	OperatorGroups []string `json:"operator_groups,omitzero" doc:"members of these groups get the role operator"`
+	ViewerGroups   []string `json:"viewer_groups,omitzero" doc:"members of these groups get the role viewer"`
+	GroupsClaim    string   `json:"groups_claim,omitempty" doc:"the claim that lists a person's groups, such as roles or realm_access.roles; default: groups"`
+	Scopes         []string `json:"scopes,omitzero" doc:"the scopes to request besides openid; default: profile, email, and groups if the provider offers it"`
+	CA             []string `json:"ca,omitzero" doc:"the lines of the certificates in PEM that verify the provider; default: those of the system"`
+}
+
+// Users is the client for users and login links.
+type Users struct{ c *Client }
+
+// Users returns the client for users and login links.
+func (c *Client) Users() Users { return Users{c} }
+
+// List returns the users, sorted by name.
+func (u Users) List(ctx context.Context) ([]User, error) {
+	return get[[]User](ctx, u.c, "GET", "/v1/users", nil)
+}
+
+// Add adds a user, who can then log in at every node.
+func (u Users) Add(ctx context.Context, user NewUser) (User, error) {
+	return get[User](ctx, u.c, "POST", "/v1/users", user)
+}
+
+// Change changes the role or the password of a user. On return, it applies to the user's logins on all nodes that have a quorum.
+func (u Users) Change(ctx context.Context, name string, change UserChange) (User, error) {
+	return get[User](ctx, u.c, "PATCH", "/v1/users/"+url.PathEscape(name), change)
+}
+
+// Remove removes a user, and ends the user's logins.
+func (u Users) Remove(ctx context.Context, name string) error {
+	return u.c.call(ctx, "DELETE", "/v1/users/"+url.PathEscape(name), nil, nil)
+}
+
+// Link creates a link that logs in once. It works only on the admin socket of a node that has a dashboard.
+func (u Users) Link(ctx context.Context) (LoginLink, error) {
+	return get[LoginLink](ctx, u.c, "POST", "/v1/login-links", nil)
+}
+
+// OIDC is the client for the settings of OpenID Connect.
+type OIDC struct{ c *Client }
+
+// OIDC returns the client for the settings of OpenID Connect.
+func (c *Client) OIDC() OIDC { return OIDC{c} }
+
+// Show returns the settings, without the client secret.
+func (o OIDC) Show(ctx context.Context) (OIDCProvider, error) {
+	return get[OIDCProvider](ctx, o.c, "GET", "/v1/oidc", nil)
+}
+
+// Set changes the settings. If the issuer or the CA changes, the node first checks that it reaches the provider.
+func (o OIDC) Set(ctx context.Context, change OIDCChange) (OIDCProvider, error) {
+	return get[OIDCProvider](ctx, o.c, "PATCH", "/v1/oidc", change)
+}
+
+// Remove deletes the settings, and ends the logins that came through the provider.
+func (o OIDC) Remove(ctx context.Context) error { return o.c.call(ctx, "DELETE", "/v1/oidc", nil, nil) }

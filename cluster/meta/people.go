@@ -1,0 +1,260 @@
+package meta
+
+import (
+	"bytes"
+	"crypto/subtle"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"petal/cluster/meta/metapb"
+)
+
+// People holds the means by which persons log in to the dashboard: users with passwords, links that log in once,
+// and an OpenID provider. The logins themselves exist only in the memory of a node. A node compares each login
+// with this state at every request, so a change here affects the logins on all nodes.
+type People struct {
+	// OpenID is nil if no provider is configured. The caller must not modify it.
+	OpenID *OpenID
+	// Revocations counts how often all credentials were revoked. A command that admits somebody carries the count
+	// that its proposer has seen, so that a request which is in progress during a revocation has no effect.
+	Revocations uint64
+
+	users table[string, User, byText]
+	links []LoginLink // oldest first; replaced, not modified
+}
+
+// PeopleOf returns the users, the login links and the OpenID provider.
+func PeopleOf(s *State) *People { return &s.people }
+
+// Stamp identifies one version of a password or of a provider. It is the number of the event that recorded that
+// version, so it is never reused.
+type Stamp uint64
+
+// User is a person who logs in with a password.
+type User struct {
+	Name     string
+	Role     string
+	Password []byte // the hash of the password, encrypted for PasswordOwner(Name)
+	Stamp    Stamp
+	Created  time.Time
+	Changed  time.Time // when the password was set
+}
+
+// LoginLink admits its holder once, as an administrator.
+type LoginLink struct {
+	Hash    [32]byte // SHA-256 of the secret
+	Created time.Time
+}
+
+// OpenID describes an OpenID Connect provider, and the roles of its groups.
+type OpenID struct {
+	Issuer      string
+	ClientID    string
+	Secret      []byte // encrypted for OpenIDOwner; empty for a public client
+	CA          []byte // certificates in PEM that verify the provider; empty means those of the system
+	Scopes      []string
+	GroupsClaim string
+	Stamp       Stamp // changes with every setting that affects who a person is, or which groups the person has
+
+	AdminGroups, OperatorGroups, ViewerGroups []string
+}
+
+// The limits for People.
+const (
+	maxPeople      = 256
+	LoginLinkLife  = 15 * time.Minute
+	maxLoginLinks  = 16
+	maxOpenIDBytes = 128 << 10
+)
+
+var userName = regexp.MustCompile(`^[a-z0-9][a-z0-9._@-]{0,62}$`)
+
+// Users returns all users, sorted by name.
+func (p *People) Users() []User { return p.users.values() }
+
+// User returns the user of that name.
+func (p *People) User(name string) (User, bool) { return p.users.find(name) }
+
+// Link returns the unused login link whose secret has the given hash, even if it has expired.
+func (p *People) Link(hash []byte) (LoginLink, bool) {
+	for _, l := range p.links {
+		if subtle.ConstantTimeCompare(l.Hash[:], hash) == 1 {
+			return l, true
+		}
+	}
+	return LoginLink{}, false
+}
+
+// Usable reports whether the link is valid at the time now. A link that was created far in the future comes from a
+// wrong clock, and is not valid.
+func (l LoginLink) Usable(now time.Time) bool { return now.Sub(l.Created).Abs() < LoginLinkLife }
+
+func userThing(name string) string { return fmt.Sprintf("user %q", name) }
+
+func (p *People) checkRevocations(seen uint64) error {
+	if seen != p.Revocations {
+		return refuse(ErrStale, "", "all credentials were revoked while the request was in progress", "repeat the request")
+	}
+	return nil
+}
+
+func addUser(n *State, c *metapb.AddUser) error {
+	_, had := n.people.User(c.Name)
+	switch thing := userThing(c.Name); {
+	case !userName.MatchString(c.Name):
+		return refuse(ErrInvalid, thing, "this is not a valid name for a user",
+			"use 1 to 63 of a-z, 0-9, '-', '_', '.' and '@', beginning with a letter or digit")
+	case c.Role == "" || len(c.Role) > maxRole || len(c.EncryptedPassword) == 0 || len(c.EncryptedPassword) > maxCertificate:
+		return refuse(ErrInvalid, thing, "its role or its password is missing or too long", "")
+	case had:
+		return refuse(ErrExists, thing, "", "choose another name, or give the user a new password with `petal user passwd`")
+	case n.people.users.len() >= maxPeople:
+		return refuse(ErrInUse, "users", fmt.Sprintf("the limit of %d is reached", maxPeople), "remove users, or use OpenID Connect")
+	}
+	if err := n.people.checkRevocations(c.Revocations); err != nil {
+		return err
+	}
+	n.event("user.added", AboutName("user", c.Name), "added user %s with the role %s", c.Name, c.Role)
+	now := unixMs(n.now)
+	n.people.users.set(c.Name, User{Name: c.Name, Role: c.Role, Password: c.EncryptedPassword, Stamp: Stamp(n.nextEvent), Created: now, Changed: now})
+	return nil
+}
+
+func changeUser(n *State, c *metapb.ChangeUser) error {
+	u, had := n.people.User(c.Name)
+	switch thing := userThing(c.Name); {
+	case !had:
+		return refuse(ErrNotFound, thing, "", "see `petal user list`")
+	case len(c.Role) > maxRole || len(c.EncryptedPassword) > maxCertificate:
+		return refuse(ErrInvalid, thing, "its role or its password is too long", "")
+	case c.Stamp != 0 && Stamp(c.Stamp) != u.Stamp:
+		return refuse(ErrStale, thing, "another request has changed its password", "log in with the new password")
+	}
+	if c.Role != "" && c.Role != u.Role {
+		n.event("user.role-changed", AboutName("user", u.Name), "changed the role of user %s from %s to %s", u.Name, u.Role, c.Role)
+		u.Role = c.Role
+	}
+	if len(c.EncryptedPassword) > 0 {
+		n.event("user.password-changed", AboutName("user", u.Name), "changed the password of user %s", u.Name)
+		u.Password, u.Stamp, u.Changed = c.EncryptedPassword, Stamp(n.nextEvent), unixMs(n.now)
+	}
+	n.people.users.set(u.Name, u)
+	return nil
+}
+
+func removeUser(n *State, c *metapb.RemoveUser) error {
+	if _, had := n.people.User(c.Name); !had {
+		return refuse(ErrNotFound, userThing(c.Name), "", "see `petal user list`")
+	}
+	n.people.users.remove(c.Name)
+	n.event("user.removed", AboutName("user", c.Name), "removed user %s", c.Name)
+	return nil
+}
+
+// createLoginLink adds a link. It drops the expired links, and the oldest one if there are too many.
+func createLoginLink(n *State, c *metapb.CreateLoginLink) error {
+	if len(c.Hash) != len(LoginLink{}.Hash) {
+		return refuse(ErrInvalid, "login link", fmt.Sprintf("its hash has an invalid length (%d bytes)", len(c.Hash)), "")
+	}
+	now := unixMs(n.now)
+	links := slices.DeleteFunc(slices.Clone(n.people.links), func(l LoginLink) bool { return !l.Usable(now) })
+	n.people.links = append(links[max(0, len(links)+1-maxLoginLinks):], LoginLink{[32]byte(c.Hash), now})
+	n.event("user.link-created", About{}, "created a link that logs in once as an admin")
+	return nil
+}
+
+func useLoginLink(n *State, c *metapb.UseLoginLink) error {
+	used, found := n.people.Link(c.Hash)
+	if !found || !used.Usable(unixMs(n.now)) {
+		return refuse(ErrNotFound, "", "this link has been used or has expired", "`petal user link` on a node prints a new one")
+	}
+	n.people.links = slices.DeleteFunc(slices.Clone(n.people.links), func(l LoginLink) bool { return l.Hash == used.Hash })
+	n.event("user.link-used", About{}, "a login link was used")
+	return nil
+}
+
+// setOpenID sets or removes the provider. The proposer has checked the settings.
+func setOpenID(n *State, c *metapb.SetOpenID) error {
+	const thing = "OpenID provider"
+	old, x := n.people.OpenID, openIDOf(c.Provider)
+	switch {
+	case x == nil && old == nil:
+		return refuse(ErrNotFound, "", "no OpenID provider is configured", "`petal oidc set` configures one")
+	case x == nil:
+		n.people.OpenID = nil
+		n.event("user.provider-removed", About{}, "removed the OpenID provider %s", old.Issuer)
+		return nil
+	case x.Issuer == "" || x.ClientID == "" || x.size() > maxOpenIDBytes:
+		return refuse(ErrInvalid, thing, "its settings are incomplete or too long", "see `petal oidc set --help`")
+	}
+	if err := n.people.checkRevocations(c.Revocations); err != nil {
+		return err
+	}
+	n.event("user.provider-set", About{}, "people can log in through the OpenID provider %s; groups of admins: %q, of operators: %q, of viewers: %q",
+		x.Issuer, x.AdminGroups, x.OperatorGroups, x.ViewerGroups)
+	x.Stamp = Stamp(n.nextEvent)
+	if old != nil && old.Issuer == x.Issuer && old.ClientID == x.ClientID && old.GroupsClaim == x.GroupsClaim && bytes.Equal(old.CA, x.CA) {
+		x.Stamp = old.Stamp
+	}
+	n.people.OpenID = x
+	return nil
+}
+
+func (x *OpenID) size() int {
+	texts := slices.Concat(x.Scopes, x.AdminGroups, x.OperatorGroups, x.ViewerGroups, []string{x.Issuer, x.ClientID, x.GroupsClaim})
+	return len(strings.Join(texts, " ")) + len(x.Secret) + len(x.CA)
+}
+
+// revoke removes everything that admits a person. A thief may have read the hashes of the passwords, added a user,
+// or named another provider.
+func (p *People) revoke() { *p = People{Revocations: p.Revocations + 1} }
+
+// Encode returns the provider for metapb.SetOpenID.
+func (x *OpenID) Encode() *metapb.OpenID {
+	if x == nil {
+		return nil
+	}
+	return &metapb.OpenID{Issuer: x.Issuer, ClientId: x.ClientID, EncryptedSecret: x.Secret, Ca: x.CA, Scopes: x.Scopes, GroupsClaim: x.GroupsClaim,
+		Stamp: uint64(x.Stamp), AdminGroups: x.AdminGroups, OperatorGroups: x.OperatorGroups, ViewerGroups: x.ViewerGroups}
+}
+
+func openIDOf(p *metapb.OpenID) *OpenID {
+	if p == nil {
+		return nil
+	}
+	return &OpenID{Issuer: p.Issuer, ClientID: p.ClientId, Secret: p.EncryptedSecret, CA: p.Ca, Scopes: p.Scopes, GroupsClaim: p.GroupsClaim,
+		Stamp: Stamp(p.Stamp), AdminGroups: p.AdminGroups, OperatorGroups: p.OperatorGroups, ViewerGroups: p.ViewerGroups}
+}
+
+// encode returns nil if there is nothing to store, as in the states of older releases.
+func (p *People) encode() *metapb.People {
+	if p.OpenID == nil && p.Revocations == 0 && p.users.len()+len(p.links) == 0 {
+		return nil
+	}
+	return &metapb.People{Provider: p.OpenID.Encode(), Revocations: p.Revocations,
+		Users: mapAll(p.Users(), func(u User) *metapb.User {
+			return &metapb.User{Name: u.Name, Role: u.Role, EncryptedPassword: u.Password, Stamp: uint64(u.Stamp),
+				CreatedMs: toMs(u.Created), ChangedMs: toMs(u.Changed)}
+		}),
+		Links: mapAll(p.links, func(l LoginLink) *metapb.LoginLink {
+			return &metapb.LoginLink{Hash: l.Hash[:], CreatedMs: toMs(l.Created)}
+		})}
+}
+
+func (p *People) decode(from *metapb.People) error {
+	p.OpenID, p.Revocations = openIDOf(from.GetProvider()), from.GetRevocations()
+	for _, u := range from.GetUsers() {
+		p.users.set(u.Name, User{Name: u.Name, Role: u.Role, Password: u.EncryptedPassword, Stamp: Stamp(u.Stamp),
+			Created: unixMs(u.CreatedMs), Changed: unixMs(u.ChangedMs)})
+	}
+	for _, l := range from.GetLinks() {
+		if len(l.Hash) != len(LoginLink{}.Hash) {
+			return fmt.Errorf("meta: the hash of a login link has an invalid length (%d bytes)", len(l.Hash))
+		}
+		p.links = append(p.links, LoginLink{[32]byte(l.Hash), unixMs(l.CreatedMs)})
+	}
+	return nil
+}
