@@ -27,6 +27,9 @@ type DiskSpec struct {
 
 	Home placement.NodeID // the node that heads all links of the disk; 0 spreads the disk; ignored for a clone
 
+	// Classes is ignored for a clone. If it is nil, a copy has the classes of its source, and a blank disk has meta.DefaultClass.
+	Classes *placement.Classes
+
 	// FromDisk and FromSnapshot name the snapshot to clone, which then determines Size, BlockSize and Scheme.
 	FromDisk, FromSnapshot string
 
@@ -59,6 +62,9 @@ func (n *Node) CreateDisk(ctx context.Context, spec DiskSpec) (*meta.Disk, error
 		FromDisk: spec.FromDisk, FromSnapshot: spec.FromSnapshot, Acl: spec.ACL, Replica: spec.Replica, Copy: spec.Copy, Replaces: spec.Replaces}
 	cmd.Labels = spec.Labels
 	cmd.WithSnapshots = spec.Replaces && n.State().Supports(meta.Conversions)
+	if c := spec.Classes; c != nil && (*c != placement.Classes{} || n.State().Supports(meta.DriveClasses)) {
+		cmd.Classes = meta.EncodeClasses(*c)
+	}
 	if spec.LUN != nil {
 		cmd.Lun = uint32(*spec.LUN)
 	}

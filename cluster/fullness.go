@@ -69,8 +69,8 @@ func spaceJob(n *Node) job.Job {
 	return job.Job{Name: "capacity", Local: true, Items: items, Every: every, Pause: every / 2, ReportAfter: 60 * every, Scale: n.times}
 }
 
-// spaceItems returns a job item for each brick whose fullness, capacity, path or encryption differs from the cluster
-// state. It also returns an item for each brick whose drive has stopped or resumed responding. As a side
+// spaceItems returns a job item for each brick whose fullness, capacity, path, class or encryption differs from the
+// cluster state. It also returns an item for each brick whose drive has stopped or resumed responding. As a side
 // effect, it updates Node.dataBytes and closes the bricks that have been removed.
 func spaceItems(n *Node) (items []job.Item) {
 	st, s := n.storage.Load(), n.State()
@@ -95,12 +95,13 @@ func spaceItems(n *Node) (items []job.Item) {
 		full := fullness(space.Used, total, known.Full)
 		resized := max(total, known.Capacity)-min(total, known.Capacity) > total/20 // other users of the file system can change the capacity
 		encrypted := encryptionNews(s, placement.Brick{Server: n.self, Number: b.number}, &b.conf.env)
-		if b.Failed() != nil || full == known.Full && !resized && path == known.Path && encrypted == nil {
+		class := b.conf.classNews(s, n.self, b.number)
+		if b.Failed() != nil || full == known.Full && !resized && path == known.Path && encrypted == nil && class == "" {
 			continue
 		}
 		cmd := meta.Command(&metapb.BrickSpace{
 			Node: uint32(n.self), Incarnation: n.incarnation.Load(), Brick: b.number, Path: path, FullPercent: uint32(full), Bytes: total,
-			Encrypted: encrypted,
+			Encrypted: encrypted, Class: class,
 		})
 		name := fmt.Sprintf("the report of free space on brick %s of node %s", path, self.Name)
 		items = append(items, proposalItem(n, fmt.Sprint(b.number), name, cmd))

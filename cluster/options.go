@@ -100,6 +100,10 @@ type BrickOptions struct {
 	Capacity int64  // maximum bytes of data; 0 means as much as the file system holds
 
 	AcceptLoss bool // like Options.AcceptLoss, for this brick only
+
+	// Class is the name of the brick's class. It is applied once, and again whenever it changes. If it is empty, the
+	// brick keeps the class that the cluster state records.
+	Class string
 }
 
 // mapTablesBytes is roughly the memory in which a map buffers changes, in addition to its cache.

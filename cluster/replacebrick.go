@@ -109,7 +109,15 @@ func planDrain(s *meta.State, node *meta.Node, old meta.Brick, to string) (cmds 
 	case old.Encrypted && meta.Barred(s, next):
 		return nil, false, &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("brick %s of node %s", to, node.Name),
 			Why: "it is not encrypted, and the cluster requires encryption", Advice: "remove it with `petal brick remove`, and use an encrypted drive"}
-	case !old.Draining:
+	}
+	class, err := meta.Succeeds(s, node, old, next)
+	if err != nil {
+		return nil, false, err
+	}
+	if class != next.Class {
+		cmds = append(cmds, meta.Command(&metapb.SetBrickClass{Node: node.Name, Brick: next.Number, Class: class.String()}))
+	}
+	if !old.Draining {
 		cmds = append(cmds, meta.Command(&metapb.DrainBrick{Node: node.Name, Brick: old.Number}))
 	}
 	return cmds, false, nil

@@ -61,6 +61,7 @@ type GMap struct {
 	Table    [Buckets]uint16 // link of each bucket
 	Uniform  bool            // the other fields follow from Ring and NumLinks, so Table need not be stored
 	Home     NodeID          // the node that should head all links (see NewAtHome); 0 if the heads are spread
+	Classes  Classes         // zero in a new GMap; its creator may set them before sharing it
 
 	members [][]NodeID // initial nodes of each link; slices of one array that holds Ring and then repeats Ring's first Copies-1 nodes
 }

@@ -22,6 +22,7 @@ type Room struct {
 	Site   string // site of the brick's node
 	Weight uint64 // capacity, in any unit; 0 means unknown, and the planner then uses the mean weight of the other rooms
 	Full   bool   // the brick keeps its copies, but receives no new ones
+	Class  Class
 }
 
 // Copy is a member of a link that holds a copy or is receiving one.
@@ -37,11 +38,13 @@ type Holding struct {
 	Have   []Copy
 	Head   Brick
 	Home   NodeID // GMap.Home
+	Class  Class  // the same for all links of a gmap
 }
 
 // Plan returns the bricks that should hold the copies of each link, with the head first. It returns fewer
 // bricks than wanted only if too few nodes have space. A plan meets these conditions, in order of importance:
 //
+//   - Every copy is in a room of its link's class. Each class is planned separately.
 //   - No two copies of a link are on the same node.
 //   - Each room holds its weighted share of the copies, to within one link or 5 %, whichever is more.
 //   - The copies of a link are in different sites, or as few pairs as possible share a site.
@@ -70,6 +73,12 @@ func Plan(rooms []Room, links []Holding) [][]Brick { return plan(rooms, links, f
 func PlanEven(rooms []Room, links []Holding) [][]Brick { return plan(rooms, links, true) }
 
 func plan(rooms []Room, links []Holding, even bool) [][]Brick {
+	return planEachClass(rooms, links, func(l Holding) Class { return l.Class },
+		func(rooms []Room, links []Holding) [][]Brick { return planClass(rooms, links, even) })
+}
+
+// planClass is Plan for rooms and links of one class.
+func planClass(rooms []Room, links []Holding, even bool) [][]Brick {
 	hasHome := func(l Holding) bool { return l.Home != 0 }
 	spread := planSpread(rooms, slices.DeleteFunc(slices.Clone(links), hasHome), even)
 	if len(spread) == len(links) {

@@ -151,7 +151,7 @@ func drawWorld(t *rapid.T) (w world) {
 			bricks = append(bricks, brick)
 			if rapid.IntRange(0, 5).Draw(t, "gone") > 0 {
 				w.rooms = append(w.rooms, Room{brick, site, rapid.SampledFrom([]uint64{0, 1, 1, 1, 2, 5}).Draw(t, "weight"),
-					rapid.IntRange(0, 7).Draw(t, "full") == 7})
+					rapid.IntRange(0, 7).Draw(t, "full") == 7, ""})
 			}
 		}
 	}

@@ -10,6 +10,7 @@ type Sharding struct {
 	Link   LinkID
 	Data   int // number of places that hold data shards and serve reads; they come first in Places
 	Places []ShardHolder
+	Class  Class // the same for all links of a gmap
 }
 
 // ShardHolder is one place of a Sharding.
@@ -29,6 +30,12 @@ type ShardHolder struct {
 //   - Where there is a choice, a data place goes to the brick with the smallest proportion of data places.
 //   - A place stays on its current brick if no node has space for it.
 func PlanShards(rooms []Room, links []Sharding, even bool) [][]Brick {
+	return planEachClass(rooms, links, func(l Sharding) Class { return l.Class },
+		func(rooms []Room, links []Sharding) [][]Brick { return planClassShards(rooms, links, even) })
+}
+
+// planClassShards is PlanShards for rooms and links of one class.
+func planClassShards(rooms []Room, links []Sharding, even bool) [][]Brick {
 	holdings := make([]Holding, len(links))
 	for i, l := range links {
 		holdings[i] = Holding{Link: l.Link, Copies: len(l.Places)}

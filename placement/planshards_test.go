@@ -128,7 +128,7 @@ func TestShardPlanIsKept(t *testing.T) {
 		for s := range NodeID(9) {
 			site := rapid.SampledFrom([]string{"a", "a", "b", "c"}).Draw(t, "site")
 			for b := range rapid.SampledFrom([]uint32{1, 1, 0, 2}).Draw(t, "bricks") {
-				rooms, with[s+1] = append(rooms, Room{Brick{s + 1, b}, site, rapid.Uint64Range(0, 3).Draw(t, "weight"), false}), true
+				rooms, with[s+1] = append(rooms, Room{Brick{s + 1, b}, site, rapid.Uint64Range(0, 3).Draw(t, "weight"), false, ""}), true
 			}
 		}
 		budget := moveShards(newShardings(scheme, 6, 8), PlanShards(rooms, links, false))

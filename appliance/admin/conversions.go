@@ -15,8 +15,8 @@ import (
 	"petal/placement"
 )
 
-// rewrite flattens a clone or changes the scheme or the home of a disk, if c asks for that. It starts a copy of the disk
-// and its snapshots. When the copy is complete, it replaces their data. Asking for the scheme that the disk
+// rewrite flattens a clone or changes the scheme, the classes or the home of a disk, if c asks for that. It starts a copy
+// of the disk and its snapshots. When the copy is complete, it replaces their data. Asking for the scheme that the disk
 // already has normally does nothing. But if an earlier change left some snapshots in an old scheme, rewrite
 // starts a copy that converts them.
 func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) (err error) {
@@ -27,66 +27,81 @@ func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) (err
 			Advice: "`petal disk list` shows the origin of each clone"}
 	}
 	g := gmapOf(s, d)
-	scheme, home := g.Scheme.String(), g.Home
-	if c.Scheme != nil {
-		scheme = a.scheme(ctx, *c.Scheme)
+	if c.Scheme == nil && c.Home == nil && c.Class == nil && c.SealedClass == nil && !c.Flatten {
+		return nil
 	}
+	scheme, classes, err := a.layout(ctx, g, valueOf(c.Scheme), valueOf(c.Class), valueOf(c.SealedClass))
+	if err != nil {
+		return err
+	}
+	to := cluster.DiskSpec{Name: fmt.Sprintf("%s.copy-%x", d.Name[:min(len(d.Name), 50)], d.ID[:3]),
+		FromDisk: d.Name, Copy: true, Replaces: true, Scheme: scheme, Classes: &classes, Home: g.Home}
 	if running := s.CopyOf(d.ID); running != nil && running.Copy.Replaces {
-		return checkSameConversion(s, d, running, c, scheme)
+		return checkSameConversion(s, d, running, c, to)
 	}
 	if c.Home != nil {
-		if home, err = resolveHome(s, d, *c.Home); err != nil {
+		if to.Home, err = resolveHome(s, d, classes.Copies, *c.Home); err != nil {
 			return err
 		}
 	}
 	moving := slices.DeleteFunc(s.Snapshots(d.ID), func(x *meta.Snapshot) bool { return !x.Convertible() || !s.Supports(meta.Conversions) })
 	switch {
-	case scheme != g.Scheme.String() || home != g.Home:
-	case (c.Scheme != nil || c.Home != nil) && !d.Replica && s.CopyOf(d.ID) == nil && len(moving) > 0 && moving[0].Family != d.Family:
+	case scheme != g.Scheme.String() || classes != g.Classes || to.Home != g.Home:
+	case !d.Replica && s.CopyOf(d.ID) == nil && len(moving) > 0 && moving[0].Family != d.Family:
 	case !c.Flatten:
 		return nil
 	}
-	if c.Home == nil && home != 0 && !slices.Contains(s.Destinations(time.Now()), s.Node(home)) {
-		if home, err = resolveHome(s, d, api.AutoHome); err != nil {
+	if c.Home == nil && to.Home != 0 && !slices.Contains(meta.NodesWith(s.Destinations(time.Now()), classes.Copies), s.Node(to.Home)) {
+		if to.Home, err = resolveHome(s, d, classes.Copies, api.AutoHome); err != nil {
 			return err
 		}
-		api.Warn(ctx, fmt.Sprintf("the home of disk %s will be %s, because %s accepts no data", d.Name, s.NameOf(home), s.NameOf(g.Home)))
+		api.Warn(ctx, fmt.Sprintf("the home of disk %s will be %s, because %s accepts no data%s",
+			d.Name, s.NameOf(to.Home), s.NameOf(g.Home), meta.InClass(s, classes.Copies)))
 	}
-	if err := a.checkSnapshotsMove(ctx, s, d, moving, scheme, home); err != nil {
+	if err := a.checkSnapshotsMove(ctx, s, d, moving, to); err != nil {
 		return err
 	}
-	if err := a.checkCopySpace(ctx, d.Name, scheme, home); err != nil {
+	if err := a.checkCopySpace(ctx, d.Name, to); err != nil {
 		return err
 	}
-	_, err = a.node.CreateDisk(ctx, cluster.DiskSpec{Name: fmt.Sprintf("%s.copy-%x", d.Name[:min(len(d.Name), 50)], d.ID[:3]),
-		FromDisk: d.Name, Copy: true, Replaces: true, Scheme: scheme, Home: home})
-	if err := a.commit(ctx, err, "disk rewrite started", "disk", d.Name, "scheme", scheme); err != nil {
+	_, err = a.node.CreateDisk(ctx, to)
+	if err := a.commit(ctx, err, "disk rewrite started", "disk", d.Name, "scheme", scheme, "class", classes.Copies.String()); err != nil {
 		return err
 	}
-	warnUnfitHome(ctx, s, home)
+	warnUnfitHome(ctx, s, to)
 	warnLeftBehind(ctx, s, d, moving)
 	return nil
 }
 
-// checkSameConversion returns an error unless the running copy, which will replace the data of d, has the scheme and the
-// home that c asks for. A command that was interrupted can therefore be repeated. scheme is the resolved c.Scheme.
-func checkSameConversion(s *meta.State, d, running *meta.Disk, c api.DiskChange, scheme string) error {
+func valueOf(text *string) string {
+	if text == nil {
+		return ""
+	}
+	return *text
+}
+
+// checkSameConversion returns an error unless the running copy, which will replace the data of d, has the scheme, the
+// classes and the home that c asks for. A command that was interrupted can therefore be repeated. The argument "to" has
+// the resolved scheme and classes of c.
+func checkSameConversion(s *meta.State, d, running *meta.Disk, c api.DiskChange, to cluster.DiskSpec) error {
 	g, home := gmapOf(s, running), api.NoHome
 	if g.Home != 0 {
 		home = s.NameOf(g.Home)
 	}
 	sameHome := c.Home == nil || cmp.Or(*c.Home, api.NoHome) == home || *c.Home == api.AutoHome && g.Home != 0
-	if sameHome && (c.Scheme == nil || scheme == g.Scheme.String()) {
+	sameClasses := (c.Class == nil || to.Classes.Copies == g.Classes.Copies) && (c.SealedClass == nil || to.Classes.Shards == g.Classes.Shards)
+	if sameHome && sameClasses && (c.Scheme == nil || to.Scheme == g.Scheme.String()) {
 		return nil
 	}
-	return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q is already being converted, to the scheme %s and the home %s", d.Name, g.Scheme, home),
-		Advice: "wait for that conversion, or cancel it: `petal disk delete " + running.Name + "`"}
+	return &api.Error{Kind: api.InUse,
+		Message: fmt.Sprintf("disk %q is already being converted, to the scheme %s%s and the home %s", d.Name, g.Scheme, meta.OnClasses(s, g.Classes), home),
+		Advice:  "wait for that conversion, or cancel it: `petal disk delete " + running.Name + "`"}
 }
 
 // checkSnapshotsMove returns an error if the snapshots of a disk cannot be copied to a scheme, because a
 // snapshot is unreadable or there is not enough space.
-func (a disks) checkSnapshotsMove(ctx context.Context, s *meta.State, d *meta.Disk, moving []*meta.Snapshot, scheme string, home placement.NodeID) error {
-	kind, err := placement.ParseScheme(scheme)
+func (a disks) checkSnapshotsMove(ctx context.Context, s *meta.State, d *meta.Disk, moving []*meta.Snapshot, to cluster.DiskSpec) error {
+	kind, err := placement.ParseScheme(to.Scheme)
 	if err != nil || len(moving) == 0 {
 		return nil // the cluster refuses an invalid scheme
 	}
@@ -99,22 +114,23 @@ func (a disks) checkSnapshotsMove(ctx context.Context, s *meta.State, d *meta.Di
 				Advice: "`petal cluster status` shows how to restore or delete the snapshot"}
 		}
 	}
-	free, err := a.freeSpace(ctx, s, kind, home)
-	if err == nil && stored*uint64(kind.Copies()) > free {
-		return noSpaceForCopy(s, d.Name+" and its snapshots", home, free)
+	free, err := a.freeSpace(ctx, s, kind, to)
+	if err == nil && stored > dataIn(free, kind, *to.Classes) {
+		return noSpaceForCopy(s, d.Name+" and its snapshots", to, free)
 	}
 	return err
 }
 
 // noSpaceForCopy returns the error for a copy that does not fit. free is the result of freeSpace.
-func noSpaceForCopy(s *meta.State, source string, home placement.NodeID, free uint64) error {
+func noSpaceForCopy(s *meta.State, source string, to cluster.DiskSpec, free uint64) error {
 	nodes, advice := "the nodes", "add a node, add a drive"
-	if home != 0 {
-		nodes, advice = "the home "+s.NameOf(home)+" and its partners", "choose another home, add a drive to the fullest of these nodes"
+	if to.Home != 0 {
+		nodes, advice = "the home "+s.NameOf(to.Home)+" and its partners", "choose another home, add a drive to the fullest of these nodes"
 	}
 	return &api.Error{Kind: api.NoSpace,
-		Message: fmt.Sprintf("there is not enough space for a copy of %s: %s have only %s left", source, nodes, phrase.Size(free)),
-		Advice:  advice + " (`petal brick add`), or delete unneeded snapshots or other data"}
+		Message: fmt.Sprintf("there is not enough space for a copy of %s: %s have only %s%s left",
+			source, nodes, phrase.Size(free), meta.InClass(s, to.Classes.Shards)),
+		Advice: advice + " (`petal brick add`), or delete unneeded snapshots or other data"}
 }
 
 // warnLeftBehind warns about the snapshots and clones that keep their scheme when a disk is rewritten.
@@ -143,8 +159,9 @@ func warnLeftBehind(ctx context.Context, s *meta.State, d *meta.Disk, moving []*
 		api.Warn(ctx, fmt.Sprintf("%s of disk %s will keep the old scheme and %s space, %s; the disk cannot be rolled back to %s",
 			phrase.Named("snapshot", left), d.Name, phrase.Pick(len(left), "its", "their"), why, phrase.Pick(len(left), "it", "them")))
 	}
-	kept := "scheme"
-	if g := gmapOf(s, d); g.Home != 0 {
+	g := gmapOf(s, d)
+	kept := "scheme" + meta.OnClasses(s, g.Classes)
+	if g.Home != 0 {
 		kept += " and the home " + s.NameOf(g.Home)
 	}
 	if len(cloned) > 0 {

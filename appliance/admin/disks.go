@@ -54,6 +54,7 @@ func (a disks) describeDisk(state *meta.State, d *meta.Disk, sessions map[string
 	out.Labels = describeLabels(d.Labels)
 	out.From, out.Clone = originOf(state, d)
 	out.Home, out.ActingHome = describeHome(state, d)
+	out.Class, out.SealedClass = describeClasses(gmapOf(state, d).Classes)
 	out.Limits, out.OffloadByMap, out.StoredAccess = describeLimits(d.Limits), d.ByMap, storedRules(a.node, state, d)
 	for _, x := range state.Exports(d.ID) {
 		out.Exports = append(out.Exports, api.Export{Target: x.Target, LUN: x.LUN})
@@ -77,13 +78,9 @@ func exportingTargets(state *meta.State, id meta.ID) []string {
 }
 
 func (a disks) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, error) {
-	d.Scheme = a.scheme(ctx, d.Scheme)
 	spec := cluster.DiskSpec{Name: d.Name, Size: d.Size, BlockSize: d.BlockSize, WriteBack: d.WriteBack, ReadOnly: d.ReadOnly,
-		Scheme: d.Scheme, Target: targetName(d.Target), LUN: d.LUN}
+		Target: targetName(d.Target), LUN: d.LUN}
 	var err error
-	if spec.Home, err = resolveHome(a.node.State(), nil, d.Home); err != nil {
-		return api.Disk{}, err
-	}
 	if spec.Labels, err = storedLabels(d.Labels); err != nil {
 		return api.Disk{}, err
 	}
@@ -107,29 +104,47 @@ func (a disks) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, error) 
 	if !d.NoExport || spec.Target != "" {
 		warnInherited(ctx, d.Name, spec.Guard)
 	}
-	warnUnfitHome(ctx, a.node.State(), spec.Home)
+	warnUnfitHome(ctx, a.node.State(), spec)
 	a.warnAboutExport(ctx, spec.Target, d.Name)
 	return a.Disk(ctx, d.Name)
 }
 
-// setSource fills in the snapshot or disk from which a new disk is cloned or copied.
+// setSource fills in the snapshot or disk from which a new disk is cloned or copied, and where its data goes.
 func (a disks) setSource(ctx context.Context, spec *cluster.DiskSpec, d api.NewDisk) (err error) {
 	if d.From == "" && !d.Copy {
 		spec.BlockSize = cmp.Or(spec.BlockSize, 512)
-		return nil
+		return a.setLayout(ctx, spec, nil, d)
 	}
-	if d.Size != 0 || d.BlockSize != 0 || (d.Scheme != "" || d.Home != "") && !d.Copy {
+	if d.Size != 0 || d.BlockSize != 0 || d.Scheme+d.Home+d.Class+d.SealedClass != "" && !d.Copy {
 		return &api.Error{Kind: api.Invalid,
 			Message: fmt.Sprintf("disk %q: you cannot choose the size or block size of a clone or a copy, "+
-				"or the scheme or home of a clone; they are inherited from the source", d.Name),
+				"or the scheme, class or home of a clone; they are inherited from the source", d.Name),
 			Advice: "omit those options; `petal disk resize` can change the size afterwards"}
 	}
 	if d.Copy {
 		spec.Copy = true
 		spec.FromDisk, spec.FromSnapshot, _ = strings.Cut(d.From, "@")
-		return a.checkCopySpace(ctx, d.From, d.Scheme, spec.Home)
+		s := a.node.State()
+		source := s.Disk(spec.FromDisk)
+		if source == nil {
+			return apierr.NoDisk(spec.FromDisk)
+		}
+		if err := a.setLayout(ctx, spec, gmapOf(s, source), d); err != nil {
+			return err
+		}
+		return a.checkCopySpace(ctx, d.From, *spec)
 	}
 	spec.FromDisk, spec.FromSnapshot, err = api.ParseSnapshot(d.From)
+	return err
+}
+
+// setLayout fills in the scheme, the classes and the home of a new disk. The placement is that of its source, or nil.
+func (a disks) setLayout(ctx context.Context, spec *cluster.DiskSpec, from *placement.GMap, d api.NewDisk) error {
+	scheme, classes, err := a.layout(ctx, from, d.Scheme, d.Class, d.SealedClass)
+	if err == nil {
+		spec.Scheme, spec.Classes = scheme, &classes
+		spec.Home, err = resolveHome(a.node.State(), nil, classes.Copies, d.Home)
+	}
 	return err
 }
 
@@ -306,8 +321,9 @@ func copiedTo(s *meta.State, d *meta.Disk) string {
 	return ""
 }
 
-// checkCopySpace returns an error if the nodes have no space for a copy of a disk or snapshot.
-func (a disks) checkCopySpace(ctx context.Context, from, scheme string, home placement.NodeID) error {
+// checkCopySpace returns an error if the nodes have no space for a copy of a disk or snapshot. The argument "to" has
+// the scheme, the classes and the home of the copy.
+func (a disks) checkCopySpace(ctx context.Context, from string, to cluster.DiskSpec) error {
 	disk, snapshot, _ := strings.Cut(from, "@")
 	s := a.node.State()
 	d := s.Disk(disk)
@@ -317,32 +333,41 @@ func (a disks) checkCopySpace(ctx context.Context, from, scheme string, home pla
 	if snapshot != "" && s.Snapshot(d.ID, snapshot) == nil {
 		return apierr.NoSnapshot(disk, snapshot)
 	}
-	kind, err := placement.ParseScheme(cmp.Or(scheme, gmapOf(s, d).Scheme.String()))
+	kind, err := placement.ParseScheme(to.Scheme)
 	if err != nil {
 		return nil // the cluster refuses an invalid scheme
 	}
-	copies := kind.Copies()
-	free, err := a.freeSpace(ctx, s, kind, home)
+	free, err := a.freeSpace(ctx, s, kind, to)
 	if err != nil {
 		return err
 	}
-	if a.stored(ctx, d.Family)(d.Family, 0)*uint64(copies) <= free { // the size is an upper bound, because it includes snapshots and clones
+	fits := dataIn(free, kind, *to.Classes)
+	if a.stored(ctx, d.Family)(d.Family, 0) <= fits { // the size is an upper bound, because it includes snapshots and clones
 		return nil
 	}
-	if tooLarge, err := transfer.Exceeds(ctx, a.node, disk, snapshot, free/uint64(copies)); !tooLarge {
+	if tooLarge, err := transfer.Exceeds(ctx, a.node, disk, snapshot, fits); !tooLarge {
 		return err
 	}
-	return noSpaceForCopy(s, from, home, free)
+	return noSpaceForCopy(s, from, to, free)
+}
+
+// dataIn returns how many bytes of data a copy can store in the given free space. The data of a parity disk must fit
+// before it is sealed, unless sealing moves it to another class: the copy then waits for sealing to make room.
+func dataIn(free uint64, kind placement.Scheme, classes placement.Classes) uint64 {
+	if k, m := kind.Shards(); k > 0 && classes.Tiered() {
+		return free / uint64(k+m) * uint64(k)
+	}
+	return free / uint64(kind.Copies())
 }
 
 // freeSpace returns how many bytes are available for copying a disk, summed over the nodes that accept new
-// data. If the copy has a home, the space is limited by the fullest of the nodes that would hold it. The
-// space of the trash counts as available, because the trash gives way.
-func (a disks) freeSpace(ctx context.Context, s *meta.State, kind placement.Scheme, home placement.NodeID) (free uint64, err error) {
+// data, in the class in which the data will end up. If the copy has a home, the space is limited by the fullest
+// of the nodes that would hold it. The space of the trash counts as available, because the trash gives way.
+func (a disks) freeSpace(ctx context.Context, s *meta.State, kind placement.Scheme, to cluster.DiskSpec) (free uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 	defer cancel()
-	space := a.node.Copying(ctx)
-	nodes := newDiskNodes(s, time.Now())
+	space := cluster.ClassSpace(ctx, a.node, to.Classes.Shards)
+	nodes := newDiskNodes(s, to.Classes.Shards, time.Now())
 	if len(nodes) < kind.Width() { // the cluster refuses the copy, and its error has the real reason
 		nodes = s.Destinations(time.Now())
 	}
@@ -350,10 +375,10 @@ func (a disks) freeSpace(ctx context.Context, s *meta.State, kind placement.Sche
 		free += usableSpace(space[v.ID])
 	}
 	inTrash := a.api.trash.reclaimable(ctx, s)
-	if home == 0 {
+	if to.Home == 0 {
 		return free + inTrash, nil
 	}
-	holders, err := meta.HomeHolders(s, kind.String(), home, time.Now())
+	holders, err := meta.HomeHolders(s, kind.String(), *to.Classes, to.Home, time.Now())
 	for _, id := range holders {
 		if answer, ok := space[id]; ok {
 			free = min(free, usableSpace(answer)*uint64(kind.Copies()))

@@ -8,19 +8,20 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/cluster/query"
 	"petal/placement"
 )
 
 // resolveHome returns the node that the field Home of a request selects, or 0 for no home. If the request changes a
-// disk, d is that disk.
-func resolveHome(s *meta.State, d *meta.Disk, name string) (placement.NodeID, error) {
+// disk, d is that disk. The class is the one that the disk will have.
+func resolveHome(s *meta.State, d *meta.Disk, class placement.Class, name string) (placement.NodeID, error) {
 	switch v := s.NodeByName(name); {
 	case name == "" || name == api.NoHome:
 		return 0, nil
 	case name == api.AutoHome:
-		if home := meta.AutoHome(s, d, time.Now()); home != 0 {
+		if home := meta.AutoHome(s, d, class, time.Now()); home != 0 {
 			return home, nil
 		}
 		return 0, &api.Error{Kind: api.Invalid, Message: "no node can be the home of the disk, because none accepts data", Advice: "see `petal node list`"}
@@ -31,13 +32,13 @@ func resolveHome(s *meta.State, d *meta.Disk, name string) (placement.NodeID, er
 		Advice: "give a name from `petal node list`, or auto, or none"}
 }
 
-// warnUnfitHome warns if the node that a request has made a home is down or nearly full. home may be 0.
-func warnUnfitHome(ctx context.Context, s *meta.State, home placement.NodeID) {
-	switch v := s.Node(home); {
+// warnUnfitHome warns if a disk was given a home that is down or nearly full.
+func warnUnfitHome(ctx context.Context, s *meta.State, spec cluster.DiskSpec) {
+	switch v := s.Node(spec.Home); {
 	case v == nil:
 	case !v.Down.IsZero():
 		api.Warn(ctx, fmt.Sprintf("the home %s is down: the disk lacks a copy until that node returns, and a stripe cannot be used at all", v.Name))
-	case v.Fullest() >= meta.FullPercent:
+	case v.FullestIn(*spec.Classes) >= meta.FullPercent:
 		api.Warn(ctx, fmt.Sprintf("a brick of the home %s is nearly full, so writes to the disk may soon fail", v.Name))
 	}
 }
@@ -51,10 +52,11 @@ func describeHome(s *meta.State, d *meta.Disk) (home, acting string) {
 	return s.NameOf(g.Home), s.NameOf(meta.ActingHome(s, g))
 }
 
-// homeHolders returns the nodes that accept data and hold a copy of a disk with a home. A node may appear repeatedly.
-func homeHolders(s *meta.State) (nodes []placement.NodeID) {
+// homeHolders returns the nodes that accept data and hold a copy of a disk of the class with a home. A node may
+// appear repeatedly.
+func homeHolders(s *meta.State, class placement.Class) (nodes []placement.NodeID) {
 	for _, g := range s.GMaps() {
-		if g.Home != 0 {
+		if g.Home != 0 && g.Classes.Copies == class {
 			nodes = append(nodes, s.Holders(g.ID)...)
 		}
 	}

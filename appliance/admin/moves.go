@@ -134,8 +134,7 @@ func (a moves) RebalanceNow(ctx context.Context) error {
 
 // checkDrain returns an error if the other nodes are too few or too small to take a node's data.
 func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node) error {
-	destinations := health.DestinationsWithout(s, member, time.Now())
-	if why := health.DrainObstacle(s, member, destinations); why != "" {
+	if why, _ := health.DrainObstacle(s, member, time.Now()); why != "" {
 		advice := "add a node (`petal cluster token`), start a node that is down, " +
 			"or give these disks a scheme that needs fewer nodes (`petal disk set NAME --scheme`)"
 		if !member.Down.IsZero() {
@@ -145,9 +144,14 @@ func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node)
 	}
 	ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 	defer cancel()
-	if why := spaceObstacle(member, destinations, a.node.Copying(ctx), a.api.trash.reclaimable(ctx, s)); why != "" {
-		return &api.Error{Kind: api.NoSpace, Message: fmt.Sprintf("node %q cannot be drained: %s", member.Name, why),
-			Advice: "add space to the other nodes, add a node (`petal cluster token`), or delete or discard unneeded data"}
+	inTrash := a.api.trash.reclaimable(ctx, s)
+	for _, class := range meta.Classes(s) {
+		others := health.DestinationsWithout(s, member, class, time.Now())
+		if why := spaceObstacle(member, others, cluster.ClassSpace(ctx, a.node, class), inTrash); why != "" && len(others) > 0 {
+			return &api.Error{Kind: api.NoSpace,
+				Message: fmt.Sprintf("node %q cannot be drained: %s%s", member.Name, why, meta.OnClasses(s, placement.OneClass(class))),
+				Advice:  "add space to the other nodes, add a node (`petal cluster token`), or delete or discard unneeded data"}
+		}
 	}
 	return nil
 }
@@ -179,7 +183,7 @@ func (a moves) DrainBrick(ctx context.Context, node string, brick uint32, on boo
 	if err != nil {
 		return err
 	}
-	if why := health.BrickDrainObstacle(s, member, brick, time.Now()); on && why != "" {
+	if why, _ := health.BrickDrainObstacle(s, member, brick, time.Now()); on && why != "" {
 		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("brick %d of node %q cannot be drained: %s", brick, member.Name, why),
 			Advice: "first add a drive to the node (`petal brick add`), or add a node (`petal cluster token`)"}
 	}

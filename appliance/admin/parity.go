@@ -114,7 +114,10 @@ func (a parity) Space(ctx context.Context) (out api.Space, _ error) {
 	s := a.node.State()
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		out.Capacity = capacities(newDiskNodes(s, time.Now()), limitByHomes(homeHolders(s), a.node.Copying(ctx)))
+		out.Classes, out.Capacity = a.classSpaces(ctx, s), []api.Capacity{}
+		if at := slices.IndexFunc(out.Classes, func(c api.ClassSpace) bool { return c.Default }); at >= 0 {
+			out.Capacity = out.Classes[at].Capacity
+		}
 	})
 	if slices.ContainsFunc(s.GMaps(), func(g *placement.GMap) bool { return g.Scheme.Seals() }) {
 		out.Parity = &api.Parity{}
@@ -130,9 +133,9 @@ func (a parity) Space(ctx context.Context) (out api.Space, _ error) {
 	return out, err
 }
 
-// newDiskNodes returns the nodes on which the cluster may place a new disk.
-func newDiskNodes(s *meta.State, now time.Time) []*meta.Node {
-	return slices.DeleteFunc(s.Destinations(now), func(v *meta.Node) bool { return !meta.CanEncrypt(s, v) })
+// newDiskNodes returns the nodes on which the cluster may place new data of a class.
+func newDiskNodes(s *meta.State, class placement.Class, now time.Time) []*meta.Node {
+	return slices.DeleteFunc(meta.NodesWith(s.Destinations(now), class), func(v *meta.Node) bool { return !meta.CanEncrypt(s, v, class) })
 }
 
 // capacities returns the usable space under each scheme. It ignores nodes that have not reported their space.
@@ -152,15 +155,6 @@ func capacities(destinations []*meta.Node, space map[placement.NodeID]query.Copy
 	return out
 }
 
-// scheme resolves the requested scheme of a new disk, and sends the notes about it as warnings.
-func (a *core) scheme(ctx context.Context, asked string) string {
-	name, notes := chooseScheme(a.node.State(), asked, time.Now())
-	for _, text := range notes {
-		api.Warn(ctx, text)
-	}
-	return name
-}
-
 // parityFor returns the scheme that "parity" means for a number of nodes. It prefers a scheme that survives
 // two failures to a more compact one that survives only one, provided that the safer scheme takes less space
 // than a mirror.
@@ -175,9 +169,9 @@ func parityFor(nodes int) placement.Scheme {
 
 // chooseScheme replaces the name "parity" by a specific scheme. It also returns notes for the administrator
 // if the cluster is too small for all guarantees of the scheme. It does not check whether the scheme is
-// possible; the cluster refuses one that is not.
-func chooseScheme(s *meta.State, asked string, now time.Time) (name string, notes []string) {
-	nodes := len(newDiskNodes(s, now))
+// possible; the cluster refuses one that is not. The class is that of the sealed data.
+func chooseScheme(s *meta.State, asked string, class placement.Class, now time.Time) (name string, notes []string) {
+	nodes := len(newDiskNodes(s, class, now))
 	kind, _ := placement.ParseScheme(asked)
 	if asked == api.AnyParity {
 		kind = parityFor(nodes)
@@ -187,12 +181,12 @@ func chooseScheme(s *meta.State, asked string, now time.Time) (name string, note
 	}
 	k, m := kind.Shards()
 	if asked == api.AnyParity {
-		notes = append(notes, fmt.Sprintf("with %d nodes, petal chose %v: sealed data takes %g times its size, and survives the loss of %s",
-			nodes, kind, float64(k+m)/float64(k), phrase.Count(m, "node")))
+		notes = append(notes, fmt.Sprintf("with %d nodes%s, petal chose %v: sealed data takes %g times its size, and survives the loss of %s",
+			nodes, meta.InClass(s, class), kind, float64(k+m)/float64(k), phrase.Count(m, "node")))
 	}
 	if nodes == k+m {
-		notes = append(notes, fmt.Sprintf("%v needs all %d nodes; until another node joins, "+
-			"you cannot drain a node, and petal cannot rebuild the shards of a lost node", kind, nodes))
+		notes = append(notes, fmt.Sprintf("%v needs all %d nodes%s; until another node joins, "+
+			"you cannot drain a node, and petal cannot rebuild the shards of a lost node", kind, nodes, meta.InClass(s, class)))
 	}
 	if len(s.Nodes()) <= 2*m {
 		notes = append(notes, fmt.Sprintf("the data survives the loss of %s, "+

@@ -27,11 +27,11 @@ func TestChooseScheme(t *testing.T) {
 		for i, want := range []string{"2+1", "2+1", "2+1", "4+1", "4+2", "4+2", "4+2", "4+2", "8+2"} {
 			nodes := i + 2
 			s := agree(join(fmt.Sprint("n", nodes)))
-			name, notes := chooseScheme(s, "parity", time.Now())
+			name, notes := chooseScheme(s, "parity", "", time.Now())
 			if name != "parity:"+want || !strings.Contains(notes[0], name) {
 				t.Errorf("on %d nodes: %s, %q", nodes, name, notes)
 			}
-			if _, notes = chooseScheme(s, "parity:2+2", time.Now()); nodes == 4 {
+			if _, notes = chooseScheme(s, "parity:2+2", "", time.Now()); nodes == 4 {
 				wantWords(t, notes, "needs all 4 nodes", "add a witness")
 			} else if nodes > 4 && notes != nil {
 				t.Errorf("2+2 on %d nodes: %q", nodes, notes)
@@ -68,7 +68,7 @@ func TestChooseSchemeWithEncryption(t *testing.T) {
 		for node := range uint32(4) {
 			agree(meta.Command(&metapb.Confirm{Node: node + 1, Incarnation: 1, Encrypted: new(true)}))
 		}
-		if name, notes := chooseScheme(agree(meta.Command(&metapb.RequireEncryption{})), "parity", time.Now()); name != "parity:2+1" {
+		if name, notes := chooseScheme(agree(meta.Command(&metapb.RequireEncryption{})), "parity", "", time.Now()); name != "parity:2+1" {
 			t.Errorf("with four encrypted nodes of five: %s, %q", name, notes)
 		}
 	})

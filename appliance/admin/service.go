@@ -58,6 +58,7 @@ type Service struct {
 	audit
 	backups
 	*checkups
+	classes
 	control
 	disks
 	groups
@@ -92,6 +93,7 @@ var _ interface {
 	api.DoctorService
 	api.JobService
 	api.LockService
+	api.ClassService
 	api.MonitorService
 	api.ReplicationService
 	api.SyncService
@@ -103,11 +105,11 @@ func New(c Config) *Service {
 	k := &core{node: c.Node, exports: c.Exports, server: c.Exports.Server(), monitor: c.Monitor,
 		log: c.Log, auditLog: logging.Audit(c.Log), process: c.Process, conf: c.Process.Config()}
 	k.notifier = notify.New(notifiedNode{status{k}}, func() time.Duration { return c.Node.Times().Longest().Lease }, c.Log)
-	k.api = &Service{audit{k}, backups{k}, &checkups{core: k}, control{k}, disks{k}, groups{k}, links{k}, locks{k}, moves{k}, nodes{k},
+	k.api = &Service{audit{k}, backups{k}, &checkups{core: k}, classes{k}, control{k}, disks{k}, groups{k}, links{k}, locks{k}, moves{k}, nodes{k},
 		parity{k}, replications{k}, schedules{k}, scrubs{k}, sessions{k, c.Monitor}, shares{k}, snapshots{k},
 		status{k}, targets{k}, tokens{k}, transfers{k}, trash{k}, k.notifier}
 	k.receiver = &transfer.Receiver{Node: c.Node, Log: c.Log, Publish: k.publish, Cut: k.cutDisks,
-		WithSnapshot: k.withSnapshot, Scheme: k.scheme, Home: resolveHome, DeleteDisk: k.api.DeleteDisk,
+		WithSnapshot: k.withSnapshot, Layout: k.layout, Home: resolveHome, DeleteDisk: k.api.DeleteDisk,
 		CheckUnused: func(ctx context.Context, d *meta.Disk) (bool, error) { return k.checkDiskUnused(ctx, d, harmOfRemoval) }}
 	query.Jobs.Answer(c.Node.Queries(), status{k}.answerJobs)
 	query.Conditions.Answer(c.Node.Queries(), status{k}.answerConditions)

@@ -63,7 +63,10 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 	if err != nil {
 		return api.Disk{}, err
 	}
-	if _, err := resolveHome(a.node.State(), nil, ask.Home); err != nil { // before the data of an earlier attempt is deleted
+	// Check the home and the classes before the data of an earlier attempt is deleted. The empty context
+	// discards the warnings, which would otherwise be repeated when the disk is created.
+	if err := a.api.disks.setLayout(context.Background(), &cluster.DiskSpec{}, nil,
+		api.NewDisk{Scheme: ask.Scheme, Class: ask.Class, SealedClass: ask.SealedClass, Home: ask.Home}); err != nil {
 		return api.Disk{}, err
 	}
 	who := server.CallerOf(ctx)

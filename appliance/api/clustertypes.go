@@ -99,6 +99,9 @@ type NodeBrick struct {
 	Draining  bool `json:"draining,omitempty" doc:"its data is moving to other bricks, and it receives no new data"`
 	Encrypted bool `json:"encrypted" doc:"all its drives are encrypted with dm-crypt; false until all nodes run petal 0.3"`
 	Locked    bool `json:"locked,omitempty" doc:"it is missing because its drive has not been unlocked"`
+
+	Class     string `json:"class,omitempty" doc:"absent for the class default"`
+	Misplaced int    `json:"misplaced,omitempty" doc:"number of its links whose data belongs in another class, and has yet to move there"`
 }
 
 // Moves lists the data that is moving between nodes, or will move.

@@ -41,6 +41,9 @@ type Receive struct {
 	Target string `query:"target" scope:"target" doc:"target for a new disk, created if necessary; default: a new target for the disk"`
 	Force  bool   `query:"force" doc:"change a disk even if initiators use it"`
 
+	Class       string `query:"class" scope:"-" doc:"class of the bricks for a new disk"`
+	SealedClass string `query:"sealed_class" scope:"-" doc:"class of the bricks for the sealed data of a new disk with parity"`
+
 	Replica bool `query:"replica" doc:"create or update a replica"`
 	Keep    int  `query:"keep" minimum:"0" maximum:"256" doc:"for a token with the role replica: how many snapshots the sender wants kept; default: 256"`
 
@@ -94,8 +97,10 @@ func (c *Client) Receive(ctx context.Context, disk string, r Receive, from io.Re
 	if r.Keep != 0 {
 		query.Set("keep", strconv.Itoa(r.Keep))
 	}
-	if r.Home != "" {
-		query.Set("home", r.Home)
+	for key, value := range map[string]string{"home": r.Home, "class": r.Class, "sealed_class": r.SealedClass} {
+		if value != "" {
+			query.Set(key, value)
+		}
 	}
 	return get[Disk](ctx, c, "POST", diskPath(disk)+protocol.ContentsPath+"?"+query.Encode(), from)
 }

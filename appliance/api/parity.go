@@ -26,7 +26,9 @@ type Sealing struct {
 type Space struct {
 	Parity   *Parity    `json:"parity,omitempty" doc:"total of all parity disks; absent if there are none"`
 	Trash    *Trash     `json:"trash,omitempty" doc:"absent if the trash is off and empty; its space does not count as available"`
-	Capacity []Capacity `json:"capacity" doc:"one entry for each scheme that is possible with the responding data nodes"`
+	Capacity []Capacity `json:"capacity" doc:"one entry for each scheme that is possible with the responding data nodes, in the class for new disks"`
+
+	Classes []ClassSpace `json:"classes,omitempty" doc:"one entry for each class of bricks"`
 }
 
 // Capacity is the amount of data that fits into the cluster with one scheme. For parity it assumes sealed data.

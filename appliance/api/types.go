@@ -29,6 +29,9 @@ type Disk struct {
 	Home       string `json:"home,omitempty" doc:"the node that coordinates all writes of the disk; absent if the disk is spread over all nodes"`
 	ActingHome string `json:"acting_home,omitempty" doc:"the node that does so at present, and that hosts prefer: the home, or the node that has taken over"`
 
+	Class       string `json:"class,omitempty" doc:"class of the bricks that hold its data; absent for the class default, unless it has a sealed class"`
+	SealedClass string `json:"sealed_class,omitempty" doc:"class of the bricks that hold its sealed data; absent if that is the same class"`
+
 	Earlier []Health `json:"earlier,omitempty" doc:"health of the snapshots that kept an old scheme of the disk, one entry for each scheme"`
 
 	Replica bool `json:"replica,omitempty" doc:"the disk is a replica of one in another cluster"`
@@ -81,6 +84,9 @@ type NewDisk struct {
 	LUN       *uint16 `json:"lun,omitempty" doc:"0 to 255; default: the lowest free number, preferring one that no other disk has had"`
 	NoExport  bool    `json:"no_export,omitempty" doc:"do not map it to any target"`
 
+	Class       string `json:"class,omitempty" scope:"-" doc:"class of the bricks for its data, such as ssd or hdd; default: the source's, or the class for new disks"`
+	SealedClass string `json:"sealed_class,omitempty" scope:"-" doc:"for a disk with parity, the class to which sealing moves the data; default: the same class"`
+
 	Initiators []string `json:"initiators,omitempty" scope:"host" doc:"initiators and groups for the target, which must be new and is deleted with the disk; default: the source's rules, else all"`
 	Open       bool     `json:"open,omitempty" doc:"a clone or copy does not inherit the access rules of its source"`
 
@@ -111,6 +117,9 @@ type DiskChange struct {
 	Home      *string `json:"home,omitempty" scope:"-" doc:"the name of a node, auto or none; converted in the background; see copied_to"`
 	Flatten   bool    `json:"flatten,omitempty" doc:"make a clone independent of its origin, in the background"`
 	ClearLoss bool    `json:"clear_loss,omitempty" doc:"stop reporting lost data; where it was not restored, hosts then read zeros or older data without an error"`
+
+	Class       *string `json:"class,omitempty" scope:"-" doc:"class of the bricks for its data; converted in the background; see copied_to"`
+	SealedClass *string `json:"sealed_class,omitempty" scope:"-" doc:"for a disk with parity, the class to which sealing moves the data; converted in the background"`
 
 	Limits       *LimitsChange `json:"limits,omitempty"`
 	OffloadByMap *bool         `json:"offload_by_map,omitempty" doc:"offloaded copies become references to a snapshot instead of copying data"`

@@ -38,6 +38,7 @@ appears only when it is complete.
 		&cli.StringFlag{Name: "image", Usage: "write the disk to the new file `FILE`"},
 		&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: schemeDefault},
 		&cli.StringFlag{Name: "home", Usage: homeUsage, DefaultText: api.NoHome},
+		classFlag(classDefault), sealedClassFlag(),
 	)...),
 	run: runBackupRestore,
 }
@@ -89,8 +90,8 @@ func checkRestoreArgs(c *call) error {
 		return c.misuse("it needs either the name of a new disk or --image", "give exactly one of them")
 	case !c.IsSet("image"):
 		return cmp.Or(asMisuse(c, meta.CheckDiskName(c.arg(2))), checkScheme(c))
-	case c.IsSet("scheme") || c.IsSet("home"):
-		return c.misuse("--scheme and --home do not apply to an image", "leave them out")
+	case c.IsSet("scheme") || c.IsSet("home") || c.IsSet("class") || c.IsSet("sealed-class"):
+		return c.misuse("--scheme, --class, --sealed-class and --home do not apply to an image", "leave them out")
 	case image == "" || image == "-" || err == nil && !info.Mode().IsRegular():
 		return c.misuse("--image must name a new file", "restore to a file, and then copy that file to its destination")
 	}
@@ -197,7 +198,8 @@ func (r *restore) send(ctx context.Context, node *api.Client, disk string, b bac
 		read <- r.store.Stream(reading, b, options, to)
 		to.Close() // even after an error, so that the node answers only when it has stopped writing
 	}()
-	_, err = node.Receive(ctx, disk, api.Receive{Scheme: r.c.String("scheme"), Home: r.c.String("home")}, struct{ io.Reader }{from})
+	ask := api.Receive{Scheme: r.c.String("scheme"), Home: r.c.String("home"), Class: r.c.String("class"), SealedClass: r.c.String("sealed-class")}
+	_, err = node.Receive(ctx, disk, ask, struct{ io.Reader }{from})
 	var failed error
 	select {
 	case failed = <-read:

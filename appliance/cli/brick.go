@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -14,7 +15,8 @@ import (
 )
 
 var brickCommand = group("brick", "manage bricks, the directories on drives where nodes store data",
-	brickListCommand, brickAddCommand, brickReplaceCommand, brickDrainCommand, brickRemoveCommand, brickEraseCommand, brickUnlockCommand, brickCheckCommand)
+	brickListCommand, brickAddCommand, brickSetCommand, brickReplaceCommand, brickDrainCommand, brickRemoveCommand,
+	brickEraseCommand, brickUnlockCommand, brickCheckCommand)
 
 type listedBrick struct {
 	Node string `json:"node"`
@@ -38,6 +40,11 @@ var brickListCommand = spec{name: "list", usage: "list the bricks of all nodes",
 }}
 
 func showBricks(w io.Writer, list []listedBrick) {
+	headers := []string{"node", ">number", "path", "state", ">size", ">links", "encrypted"}
+	withClasses := slices.ContainsFunc(list, func(b listedBrick) bool { return b.Class != "" })
+	if withClasses {
+		headers = append(headers, "class")
+	}
 	rows := make([][]string, len(list))
 	for i, b := range list {
 		state := b.State
@@ -49,6 +56,8 @@ func showBricks(w io.Writer, list []listedBrick) {
 			state += ", draining"
 		case b.Draining:
 			state += ", drained"
+		case b.Misplaced > 0:
+			state += ", giving up data of another class"
 		}
 		if b.Locked {
 			state += ", locked"
@@ -65,8 +74,11 @@ func showBricks(w io.Writer, list []listedBrick) {
 			encrypted = "yes"
 		}
 		rows[i] = []string{b.Node, fmt.Sprint(b.Number), orDash(b.Path), state, total, fmt.Sprint(b.Links), encrypted}
+		if withClasses {
+			rows[i] = append(rows[i], cmp.Or(b.Class, api.DefaultClass))
+		}
 	}
-	columns(w, []string{"node", ">number", "path", "state", ">size", ">links", "encrypted"}, rows)
+	columns(w, headers, rows)
 }
 
 var brickCheckCommand = spec{

@@ -33,7 +33,7 @@ the brick without a restart. Data from other bricks then moves to it.
 
 Run the command as root on the node's machine. If PATH is outside ` + config.DefaultDir + `,
 the command also allows the service to write there.`,
-	flags: newBrickFlags(),
+	flags: newBrickFlags(&cli.StringFlag{Name: "class", Usage: "the brick's `CLASS`: a word such as ssd or hdd", DefaultText: api.DefaultClass}),
 	run:   runBrickAdd,
 }
 
@@ -56,6 +56,10 @@ func runBrickAdd(c *call) error {
 	if err != nil {
 		return err
 	}
+	if err := checkClasses(c); err != nil {
+		return err
+	}
+	x.Class = strings.ToLower(strings.TrimSpace(c.String("class")))
 	if err = x.add(); x.machine.DryRun {
 		return x.machine.showPlan(err)
 	}

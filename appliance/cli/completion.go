@@ -203,6 +203,11 @@ func valuesOf(path, name string, node endpoint) []string {
 	switch {
 	case name == "scheme":
 		return schemes
+	case name == "class" || name == "sealed-class" || name == "CLASS":
+		return namesOf(node, func(c *api.Client, ctx context.Context) ([]api.ClassSpace, error) {
+			space, err := c.Space(ctx)
+			return space.Classes, err
+		}, func(x api.ClassSpace) string { return x.Class })
 	case name == "home":
 		return append(namesOf(node, (*api.Client).Nodes, func(n api.Node) string { return n.Name }), api.AutoHome, api.NoHome)
 	case name == "IQN":

@@ -31,6 +31,9 @@ func showDisk(w io.Writer, d api.Disk) {
 		"exports", exportsOf(d),
 		"sessions", fmt.Sprintf("%d at this node", d.Sessions),
 	}
+	if d.Class != "" {
+		lines = append(lines, "class", classText(d))
+	}
 	if d.Home != "" {
 		lines = append(lines, "home", homeText(d))
 	}
@@ -115,6 +118,10 @@ func exportsOf(d api.Disk) string {
 
 func showDisks(w io.Writer, disks []api.Disk) {
 	headers := []string{"name", ">size", ">used", "scheme", "write", "health", "exports"}
+	withClasses := slices.ContainsFunc(disks, func(d api.Disk) bool { return d.Class != "" })
+	if withClasses {
+		headers = append(headers, "class")
+	}
 	withHomes := slices.ContainsFunc(disks, func(d api.Disk) bool { return d.Home != "" })
 	if withHomes {
 		headers = append(headers, "home")
@@ -138,6 +145,9 @@ func showDisks(w io.Writer, disks []api.Disk) {
 			cache = "back"
 		}
 		rows[i] = []string{d.Name, size(d.Size), size(d.Used), d.Scheme, cache, diskWord(d), exportsOf(d)}
+		if withClasses {
+			rows[i] = append(rows[i], classText(d))
+		}
 		if withHomes {
 			rows[i] = append(rows[i], orDash(homeText(d)))
 		}

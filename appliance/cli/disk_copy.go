@@ -23,6 +23,7 @@ progress. To cancel it, delete NEW.`,
 	flags: nodeFlags(append([]cli.Flag{
 		&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: "the scheme of DISK"},
 		&cli.StringFlag{Name: "home", Usage: homeUsage, DefaultText: api.NoHome},
+		classFlag("the class of DISK"), sealedClassFlag(),
 		noWaitFlag,
 		labelFlag(),
 	}, exportFlags()...)...),
@@ -30,7 +31,8 @@ progress. To cancel it, delete NEW.`,
 		if err := checkScheme(c); err != nil {
 			return err
 		}
-		return c.createDisk(api.NewDisk{Name: c.arg(1), From: c.arg(0), Copy: true, Scheme: c.String("scheme"), Home: c.String("home")})
+		return c.createDisk(api.NewDisk{Name: c.arg(1), From: c.arg(0), Copy: true, Scheme: c.String("scheme"), Home: c.String("home"),
+			Class: c.String("class"), SealedClass: c.String("sealed-class")})
 	},
 }
 

@@ -23,6 +23,7 @@ target chap".`,
 		&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: schemeDefault},
 		&cli.StringFlag{Name: "home", Usage: homeUsage, DefaultText: api.NoHome},
 		labelFlag(),
+		classFlag(classDefault), sealedClassFlag(),
 	}, exportFlags()...)...),
 	run: runDiskCreate,
 }
@@ -83,10 +84,17 @@ func runDiskCreate(c *call) error {
 	if err := checkScheme(c); err != nil {
 		return err
 	}
-	return c.createDisk(api.NewDisk{Name: c.arg(0), Size: bytes, BlockSize: c.Int("block-size"), Scheme: c.String("scheme"), Home: c.String("home")})
+	return c.createDisk(api.NewDisk{Name: c.arg(0), Size: bytes, BlockSize: c.Int("block-size"), Scheme: c.String("scheme"), Home: c.String("home"),
+		Class: c.String("class"), SealedClass: c.String("sealed-class")})
 }
 
-func checkScheme(c *call) error { return c.oneOf("scheme", schemes) }
+// checkScheme checks the flags that choose the scheme and the classes of a disk.
+func checkScheme(c *call) error {
+	if err := c.oneOf("scheme", schemes); err != nil {
+		return err
+	}
+	return checkClasses(c)
+}
 
 // createDisk creates a disk with the settings of exportFlags and --label, and prints it.
 func (c *call) createDisk(req api.NewDisk) (err error) {

@@ -44,6 +44,7 @@ imported.`,
 		&cli.StringFlag{Name: "size", Usage: "fail unless the source has exactly `SIZE`; this detects a pipe that ends early"},
 		&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: schemeDefault},
 		&cli.StringFlag{Name: "home", Usage: homeUsage, DefaultText: api.NoHome},
+		classFlag(classDefault), sealedClassFlag(),
 	}, exportFlags()...)...),
 	run: runDiskImport,
 }

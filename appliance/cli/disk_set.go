@@ -21,6 +21,7 @@ var diskSetCommand = spec{
 		&cli.StringFlag{Name: "read-only", Usage: "refuse writes (`yes|no`)"},
 		&cli.StringFlag{Name: "scheme", Usage: schemeUsage + "; the data and the snapshots are converted while hosts use the disk"},
 		&cli.StringFlag{Name: "home", Usage: homeUsage + "; the disk is converted as with --scheme"},
+		classFlag(""), sealedClassFlag(),
 		&cli.StringFlag{Name: "offload",
 			Usage: "how offloaded copies work, `data|map`: data copies the blocks; map shares them through a snapshot, and must be set on both disks"},
 		&cli.StringFlag{Name: "sender", Usage: "let the token `NAME`, which has the role replica, update this replica; \"\" means no such token"},
@@ -45,6 +46,12 @@ func runDiskSet(c *call) error {
 	if c.IsSet("scheme") {
 		change.Scheme = new(c.String("scheme"))
 	}
+	if c.IsSet("class") {
+		change.Class = new(c.String("class"))
+	}
+	if c.IsSet("sealed-class") {
+		change.SealedClass = new(c.String("sealed-class"))
+	}
 	if c.IsSet("sender") {
 		change.Sender = new(c.String("sender"))
 	}
@@ -55,13 +62,14 @@ func runDiskSet(c *call) error {
 	}
 	if change == (api.DiskChange{}) {
 		return c.misuse("nothing to set",
-			"give --write, --read-only, --scheme, --home, --offload, --sender, --label, --iops, --bandwidth, --burst or --clear-loss")
+			"give --write, --read-only, --scheme, --class, --sealed-class, --home, --offload, --sender, --label, --iops, --bandwidth, --burst or --clear-loss")
 	}
 	d, err := c.node().ChangeDisk(c.ctx(), c.arg(0), change)
 	if err == nil {
 		d, err = c.awaitReplacement(d)
 	}
-	if err == nil && d.CopiedTo == "" && (change.Scheme != nil && !hasScheme(d, *change.Scheme) || change.Home != nil && !hasHome(d, *change.Home)) {
+	if err == nil && d.CopiedTo == "" && (change.Scheme != nil && !hasScheme(d, *change.Scheme) || change.Home != nil && !hasHome(d, *change.Home) ||
+		!hasClasses(d, c.String("class"), c.String("sealed-class"))) {
 		return copyCancelled(d)
 	}
 	return show(c, d, err, showDisk)

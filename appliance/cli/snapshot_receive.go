@@ -27,6 +27,7 @@ the same snapshot to resume. To cancel, delete that disk.`,
 	flags: nodeFlags(append([]cli.Flag{
 		&cli.StringFlag{Name: "scheme", Usage: "for a new disk, " + schemeUsage, DefaultText: schemeDefault},
 		&cli.StringFlag{Name: "home", Usage: "for a new disk, " + homeUsage, DefaultText: api.NoHome},
+		classFlag(classDefault), sealedClassFlag(),
 		&cli.BoolFlag{Name: "export", Usage: "also export the disk if it is new (implied by --to, --open, --target and --lun)"},
 		&cli.BoolFlag{Name: "force", Usage: "change the disk even while hosts are logged in to it"},
 	}, newDiskFlags()...)...),
@@ -63,6 +64,7 @@ func (c *call) newReceive() (api.Receive, error) {
 	var d api.NewDisk
 	err := c.applyExportFlags(&d)
 	req := api.Receive{Scheme: c.String("scheme"), Home: c.String("home"), Export: !d.NoExport, Target: d.Target,
+		Class: c.String("class"), SealedClass: c.String("sealed-class"),
 		Initiators: d.Initiators, Open: d.Open, WriteBack: d.WriteBack, ReadOnly: d.ReadOnly}
 	if d.LUN != nil {
 		req.LUN = fmt.Sprint(*d.LUN)
@@ -90,6 +92,9 @@ func (c *call) sendTo(ctx context.Context, name string, from io.Reader, req api.
 	})
 	if err != nil {
 		return err // do not read d: after an interrupt, the goroutine of the upload may still write to d
+	}
+	if !hasClasses(d, req.Class, req.SealedClass) {
+		c.say("petal: warning: disk %s has kept its class; `petal disk set %[1]s --class` changes it", d.Name)
 	}
 	// An existing disk and a resumed stream keep their home, and a node of petal 0.2 ignores the request for one.
 	if req.Home != "" && !hasHome(d, req.Home) {

@@ -160,12 +160,23 @@ func spaceFacts(s *api.Space) []string {
 	if s == nil {
 		return nil
 	}
-	if len(s.Capacity) < 2 {
+	if len(s.Capacity) < 2 && len(s.Classes) < 2 {
 		return trashFacts(s.Trash)
 	}
+	room := []string{"room", roomText(s.Capacity)}
+	if len(s.Classes) > 1 {
+		room = nil
+		for _, x := range s.Classes {
+			room = append(room, "room in "+x.Class, orDash(roomText(x.Capacity)))
+		}
+	}
+	return slices.Concat(parityFacts(s.Parity), room, trashFacts(s.Trash))
+}
+
+func roomText(all []api.Capacity) string {
 	var room []string
-	for _, x := range s.Capacity {
+	for _, x := range all {
 		room = append(room, size(x.Available)+" as "+x.Scheme)
 	}
-	return slices.Concat(parityFacts(s.Parity), []string{"room", strings.Join(room, ", ")}, trashFacts(s.Trash))
+	return strings.Join(room, ", ")
 }

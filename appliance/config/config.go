@@ -151,6 +151,7 @@ type Brick struct {
 	Path     string // absolute; nothing else may use it
 	Journal  int64  // bytes
 	Capacity int64  // limit in bytes, including the journal; 0 means the size of the file system
+	Class    string // name of its class; if empty, the brick keeps the class that the cluster has recorded
 }
 
 // Portal is an address at which initiators log in.

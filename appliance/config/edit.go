@@ -71,6 +71,9 @@ func BrickLines(b Brick) []string {
 	if b.Journal != 0 {
 		lines = append(lines, "journal = "+sizeValue(b.Journal))
 	}
+	if b.Class != "" {
+		lines = append(lines, fmt.Sprintf("class = %q", b.Class))
+	}
 	if b.Capacity != 0 {
 		lines = append(lines, "capacity = "+sizeValue(b.Capacity))
 	}

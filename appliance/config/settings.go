@@ -58,6 +58,7 @@ var groups = []group{
 		text("path", func(c *Config) *string { return &last(c.Bricks).Path }, checkPath),
 		size("journal", func(c *Config) *int64 { return &last(c.Bricks).Journal }, MinJournal, MaxJournal),
 		size("capacity", func(c *Config) *int64 { return &last(c.Bricks).Capacity }, MinJournal, 1<<62),
+		text("class", func(c *Config) *string { return &last(c.Bricks).Class }, checkClass),
 	}},
 	{"cache", nil, []row{
 		size("size", func(c *Config) *int64 { return &c.Cache }, MinCache, 1<<44),
@@ -273,6 +274,15 @@ func checkSite(s string) error {
 	if len(s) > longestNodeNameBytes || !nodeName.MatchString(s) {
 		return bad("choose something like \"rack-7\"",
 			"a site is 1 to %d letters, digits, dots and dashes, with a letter or digit at both ends", longestNodeNameBytes)
+	}
+	return nil
+}
+
+var className = regexp.MustCompile(`^[a-zA-Z0-9_][a-zA-Z0-9_-]{0,31}$`)
+
+func checkClass(s string) error {
+	if !className.MatchString(s) {
+		return bad(`choose a word such as "ssd" or "hdd"`, "a class is 1 to 32 letters, digits, dashes and underscores")
 	}
 	return nil
 }

@@ -53,9 +53,12 @@ func addDrive(node string) api.Fix {
 	return add
 }
 
-// freeSpace returns the fix for a node whose brick is running out of space.
-func freeSpace(node string) api.Fix {
-	add := addDrive(node)
+// freeSpace returns the fix for a brick that is running out of space.
+func freeSpace(s *meta.State, id placement.NodeID, brick uint32) api.Fix {
+	add := addDrive(s.NameOf(id))
+	if node := s.Node(id); node != nil {
+		add = ofClass(s, node.Brick(brick).Class, add)
+	}
 	add.Description = "delete disks or snapshots, discard unused blocks on hosts, or " + add.Description
 	return add
 }

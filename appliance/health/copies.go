@@ -19,7 +19,7 @@ type linkView struct {
 	degraded time.Time
 	spare    bool    // a node is up that could take over a lost copy
 	giveUp   api.Fix // the fix that stops waiting for absent bricks that may have the only good copy; zero if the link waits for none
-	makeRoom api.Fix // the fix that provides a node for a copy or a place, for use if there is no spare node
+	makeRoom api.Fix // the fix that provides a node for a copy, for use if there is no spare node
 	members  []memberView
 	shards   shardsView
 }
@@ -62,12 +62,20 @@ func (l *linkView) outages(nodes ...string) []string {
 	return out
 }
 
-// destinationsOf returns the nodes that could take over a copy or a place, and the fix that provides another such node.
-// If a node is down or all its bricks have failed, the fix repairs that node. Otherwise the fix adds a new node.
-func destinationsOf(s *meta.State) (destinations []*meta.Node, more api.Fix) {
-	more = newNode("add a node, because no other node can store the missing copies or shards")
+// destinationsOf returns the nodes that could take over a copy or a place in a class, and the fix that provides another
+// such node. If a node of the class is down or all its bricks have failed, the fix repairs that node. Otherwise the
+// fix adds a drive to a node that has none of the class, or a new node.
+func destinationsOf(s *meta.State, class placement.Class) (destinations []*meta.Node, more api.Fix) {
+	because := ", because no other node can store the missing copies or shards" + meta.InClass(s, class)
+	more = ofClass(s, class, newNode("add a node"+because))
 	for _, v := range slices.Backward(s.DataNodes()) {
-		bricks := v.AllBricks()
+		if len(v.BricksIn(class)) == 0 && !v.Draining && v.Down.IsZero() {
+			more = ofClass(s, class, addDrive(v.Name))
+			more.Description += because
+		}
+	}
+	for _, v := range slices.Backward(meta.NodesWith(s.DataNodes(), class)) {
+		bricks := v.BricksIn(class)
 		switch {
 		case v.Draining:
 		case !v.Down.IsZero():
@@ -75,7 +83,7 @@ func destinationsOf(s *meta.State) (destinations []*meta.Node, more api.Fix) {
 		case !slices.ContainsFunc(bricks, func(b meta.Brick) bool { return b.Failed.IsZero() }):
 			fixes := brickFixes(s, brickSubject(s, v, bricks[0].Number))
 			more = fixes[len(fixes)-1]
-		case v.Fullest() <= 80:
+		case v.FullestIn(placement.OneClass(class)) <= 80:
 			destinations = append(destinations, v)
 		}
 	}
@@ -151,7 +159,8 @@ func viewLinks(s *meta.State, gmap uint32) []linkView {
 	if g == nil {
 		return nil
 	}
-	destinations, makeRoom := destinationsOf(s)
+	destinations, makeRoom := destinationsOf(s, g.Classes.Copies)
+	forShards, roomForShards := destinationsOf(s, g.Classes.Shards)
 	views := make([]linkView, g.NumLinks)
 	for b := range g.Table {
 		views[g.Table[b]].buckets++
@@ -160,7 +169,8 @@ func viewLinks(s *meta.State, gmap uint32) []linkView {
 		v := &views[p]
 		v.id = placement.LinkID{GMap: g.ID, Position: uint32(p)}
 		l := s.LinkInfo(v.id)
-		v.degraded, v.copies, v.shards, v.makeRoom = l.Degraded, g.Copies, viewShards(s, v.id, destinations), makeRoom
+		v.degraded, v.copies, v.shards, v.makeRoom = l.Degraded, g.Copies, viewShards(s, v.id, forShards), makeRoom
+		v.shards.makeRoom = roomForShards
 		for m, id := range l.Members() {
 			view := viewBrick(s, placement.Brick{Server: id, Number: l.Bricks[m]})
 			view.inSync, view.filling, view.blank, view.coming = l.InSync.Has(m), l.Filling.Has(m), l.Blank.Has(m), l.Coming.Has(m)

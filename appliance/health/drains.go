@@ -11,28 +11,57 @@ import (
 	"petal/placement"
 )
 
-// checkDrains reports the drains of nodes and bricks that cannot finish.
+// checkDrains reports the drains of nodes and bricks that cannot finish, and the data that cannot move to its class.
 func (c *checker) checkDrains() {
-	addNode := newNode("start a node that is down, or add a node")
+	const purpose = "start a node that is down, or add a node"
 	for _, node := range c.s.Nodes() {
 		for _, b := range node.AllBricks() {
-			if !b.Draining || node.Draining || len(c.s.PartsOn(node.ID, b.Number)) == 0 {
-				continue
+			if node.Draining {
+				break
 			}
-			if why := BrickDrainObstacle(c.s, node, b.Number, c.Now); why != "" {
+			if !b.Draining {
+				c.checkMisplaced(node, b)
+			} else if why, class := BrickDrainObstacle(c.s, node, b.Number, c.Now); why != "" && len(c.s.PartsOn(node.ID, b.Number)) > 0 {
 				c.add(drainBlocked, brickSubject(c.s, node, b.Number), fmt.Sprintf("the drain of brick %s of %s cannot finish: %s", b.Path, node.Name, why),
-					addDrive(node.Name), addNode,
+					ofClass(c.s, class, addDrive(node.Name)), ofClass(c.s, class, newNode(purpose)),
 					fix("or stop the drain", fmt.Sprintf("petal brick drain %s %d --off", node.Name, b.Number)))
 			}
 		}
 		if !node.Draining || len(c.s.PartsOf(node.ID)) == 0 {
 			continue
 		}
-		if why := DrainObstacle(c.s, node, DestinationsWithout(c.s, node, c.Now)); why != "" {
+		if why, class := DrainObstacle(c.s, node, c.Now); why != "" {
 			c.add(drainBlocked, subjectOf(c.s, meta.AboutNode(node.ID)), fmt.Sprintf("the drain of %s cannot finish: %s", node.Name, why),
-				roomFor(c.s, node, addNode), fix("or stop the drain", "petal node drain "+node.Name+" --off"))
+				roomFor(c.s, node, ofClass(c.s, class, newNode(purpose))), fix("or stop the drain", "petal node drain "+node.Name+" --off"))
 		}
 	}
+}
+
+// checkMisplaced reports that a brick holds data of another class, which has nowhere to go.
+func (c *checker) checkMisplaced(node *meta.Node, b meta.Brick) {
+	if meta.InClass(c.s, b.Class) == "" {
+		return
+	}
+	for _, class := range classesOn(c.s, node, b.Number) {
+		if class == b.Class {
+			continue
+		}
+		if why := ClassObstacle(c.s, node, b.Number, class, c.Now); why != "" {
+			c.add(drainBlocked, brickSubject(c.s, node, b.Number),
+				fmt.Sprintf("brick %s of %s is in class %s, and its data of class %s cannot move: %s", b.Path, node.Name, b.Class, class, why),
+				ofClass(c.s, class, addDrive(node.Name)),
+				fix("or put the brick into that class", fmt.Sprintf("petal brick set %s %d --class %s", node.Name, b.Number, class)))
+			return
+		}
+	}
+}
+
+// ofClass returns a fix that adds a drive or a machine, changed so that the new bricks are in the given class.
+func ofClass(s *meta.State, class placement.Class, add api.Fix) api.Fix {
+	if meta.InClass(s, class) != "" {
+		add.Command += " --class " + class.String()
+	}
+	return add
 }
 
 // roomFor returns the fix for a node whose drain is blocked. If the node is up, the result is the fix that the
@@ -44,45 +73,102 @@ func roomFor(s *meta.State, node *meta.Node, add api.Fix) api.Fix {
 	return viewBrick(s, placement.Brick{Server: node.ID}).replaceFix()
 }
 
-// BrickDrainObstacle returns why the data of a brick has nowhere to go, or "" if it can move.
-func BrickDrainObstacle(s *meta.State, node *meta.Node, brick uint32, now time.Time) string {
+// classesOn returns the classes in which the data on some bricks of a node belongs, sorted by name.
+func classesOn(s *meta.State, node *meta.Node, bricks ...uint32) (all []placement.Class) {
+	for _, brick := range bricks {
+		for _, id := range s.LinksOn(node.ID, brick) {
+			all = append(all, s.GMap(id.GMap).Classes.Copies)
+		}
+		for _, id := range s.PlacesOn(node.ID, brick) {
+			all = append(all, s.GMap(id.GMap).Classes.Shards)
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// BrickDrainObstacle returns why the data of a brick has nowhere to go, or "" if it can move. It also returns the class
+// that lacks bricks.
+func BrickDrainObstacle(s *meta.State, node *meta.Node, brick uint32, now time.Time) (why string, class placement.Class) {
+	for _, class := range classesOn(s, node, brick) {
+		if why := ClassObstacle(s, node, brick, class, now); why != "" {
+			return why, class
+		}
+	}
+	return "", ""
+}
+
+// ClassObstacle is like BrickDrainObstacle, but considers only the brick's data of one class.
+func ClassObstacle(s *meta.State, node *meta.Node, brick uint32, class placement.Class, now time.Time) string {
 	takes := func(b meta.Brick) bool {
 		return b.Number != brick && node.Takes(&b) && !(meta.Barred(s, b) && node.Brick(brick).Encrypted)
 	}
-	if slices.ContainsFunc(node.AllBricks(), takes) {
+	if slices.ContainsFunc(node.BricksIn(class), takes) {
 		return ""
 	}
-	return DrainObstacle(s, node, DestinationsWithout(s, node, now))
+	return tooFewOthers(s, node, class, now)
 }
 
-// DestinationsWithout returns the nodes, other than the given one, that can accept its data.
-func DestinationsWithout(s *meta.State, but *meta.Node, now time.Time) []*meta.Node {
+// DestinationsWithout returns the nodes, other than the given one, that can accept its data of a class.
+func DestinationsWithout(s *meta.State, but *meta.Node, class placement.Class, now time.Time) []*meta.Node {
 	encrypted := needsEncrypted(s, but)
-	return slices.DeleteFunc(s.Destinations(now), func(v *meta.Node) bool { return v.ID == but.ID || encrypted && !meta.CanEncrypt(s, v) })
+	return slices.DeleteFunc(meta.NodesWith(s.Destinations(now), class),
+		func(v *meta.Node) bool { return v.ID == but.ID || encrypted && !meta.CanEncrypt(s, v, class) })
 }
 
-// DrainObstacle returns why the given destinations are too few to take a node's data, or "" if there are enough.
-func DrainObstacle(s *meta.State, node *meta.Node, destinations []*meta.Node) string {
+// DrainObstacle returns why the other nodes are too few to take a node's data, or "" if there are enough. It also returns
+// the class that lacks nodes.
+func DrainObstacle(s *meta.State, node *meta.Node, now time.Time) (why string, class placement.Class) {
+	var bricks []uint32
+	for _, b := range node.AllBricks() {
+		bricks = append(bricks, b.Number)
+	}
+	classes := classesOn(s, node, bricks...)
+	if len(classes) == 0 && !slices.ContainsFunc(s.Destinations(now), func(v *meta.Node) bool { return v.ID != node.ID }) {
+		return "no other node could take its data", meta.DefaultClass(s)
+	}
+	for _, class := range classes {
+		if why := tooFewOthers(s, node, class, now); why != "" {
+			return why, class
+		}
+	}
+	return "", ""
+}
+
+// nodesNeeded returns the number of nodes that a placement needs in a class.
+func nodesNeeded(g *placement.GMap, class placement.Class) int {
+	switch class {
+	case g.Classes.Shards:
+		return g.Scheme.Width()
+	case g.Classes.Copies:
+		return g.Copies
+	}
+	return 0
+}
+
+// tooFewOthers is DrainObstacle for the node's data of one class.
+func tooFewOthers(s *meta.State, node *meta.Node, class placement.Class, now time.Time) string {
+	destinations := DestinationsWithout(s, node, class, now)
 	var note string
 	if needsEncrypted(s, node) {
 		note = " (the cluster requires encryption, so only encrypted bricks count; `petal cluster set --encrypted=false` allows any brick)"
 	}
 	if len(destinations) == 0 {
-		return "no other node could take its data" + note
+		return "no other node could take its data" + meta.InClass(s, class) + note
 	}
 	held := map[uint32]bool{}
 	for _, l := range s.PartsOf(node.ID) {
 		held[l.GMap] = true
 	}
-	var widest placement.Scheme
+	var widest *placement.GMap
 	var disks []string
 	needsMore := func(name string, f placement.Family) {
 		g := s.GMap(s.Family(f).GMap)
-		if !held[g.ID] || g.Scheme.Width() <= len(destinations) {
+		if !held[g.ID] || nodesNeeded(g, class) <= len(destinations) {
 			return
 		}
-		if disks = append(disks, name); g.Scheme.Width() > widest.Width() {
-			widest = g.Scheme
+		if disks = append(disks, name); widest == nil || nodesNeeded(g, class) > nodesNeeded(widest, class) {
+			widest = g
 		}
 	}
 	advice := ""
@@ -102,13 +188,14 @@ func DrainObstacle(s *meta.State, node *meta.Node, destinations []*meta.Node) st
 		return ""
 	}
 	parts := "copies"
-	if widest.Seals() {
-		parts = "shards of " + widest.String()
+	if widest.Scheme.Seals() && widest.Classes.Shards == class {
+		parts = "shards of " + widest.Scheme.String()
 	}
 	var left []string
 	for _, h := range destinations {
 		left = append(left, h.Name)
 	}
-	return fmt.Sprintf("%s %s %s for the %s, but without %s, only %s %s left", phrase.Named("disk", disks), phrase.Pick(len(disks), "needs", "need"),
-		phrase.Count(widest.Width(), "node"), parts, node.Name, phrase.Some(left), phrase.Pick(len(left), "is", "are")) + note + advice
+	return fmt.Sprintf("%s %s %s%s for the %s, but without %s, only %s %s left", phrase.Named("disk", disks), phrase.Pick(len(disks), "needs", "need"),
+		phrase.Count(nodesNeeded(widest, class), "node"), meta.InClass(s, class), parts, node.Name, phrase.Some(left),
+		phrase.Pick(len(left), "is", "are")) + note + advice
 }

@@ -17,7 +17,7 @@ func drainAndReplacement(t *testing.T) {
 	agree := agreeing(t)
 	s := agree(start(1), join("n2"), start(2), join("n3"), start(3), create("two", 1, "mirror"), create("three", 2, "mirror3"))
 	n3 := s.Node(3)
-	why := DrainObstacle(s, n3, DestinationsWithout(s, n3, time.Now()))
+	why, _ := DrainObstacle(s, n3, time.Now())
 	if why != "disk three needs 3 nodes for the copies, but without n3, only n1 and n2 are left" {
 		t.Errorf("three copies on two nodes: %q", why)
 	}

@@ -53,8 +53,9 @@ func encryptionIsRequired(t *testing.T) {
 	if found := problemsWith(s, brickNotEncrypted); len(found) != 1 {
 		t.Errorf("one brick is clear: %v", found)
 	}
-	wantWords(t, []string{BrickDrainObstacle(s, s.Node(1), 0, time.Now())}, "only encrypted bricks count", "`petal cluster set --encrypted=false`")
-	if why := BrickDrainObstacle(s, s.Node(2), 0, time.Now()); why != "" {
+	why, _ := BrickDrainObstacle(s, s.Node(1), 0, time.Now())
+	wantWords(t, []string{why}, "only encrypted bricks count", "`petal cluster set --encrypted=false`")
+	if why, _ := BrickDrainObstacle(s, s.Node(2), 0, time.Now()); why != "" {
 		t.Errorf("the clear brick cannot be drained: %s", why)
 	}
 	before := LastEvent(s)

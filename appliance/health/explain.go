@@ -222,7 +222,7 @@ func (all *findings) explainShards(l *linkView) {
 		} else if p.up() || p.to != "" {
 			fixes = union(fixes, []api.Fix{rebuild})
 		} else if p.gone() && !v.spare {
-			fixes = union(fixes, []api.Fix{l.makeRoom})
+			fixes = union(fixes, []api.Fix{v.makeRoom})
 		}
 	}
 	switch {

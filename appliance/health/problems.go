@@ -185,8 +185,8 @@ func (c *checker) checkSpace() {
 		for _, b := range node.AllBricks() {
 			if b.Full > 0 {
 				c.add(brickFilling, brickSubject(c.s, node, b.Number), fmt.Sprintf("%s is more than %d%% full: when it is full, writes that need "+
-					"new space will fail on all disks with data there (%s)", brickName(node, b.Number), b.Full, c.s.DisksOn(node.ID)),
-					freeSpace(node.Name), largerDrive(node.Name, b.Path))
+					"new space will fail on all disks with data there (%s)", brickName(node, b.Number), b.Full, c.s.DisksOn(c.s.PartsOn(node.ID, b.Number))),
+					freeSpace(c.s, node.ID, b.Number), largerDrive(node.Name, b.Path))
 			}
 		}
 	}
@@ -227,7 +227,7 @@ func (c *checker) checkBricks() {
 				fix("delete files of other programs from that file system", ""), largerDrive(c.self.Name, b.Path))
 		} else if b.Total > 0 && b.Available < b.Kept+(b.Total-b.Kept)/50 {
 			c.add(brickFull, subject, fmt.Sprintf("brick %s is full: writes that need new space fail, including overwrites of data in snapshots", b.Path),
-				freeSpace(c.self.Name), largerDrive(c.self.Name, b.Path))
+				freeSpace(c.s, c.Self, b.Number), largerDrive(c.self.Name, b.Path))
 		}
 		if b.StateCopyStale {
 			c.add(brickStateCopy, subject, fmt.Sprintf("brick %s has no room for its copy of the cluster state, which a recovery would need", b.Path),
@@ -248,7 +248,11 @@ func (c *checker) checkResync() {
 			lossFixes(c.Lost, "")...)
 	}
 	if slices.ContainsFunc(c.Resync, func(r api.Resync) bool { return r.Full }) {
-		c.add(resyncLacksSpace, c.self, "this node cannot catch up, because its brick is full", freeSpace(c.self.Name))
+		var fullest meta.Brick
+		if node := c.s.Node(c.Self); node != nil && node.Kind == meta.Data {
+			fullest = slices.MaxFunc(node.AllBricks(), func(a, b meta.Brick) int { return a.Full - b.Full })
+		}
+		c.add(resyncLacksSpace, c.self, "this node cannot catch up, because its brick is full", freeSpace(c.s, c.Self, fullest.Number))
 	}
 }
 

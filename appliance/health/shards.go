@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"petal/appliance/api"
 	"petal/cluster/meta"
 	"petal/cluster/phrase"
 	"petal/placement"
@@ -11,9 +12,10 @@ import (
 
 // shardsView describes the shard places of a link. It is zero for a link without parity.
 type shardsView struct {
-	data   int // the number of places that a read needs
-	places []placeView
-	spare  bool // a node is up that could take over a lost place
+	data     int // the number of places that a read needs
+	places   []placeView
+	spare    bool    // a node is up that could take over a lost place
+	makeRoom api.Fix // the fix that provides such a node
 }
 
 // placeView describes a shard place in the terms of a link member. A place always counts as in sync, and

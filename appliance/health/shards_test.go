@@ -36,7 +36,8 @@ func healthOfShards(t *testing.T) {
 		return meta.Command(&metapb.Reconfigure{Down: []uint32{who}})
 	}
 	is(s, "healthy", 100, "")
-	wantWords(t, []string{DrainObstacle(s, s.Node(5), DestinationsWithout(s, s.Node(5), time.Now()))}, "disk d needs 5 nodes for the shards of parity:4+1")
+	why, _ := DrainObstacle(s, s.Node(5), time.Now())
+	wantWords(t, []string{why}, "disk d needs 5 nodes for the shards of parity:4+1")
 	is(agree(checked(4)), "degraded", 100, "n1 20 lost; n2 20 lost; n4 20 lost; n5 20 lost",
 		"n3 lacks some", "being rebuilt", "20% of the disk is not sealed because shards are missing")
 	is(agree(checked(12)), "unavailable", 80, "", "too few shards left", "rebuilds only the data that has enough shards")

@@ -172,7 +172,15 @@ func (all snapshotSet) obstacle(j Disks, node *meta.Node, now time.Time) (why st
 	if len(all) == 0 {
 		return "", nil
 	}
-	parts, destinations := j.s.PartsOf(node.ID), len(DestinationsWithout(j.s, node, now))
+	parts := j.s.PartsOf(node.ID)
+	var lacking placement.Class
+	lacks := func(g *placement.GMap, class placement.Class) bool {
+		if nodesNeeded(g, class) <= len(DestinationsWithout(j.s, node, class, now)) {
+			return false
+		}
+		lacking = class
+		return true
+	}
 	held, unserved := map[uint32]bool{}, map[uint32]bool{}
 	for _, id := range parts {
 		if !held[id.GMap] {
@@ -185,7 +193,7 @@ func (all snapshotSet) obstacle(j Disks, node *meta.Node, now time.Time) (why st
 		case !held[gmap] || gmap == j.gmapOf(j.s.DiskByID(x.Disk).Family):
 		case unserved[gmap]:
 			unreadable = append(unreadable, x)
-		case j.s.GMap(gmap).Scheme.Width() > destinations:
+		case lacks(j.s.GMap(gmap), j.s.GMap(gmap).Classes.Shards) || lacks(j.s.GMap(gmap), j.s.GMap(gmap).Classes.Copies):
 			tooWide = append(tooWide, x)
 		}
 	}
@@ -196,7 +204,7 @@ func (all snapshotSet) obstacle(j Disks, node *meta.Node, now time.Time) (why st
 			append(fixes, unreadable.deletion(j.s))
 	case len(tooWide) > 0:
 		return "too few nodes would remain for the earlier scheme of " + phrase.Named("snapshot", tooWide.names(j.s)),
-			append(tooWide.conversions(j.s), newNode("start a node that is down, or add a node"), tooWide.deletion(j.s))
+			append(tooWide.conversions(j.s), ofClass(j.s, lacking, newNode("start a node that is down, or add a node")), tooWide.deletion(j.s))
 	}
 	return "", nil
 }

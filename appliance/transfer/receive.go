@@ -33,10 +33,10 @@ type Receiver struct {
 	WithSnapshot func(ctx context.Context, disk, purpose string, use func(snapshot string) error) error
 	// CheckUnused fails if a host is logged in to the disk.
 	CheckUnused func(context.Context, *meta.Disk) (lostHosts bool, err error)
-	// Scheme returns the scheme of a new disk, given the requested one.
-	Scheme func(ctx context.Context, requested string) string
+	// Layout returns the scheme and the classes of a new disk, given the requested ones. The placement is nil.
+	Layout func(ctx context.Context, from *placement.GMap, scheme, class, sealedClass string) (string, placement.Classes, error)
 	// Home returns the home that a request selects for the disk d, which is nil if the disk is new.
-	Home       func(s *meta.State, d *meta.Disk, requested string) (placement.NodeID, error)
+	Home       func(s *meta.State, d *meta.Disk, class placement.Class, requested string) (placement.NodeID, error)
 	DeleteDisk func(ctx context.Context, name string, o api.DeleteDisk) error
 }
 

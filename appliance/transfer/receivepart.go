@@ -298,9 +298,12 @@ func (in *receiving) openPart(ctx context.Context) (part *meta.Disk, resumed boo
 		part, err = in.Node.CreateDisk(ctx, cluster.DiskSpec{Name: in.part, FromDisk: in.name, FromSnapshot: in.base.Name, Sender: in.sender})
 		return part, false, err
 	}
-	scheme := in.Scheme(ctx, in.ask.Scheme)
+	scheme, classes, err := in.Layout(ctx, nil, in.ask.Scheme, in.ask.Class, in.ask.SealedClass)
+	if err != nil {
+		return nil, false, err
+	}
 	if in.isImport() {
-		if part = in.cloneEarlierPart(ctx, scheme); part != nil {
+		if part = in.cloneEarlierPart(ctx, scheme, classes); part != nil {
 			in.Log.Info("resuming an import; verifying the data of the earlier attempt", "disk", in.name)
 			return part, true, in.DropParts(ctx, in.name, in.part)
 		}
@@ -308,29 +311,30 @@ func (in *receiving) openPart(ctx context.Context) (part *meta.Disk, resumed boo
 			return nil, false, err
 		}
 	}
-	home, err := in.Home(in.Node.State(), nil, in.ask.Home)
+	home, err := in.Home(in.Node.State(), nil, classes.Copies, in.ask.Home)
 	if err != nil {
 		return nil, false, err
 	}
 	part, err = in.Node.CreateDisk(ctx,
-		cluster.DiskSpec{Name: in.part, Size: in.h.Size, BlockSize: in.h.BlockSize, Scheme: scheme, Home: home, Sender: in.sender})
+		cluster.DiskSpec{Name: in.part, Size: in.h.Size, BlockSize: in.h.BlockSize, Scheme: scheme, Classes: &classes, Home: home, Sender: in.sender})
 	return part, false, err
 }
 
 // cloneEarlierPart creates the part as a clone of an earlier attempt's part, which must have the same size,
-// block size, scheme and home. It returns nil if there is no such part or cloning fails; the import then starts
-// from the beginning.
-func (in *receiving) cloneEarlierPart(ctx context.Context, scheme string) (part *meta.Disk) {
+// block size, scheme, classes and home. It returns nil if there is no such part or cloning fails; the import then
+// starts from the beginning.
+func (in *receiving) cloneEarlierPart(ctx context.Context, scheme string, classes placement.Classes) (part *meta.Disk) {
 	s := in.Node.State()
 	scheme = cmp.Or(scheme, meta.DefaultScheme(s))
 	for _, d := range s.Disks() {
 		if !isPartOf(d, in.name) || d.Name == in.part || d.Sender != in.sender {
 			continue
 		}
-		if d.Size != in.h.Size || d.BlockSize != in.h.BlockSize || s.GMap(s.Family(d.Family).GMap).Scheme.String() != scheme || d.Loss != (meta.Loss{}) {
+		g := s.GMap(s.Family(d.Family).GMap)
+		if d.Size != in.h.Size || d.BlockSize != in.h.BlockSize || g.Scheme.String() != scheme || g.Classes != classes || d.Loss != (meta.Loss{}) {
 			continue
 		}
-		if home, err := in.Home(s, d, in.ask.Home); err != nil || home != meta.HomeOf(s, d) {
+		if home, err := in.Home(s, d, classes.Copies, in.ask.Home); err != nil || home != meta.HomeOf(s, d) {
 			continue
 		}
 		err := in.WithSnapshot(ctx, d.Name, "resume", func(snapshot string) (err error) {

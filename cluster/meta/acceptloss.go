@@ -191,7 +191,7 @@ func giveUp(n *State, bricks []placement.Brick, replaced bool) error {
 			if held[id.GMap] == nil {
 				held[id.GMap] = n.linksPerBrick(id.GMap)
 			}
-			to, ok := brickFor(n, bricks, held[id.GMap])
+			to, ok := brickFor(n, n.gmaps[id.GMap].Classes.Copies, bricks, held[id.GMap])
 			if !ok {
 				return refuse(ErrInUse, "the cluster", "no other brick is in service, so hosts could not write to the disks",
 					"add a drive or a node first, or replace the drive or node that has failed")
@@ -232,18 +232,26 @@ func servingMembers(s *State, l *Link, some placement.Members) (out placement.Me
 }
 
 // brickFor chooses a new brick for a link that has lost all its copies. It never chooses a brick that is listed in the
-// argument "but". It prefers a brick that accepts new data, and then the brick with the fewest links. The argument
-// "held" has the number of links on each brick, and brickFor increments the number for the chosen brick.
-func brickFor(s *State, but []placement.Brick, held map[placement.Brick]int) (best placement.Brick, ok bool) {
-	bestTakes := false
+// argument "but". It prefers a brick of the link's class, then one that accepts new data, and then the brick with the
+// fewest links. A brick of another class is better than none, because a refusal would keep all other disks from
+// recovering too. The argument "held" has the number of links on each brick, and brickFor increments the number for
+// the chosen brick.
+func brickFor(s *State, class placement.Class, but []placement.Brick, held map[placement.Brick]int) (best placement.Brick, ok bool) {
+	bestRank := 0
 	for _, v := range s.DataNodes() {
 		for _, b := range v.AllBricks() {
-			at, takes := placement.Brick{Server: v.ID, Number: b.Number}, v.Takes(&b) && !Barred(s, b)
+			at, rank := placement.Brick{Server: v.ID, Number: b.Number}, 0
 			if v.Leaving || !s.Serves(at) || slices.Contains(but, at) {
 				continue
 			}
-			if !ok || takes && !bestTakes || takes == bestTakes && held[at] < held[best] {
-				best, bestTakes, ok = at, takes, true
+			if b.Class == class {
+				rank += 2
+			}
+			if v.Takes(&b) && !Barred(s, b) {
+				rank++
+			}
+			if !ok || rank > bestRank || rank == bestRank && held[at] < held[best] {
+				best, bestRank, ok = at, rank, true
 			}
 		}
 	}

@@ -73,7 +73,10 @@ func must(t *rapid.T, s *State, c *metapb.Command) *State {
 }
 
 // reread encodes and decodes a state.
-func reread(t *rapid.T, s *State) *State {
+func reread(t interface {
+	Fatal(...any)
+	Fatalf(string, ...any)
+}, s *State) *State {
 	b, err := s.Marshal()
 	if err != nil {
 		t.Fatal(err)

@@ -41,7 +41,7 @@ func (n *State) createDisk(c *metapb.CreateDisk) error {
 		d, err = n.cloneDisk(c)
 		origin = " as a clone of " + c.FromDisk + "@" + c.FromSnapshot
 	default:
-		d, err = n.blankDisk(c.Size, int(c.BlockSize), c.Scheme, c)
+		d, err = n.blankDisk(c.Size, int(c.BlockSize), c.Scheme, placement.OneClass(DefaultClass(n)), c)
 	}
 	if err != nil {
 		return err
@@ -70,15 +70,19 @@ func (n *State) createDisk(c *metapb.CreateDisk) error {
 }
 
 // blankDisk creates a new family, and returns an empty disk in it. It takes the home and the number of links from c.
-func (n *State) blankDisk(size uint64, blockSize int, scheme string, c *metapb.CreateDisk) (_ *Disk, err error) {
+// The argument "classes" applies unless c names classes.
+func (n *State) blankDisk(size uint64, blockSize int, scheme string, classes placement.Classes, c *metapb.CreateDisk) (_ *Disk, err error) {
+	if c.Classes != nil {
+		classes = decodeClasses(c.Classes)
+	}
 	var g *placement.GMap
 	switch {
 	case c.Home != 0:
-		g, err = placementAtHome(n, scheme, placement.NodeID(c.Home))
+		g, err = placementAtHome(n, scheme, classes, placement.NodeID(c.Home))
 	case n.Supports(DataMoves):
-		g, err = n.placementFor(scheme, int(c.Links))
+		g, err = n.placementFor(scheme, classes, int(c.Links))
 	default: // petal 0.1 ignores the number of links, and all nodes must reach the same state
-		g, err = n.placementFor(scheme, 0)
+		g, err = n.placementFor(scheme, classes, 0)
 	}
 	if err != nil {
 		return nil, err

@@ -53,7 +53,7 @@ func (n *State) addMember(c *metapb.AddMember) error {
 	if err != nil {
 		return err
 	}
-	name, on := n.NameOf(node.ID), l.On(node.ID)
+	name, on, class := n.NameOf(node.ID), l.On(node.ID), n.gmaps[l.ID.GMap].Classes.Copies
 	_, had := n.MemberOn(l.ID, placement.Brick{Server: node.ID, Number: c.GetBrick()})
 	switch {
 	case on != 0 && (c.Brick == nil || had || on.Len() > 1):
@@ -64,6 +64,8 @@ func (n *State) addMember(c *metapb.AddMember) error {
 		return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("brick %d of node %s has failed, or is not open", *c.Brick, name), "")
 	case !node.takes():
 		return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("node %s accepts no data: it is a witness, or is being drained or removed", name), "")
+	case !slices.ContainsFunc(node.BricksIn(class), func(b Brick) bool { return c.Brick == nil || b.Number == *c.Brick }):
+		return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("the brick of node %s is not in class %s", name, class), "")
 	case l.Slots.Len() > n.copies(l.ID):
 		return refuse(ErrInUse, linkThing(l.ID), "another member is still being added or removed", "")
 	case l.whole() == 0:
@@ -74,7 +76,7 @@ func (n *State) addMember(c *metapb.AddMember) error {
 	if l.Nodes[at] = node.ID; c.Brick != nil {
 		l.Bricks[at] = *c.Brick
 	} else {
-		l.Bricks[at] = node.brickForNextLink(n, n.linksPerBrick(c.Gmap))
+		l.Bricks[at] = node.brickForNextLink(n, class, n.linksPerBrick(c.Gmap))
 	}
 	m := placement.Member(at)
 	l.Slots, l.Blank, l.Coming = l.Slots.With(m), l.Blank.With(m), l.Coming.With(m)

@@ -266,8 +266,8 @@ func (n *State) DisksOnlyOn(id placement.NodeID) string {
 	return n.disksText(unionOf(n.onlyOn(id), sealed))
 }
 
-// DisksOn lists the disks that have data on a node. The result is meant for messages.
-func (n *State) DisksOn(id placement.NodeID) string { return n.disksText(n.PartsOf(id)) }
+// DisksOn lists the disks that have data in any of the links. The result is meant for messages.
+func (n *State) DisksOn(links []placement.LinkID) string { return n.disksText(links) }
 
 func (n *State) disksText(links []placement.LinkID) string {
 	if names := n.disksOn(links); len(names) > 0 {

@@ -20,68 +20,91 @@ func (s *State) NewLinks() uint32 {
 	return uint32(placement.LinksFor(len(s.DataNodes())))
 }
 
-// placementFor returns the placement for a new disk. The placement spans all nodes that accept data. To keep
-// the number of links low, placementFor reuses the newest suitable placement, and creates one only if there
-// is none.
+// placementFor returns the placement for a new disk. The placement spans all nodes that accept data of its
+// classes. To keep the number of links low, placementFor reuses the newest suitable placement, and creates one
+// only if there is none.
 //
 // The default scheme is mirror if the cluster has more than one data node, whether or not they are up. A disk
 // must not silently get a single copy because a node was down when the disk was created.
-func (n *State) placementFor(scheme string, links int) (*placement.GMap, error) {
-	kind, err := parseScheme(n, scheme)
+func (n *State) placementFor(scheme string, classes placement.Classes, links int) (*placement.GMap, error) {
+	kind, err := parseScheme(n, scheme, classes)
 	if err != nil {
 		return nil, err
 	}
-	nodes, err := nodesForNewDisk(n, kind)
+	ring, err := nodesForNewDisk(n, kind, classes.Shards, kind.Width())
 	if err != nil {
 		return nil, err
 	}
-	if kind.Seals() && len(nodes) < kind.Width() { // even if a placement with that scheme exists
-		return nil, n.tooFewNodes(kind, nodes)
+	if kind.Seals() && len(ring) < kind.Width() { // even if a placement with that scheme exists
+		return nil, n.tooFewNodes(kind, classes.Shards, kind.Width(), ring)
+	}
+	nodes, err := nodesForNewDisk(n, kind, classes.Copies, kind.Copies())
+	if err != nil {
+		return nil, err
 	}
 	for _, g := range slices.Backward(n.GMaps()) {
-		if g.Scheme == kind && g.Home == 0 && n.fits(g, nodes, links) && !usesBarred(n, g.ID) {
+		if spreads(g, kind, classes) && n.fits(g, nodes, links) && shardsFit(n, g, ring) && !usesUnfitBricks(n, g) {
 			return g, nil
 		}
 	}
-	if g, err := n.existingPlacement(kind, links); g != nil || err != nil {
+	if g, err := n.existingPlacement(kind, classes, links); g != nil || err != nil {
 		return g, err
 	}
-	places := placesOf(nodes)
 	var g *placement.GMap
 	if links == 0 {
-		g, err = placement.New(n.nextGMap, kind, places)
+		g, err = placement.New(n.nextGMap, kind, placesOf(ring))
 	} else {
-		g, err = placement.NewUniform(n.nextGMap, kind, places, links)
+		g, err = placement.NewUniform(n.nextGMap, kind, placesOf(ring), links)
+	}
+	members := g
+	if err == nil && classes.Tiered() { // the ring has the nodes for the shards, and the copies may be on others
+		mirror := map[int]placement.Scheme{2: placement.Mirror, 3: placement.Mirror3}[kind.Copies()]
+		members, err = placement.NewUniform(n.nextGMap, mirror, placesOf(nodes), placement.MaxLinks)
 	}
 	switch {
 	case errors.Is(err, placement.ErrTooFewServers):
-		return nil, n.tooFewNodes(kind, nodes)
+		return nil, n.tooFewNodes(kind, classes.Copies, kind.Copies(), nodes)
 	case err != nil:
 		return nil, refuse(ErrInvalid, "scheme "+kind.String(), err.Error(), "")
 	}
-	addGMap(n, g)
+	g.Classes = classes
+	addGMap(n, g, members)
 	return g, nil
 }
 
-// parseScheme returns the scheme with the given name, or the default scheme if the name is empty.
-func parseScheme(s *State, name string) (placement.Scheme, error) {
+// spreads reports whether a placement has the scheme and the classes, and no home.
+func spreads(g *placement.GMap, kind placement.Scheme, classes placement.Classes) bool {
+	return g.Scheme == kind && g.Classes == classes && g.Home == 0
+}
+
+// shardsFit reports whether the shards of a tiered placement are all on the given nodes. It returns true for other
+// placements, whose shards are on the same nodes as their copies.
+func shardsFit(s *State, g *placement.GMap, nodes []*Node) bool {
+	elsewhere := func(p ShardPlace) bool { return !slices.Contains(nodes, s.nodes[p.At.Server]) }
+	return !g.Classes.Tiered() ||
+		!slices.ContainsFunc(s.LinksIn(g.ID), func(id placement.LinkID) bool { return slices.ContainsFunc(s.shards.get(id).Places, elsewhere) })
+}
+
+// parseScheme returns the scheme with the given name, or the default scheme if the name is empty. It fails unless
+// a disk can have that scheme together with the classes.
+func parseScheme(s *State, name string, classes placement.Classes) (placement.Scheme, error) {
 	kind, err := placement.ParseScheme(cmp.Or(name, DefaultScheme(s)))
 	if err != nil {
 		return 0, refuse(ErrInvalid, fmt.Sprintf("scheme %q", name), "",
 			"use stripe, mirror or mirror3, or parity:K+M, where K is 2, 4 or 8 and M is 1 or 2")
 	}
-	return kind, nil
+	return kind, CheckClasses(s, kind, classes)
 }
 
 func placesOf(nodes []*Node) []placement.Place {
 	return mapAll(nodes, func(v *Node) placement.Place { return placement.Place{Server: v.ID, Site: v.Site} })
 }
 
-// addGMap adds a new placement, which must have the next number.
-func addGMap(n *State, g *placement.GMap) {
+// addGMap adds a new placement, which must have the next number. See assignLinksToBricks for the argument "members".
+func addGMap(n *State, g, members *placement.GMap) {
 	n.gmaps[g.ID] = g
 	n.nextGMap++
-	n.assignLinksToBricks(g.ID)
+	n.assignLinksToBricks(g, members)
 	n.placeShards(g)
 	n.beginScrubs(g)
 }
@@ -95,7 +118,7 @@ func (n *State) fits(g *placement.GMap, nodes []*Node, links int) bool {
 			return false
 		}
 	}
-	return g.Uniform == (links > 0) && g.NumLinks >= links && n.onAllBricks(g.ID, nodes) && (len(holders) == len(nodes) || g.Uniform && !n.noRebalance)
+	return g.Uniform == (links > 0) && g.NumLinks >= links && n.onAllBricks(g, nodes) && (len(holders) == len(nodes) || g.Uniform && !n.noRebalance)
 }
 
 // maxLinks limits the total number of links in all placements. A brick may hold a copy of every link, and its
@@ -112,7 +135,7 @@ const (
 //
 // It chooses the newest placement in which every link has a complete copy on a node that is up. It returns
 // nil if the caller should create a new placement.
-func (n *State) existingPlacement(kind placement.Scheme, links int) (*placement.GMap, error) {
+func (n *State) existingPlacement(kind placement.Scheme, classes placement.Classes, links int) (*placement.GMap, error) {
 	all := links
 	for _, g := range n.gmaps {
 		all += g.NumLinks
@@ -125,14 +148,14 @@ func (n *State) existingPlacement(kind placement.Scheme, links int) (*placement.
 		return !slices.ContainsFunc(n.DataNodes(), func(v *Node) bool { return v.Down.IsZero() && l.whole()&l.On(v.ID) != 0 })
 	}
 	for _, g := range slices.Backward(n.GMaps()) {
-		if g.Scheme == kind && g.Uniform && g.Home == 0 && !slices.ContainsFunc(n.LinksIn(g.ID), lost) && !usesBarred(n, g.ID) {
+		if spreads(g, kind, classes) && g.Uniform && !slices.ContainsFunc(n.LinksIn(g.ID), lost) && !usesUnfitBricks(n, g) {
 			return g, nil
 		}
 	}
-	if all > maxLinks && !slices.ContainsFunc(n.GMaps(), func(g *placement.GMap) bool { return g.Scheme == kind && g.Home == 0 }) {
+	if all > maxLinks && !slices.ContainsFunc(n.GMaps(), func(g *placement.GMap) bool { return spreads(g, kind, classes) }) {
 		return nil, refuse(ErrInUse, "scheme "+kind.String(),
-			fmt.Sprintf("the cluster has no room for another scheme (%d links are in use)", all-links),
-			"choose a scheme that other disks already have; `petal disk list` shows them")
+			fmt.Sprintf("the cluster has no room for another scheme or class (%d links are in use)", all-links),
+			"choose a scheme and a class that other disks already have; `petal disk list` shows them")
 	}
 	if all > maxLinks {
 		return nil, refuse(ErrInUse, "scheme "+kind.String(),
@@ -157,9 +180,10 @@ func (n *State) newFamily(g *placement.GMap) placement.Family {
 	return n.nextFamily - 1
 }
 
-// tooFewNodes returns the error for a scheme that has more copies or shards than there are nodes.
-func (n *State) tooFewNodes(kind placement.Scheme, present []*Node) error {
-	why := fmt.Sprintf("it needs %d nodes that hold data, but the cluster has %d", kind.Width(), len(present))
+// tooFewNodes returns the error for a scheme that has more copies or shards than there are nodes for them. The
+// scheme needs the given number of nodes in the class, but only the present ones accept its data.
+func (n *State) tooFewNodes(kind placement.Scheme, class placement.Class, need int, present []*Node) error {
+	why := fmt.Sprintf("it needs %d nodes that hold data%s, but the cluster has %d", need, InClass(n, class), len(present))
 	fewer := "choose fewer copies: --scheme stripe (one)"
 	if kind.Copies() > 2 && len(present) >= 2 {
 		fewer += " or mirror (two)"
@@ -169,8 +193,11 @@ func (n *State) tooFewNodes(kind placement.Scheme, present []*Node) error {
 	} else if kind.Seals() && len(present) >= 2 {
 		fewer = "choose --scheme mirror"
 	}
+	if InClass(n, class) != "" {
+		fewer = fmt.Sprintf("add drives to other nodes (`petal brick add --class %s`), choose another class with --class, or %s", class, fewer)
+	}
 	var gone []string
-	for _, v := range n.DataNodes() {
+	for _, v := range NodesWith(n.DataNodes(), class) {
 		if !slices.Contains(present, v) {
 			gone = append(gone, n.NameOf(v.ID))
 		}

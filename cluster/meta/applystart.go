@@ -207,9 +207,12 @@ func (n *State) confirm(c *metapb.Confirm) error {
 	if err != nil {
 		return err
 	}
-	if c.Encrypted != nil && node.has(c.Brick) {
+	if (c.Encrypted != nil || c.Class != "") && node.has(c.Brick) {
 		b := node.Brick(c.Brick)
-		b.Encrypted = *c.Encrypted
+		if c.Encrypted != nil {
+			b.Encrypted = *c.Encrypted
+		}
+		applyConfiguredClass(n, node, &b, c.Class)
 		node.setBrick(b)
 	}
 	if c.Brick != 0 || node.BricksFollow {
@@ -272,6 +275,7 @@ func (n *State) brickSpace(c *metapb.BrickSpace) error {
 	if c.Encrypted != nil {
 		b.Encrypted = *c.Encrypted
 	}
+	applyConfiguredClass(n, node, &b, c.Class)
 	node.setBrick(b)
 	n.nodes[node.ID] = node
 	about, which := AboutBrick(node.ID, b.Number, b.Path), node.inEvent(&b)

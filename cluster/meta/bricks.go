@@ -24,6 +24,9 @@ type Brick struct {
 	Draining  bool      // its data is moving to other bricks, and it receives none
 	Encrypted bool      // all its drives were encrypted when it was last open
 	Locked    bool      // Failed is set because its drive has not been unlocked
+
+	Class           placement.Class
+	ConfiguredClass string // the name that the node last reported from its configuration; see applyConfiguredClass
 }
 
 const (
@@ -45,7 +48,7 @@ func (v *Node) AllBricks() []Brick {
 
 func (v *Node) firstBrick() Brick {
 	first := Brick{Path: v.BrickPath, Confirmed: v.Confirmed, Failed: v.Failed, Full: v.Full, Capacity: v.Capacity, Draining: v.FirstDraining,
-		Encrypted: v.FirstEncrypted, Locked: v.FirstLocked}
+		Encrypted: v.FirstEncrypted, Locked: v.FirstLocked, Class: v.FirstClass, ConfiguredClass: v.FirstConfiguredClass}
 	if len(v.Bricks) > 0 {
 		first.ID = v.Bricks[0]
 	}
@@ -73,6 +76,16 @@ func (v *Node) has(brick uint32) bool {
 func (v *Node) Fullest() (percent int) {
 	for _, b := range v.AllBricks() {
 		percent = max(percent, b.Full)
+	}
+	return percent
+}
+
+// FullestIn is like Fullest, but considers only the bricks of the given classes.
+func (v *Node) FullestIn(c placement.Classes) (percent int) {
+	for _, b := range v.AllBricks() {
+		if c.Uses(b.Class) {
+			percent = max(percent, b.Full)
+		}
 	}
 	return percent
 }
@@ -129,7 +142,7 @@ func (v *Node) setBrick(b Brick) {
 		return
 	}
 	v.BrickPath, v.Confirmed, v.Failed, v.Full, v.Capacity, v.FirstDraining = b.Path, b.Confirmed, b.Failed, b.Full, b.Capacity, b.Draining
-	v.FirstEncrypted, v.FirstLocked = b.Encrypted, b.Locked
+	v.FirstEncrypted, v.FirstLocked, v.FirstClass, v.FirstConfiguredClass = b.Encrypted, b.Locked, b.Class, b.ConfiguredClass
 	if b.ID != v.firstBrick().ID {
 		v.Bricks = []ID{b.ID}
 	}
@@ -290,13 +303,13 @@ func (n *State) confirmBrick(node *Node, number uint32) error {
 
 // brickForNextLink chooses which of the node's bricks gets one more link of a placement. It chooses the brick with the
 // fewest links for its size. The argument "held" has the number of links on each brick, and brickForNextLink increments
-// the number for the chosen brick. It avoids barred bricks.
-func (v *Node) brickForNextLink(s *State, held map[placement.Brick]int) uint32 {
+// the number for the chosen brick. It avoids barred bricks. The node must have a brick of the class.
+func (v *Node) brickForNextLink(s *State, class placement.Class, held map[placement.Brick]int) uint32 {
 	if len(v.Further) == 0 {
 		return 0
 	}
-	bricks := v.AllBricks()
-	if CanEncrypt(s, v) {
+	bricks := v.BricksIn(class)
+	if CanEncrypt(s, v, class) {
 		bricks = slices.DeleteFunc(bricks, func(b Brick) bool { return Barred(s, b) })
 	}
 	least, most := uint64(math.MaxUint64), uint64(0)
@@ -352,16 +365,18 @@ func (s *State) hasFurther() bool {
 	return slices.ContainsFunc(s.Nodes(), func(v *Node) bool { return len(v.Further) > 0 })
 }
 
-// assignLinksToBricks spreads the links of a new placement over the bricks of its nodes.
-func (n *State) assignLinksToBricks(gmap uint32) {
-	if !n.hasFurther() {
+// assignLinksToBricks spreads the links of the new placement g over the bricks of its nodes. Each link begins with the
+// members that it has in the placement "members", which is g itself unless g is tiered.
+func (n *State) assignLinksToBricks(g, members *placement.GMap) {
+	if !n.hasFurther() && g == members {
 		return
 	}
 	held := map[placement.Brick]int{}
-	for _, id := range n.LinksIn(gmap) {
+	for _, id := range n.LinksIn(g.ID) {
 		l := n.LinkInfo(id)
+		l.Nodes = members.Members(id.Position)
 		for m, node := range l.Members() {
-			l.Bricks[m] = n.nodes[node].brickForNextLink(n, held)
+			l.Bricks[m] = n.nodes[node].brickForNextLink(n, g.Classes.Copies, held)
 		}
 		if !n.hasInitialMembers(&l) {
 			n.links.set(id, &l)
@@ -369,14 +384,14 @@ func (n *State) assignLinksToBricks(gmap uint32) {
 	}
 }
 
-// onAllBricks reports whether a placement has links on every usable brick of these nodes.
-func (n *State) onAllBricks(gmap uint32, nodes []*Node) bool {
+// onAllBricks reports whether a placement has links on every usable brick that these nodes have in its class.
+func (n *State) onAllBricks(g *placement.GMap, nodes []*Node) bool {
 	if !n.hasFurther() {
 		return true
 	}
-	held := n.linksPerBrick(gmap)
+	held := n.linksPerBrick(g.ID)
 	for _, v := range nodes {
-		for _, b := range v.AllBricks() {
+		for _, b := range v.BricksIn(g.Classes.Copies) {
 			if v.unsuitability(b) == 0 && !Barred(n, b) && held[placement.Brick{Server: v.ID, Number: b.Number}] == 0 {
 				return false
 			}
@@ -387,13 +402,15 @@ func (n *State) onAllBricks(gmap uint32, nodes []*Node) bool {
 
 func (b Brick) encode() *metapb.Brick {
 	return &metapb.Brick{Number: b.Number, Id: b.ID[:], Path: b.Path, Confirmed: b.Confirmed, FailedMs: toMs(b.Failed),
-		FullPercent: uint32(b.Full), Bytes: b.Capacity, Draining: b.Draining, Encrypted: b.Encrypted, Locked: b.Locked}
+		FullPercent: uint32(b.Full), Bytes: b.Capacity, Draining: b.Draining, Encrypted: b.Encrypted, Locked: b.Locked,
+		Class: string(b.Class), ConfiguredClass: b.ConfiguredClass}
 }
 
 func brickOf(p *metapb.Brick) (Brick, error) {
 	id, err := idOf(p.Id, "brick id")
 	return Brick{Number: p.Number, ID: id, Path: p.Path, Confirmed: p.Confirmed, Failed: unixMs(p.FailedMs),
-		Full: int(p.FullPercent), Capacity: p.Bytes, Draining: p.Draining, Encrypted: p.Encrypted, Locked: p.Locked}, err
+		Full: int(p.FullPercent), Capacity: p.Bytes, Draining: p.Draining, Encrypted: p.Encrypted, Locked: p.Locked,
+		Class: placement.Class(p.Class), ConfiguredClass: p.ConfiguredClass}, err
 }
 
 // absent reports whether a member's node is live but has not opened the member's brick.

@@ -118,6 +118,8 @@ var commands = commandTable(
 	row(4, replaceBrick),
 	row(4, brickResponds),
 	row(4, requireEncryption),
+	row(4, setBrickClass),
+	row(4, renameClass),
 	row(4, (*State).renameSnapshot),
 	row(4, replaceNode),
 	row(4, advanceConversion),
@@ -131,7 +133,8 @@ func releaseOfFields(msg proto.Message) uint32 {
 	switch c := msg.(type) {
 	case *metapb.CreateDisk:
 		in3 = len(c.Acl) > 0 || c.Copy || strings.HasPrefix(c.Scheme, "parity")
-		in4 = c.Guard != nil || len(c.Mask)+len(c.Labels) > 0 || c.TargetExists || c.WithSnapshots || c.Home != 0 || c.Sender != ""
+		in4 = c.Guard != nil || len(c.Mask)+len(c.Labels) > 0 || c.TargetExists || c.WithSnapshots || c.Home != 0 || c.Sender != "" ||
+			c.Classes != nil
 	case *metapb.MapLun:
 		in3, in4 = c.Make || len(c.Mask) > 0, c.Guard != nil
 	case *metapb.UpdateDisk:
@@ -156,9 +159,9 @@ func releaseOfFields(msg proto.Message) uint32 {
 	case *metapb.BrickFailed:
 		in4 = c.Stalled || c.Locked
 	case *metapb.Confirm:
-		in4 = c.Encrypted != nil
+		in4 = c.Encrypted != nil || c.Class != ""
 	case *metapb.BrickSpace:
-		in4 = c.Encrypted != nil
+		in4 = c.Encrypted != nil || c.Class != ""
 	case *metapb.BumpVVer:
 		in3 = c.Hard
 	case *metapb.UpdateNode:

@@ -112,10 +112,21 @@ func (s *State) readByCopy(x *Snapshot) bool {
 // current state.
 func (x *DiskCopy) TakenOver(now *DiskCopy) bool { return x != nil && (now == nil || now.Run != x.Run) }
 
-// FullHolder returns a node that holds data of d and has a brick at FullPercent, or nil.
+// FullHolder returns a node that holds data of d and has a brick at FullPercent in a class of d, or nil.
 func (s *State) FullHolder(d *Disk) *Node {
-	for _, id := range s.Holders(s.families.get(d.Family).GMap) {
-		if v := s.nodes[id]; v != nil && v.Fullest() >= FullPercent {
+	return holderAbove(s, s.families.get(d.Family).GMap, FullPercent)
+}
+
+// holderAbove returns a node that holds data of a placement, and whose bricks in the placement's classes include one
+// that has reached the threshold. It returns nil if there is none.
+func holderAbove(s *State, gmap uint32, percent int) *Node {
+	classes := s.gmaps[gmap].Classes
+	holders := mapAll(s.Holders(gmap), s.Node)
+	if classes.Tiered() {
+		holders = append(holders, NodesWith(s.DataNodes(), classes.Shards)...)
+	}
+	for _, v := range holders {
+		if v != nil && v.FullestIn(classes) >= percent {
 			return v
 		}
 	}
@@ -142,10 +153,11 @@ func (n *State) copyDisk(c *metapb.CreateDisk) (*Disk, error) {
 		}
 		size = snap.Size
 	}
+	g := n.gmaps[n.families.get(from.Family).GMap]
 	if scheme == "" {
-		scheme = n.gmaps[n.families.get(from.Family).GMap].Scheme.String()
+		scheme = g.Scheme.String()
 	}
-	d, err := n.blankDisk(size, from.BlockSize, scheme, c)
+	d, err := n.blankDisk(size, from.BlockSize, scheme, g.Classes, c)
 	if err != nil {
 		return nil, err
 	}
@@ -380,7 +392,7 @@ func (n *State) switchDisk(d *Disk, other []byte, h Hold) error {
 	if g.Home != 0 {
 		home = " with the home " + n.NameOf(g.Home)
 	}
-	n.event("disk.converted", AboutDisk(d), "converted disk %s to the scheme %s%s", d.Name, g.Scheme, home)
+	n.event("disk.converted", AboutDisk(d), "converted disk %s to the scheme %s%s%s", d.Name, g.Scheme, OnClasses(n, g.Classes), home)
 	return nil
 }
 

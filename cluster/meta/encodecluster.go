@@ -33,10 +33,14 @@ func (s *State) encodeCluster(p *metapb.State) {
 		node.Generation, node.Evicting = v.Generation, v.Evicting
 		node.BricksFollow, node.NoFirst = v.BricksFollow, v.NoFirst
 		node.FirstEncrypted, node.FirstLocked = v.FirstEncrypted, v.FirstLocked
+		node.FirstClass, node.FirstConfiguredClass = string(v.FirstClass), v.FirstConfiguredClass
 		p.Nodes = append(p.Nodes, node)
 	}
 	for _, g := range s.GMaps() {
 		m := &metapb.GMap{Id: g.ID, Scheme: g.Scheme.String(), Copies: uint32(g.Copies), Ring: encodeNodes(g.Ring), Home: uint32(g.Home)}
+		if g.Classes != (placement.Classes{}) {
+			m.Classes = EncodeClasses(g.Classes)
+		}
 		if g.Uniform {
 			m.Links = uint32(g.NumLinks)
 		} else {
@@ -96,6 +100,7 @@ func (s *State) decodeCluster(p *metapb.State) error {
 		node.Generation, node.Evicting = v.Generation, v.Evicting
 		node.BricksFollow, node.NoFirst = v.BricksFollow, v.NoFirst
 		node.FirstEncrypted, node.FirstLocked = v.FirstEncrypted, v.FirstLocked
+		node.FirstClass, node.FirstConfiguredClass = placement.Class(v.FirstClass), v.FirstConfiguredClass
 		var err error
 		if node.Bricks, err = idsOf(v.Bricks, "brick id"); err != nil {
 			return err
@@ -172,6 +177,7 @@ func (s *State) decodeGMap(g *metapb.GMap) error {
 	if err != nil {
 		return err
 	}
+	m.Classes = decodeClasses(g.Classes)
 	s.gmaps[g.Id] = m
 	s.nextGMap = max(s.nextGMap, g.Id+1)
 	return nil

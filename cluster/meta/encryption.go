@@ -40,35 +40,25 @@ func requireEncryption(n *State, c *metapb.RequireEncryption) error {
 	return nil
 }
 
-// CanEncrypt reports whether a node would put new data on a brick that is not barred.
-func CanEncrypt(s *State, v *Node) bool {
-	bricks := v.AllBricks()
+// CanEncrypt reports whether a node would put new data of a class on a brick that is not barred.
+func CanEncrypt(s *State, v *Node, class placement.Class) bool {
+	bricks := v.BricksIn(class)
 	return !slices.ContainsFunc(bricks, func(b Brick) bool { return Barred(s, b) }) ||
 		slices.ContainsFunc(bricks, func(b Brick) bool { return b.Encrypted && v.unsuitability(b) < 2 })
 }
 
-// nodesForNewDisk returns the destinations that satisfy CanEncrypt. It fails if that restriction excludes a node,
-// and leaves too few for the scheme.
-func nodesForNewDisk(n *State, kind placement.Scheme) ([]*Node, error) {
-	all := n.destinations(n.now)
-	nodes := slices.DeleteFunc(slices.Clone(all), func(v *Node) bool { return !CanEncrypt(n, v) })
-	if len(nodes) < kind.Width() && len(nodes) < len(all) {
+// nodesForNewDisk returns the destinations that have a brick of the class and satisfy CanEncrypt. It fails if the
+// latter restriction excludes a node, and leaves fewer than the number that the scheme needs in this class.
+func nodesForNewDisk(n *State, kind placement.Scheme, class placement.Class, need int) ([]*Node, error) {
+	all := NodesWith(n.destinations(n.now), class)
+	nodes := slices.DeleteFunc(slices.Clone(all), func(v *Node) bool { return !CanEncrypt(n, v, class) })
+	if len(nodes) < need && len(nodes) < len(all) {
 		return nil, refuse(ErrInvalid, "scheme "+kind.String(),
-			fmt.Sprintf("the cluster requires encryption, and too few nodes have an encrypted brick in service (%d; the scheme needs %d)",
-				len(nodes), kind.Width()),
+			fmt.Sprintf("the cluster requires encryption, and too few nodes have an encrypted brick%s in service (%d; the scheme needs %d)",
+				InClass(n, class), len(nodes), need),
 			"encrypt more nodes (`petal cluster status` shows how), or allow clear bricks with `petal cluster set --encrypted=false`")
 	}
 	return nodes, nil
-}
-
-// usesBarred reports whether a placement has copies or shards on a barred brick.
-func usesBarred(s *State, gmap uint32) bool {
-	barred := func(at placement.Brick) bool { return isBarred(s, at) }
-	return s.encrypted && slices.ContainsFunc(s.LinksIn(gmap), func(id placement.LinkID) bool {
-		x := s.shards.get(id)
-		return slices.ContainsFunc(s.LinkBricks(id), barred) ||
-			x != nil && slices.ContainsFunc(x.Places, func(p ShardPlace) bool { return barred(p.At) || barred(p.To) })
-	})
 }
 
 // barRooms returns a copy of the rooms in which the barred bricks receive nothing, and the rooms that this has closed.
@@ -109,21 +99,22 @@ func planReserve(s *State, rooms, reserve []placement.Room, wants []want) {
 }
 
 // stays reports whether the data of a brick must wait for an encrypted destination. That is so if the brick is
-// encrypted, works and is being drained. Data that is already in clear may move to another clear brick.
-func (p *reservePlanner) stays(at placement.Brick) bool {
+// encrypted, works, and is being drained or has left the data's class. Data that is already in clear may move to
+// another clear brick.
+func (p *reservePlanner) stays(at placement.Brick, class placement.Class) bool {
 	node := p.s.nodes[at.Server]
-	return node != nil && node.Brick(at.Number).Encrypted && p.s.drained(at.Server, at.Number) && p.s.Serves(at)
+	return node != nil && node.Brick(at.Number).Encrypted && p.s.drained(at, class) && p.s.Serves(at)
 }
 
 func (p *reservePlanner) addCopies(w *want) {
-	have := slices.Clone(w.bricks)
+	have, class := slices.Clone(w.bricks), p.s.gmaps[w.link.GMap].Classes.Copies
 	for _, at := range p.s.LinkBricks(w.link) {
-		if p.stays(at) && !onNode(have, at.Server) {
+		if p.stays(at, class) && !onNode(have, at.Server) {
 			have = append(have, at)
 		}
 	}
 	for len(have) < p.s.copies(w.link) {
-		b, ok := p.choose(have)
+		b, ok := p.choose(class, have)
 		if !ok {
 			return
 		}
@@ -133,8 +124,9 @@ func (p *reservePlanner) addCopies(w *want) {
 }
 
 func (p *reservePlanner) movePlaces(w *want) {
+	class := p.s.gmaps[w.link.GMap].Classes.Shards
 	for i, at := range w.places {
-		if p.stays(at) || slices.ContainsFunc(p.rooms, func(r placement.Room) bool { return r.Brick == at }) {
+		if p.stays(at, class) || slices.ContainsFunc(p.rooms, func(r placement.Room) bool { return r.Brick == at && r.Class == class }) {
 			continue
 		}
 		var others []placement.Brick
@@ -143,16 +135,16 @@ func (p *reservePlanner) movePlaces(w *want) {
 				others = append(others, w.places[j], o.At, o.To)
 			}
 		}
-		if b, ok := p.choose(others); ok {
+		if b, ok := p.choose(class, others); ok {
 			w.places[i] = b
 		}
 	}
 }
 
-// choose returns a reserve room on a node that has none of the given bricks. It prefers a site with few of those
-// bricks, and then the room that holds least.
-func (p *reservePlanner) choose(others []placement.Brick) (placement.Brick, bool) {
-	free := slices.DeleteFunc(slices.Clone(p.reserve), func(r placement.Room) bool { return onNode(others, r.Server) })
+// choose returns a reserve room of a class, on a node that has none of the given bricks. It prefers a site with few
+// of those bricks, and then the room that holds least.
+func (p *reservePlanner) choose(class placement.Class, others []placement.Brick) (placement.Brick, bool) {
+	free := slices.DeleteFunc(slices.Clone(p.reserve), func(r placement.Room) bool { return r.Class != class || onNode(others, r.Server) })
 	if len(free) == 0 {
 		return placement.Brick{}, false
 	}

@@ -34,10 +34,10 @@ func ActingHome(s *State, g *placement.GMap) (acting placement.NodeID) {
 	return acting
 }
 
-// AutoHome returns the best home for a disk, or 0 if no node accepts data. It prefers nodes that are in service and
-// have space, then the node that is the home of the fewest other disks, and then the one whose disks are smallest.
-// If the disk exists, d is that disk, and its present home is kept unless another node has fewer disks.
-func AutoHome(s *State, d *Disk, now time.Time) placement.NodeID {
+// AutoHome returns the best home for a disk of a class, or 0 if no node accepts its data. It prefers nodes that are in
+// service and have space, then the node that is the home of the fewest other disks, and then the one whose disks are
+// smallest. If the disk exists, d is that disk, and its present home is kept unless another node has fewer disks.
+func AutoHome(s *State, d *Disk, class placement.Class, now time.Time) placement.NodeID {
 	disks, bytes, present := map[placement.NodeID]int{}, map[placement.NodeID]float64{}, placement.NodeID(0)
 	for id, other := range s.disks.all() {
 		home := HomeOf(s, other)
@@ -48,46 +48,47 @@ func AutoHome(s *State, d *Disk, now time.Time) placement.NodeID {
 		}
 	}
 	bytes[present] = -1
-	nodes := s.Destinations(now)
+	nodes := NodesWith(s.Destinations(now), class)
 	if len(nodes) == 0 {
 		return 0
 	}
 	return slices.MinFunc(nodes, func(a, b *Node) int {
-		return cmp.Or(cmp.Compare(unfitness(s, a), unfitness(s, b)), cmp.Compare(disks[a.ID], disks[b.ID]), cmp.Compare(bytes[a.ID], bytes[b.ID]))
+		return cmp.Or(cmp.Compare(unfitness(s, a, class), unfitness(s, b, class)), cmp.Compare(disks[a.ID], disks[b.ID]),
+			cmp.Compare(bytes[a.ID], bytes[b.ID]))
 	}).ID
 }
 
-// unfitness is 0 if a node is in service and has a brick that accepts data, and otherwise 1.
-func unfitness(s *State, v *Node) int {
-	if v.Down.IsZero() && !v.Maintenance && slices.ContainsFunc(v.AllBricks(), func(b Brick) bool { return v.Takes(&b) && !Barred(s, b) }) {
+// unfitness is 0 if a node is in service and has a brick of the class that accepts data, and otherwise 1.
+func unfitness(s *State, v *Node, class placement.Class) int {
+	if v.Down.IsZero() && !v.Maintenance && slices.ContainsFunc(v.BricksIn(class), func(b Brick) bool { return v.Takes(&b) && !Barred(s, b) }) {
 		return 0
 	}
 	return 1
 }
 
-// HomeHolders returns the nodes that would hold a new disk with the given scheme and home. It returns the error with
-// which the cluster would refuse the disk.
-func HomeHolders(s *State, scheme string, home placement.NodeID, now time.Time) ([]placement.NodeID, error) {
+// HomeHolders returns the nodes that would hold a new disk with the given scheme, classes and home. It returns the
+// error with which the cluster would refuse the disk.
+func HomeHolders(s *State, scheme string, classes placement.Classes, home placement.NodeID, now time.Time) ([]placement.NodeID, error) {
 	if err := s.checkRelease(uint32(DiskHomes), ""); err != nil {
 		return nil, err
 	}
 	n := s.clone()
 	n.now = now.UnixMilli()
-	g, err := placementAtHome(n, scheme, home)
+	g, err := placementAtHome(n, scheme, classes, home)
 	if err != nil {
 		return nil, err
 	}
 	return n.Holders(g.ID), nil
 }
 
-// placementAtHome is like State.placementFor, but returns a placement with a home. Disks with the same home and
-// scheme share a placement, unless it has members on nodes that accept no data.
-func placementAtHome(n *State, scheme string, home placement.NodeID) (*placement.GMap, error) {
+// placementAtHome is like State.placementFor, but returns a placement with a home. Disks with the same home,
+// scheme and class share a placement, unless it has members on nodes that accept no data.
+func placementAtHome(n *State, scheme string, classes placement.Classes, home placement.NodeID) (*placement.GMap, error) {
 	nodes := n.destinations(n.now)
 	accepts := func(id placement.NodeID) bool {
 		return slices.ContainsFunc(nodes, func(v *Node) bool { return v.ID == id })
 	}
-	kind, err := parseScheme(n, scheme)
+	kind, err := parseScheme(n, scheme, classes)
 	switch {
 	case err != nil:
 		return nil, err
@@ -98,8 +99,11 @@ func placementAtHome(n *State, scheme string, home placement.NodeID) (*placement
 		return nil, refuse(ErrInvalid, namedNodeThing(n.NameOf(home)),
 			"it cannot be a home, because it is a witness, is being drained or removed, or has been down for a long time",
 			"choose another node with --home NODE or --home auto, or use --home none")
+	case len(n.nodes[home].BricksIn(classes.Copies)) == 0:
+		return nil, refuse(ErrInvalid, namedNodeThing(n.NameOf(home)), "it cannot be the home, because it has no brick of class "+classes.Copies.String(),
+			"choose another node with --home NODE or --home auto, or use --home none")
 	}
-	if nodes, err = nodesForNewDisk(n, kind); err != nil {
+	if nodes, err = nodesForNewDisk(n, kind, classes.Copies, kind.Copies()); err != nil {
 		return nil, err
 	}
 	if !accepts(home) {
@@ -108,7 +112,7 @@ func placementAtHome(n *State, scheme string, home placement.NodeID) (*placement
 	}
 	links := placement.HomeLinks
 	for _, g := range slices.Backward(n.GMaps()) {
-		if g.Home == home && g.Scheme == kind && !usesBarred(n, g.ID) &&
+		if g.Home == home && g.Scheme == kind && g.Classes == classes && !usesUnfitBricks(n, g) &&
 			!slices.ContainsFunc(n.Holders(g.ID), func(id placement.NodeID) bool { return !accepts(id) }) {
 			return g, nil
 		}
@@ -119,16 +123,18 @@ func placementAtHome(n *State, scheme string, home placement.NodeID) (*placement
 			fmt.Sprintf("the cluster has no room for another home (%d links are in use)", links-placement.HomeLinks),
 			"choose a home and a scheme that another disk already has (see `petal disk list`), or use --home none")
 	}
-	if fit := slices.DeleteFunc(slices.Clone(nodes), func(v *Node) bool { return v.ID != home && unfitness(n, v) > 0 }); len(fit) >= kind.Copies() {
+	unfit := func(v *Node) bool { return v.ID != home && unfitness(n, v, classes.Copies) > 0 }
+	if fit := slices.DeleteFunc(slices.Clone(nodes), unfit); len(fit) >= kind.Copies() {
 		nodes = fit
 	}
 	g, err := placement.NewAtHome(n.nextGMap, kind, placesOf(nodes), home)
 	if errors.Is(err, placement.ErrTooFewServers) {
-		return nil, n.tooFewNodes(kind, nodes)
+		return nil, n.tooFewNodes(kind, classes.Copies, kind.Copies(), nodes)
 	} else if err != nil {
 		return nil, refuse(ErrInvalid, "scheme "+kind.String(), err.Error(), "")
 	}
-	addGMap(n, g)
+	g.Classes = classes
+	addGMap(n, g, g)
 	return g, nil
 }
 

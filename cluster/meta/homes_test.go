@@ -66,10 +66,10 @@ func TestAutoHome(t *testing.T) {
 	s := clusterOf(t, 4).with(t, Command(&metapb.Maintain{Name: "n2"}))
 	var got []placement.NodeID
 	for i := range 5 {
-		got = append(got, AutoHome(s, nil, time.Time{}))
+		got = append(got, AutoHome(s, nil, "", time.Time{}))
 		s = s.with(t, diskAt(fmt.Sprint("d", i), byte(i+1), "", got[i]))
 	}
-	if got = append(got, AutoHome(s, s.Disk("d1"), time.Time{})); !slices.Equal(got, []placement.NodeID{1, 3, 4, 1, 3, 3}) {
+	if got = append(got, AutoHome(s, s.Disk("d1"), "", time.Time{})); !slices.Equal(got, []placement.NodeID{1, 3, 4, 1, 3, 3}) {
 		t.Errorf("the homes are %v", got)
 	}
 }

@@ -56,10 +56,8 @@ func (s *State) MergeAwaitsSpace(x Merge) bool {
 	return x.Moves() && !s.Supports(MovingMerges) && s.Family(x.Family).fillsUp(s)
 }
 
-// fillsUp reports whether a node that holds data of the family has a brick that is at least 80% full.
-func (f *Family) fillsUp(s *State) bool {
-	return slices.ContainsFunc(s.Holders(f.GMap), func(id placement.NodeID) bool { return s.nodes[id] != nil && s.nodes[id].Fullest() > 0 })
-}
+// fillsUp reports whether a node that holds data of the family has a brick for it that is at least 80% full.
+func (f *Family) fillsUp(s *State) bool { return holderAbove(s, f.GMap, 1) != nil }
 
 // maxPausedMerges is the number of pending merges at which a family's merges cannot wait any longer. Each pending
 // merge lengthens the lineage of a disk, which is limited to maxLineage.

@@ -2,7 +2,6 @@ package meta
 
 import (
 	"cmp"
-	"math"
 	"slices"
 	"time"
 
@@ -70,18 +69,18 @@ func (s *State) rooms(now int64) (rooms []placement.Room) {
 		for _, b := range v.AllBricks() {
 			if v.Incarnation > 0 && !b.Draining && !s.failedForLong(b.Failed, now) {
 				rooms = append(rooms, placement.Room{Brick: placement.Brick{Server: v.ID, Number: b.Number},
-					Site: v.Site, Weight: b.Capacity, Full: givenUp || v.unsuitability(b) > 0})
+					Site: v.Site, Weight: b.Capacity, Full: givenUp || v.unsuitability(b) > 0, Class: b.Class})
 			}
 		}
 	}
-	least, most := uint64(math.MaxUint64), uint64(0)
+	least, most := map[placement.Class]uint64{}, map[placement.Class]uint64{}
 	for _, r := range rooms {
 		if r.Weight > 0 {
-			least, most = min(least, r.Weight), max(most, r.Weight)
+			least[r.Class], most[r.Class] = min(cmp.Or(least[r.Class], r.Weight), r.Weight), max(most[r.Class], r.Weight)
 		}
 	}
-	for i := range rooms {
-		if similarCapacity(least, most) {
+	for i, r := range rooms {
+		if similarCapacity(least[r.Class], most[r.Class]) {
 			rooms[i].Weight = 0
 		}
 	}
@@ -94,8 +93,8 @@ func (s *State) plan(rooms []placement.Room) []want {
 	var links []placement.Holding
 	for _, id := range s.Links() {
 		l := s.LinkInfo(id)
-		at := s.LinkBricks(id)
-		h := placement.Holding{Link: id, Copies: s.copies(id), Head: at[l.Head], Home: s.gmaps[id.GMap].Home}
+		at, g := s.LinkBricks(id), s.gmaps[id.GMap]
+		h := placement.Holding{Link: id, Copies: g.Copies, Head: at[l.Head], Home: g.Home, Class: g.Classes.Copies}
 		for m := range l.Members() {
 			h.Have = append(h.Have, placement.Copy{Brick: at[m], Whole: l.whole().Has(m)})
 		}
@@ -159,7 +158,7 @@ type need uint8
 
 const (
 	forBalance need = iota // the nodes would hold more even shares
-	forDrain               // a member's node or brick is draining, or a member is starved
+	forDrain               // a member's node or brick is draining, or a member is starved or in the wrong class
 	forSafety              // without the copies that are considered lost, the link has fewer than its scheme requires
 )
 
@@ -327,9 +326,11 @@ func (v *Situation) removable(l *Link, wanted []placement.Brick) placement.Brick
 		return placement.Brick{}
 	}
 	full := l.Slots.Len() > v.State.copies(l.ID) && slices.ContainsFunc(wanted, func(b placement.Brick) bool { return !l.liesOn(b) })
+	class := v.State.gmaps[l.ID.GMap].Classes.Copies
 	for m, id := range l.Members() {
 		at, rest := placement.Brick{Server: id, Number: l.Bricks[m]}, l.whole().Without(m)
-		if !l.InSync.Has(m) && rest != 0 && v.State.onFailedBrick(l, m, v.UnixMs) && len(v.State.nodes[id].AllBricks()) > 1 &&
+		if !l.InSync.Has(m) && rest != 0 && v.State.onFailedBrick(l, m, v.UnixMs) &&
+			slices.ContainsFunc(v.State.nodes[id].BricksIn(class), func(b Brick) bool { return b.Number != at.Number }) &&
 			!slices.Contains(AwaitedBy(v.State, l.ID), at) {
 			return at // so that its node can receive a copy on another brick
 		}
@@ -401,7 +402,7 @@ func (s *State) needs(l *Link, now int64) (why need) {
 // drains reports whether a member of the link should leave its brick without waiting for rebalancing.
 func (s *State) drains(l *Link) bool {
 	for m, id := range l.Members() {
-		if s.drained(id, l.Bricks[m]) {
+		if s.drained(placement.Brick{Server: id, Number: l.Bricks[m]}, s.gmaps[l.ID.GMap].Classes.Copies) {
 			return true
 		}
 	}
@@ -419,7 +420,8 @@ func (s *State) starved(l *Link) (some placement.Members) {
 	return some
 }
 
-func (s *State) drained(id placement.NodeID, brick uint32) bool {
-	node := s.nodes[id]
-	return node != nil && (node.Draining || node.Brick(brick).Draining)
+// drained reports whether data of a class must leave a brick, because of a drain or because the brick is in another class.
+func (s *State) drained(at placement.Brick, class placement.Class) bool {
+	node := s.nodes[at.Server]
+	return node != nil && (node.Draining || node.Brick(at.Number).Draining || outside(s, at, class))
 }

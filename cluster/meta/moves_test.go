@@ -242,7 +242,8 @@ func (w *movers) ended() {
 			continue // it has to wait
 		}
 		for m, node := range l.Members() {
-			home := slices.ContainsFunc(homes, func(v *Node) bool { return v.ID == node }) && !w.s.drained(node, l.Bricks[m])
+			home := slices.ContainsFunc(homes, func(v *Node) bool { return v.ID == node }) &&
+				!w.s.drained(placement.Brick{Server: node, Number: l.Bricks[m]}, w.s.GMap(id.GMap).Classes.Copies)
 			if !home || l.Slots.Len() != copies || !l.whole().Has(m) {
 				w.t.Fatalf("%v with %d copies: %+v, of %d servers", id, copies, l, len(homes))
 			}

@@ -20,7 +20,7 @@ func (s *State) planShards(rooms []placement.Room, wants []want) {
 		if x == nil {
 			continue
 		}
-		l := placement.Sharding{Link: w.link}
+		l := placement.Sharding{Link: w.link, Class: s.gmaps[w.link.GMap].Classes.Shards}
 		l.Data, _ = s.gmaps[w.link.GMap].Scheme.Shards()
 		for _, p := range x.Places {
 			if to := s.nodes[p.To.Server]; to != nil && to.Maintenance && !to.Down.IsZero() {
@@ -62,12 +62,12 @@ func (s *State) rebuildable(id placement.LinkID, up func(placement.NodeID) bool)
 	return k <= 0
 }
 
-// placeNeeds returns why a place has to leave its brick.
-func (s *State) placeNeeds(at placement.Brick, now int64) need {
+// placeNeeds returns why a place of a link has to leave its brick.
+func (s *State) placeNeeds(id placement.LinkID, at placement.Brick, now int64) need {
 	switch node := s.nodes[at.Server]; {
 	case node == nil || node.Incarnation == 0 || s.abandoned(node, now) || s.failedForLong(node.Brick(at.Number).Failed, now):
 		return forSafety
-	case s.drained(at.Server, at.Number):
+	case s.drained(at, s.gmaps[id.GMap].Classes.Shards):
 		return forDrain
 	}
 	return forBalance
@@ -77,7 +77,7 @@ func (s *State) placeNeeds(at placement.Brick, now int64) need {
 func (s *State) shardMoves(w *want, now int64) (out []Move) {
 	for i, to := range w.places {
 		p := s.shards.get(w.link).Places[i]
-		if to != p.At && (to == p.To || s.placeNeeds(p.At, now) > forBalance || s.Rebalances() || s.rebalancing) {
+		if to != p.At && (to == p.To || s.placeNeeds(w.link, p.At, now) > forBalance || s.Rebalances() || s.rebalancing) {
 			out = append(out, Move{Link: w.link, From: p.At, To: to, Shards: true})
 		}
 	}
@@ -113,8 +113,9 @@ func (v *Situation) nextPlaces(l *Link, wanted []placement.Brick) (adds, cancels
 		case p.To.Server != 0:
 			cancels = append(cancels, add{link: l.ID, shards: true, place: i})
 		case !taken && v.copied(l) && s.Serves(to):
-			adds = append(adds, add{link: l.ID, shards: true, place: i, to: to, why: s.placeNeeds(p.At, v.UnixMs),
-				drained: s.drained(p.At.Server, p.At.Number), vacant: s.nodes[p.At.Server] == nil, margin: s.margin(l.ID, v.Live)})
+			adds = append(adds, add{link: l.ID, shards: true, place: i, to: to, why: s.placeNeeds(l.ID, p.At, v.UnixMs),
+				drained: s.drained(p.At, s.gmaps[l.ID.GMap].Classes.Shards), vacant: s.nodes[p.At.Server] == nil,
+				margin: s.margin(l.ID, v.Live)})
 		}
 	}
 	return adds, cancels, there

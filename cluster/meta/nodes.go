@@ -54,6 +54,9 @@ type Node struct {
 	FirstEncrypted bool // Brick.Encrypted of its first brick
 	FirstLocked    bool // Brick.Locked of its first brick
 
+	FirstClass           placement.Class // Brick.Class of its first brick
+	FirstConfiguredClass string          // Brick.ConfiguredClass of its first brick
+
 	FirstDraining bool   // Brick.Draining of its first brick
 	Numbered      uint32 // highest number of any removed brick
 

@@ -92,6 +92,7 @@ const (
 	Checkups           Feature = 4 // a node examines its machine on request, and accepts probes of the network
 	EqualBricks        Feature = 4 // a node starts without its first brick, and any brick can be removed or replaced
 	EncryptedBricks    Feature = 4 // the state records which bricks are encrypted or locked, and can require encryption
+	DriveClasses       Feature = 4 // bricks and placements have classes
 	SlowDrives         Feature = 4 // a node sets a slow drive aside, and answers whether its drives lag
 	DiskLabels         Feature = 4 // disks have labels
 	DiskHomes          Feature = 4 // one node can head all links of a disk

@@ -241,7 +241,8 @@ func adoptBricks(n *State, node *Node, c *metapb.ReplaceNode) (adopted int, err 
 	}
 	if c.AcceptLoss && len(pairs) > 0 && !forecastBricks(n, node, missing).Lossless() {
 		for _, b := range missing {
-			passOnBrick(n, node, b.Number, pairs[0].old.Number)
+			heir := max(0, slices.IndexFunc(pairs, func(a adoption) bool { return a.old.Class == b.Class }))
+			passOnBrick(n, node, b.Number, pairs[heir].old.Number)
 		}
 	}
 	return len(pairs) - len(replaced), nil

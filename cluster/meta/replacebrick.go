@@ -67,6 +67,9 @@ func replaceBrick(n *State, c *metapb.ReplaceBrick) error {
 		return err
 	}
 	next, err := successor(node, old.Number, c.Path)
+	if err == nil {
+		next.Class, err = Succeeds(n, node, old, next)
+	}
 	if err != nil {
 		return err
 	}

@@ -199,5 +199,5 @@ func (n *State) likelyPlacement() (*placement.GMap, error) {
 	}
 	defer func(was bool) { n.encrypted = was }(n.encrypted)
 	n.encrypted = false // the data exists already, on whichever bricks
-	return n.placementFor("stripe", int(n.NewLinks()))
+	return n.placementFor("stripe", placement.OneClass(DefaultClass(n)), int(n.NewLinks()))
 }

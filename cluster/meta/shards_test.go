@@ -275,7 +275,7 @@ func (w *movers) shardsEnded() {
 		l := w.s.LinkInfo(id)
 		waits := len(w.s.destinations(w.ms)) < len(x.Places) || !(&Situation{Live: func(id placement.NodeID) bool { return !w.down[id] }}).copied(&l)
 		for _, p := range x.Places {
-			if p.To.Server != 0 || !waits && (w.down[p.At.Server] || w.s.drained(p.At.Server, p.At.Number)) {
+			if p.To.Server != 0 || !waits && (w.down[p.At.Server] || w.s.drained(p.At, w.s.GMap(id.GMap).Classes.Shards)) {
 				w.t.Fatalf("%v ends with %+v", id, x)
 			}
 		}

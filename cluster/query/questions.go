@@ -38,6 +38,10 @@ var (
 	Copying = Question[None, CopyProgress]{kind: wire.Ask, code: 3, feature: meta.Questions, timeout: twoLeases,
 		argument: extensible[None](), answer: extensible[CopyProgress]()}
 
+	// ClassSpace asks for the space on a node's bricks of the named class. The answer has no figures about copying.
+	ClassSpace = Question[string, CopyProgress]{kind: wire.Ask, code: 200, feature: meta.DriveClasses, timeout: twoLeases,
+		argument: raw[string](), answer: extensible[CopyProgress]()}
+
 	// ParitySpace asks how much data of a family with parity a node holds. The argument 0 asks about all such
 	// families.
 	ParitySpace = Question[placement.Family, []FamilyUsage]{kind: wire.Ask, code: 4, feature: meta.Questions, timeout: twoLeases,

@@ -25,7 +25,7 @@ func routes(s api.Service) []route {
 		optional(s, contentsRoutes), optional(s, replicationRoutes), optional(s, monitorRoutes), optional(s, syncRoutes),
 		optional(s, userRoutes), optional(s, notifyRoutes),
 		optional(s, jobRoutes), optional(s, conditionRoutes), optional(s, doctorRoutes),
-		optional(s, trashRoutes), optional(s, lockRoutes), optional(s, backupRoutes))
+		optional(s, classRoutes), optional(s, trashRoutes), optional(s, lockRoutes), optional(s, backupRoutes))
 }
 
 // optional returns the routes of the interface S, or none if s does not implement it.

@@ -269,7 +269,7 @@ func (x EmptyTrash_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EmptyTrash_Reason.Descriptor instead.
 func (EmptyTrash_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164, 0}
 }
 
 // Record is one record of the log. Its parts become durable together.
@@ -2719,38 +2719,40 @@ func (x *Session) GetNumbers() []uint64 {
 }
 
 type Node struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Id             uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Name           string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Incarnation    uint64                 `protobuf:"varint,3,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	Bricks         [][]byte               `protobuf:"bytes,4,rep,name=bricks,proto3" json:"bricks,omitempty"` // uuids
-	Site           string                 `protobuf:"bytes,5,opt,name=site,proto3" json:"site,omitempty"`
-	Kind           NodeKind               `protobuf:"varint,6,opt,name=kind,proto3,enum=petal.meta.NodeKind" json:"kind,omitempty"`
-	Addresses      []string               `protobuf:"bytes,7,rep,name=addresses,proto3" json:"addresses,omitempty"`  // of the peer protocol
-	Portals        []string               `protobuf:"bytes,8,rep,name=portals,proto3" json:"portals,omitempty"`      // of iSCSI
-	Confirmed      uint64                 `protobuf:"varint,9,opt,name=confirmed,proto3" json:"confirmed,omitempty"` // latest incarnation that its first brick has stored
-	Release        uint32                 `protobuf:"varint,10,opt,name=release,proto3" json:"release,omitempty"`
-	DownSinceMs    int64                  `protobuf:"varint,11,opt,name=down_since_ms,json=downSinceMs,proto3" json:"down_since_ms,omitempty"` // unix; 0: up
-	Leaving        bool                   `protobuf:"varint,12,opt,name=leaving,proto3" json:"leaving,omitempty"`
-	JoinedMs       int64                  `protobuf:"varint,13,opt,name=joined_ms,json=joinedMs,proto3" json:"joined_ms,omitempty"`
-	FailedMs       int64                  `protobuf:"varint,14,opt,name=failed_ms,json=failedMs,proto3" json:"failed_ms,omitempty"`                    // when its first brick failed, in Unix time; 0 if it has not
-	FullPercent    uint32                 `protobuf:"varint,40,opt,name=full_percent,json=fullPercent,proto3" json:"full_percent,omitempty"`           // highest usage threshold that its first brick exceeds; 0 if none
-	Draining       bool                   `protobuf:"varint,70,opt,name=draining,proto3" json:"draining,omitempty"`                                    // its data is moving to other nodes, and it receives none
-	BrickBytes     uint64                 `protobuf:"varint,71,opt,name=brick_bytes,json=brickBytes,proto3" json:"brick_bytes,omitempty"`              // approximate capacity of its first brick; 0 if unknown
-	Further        []*Brick               `protobuf:"bytes,90,rep,name=further,proto3" json:"further,omitempty"`                                       // all bricks except the first
-	BrickPath      string                 `protobuf:"bytes,91,opt,name=brick_path,json=brickPath,proto3" json:"brick_path,omitempty"`                  // of its first brick
-	Maintenance    bool                   `protobuf:"varint,92,opt,name=maintenance,proto3" json:"maintenance,omitempty"`                              // its copies are not rebuilt while it is down
-	FirstDraining  bool                   `protobuf:"varint,93,opt,name=first_draining,json=firstDraining,proto3" json:"first_draining,omitempty"`     // its first brick is draining
-	Numbered       uint32                 `protobuf:"varint,94,opt,name=numbered,proto3" json:"numbered,omitempty"`                                    // highest number of any removed brick
-	Hosts          []string               `protobuf:"bytes,110,rep,name=hosts,proto3" json:"hosts,omitempty"`                                          // initiators located at its site
-	Generation     uint64                 `protobuf:"varint,300,opt,name=generation,proto3" json:"generation,omitempty"`                               // its incarnation when another machine last took its place; 0 if none has
-	Evicting       bool                   `protobuf:"varint,301,opt,name=evicting,proto3" json:"evicting,omitempty"`                                   // raft's members still include the previous machine
-	BricksFollow   bool                   `protobuf:"varint,310,opt,name=bricks_follow,json=bricksFollow,proto3" json:"bricks_follow,omitempty"`       // of its latest Start
-	NoFirst        bool                   `protobuf:"varint,311,opt,name=no_first,json=noFirst,proto3" json:"no_first,omitempty"`                      // its first brick was removed
-	FirstEncrypted bool                   `protobuf:"varint,440,opt,name=first_encrypted,json=firstEncrypted,proto3" json:"first_encrypted,omitempty"` // Brick.encrypted of its first brick
-	FirstLocked    bool                   `protobuf:"varint,441,opt,name=first_locked,json=firstLocked,proto3" json:"first_locked,omitempty"`          // Brick.locked of its first brick
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state                protoimpl.MessageState `protogen:"open.v1"`
+	Id                   uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name                 string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Incarnation          uint64                 `protobuf:"varint,3,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Bricks               [][]byte               `protobuf:"bytes,4,rep,name=bricks,proto3" json:"bricks,omitempty"` // uuids
+	Site                 string                 `protobuf:"bytes,5,opt,name=site,proto3" json:"site,omitempty"`
+	Kind                 NodeKind               `protobuf:"varint,6,opt,name=kind,proto3,enum=petal.meta.NodeKind" json:"kind,omitempty"`
+	Addresses            []string               `protobuf:"bytes,7,rep,name=addresses,proto3" json:"addresses,omitempty"`  // of the peer protocol
+	Portals              []string               `protobuf:"bytes,8,rep,name=portals,proto3" json:"portals,omitempty"`      // of iSCSI
+	Confirmed            uint64                 `protobuf:"varint,9,opt,name=confirmed,proto3" json:"confirmed,omitempty"` // latest incarnation that its first brick has stored
+	Release              uint32                 `protobuf:"varint,10,opt,name=release,proto3" json:"release,omitempty"`
+	DownSinceMs          int64                  `protobuf:"varint,11,opt,name=down_since_ms,json=downSinceMs,proto3" json:"down_since_ms,omitempty"` // unix; 0: up
+	Leaving              bool                   `protobuf:"varint,12,opt,name=leaving,proto3" json:"leaving,omitempty"`
+	JoinedMs             int64                  `protobuf:"varint,13,opt,name=joined_ms,json=joinedMs,proto3" json:"joined_ms,omitempty"`
+	FailedMs             int64                  `protobuf:"varint,14,opt,name=failed_ms,json=failedMs,proto3" json:"failed_ms,omitempty"`                                       // when its first brick failed, in Unix time; 0 if it has not
+	FullPercent          uint32                 `protobuf:"varint,40,opt,name=full_percent,json=fullPercent,proto3" json:"full_percent,omitempty"`                              // highest usage threshold that its first brick exceeds; 0 if none
+	Draining             bool                   `protobuf:"varint,70,opt,name=draining,proto3" json:"draining,omitempty"`                                                       // its data is moving to other nodes, and it receives none
+	BrickBytes           uint64                 `protobuf:"varint,71,opt,name=brick_bytes,json=brickBytes,proto3" json:"brick_bytes,omitempty"`                                 // approximate capacity of its first brick; 0 if unknown
+	Further              []*Brick               `protobuf:"bytes,90,rep,name=further,proto3" json:"further,omitempty"`                                                          // all bricks except the first
+	BrickPath            string                 `protobuf:"bytes,91,opt,name=brick_path,json=brickPath,proto3" json:"brick_path,omitempty"`                                     // of its first brick
+	Maintenance          bool                   `protobuf:"varint,92,opt,name=maintenance,proto3" json:"maintenance,omitempty"`                                                 // its copies are not rebuilt while it is down
+	FirstDraining        bool                   `protobuf:"varint,93,opt,name=first_draining,json=firstDraining,proto3" json:"first_draining,omitempty"`                        // its first brick is draining
+	Numbered             uint32                 `protobuf:"varint,94,opt,name=numbered,proto3" json:"numbered,omitempty"`                                                       // highest number of any removed brick
+	Hosts                []string               `protobuf:"bytes,110,rep,name=hosts,proto3" json:"hosts,omitempty"`                                                             // initiators located at its site
+	Generation           uint64                 `protobuf:"varint,300,opt,name=generation,proto3" json:"generation,omitempty"`                                                  // its incarnation when another machine last took its place; 0 if none has
+	Evicting             bool                   `protobuf:"varint,301,opt,name=evicting,proto3" json:"evicting,omitempty"`                                                      // raft's members still include the previous machine
+	BricksFollow         bool                   `protobuf:"varint,310,opt,name=bricks_follow,json=bricksFollow,proto3" json:"bricks_follow,omitempty"`                          // of its latest Start
+	NoFirst              bool                   `protobuf:"varint,311,opt,name=no_first,json=noFirst,proto3" json:"no_first,omitempty"`                                         // its first brick was removed
+	FirstEncrypted       bool                   `protobuf:"varint,440,opt,name=first_encrypted,json=firstEncrypted,proto3" json:"first_encrypted,omitempty"`                    // Brick.encrypted of its first brick
+	FirstLocked          bool                   `protobuf:"varint,441,opt,name=first_locked,json=firstLocked,proto3" json:"first_locked,omitempty"`                             // Brick.locked of its first brick
+	FirstClass           string                 `protobuf:"bytes,500,opt,name=first_class,json=firstClass,proto3" json:"first_class,omitempty"`                                 // Brick.class of its first brick
+	FirstConfiguredClass string                 `protobuf:"bytes,501,opt,name=first_configured_class,json=firstConfiguredClass,proto3" json:"first_configured_class,omitempty"` // Brick.configured_class of its first brick
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *Node) Reset() {
@@ -2986,21 +2988,37 @@ func (x *Node) GetFirstLocked() bool {
 	return false
 }
 
+func (x *Node) GetFirstClass() string {
+	if x != nil {
+		return x.FirstClass
+	}
+	return ""
+}
+
+func (x *Node) GetFirstConfiguredClass() string {
+	if x != nil {
+		return x.FirstConfiguredClass
+	}
+	return ""
+}
+
 // Brick is a node's brick other than the first.
 type Brick struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Number        uint32                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"` // from 1
-	Id            []byte                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
-	Path          string                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
-	Confirmed     uint64                 `protobuf:"varint,4,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
-	FailedMs      int64                  `protobuf:"varint,5,opt,name=failed_ms,json=failedMs,proto3" json:"failed_ms,omitempty"`
-	FullPercent   uint32                 `protobuf:"varint,6,opt,name=full_percent,json=fullPercent,proto3" json:"full_percent,omitempty"`
-	Bytes         uint64                 `protobuf:"varint,7,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Draining      bool                   `protobuf:"varint,8,opt,name=draining,proto3" json:"draining,omitempty"`     // its data is moving to other bricks, and it receives none
-	Encrypted     bool                   `protobuf:"varint,440,opt,name=encrypted,proto3" json:"encrypted,omitempty"` // all its drives are encrypted
-	Locked        bool                   `protobuf:"varint,441,opt,name=locked,proto3" json:"locked,omitempty"`       // it has failed because its drive was not unlocked
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Number          uint32                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"` // from 1
+	Id              []byte                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Path            string                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
+	Confirmed       uint64                 `protobuf:"varint,4,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
+	FailedMs        int64                  `protobuf:"varint,5,opt,name=failed_ms,json=failedMs,proto3" json:"failed_ms,omitempty"`
+	FullPercent     uint32                 `protobuf:"varint,6,opt,name=full_percent,json=fullPercent,proto3" json:"full_percent,omitempty"`
+	Bytes           uint64                 `protobuf:"varint,7,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Draining        bool                   `protobuf:"varint,8,opt,name=draining,proto3" json:"draining,omitempty"`                                       // its data is moving to other bricks, and it receives none
+	Encrypted       bool                   `protobuf:"varint,440,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                                   // all its drives are encrypted
+	Locked          bool                   `protobuf:"varint,441,opt,name=locked,proto3" json:"locked,omitempty"`                                         // it has failed because its drive was not unlocked
+	Class           string                 `protobuf:"bytes,500,opt,name=class,proto3" json:"class,omitempty"`                                            // empty: the class default
+	ConfiguredClass string                 `protobuf:"bytes,501,opt,name=configured_class,json=configuredClass,proto3" json:"configured_class,omitempty"` // the name that the node last reported from its configuration
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Brick) Reset() {
@@ -3101,6 +3119,20 @@ func (x *Brick) GetLocked() bool {
 		return x.Locked
 	}
 	return false
+}
+
+func (x *Brick) GetClass() string {
+	if x != nil {
+		return x.Class
+	}
+	return ""
+}
+
+func (x *Brick) GetConfiguredClass() string {
+	if x != nil {
+		return x.ConfiguredClass
+	}
+	return ""
 }
 
 // Link is the configuration of one link.
@@ -3919,9 +3951,10 @@ type GMap struct {
 	Scheme        string                 `protobuf:"bytes,2,opt,name=scheme,proto3" json:"scheme,omitempty"` // stripe, mirror, mirror3, parity:K+M
 	Copies        uint32                 `protobuf:"varint,3,opt,name=copies,proto3" json:"copies,omitempty"`
 	Ring          []uint32               `protobuf:"varint,4,rep,packed,name=ring,proto3" json:"ring,omitempty"`
-	Table         []byte                 `protobuf:"bytes,5,opt,name=table,proto3" json:"table,omitempty"`  // 4096 little-endian u16, or empty: all buckets at ring position 0
-	Links         uint32                 `protobuf:"varint,6,opt,name=links,proto3" json:"links,omitempty"` // number of links of a uniform placement, which has no table; otherwise 0
-	Home          uint32                 `protobuf:"varint,405,opt,name=home,proto3" json:"home,omitempty"` // the node that should head all links, which all begin with the members in ring; 0 means none
+	Table         []byte                 `protobuf:"bytes,5,opt,name=table,proto3" json:"table,omitempty"`       // 4096 little-endian u16, or empty: all buckets at ring position 0
+	Links         uint32                 `protobuf:"varint,6,opt,name=links,proto3" json:"links,omitempty"`      // number of links of a uniform placement, which has no table; otherwise 0
+	Home          uint32                 `protobuf:"varint,405,opt,name=home,proto3" json:"home,omitempty"`      // the node that should head all links, which all begin with the members in ring; 0 means none
+	Classes       *Classes               `protobuf:"bytes,500,opt,name=classes,proto3" json:"classes,omitempty"` // absent: the class default
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4003,6 +4036,13 @@ func (x *GMap) GetHome() uint32 {
 		return x.Home
 	}
 	return 0
+}
+
+func (x *GMap) GetClasses() *Classes {
+	if x != nil {
+		return x.Classes
+	}
+	return nil
 }
 
 // Family is a disk with all its snapshots and clones.
@@ -7517,6 +7557,8 @@ type Command struct {
 	//	*Command_SetTrouble
 	//	*Command_SetGuard
 	//	*Command_RequireEncryption
+	//	*Command_SetBrickClass
+	//	*Command_RenameClass
 	//	*Command_SetTimeScale
 	//	*Command_AdvanceTimeScale
 	//	*Command_AddUser
@@ -8354,6 +8396,24 @@ func (x *Command) GetRequireEncryption() *RequireEncryption {
 	return nil
 }
 
+func (x *Command) GetSetBrickClass() *SetBrickClass {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SetBrickClass); ok {
+			return x.SetBrickClass
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRenameClass() *RenameClass {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_RenameClass); ok {
+			return x.RenameClass
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetSetTimeScale() *SetTimeScale {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_SetTimeScale); ok {
@@ -8869,6 +8929,14 @@ type Command_RequireEncryption struct {
 	RequireEncryption *RequireEncryption `protobuf:"bytes,440,opt,name=require_encryption,json=requireEncryption,proto3,oneof"`
 }
 
+type Command_SetBrickClass struct {
+	SetBrickClass *SetBrickClass `protobuf:"bytes,500,opt,name=set_brick_class,json=setBrickClass,proto3,oneof"`
+}
+
+type Command_RenameClass struct {
+	RenameClass *RenameClass `protobuf:"bytes,501,opt,name=rename_class,json=renameClass,proto3,oneof"`
+}
+
 type Command_SetTimeScale struct {
 	SetTimeScale *SetTimeScale `protobuf:"bytes,330,opt,name=set_time_scale,json=setTimeScale,proto3,oneof"`
 }
@@ -9108,6 +9176,10 @@ func (*Command_SetTrouble) isCommand_Kind() {}
 func (*Command_SetGuard) isCommand_Kind() {}
 
 func (*Command_RequireEncryption) isCommand_Kind() {}
+
+func (*Command_SetBrickClass) isCommand_Kind() {}
+
+func (*Command_RenameClass) isCommand_Kind() {}
 
 func (*Command_SetTimeScale) isCommand_Kind() {}
 
@@ -9783,6 +9855,7 @@ type Confirm struct {
 	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	Brick         uint32                 `protobuf:"varint,90,opt,name=brick,proto3" json:"brick,omitempty"`                // its number; 0: the first
 	Encrypted     *bool                  `protobuf:"varint,440,opt,name=encrypted,proto3,oneof" json:"encrypted,omitempty"` // absent: as before
+	Class         string                 `protobuf:"bytes,500,opt,name=class,proto3" json:"class,omitempty"`                // the name in the configuration; empty: as before
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9843,6 +9916,13 @@ func (x *Confirm) GetEncrypted() bool {
 		return *x.Encrypted
 	}
 	return false
+}
+
+func (x *Confirm) GetClass() string {
+	if x != nil {
+		return x.Class
+	}
+	return ""
 }
 
 // OpenBrick reports that a node is about to serve a brick. An unknown brick gets a number.
@@ -12826,6 +12906,172 @@ func (x *SetTimeScale) GetPermille() uint32 {
 	return 0
 }
 
+// Classes names the classes of the bricks that hold a placement's data. An empty name is the class default.
+type Classes struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Copies        string                 `protobuf:"bytes,1,opt,name=copies,proto3" json:"copies,omitempty"`
+	Shards        string                 `protobuf:"bytes,2,opt,name=shards,proto3" json:"shards,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Classes) Reset() {
+	*x = Classes{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Classes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Classes) ProtoMessage() {}
+
+func (x *Classes) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Classes.ProtoReflect.Descriptor instead.
+func (*Classes) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
+}
+
+func (x *Classes) GetCopies() string {
+	if x != nil {
+		return x.Copies
+	}
+	return ""
+}
+
+func (x *Classes) GetShards() string {
+	if x != nil {
+		return x.Shards
+	}
+	return ""
+}
+
+type SetBrickClass struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`    // its name
+	Brick         uint32                 `protobuf:"varint,2,opt,name=brick,proto3" json:"brick,omitempty"` // its number
+	Class         string                 `protobuf:"bytes,3,opt,name=class,proto3" json:"class,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetBrickClass) Reset() {
+	*x = SetBrickClass{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetBrickClass) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetBrickClass) ProtoMessage() {}
+
+func (x *SetBrickClass) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetBrickClass.ProtoReflect.Descriptor instead.
+func (*SetBrickClass) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
+}
+
+func (x *SetBrickClass) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *SetBrickClass) GetBrick() uint32 {
+	if x != nil {
+		return x.Brick
+	}
+	return 0
+}
+
+func (x *SetBrickClass) GetClass() string {
+	if x != nil {
+		return x.Class
+	}
+	return ""
+}
+
+// RenameClass puts all bricks and placements of one class into another.
+type RenameClass struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          string                 `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
+	To            string                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenameClass) Reset() {
+	*x = RenameClass{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenameClass) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenameClass) ProtoMessage() {}
+
+func (x *RenameClass) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenameClass.ProtoReflect.Descriptor instead.
+func (*RenameClass) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
+}
+
+func (x *RenameClass) GetFrom() string {
+	if x != nil {
+		return x.From
+	}
+	return ""
+}
+
+func (x *RenameClass) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
 // RequireEncryption keeps new data off bricks that are not encrypted.
 type RequireEncryption struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -12836,7 +13082,7 @@ type RequireEncryption struct {
 
 func (x *RequireEncryption) Reset() {
 	*x = RequireEncryption{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12848,7 +13094,7 @@ func (x *RequireEncryption) String() string {
 func (*RequireEncryption) ProtoMessage() {}
 
 func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12861,7 +13107,7 @@ func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequireEncryption.ProtoReflect.Descriptor instead.
 func (*RequireEncryption) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *RequireEncryption) GetOff() bool {
@@ -12881,7 +13127,7 @@ type AdvanceTimeScale struct {
 
 func (x *AdvanceTimeScale) Reset() {
 	*x = AdvanceTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12893,7 +13139,7 @@ func (x *AdvanceTimeScale) String() string {
 func (*AdvanceTimeScale) ProtoMessage() {}
 
 func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12906,7 +13152,7 @@ func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceTimeScale.ProtoReflect.Descriptor instead.
 func (*AdvanceTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *AdvanceTimeScale) GetStep() uint64 {
@@ -12926,7 +13172,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12938,7 +13184,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12951,7 +13197,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -12976,7 +13222,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12988,7 +13234,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13001,7 +13247,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *BrickFailed) GetNode() uint32 {
@@ -13056,13 +13302,14 @@ type BrickSpace struct {
 	Brick         uint32                 `protobuf:"varint,90,opt,name=brick,proto3" json:"brick,omitempty"`                               // its number; 0: the first
 	Path          string                 `protobuf:"bytes,91,opt,name=path,proto3" json:"path,omitempty"`                                  // of its directory; empty: as before
 	Encrypted     *bool                  `protobuf:"varint,440,opt,name=encrypted,proto3,oneof" json:"encrypted,omitempty"`                // absent: as before
+	Class         string                 `protobuf:"bytes,500,opt,name=class,proto3" json:"class,omitempty"`                               // the name in the configuration; empty: as before
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13074,7 +13321,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13087,7 +13334,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *BrickSpace) GetNode() uint32 {
@@ -13139,6 +13386,13 @@ func (x *BrickSpace) GetEncrypted() bool {
 	return false
 }
 
+func (x *BrickSpace) GetClass() string {
+	if x != nil {
+		return x.Class
+	}
+	return ""
+}
+
 // Note adds an event.
 type Note struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -13154,7 +13408,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13166,7 +13420,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13179,7 +13433,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *Note) GetKind() string {
@@ -13251,14 +13505,15 @@ type CreateDisk struct {
 	TargetExists  bool                   `protobuf:"varint,262,opt,name=target_exists,json=targetExists,proto3" json:"target_exists,omitempty"`    // the target is not created if it is missing
 	Home          uint32                 `protobuf:"varint,405,opt,name=home,proto3" json:"home,omitempty"`                                        // the node that heads all links of a blank disk or a copy; 0 spreads the disk over all nodes
 	Sender        string                 `protobuf:"bytes,400,opt,name=sender,proto3" json:"sender,omitempty"`
-	Labels        []string               `protobuf:"bytes,490,rep,name=labels,proto3" json:"labels,omitempty"` // "key=value"
+	Labels        []string               `protobuf:"bytes,490,rep,name=labels,proto3" json:"labels,omitempty"`   // "key=value"
+	Classes       *Classes               `protobuf:"bytes,500,opt,name=classes,proto3" json:"classes,omitempty"` // of a blank disk or a copy; absent: those of the source, or the class for new disks
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13270,7 +13525,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13283,7 +13538,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -13468,6 +13723,13 @@ func (x *CreateDisk) GetLabels() []string {
 	return nil
 }
 
+func (x *CreateDisk) GetClasses() *Classes {
+	if x != nil {
+		return x.Classes
+	}
+	return nil
+}
+
 // StepCopy records the start, the progress or the completion of a copy.
 type StepCopy struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -13485,7 +13747,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13497,7 +13759,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13510,7 +13772,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -13581,7 +13843,7 @@ type AdvanceConversion struct {
 
 func (x *AdvanceConversion) Reset() {
 	*x = AdvanceConversion{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13593,7 +13855,7 @@ func (x *AdvanceConversion) String() string {
 func (*AdvanceConversion) ProtoMessage() {}
 
 func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13606,7 +13868,7 @@ func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceConversion.ProtoReflect.Descriptor instead.
 func (*AdvanceConversion) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *AdvanceConversion) GetDisk() []byte {
@@ -13640,7 +13902,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13652,7 +13914,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13665,7 +13927,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -13690,7 +13952,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13702,7 +13964,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13715,7 +13977,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -13770,7 +14032,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13782,7 +14044,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13795,7 +14057,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -13871,7 +14133,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13883,7 +14145,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13896,7 +14158,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -13922,7 +14184,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13934,7 +14196,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13947,7 +14209,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -13966,7 +14228,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13978,7 +14240,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13991,7 +14253,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -14013,7 +14275,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14025,7 +14287,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14038,7 +14300,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -14075,7 +14337,7 @@ type MergeEpoch struct {
 
 func (x *MergeEpoch) Reset() {
 	*x = MergeEpoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14087,7 +14349,7 @@ func (x *MergeEpoch) String() string {
 func (*MergeEpoch) ProtoMessage() {}
 
 func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14100,7 +14362,7 @@ func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
 func (*MergeEpoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *MergeEpoch) GetFamily() uint32 {
@@ -14141,7 +14403,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14153,7 +14415,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14166,7 +14428,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -14204,7 +14466,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14216,7 +14478,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14229,7 +14491,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -14334,7 +14596,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14346,7 +14608,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14359,7 +14621,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -14397,7 +14659,7 @@ type Trash struct {
 
 func (x *Trash) Reset() {
 	*x = Trash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14409,7 +14671,7 @@ func (x *Trash) String() string {
 func (*Trash) ProtoMessage() {}
 
 func (x *Trash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14422,7 +14684,7 @@ func (x *Trash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trash.ProtoReflect.Descriptor instead.
 func (*Trash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *Trash) GetKeepS() uint64 {
@@ -14474,7 +14736,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14486,7 +14748,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14499,7 +14761,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *TrashEntry) GetNumber() uint64 {
@@ -14553,7 +14815,7 @@ type SetTrash struct {
 
 func (x *SetTrash) Reset() {
 	*x = SetTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14565,7 +14827,7 @@ func (x *SetTrash) String() string {
 func (*SetTrash) ProtoMessage() {}
 
 func (x *SetTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14578,7 +14840,7 @@ func (x *SetTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTrash.ProtoReflect.Descriptor instead.
 func (*SetTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *SetTrash) GetKeepS() uint64 {
@@ -14597,7 +14859,7 @@ type ShortenTrash struct {
 
 func (x *ShortenTrash) Reset() {
 	*x = ShortenTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14609,7 +14871,7 @@ func (x *ShortenTrash) String() string {
 func (*ShortenTrash) ProtoMessage() {}
 
 func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14622,7 +14884,7 @@ func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenTrash.ProtoReflect.Descriptor instead.
 func (*ShortenTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
 }
 
 type RestoreTrash struct {
@@ -14636,7 +14898,7 @@ type RestoreTrash struct {
 
 func (x *RestoreTrash) Reset() {
 	*x = RestoreTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14648,7 +14910,7 @@ func (x *RestoreTrash) String() string {
 func (*RestoreTrash) ProtoMessage() {}
 
 func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14661,7 +14923,7 @@ func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrash.ProtoReflect.Descriptor instead.
 func (*RestoreTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *RestoreTrash) GetEntry() uint64 {
@@ -14696,7 +14958,7 @@ type EmptyTrash struct {
 
 func (x *EmptyTrash) Reset() {
 	*x = EmptyTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14708,7 +14970,7 @@ func (x *EmptyTrash) String() string {
 func (*EmptyTrash) ProtoMessage() {}
 
 func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14721,7 +14983,7 @@ func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyTrash.ProtoReflect.Descriptor instead.
 func (*EmptyTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *EmptyTrash) GetEntries() []uint64 {
@@ -14756,7 +15018,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14768,7 +15030,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14781,7 +15043,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -14814,7 +15076,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14826,7 +15088,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14839,7 +15101,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -14859,7 +15121,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14871,7 +15133,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14884,7 +15146,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -14918,7 +15180,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14930,7 +15192,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14943,7 +15205,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -15020,7 +15282,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15032,7 +15294,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15045,7 +15307,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{166}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -15080,7 +15342,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15092,7 +15354,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15105,7 +15367,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{167}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -15141,7 +15403,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15153,7 +15415,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15166,7 +15428,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{168}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -15195,7 +15457,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15207,7 +15469,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15220,7 +15482,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{169}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -15275,7 +15537,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15287,7 +15549,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15300,7 +15562,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{170}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -15496,7 +15758,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15508,7 +15770,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15521,7 +15783,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{171}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -15545,7 +15807,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15557,7 +15819,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15570,7 +15832,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{172}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -15625,7 +15887,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15637,7 +15899,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15650,7 +15912,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{173}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -15719,7 +15981,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15731,7 +15993,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15744,7 +16006,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{174}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -15769,7 +16031,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15781,7 +16043,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15794,7 +16056,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{175}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -15854,7 +16116,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15866,7 +16128,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15879,7 +16141,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{176}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -15934,7 +16196,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15946,7 +16208,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15959,7 +16221,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{177}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -15991,7 +16253,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16003,7 +16265,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16016,7 +16278,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{178}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -16071,7 +16333,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16083,7 +16345,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16096,7 +16358,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{179}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -16117,7 +16379,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16129,7 +16391,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16142,7 +16404,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{180}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -16168,7 +16430,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16180,7 +16442,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16212,7 +16474,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16224,7 +16486,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16474,7 +16736,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x14\n" +
 	"\x05floor\x18\x03 \x01(\x04R\x05floor\x12\x18\n" +
-	"\anumbers\x18\x04 \x03(\x04R\anumbers\"\xff\x06\n" +
+	"\anumbers\x18\x04 \x03(\x04R\anumbers\"\xd8\a\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -16509,7 +16771,10 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\rbricks_follow\x18\xb6\x02 \x01(\bR\fbricksFollow\x12\x1a\n" +
 	"\bno_first\x18\xb7\x02 \x01(\bR\anoFirst\x12(\n" +
 	"\x0ffirst_encrypted\x18\xb8\x03 \x01(\bR\x0efirstEncrypted\x12\"\n" +
-	"\ffirst_locked\x18\xb9\x03 \x01(\bR\vfirstLocked\"\x8b\x02\n" +
+	"\ffirst_locked\x18\xb9\x03 \x01(\bR\vfirstLocked\x12 \n" +
+	"\vfirst_class\x18\xf4\x03 \x01(\tR\n" +
+	"firstClass\x125\n" +
+	"\x16first_configured_class\x18\xf5\x03 \x01(\tR\x14firstConfiguredClass\"\xce\x02\n" +
 	"\x05Brick\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x12\n" +
@@ -16520,7 +16785,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05bytes\x18\a \x01(\x04R\x05bytes\x12\x1a\n" +
 	"\bdraining\x18\b \x01(\bR\bdraining\x12\x1d\n" +
 	"\tencrypted\x18\xb8\x03 \x01(\bR\tencrypted\x12\x17\n" +
-	"\x06locked\x18\xb9\x03 \x01(\bR\x06locked\"\xff\x02\n" +
+	"\x06locked\x18\xb9\x03 \x01(\bR\x06locked\x12\x15\n" +
+	"\x05class\x18\xf4\x03 \x01(\tR\x05class\x12*\n" +
+	"\x10configured_class\x18\xf5\x03 \x01(\tR\x0fconfiguredClass\"\xff\x02\n" +
 	"\x04Link\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x10\n" +
@@ -16595,7 +16862,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05About\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\tR\x04name\"\x9b\x01\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\"\xcb\x01\n" +
 	"\x04GMap\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x16\n" +
 	"\x06scheme\x18\x02 \x01(\tR\x06scheme\x12\x16\n" +
@@ -16603,7 +16870,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04ring\x18\x04 \x03(\rR\x04ring\x12\x14\n" +
 	"\x05table\x18\x05 \x01(\fR\x05table\x12\x14\n" +
 	"\x05links\x18\x06 \x01(\rR\x05links\x12\x13\n" +
-	"\x04home\x18\x95\x03 \x01(\rR\x04home\"\xb3\x02\n" +
+	"\x04home\x18\x95\x03 \x01(\rR\x04home\x12.\n" +
+	"\aclasses\x18\xf4\x03 \x01(\v2\x13.petal.meta.ClassesR\aclasses\"\xb3\x02\n" +
 	"\x06Family\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04gmap\x18\x02 \x01(\rR\x04gmap\x12\x1d\n" +
@@ -16916,7 +17184,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\x8c1\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\x912\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -17020,7 +17288,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\vset_trouble\x18\x84\x02 \x01(\v2\x13.petal.meta.TroubleH\x00R\n" +
 	"setTrouble\x121\n" +
 	"\tset_guard\x18\x85\x02 \x01(\v2\x11.petal.meta.GuardH\x00R\bsetGuard\x12O\n" +
-	"\x12require_encryption\x18\xb8\x03 \x01(\v2\x1d.petal.meta.RequireEncryptionH\x00R\x11requireEncryption\x12A\n" +
+	"\x12require_encryption\x18\xb8\x03 \x01(\v2\x1d.petal.meta.RequireEncryptionH\x00R\x11requireEncryption\x12D\n" +
+	"\x0fset_brick_class\x18\xf4\x03 \x01(\v2\x19.petal.meta.SetBrickClassH\x00R\rsetBrickClass\x12=\n" +
+	"\frename_class\x18\xf5\x03 \x01(\v2\x17.petal.meta.RenameClassH\x00R\vrenameClass\x12A\n" +
 	"\x0eset_time_scale\x18\xca\x02 \x01(\v2\x18.petal.meta.SetTimeScaleH\x00R\fsetTimeScale\x12M\n" +
 	"\x12advance_time_scale\x18\xcb\x02 \x01(\v2\x1c.petal.meta.AdvanceTimeScaleH\x00R\x10advanceTimeScale\x121\n" +
 	"\badd_user\x18\xcc\x03 \x01(\v2\x13.petal.meta.AddUserH\x00R\aaddUser\x12:\n" +
@@ -17107,12 +17377,13 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"holds_data\x18\x04 \x01(\bR\tholdsData\"\x1b\n" +
 	"\x05Leave\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\x87\x01\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x9e\x01\n" +
 	"\aConfirm\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x14\n" +
 	"\x05brick\x18Z \x01(\rR\x05brick\x12\"\n" +
-	"\tencrypted\x18\xb8\x03 \x01(\bH\x00R\tencrypted\x88\x01\x01B\f\n" +
+	"\tencrypted\x18\xb8\x03 \x01(\bH\x00R\tencrypted\x88\x01\x01\x12\x15\n" +
+	"\x05class\x18\xf4\x03 \x01(\tR\x05classB\f\n" +
 	"\n" +
 	"_encrypted\"\xd0\x01\n" +
 	"\tOpenBrick\x12\x12\n" +
@@ -17366,7 +17637,17 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05hosts\x18n \x01(\v2\x11.petal.meta.HostsR\x05hostsB\a\n" +
 	"\x05_site\"*\n" +
 	"\fSetTimeScale\x12\x1a\n" +
-	"\bpermille\x18\x01 \x01(\rR\bpermille\"%\n" +
+	"\bpermille\x18\x01 \x01(\rR\bpermille\"9\n" +
+	"\aClasses\x12\x16\n" +
+	"\x06copies\x18\x01 \x01(\tR\x06copies\x12\x16\n" +
+	"\x06shards\x18\x02 \x01(\tR\x06shards\"O\n" +
+	"\rSetBrickClass\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
+	"\x05brick\x18\x02 \x01(\rR\x05brick\x12\x14\n" +
+	"\x05class\x18\x03 \x01(\tR\x05class\"1\n" +
+	"\vRenameClass\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\tR\x02to\"%\n" +
 	"\x11RequireEncryption\x12\x10\n" +
 	"\x03off\x18\x01 \x01(\bR\x03off\"&\n" +
 	"\x10AdvanceTimeScale\x12\x12\n" +
@@ -17379,7 +17660,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x03why\x18\x03 \x01(\tR\x03why\x12\x14\n" +
 	"\x05brick\x18Z \x01(\rR\x05brick\x12\x19\n" +
 	"\astalled\x18\xb6\x02 \x01(\bR\astalled\x12\x17\n" +
-	"\x06locked\x18\xb8\x03 \x01(\bR\x06locked\"\xd7\x01\n" +
+	"\x06locked\x18\xb8\x03 \x01(\bR\x06locked\"\xee\x01\n" +
 	"\n" +
 	"BrickSpace\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
@@ -17388,7 +17669,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x14\n" +
 	"\x05brick\x18Z \x01(\rR\x05brick\x12\x12\n" +
 	"\x04path\x18[ \x01(\tR\x04path\x12\"\n" +
-	"\tencrypted\x18\xb8\x03 \x01(\bH\x00R\tencrypted\x88\x01\x01B\f\n" +
+	"\tencrypted\x18\xb8\x03 \x01(\bH\x00R\tencrypted\x88\x01\x01\x12\x15\n" +
+	"\x05class\x18\xf4\x03 \x01(\tR\x05classB\f\n" +
 	"\n" +
 	"_encrypted\"\xa9\x01\n" +
 	"\x04Note\x12\x12\n" +
@@ -17397,7 +17679,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04text\x18\x03 \x01(\tR\x04text\x12(\n" +
 	"\x04lost\x18\x04 \x03(\v2\x14.petal.meta.SeenLinkR\x04lost\x12\x12\n" +
 	"\x04code\x18\x05 \x01(\tR\x04code\x12'\n" +
-	"\x05about\x18\x06 \x01(\v2\x11.petal.meta.AboutR\x05about\"\xd8\x05\n" +
+	"\x05about\x18\x06 \x01(\v2\x11.petal.meta.AboutR\x05about\"\x88\x06\n" +
 	"\n" +
 	"CreateDisk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
@@ -17428,7 +17710,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\rtarget_exists\x18\x86\x02 \x01(\bR\ftargetExists\x12\x13\n" +
 	"\x04home\x18\x95\x03 \x01(\rR\x04home\x12\x17\n" +
 	"\x06sender\x18\x90\x03 \x01(\tR\x06sender\x12\x17\n" +
-	"\x06labels\x18\xea\x03 \x03(\tR\x06labels\"\xb3\x01\n" +
+	"\x06labels\x18\xea\x03 \x03(\tR\x06labels\x12.\n" +
+	"\aclasses\x18\xf4\x03 \x01(\v2\x13.petal.meta.ClassesR\aclasses\"\xb3\x01\n" +
 	"\bStepCopy\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x10\n" +
 	"\x03run\x18\x02 \x01(\x04R\x03run\x12\x14\n" +
@@ -17675,7 +17958,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 183)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 186)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ScrubFindingKind)(0),       // 1: petal.meta.ScrubFindingKind
@@ -17818,53 +18101,56 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*SetCA)(nil),               // 138: petal.meta.SetCA
 	(*UpdateNode)(nil),          // 139: petal.meta.UpdateNode
 	(*SetTimeScale)(nil),        // 140: petal.meta.SetTimeScale
-	(*RequireEncryption)(nil),   // 141: petal.meta.RequireEncryption
-	(*AdvanceTimeScale)(nil),    // 142: petal.meta.AdvanceTimeScale
-	(*Hosts)(nil),               // 143: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 144: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 145: petal.meta.BrickSpace
-	(*Note)(nil),                // 146: petal.meta.Note
-	(*CreateDisk)(nil),          // 147: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 148: petal.meta.StepCopy
-	(*AdvanceConversion)(nil),   // 149: petal.meta.AdvanceConversion
-	(*ReleaseHold)(nil),         // 150: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 151: petal.meta.Cut
-	(*CutDisk)(nil),             // 152: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 153: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 154: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 155: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 156: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 157: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 158: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 159: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 160: petal.meta.DeleteDisk
-	(*Trash)(nil),               // 161: petal.meta.Trash
-	(*TrashEntry)(nil),          // 162: petal.meta.TrashEntry
-	(*SetTrash)(nil),            // 163: petal.meta.SetTrash
-	(*ShortenTrash)(nil),        // 164: petal.meta.ShortenTrash
-	(*RestoreTrash)(nil),        // 165: petal.meta.RestoreTrash
-	(*EmptyTrash)(nil),          // 166: petal.meta.EmptyTrash
-	(*FamilyFreed)(nil),         // 167: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 168: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 169: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 170: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 171: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 172: petal.meta.SetAcl
-	(*SetChap)(nil),             // 173: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 174: petal.meta.SwapReservation
-	(*Message)(nil),             // 175: petal.meta.Message
-	(*Forgot)(nil),              // 176: petal.meta.Forgot
-	(*Renew)(nil),               // 177: petal.meta.Renew
-	(*Grant)(nil),               // 178: petal.meta.Grant
-	(*Propose)(nil),             // 179: petal.meta.Propose
-	(*Refused)(nil),             // 180: petal.meta.Refused
-	(*Piece)(nil),               // 181: petal.meta.Piece
-	(*PieceAck)(nil),            // 182: petal.meta.PieceAck
-	(*Complaint)(nil),           // 183: petal.meta.Complaint
-	(*Release)(nil),             // 184: petal.meta.Release
-	(*Death)(nil),               // 185: petal.meta.Death
-	(*LimitTarget_Texts)(nil),   // 186: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 187: petal.meta.LimitTarget.Numbers
+	(*Classes)(nil),             // 141: petal.meta.Classes
+	(*SetBrickClass)(nil),       // 142: petal.meta.SetBrickClass
+	(*RenameClass)(nil),         // 143: petal.meta.RenameClass
+	(*RequireEncryption)(nil),   // 144: petal.meta.RequireEncryption
+	(*AdvanceTimeScale)(nil),    // 145: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 146: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 147: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 148: petal.meta.BrickSpace
+	(*Note)(nil),                // 149: petal.meta.Note
+	(*CreateDisk)(nil),          // 150: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 151: petal.meta.StepCopy
+	(*AdvanceConversion)(nil),   // 152: petal.meta.AdvanceConversion
+	(*ReleaseHold)(nil),         // 153: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 154: petal.meta.Cut
+	(*CutDisk)(nil),             // 155: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 156: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 157: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 158: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 159: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 160: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 161: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 162: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 163: petal.meta.DeleteDisk
+	(*Trash)(nil),               // 164: petal.meta.Trash
+	(*TrashEntry)(nil),          // 165: petal.meta.TrashEntry
+	(*SetTrash)(nil),            // 166: petal.meta.SetTrash
+	(*ShortenTrash)(nil),        // 167: petal.meta.ShortenTrash
+	(*RestoreTrash)(nil),        // 168: petal.meta.RestoreTrash
+	(*EmptyTrash)(nil),          // 169: petal.meta.EmptyTrash
+	(*FamilyFreed)(nil),         // 170: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 171: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 172: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 173: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 174: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 175: petal.meta.SetAcl
+	(*SetChap)(nil),             // 176: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 177: petal.meta.SwapReservation
+	(*Message)(nil),             // 178: petal.meta.Message
+	(*Forgot)(nil),              // 179: petal.meta.Forgot
+	(*Renew)(nil),               // 180: petal.meta.Renew
+	(*Grant)(nil),               // 181: petal.meta.Grant
+	(*Propose)(nil),             // 182: petal.meta.Propose
+	(*Refused)(nil),             // 183: petal.meta.Refused
+	(*Piece)(nil),               // 184: petal.meta.Piece
+	(*PieceAck)(nil),            // 185: petal.meta.PieceAck
+	(*Complaint)(nil),           // 186: petal.meta.Complaint
+	(*Release)(nil),             // 187: petal.meta.Release
+	(*Death)(nil),               // 188: petal.meta.Death
+	(*LimitTarget_Texts)(nil),   // 189: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 190: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	6,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
@@ -17907,7 +18193,7 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	16,  // 37: petal.meta.State.people:type_name -> petal.meta.People
 	13,  // 38: petal.meta.State.destinations:type_name -> petal.meta.Destination
 	26,  // 39: petal.meta.State.troubles:type_name -> petal.meta.Trouble
-	161, // 40: petal.meta.State.trash:type_name -> petal.meta.Trash
+	164, // 40: petal.meta.State.trash:type_name -> petal.meta.Trash
 	27,  // 41: petal.meta.State.guards:type_name -> petal.meta.Guard
 	108, // 42: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
 	17,  // 43: petal.meta.People.users:type_name -> petal.meta.User
@@ -17925,195 +18211,199 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	38,  // 55: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
 	42,  // 56: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
 	46,  // 57: petal.meta.Event.about:type_name -> petal.meta.About
-	49,  // 58: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
-	50,  // 59: petal.meta.Epoch.references:type_name -> petal.meta.Reference
-	50,  // 60: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
-	55,  // 61: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
-	105, // 62: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
-	55,  // 63: petal.meta.DiskSnapshot.expires:type_name -> petal.meta.Deadline
-	53,  // 64: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
-	55,  // 65: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
-	55,  // 66: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
-	55,  // 67: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
-	64,  // 68: petal.meta.Replication.now:type_name -> petal.meta.Replicated
-	65,  // 69: petal.meta.SetBackupStore.store:type_name -> petal.meta.BackupStore
-	64,  // 70: petal.meta.BackupPlan.now:type_name -> petal.meta.Replicated
-	69,  // 71: petal.meta.BackupPlan.last:type_name -> petal.meta.BackupResult
-	64,  // 72: petal.meta.NoteBackup.now:type_name -> petal.meta.Replicated
-	69,  // 73: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
-	75,  // 74: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
-	74,  // 75: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	162, // 76: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
-	105, // 77: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
-	76,  // 78: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
-	77,  // 79: petal.meta.Target.luns:type_name -> petal.meta.Lun
-	78,  // 80: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	81,  // 81: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	78,  // 82: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	186, // 83: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	187, // 84: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	187, // 85: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
-	81,  // 86: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
-	88,  // 87: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
-	88,  // 88: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
-	92,  // 89: petal.meta.Command.init:type_name -> petal.meta.Init
-	93,  // 90: petal.meta.Command.start:type_name -> petal.meta.Start
-	147, // 91: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	159, // 92: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	160, // 93: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	167, // 94: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	168, // 95: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	169, // 96: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	170, // 97: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	171, // 98: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	172, // 99: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	173, // 100: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	174, // 101: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	95,  // 102: petal.meta.Command.join:type_name -> petal.meta.Join
-	98,  // 103: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	99,  // 104: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	111, // 105: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	112, // 106: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	114, // 107: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	115, // 108: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	116, // 109: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	117, // 110: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	129, // 111: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	130, // 112: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	131, // 113: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	133, // 114: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	134, // 115: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	138, // 116: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	139, // 117: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	146, // 118: petal.meta.Command.note:type_name -> petal.meta.Note
-	144, // 119: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	145, // 120: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	118, // 121: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	119, // 122: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	126, // 123: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	128, // 124: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	127, // 125: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	100, // 126: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	101, // 127: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	102, // 128: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	103, // 129: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
-	104, // 130: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
-	44,  // 131: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	135, // 132: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	136, // 133: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
-	137, // 134: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
-	72,  // 135: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	150, // 136: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	151, // 137: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	158, // 138: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	157, // 139: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
-	51,  // 140: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
-	53,  // 141: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	154, // 142: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	56,  // 143: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
-	57,  // 144: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
-	58,  // 145: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
-	61,  // 146: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
-	62,  // 147: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
-	63,  // 148: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	155, // 149: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	156, // 150: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	66,  // 151: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
-	67,  // 152: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
-	68,  // 153: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
-	70,  // 154: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
-	71,  // 155: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
-	148, // 156: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	120, // 157: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	121, // 158: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	122, // 159: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	123, // 160: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	124, // 161: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	82,  // 162: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	83,  // 163: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	84,  // 164: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	85,  // 165: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	86,  // 166: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	87,  // 167: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
-	12,  // 168: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
-	106, // 169: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
-	108, // 170: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
-	107, // 171: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
-	26,  // 172: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
-	27,  // 173: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	141, // 174: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
-	140, // 175: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	142, // 176: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
-	20,  // 177: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
-	21,  // 178: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
-	22,  // 179: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
-	23,  // 180: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
-	24,  // 181: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
-	25,  // 182: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
-	14,  // 183: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
-	15,  // 184: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
-	163, // 185: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
-	164, // 186: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
-	165, // 187: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
-	166, // 188: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
-	28,  // 189: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	96,  // 190: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	149, // 191: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
-	0,   // 192: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	94,  // 193: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 194: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	95,  // 195: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	97,  // 196: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	94,  // 197: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	38,  // 198: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	109, // 199: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	110, // 200: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	111, // 201: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	113, // 202: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	114, // 203: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	115, // 204: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	116, // 205: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	117, // 206: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	118, // 207: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	119, // 208: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	38,  // 209: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	120, // 210: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	42,  // 211: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	125, // 212: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	1,   // 213: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	132, // 214: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	32,  // 215: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	143, // 216: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	94,  // 217: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	46,  // 218: petal.meta.Note.about:type_name -> petal.meta.About
-	3,   // 219: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	27,  // 220: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	152, // 221: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	153, // 222: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 223: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	64,  // 224: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	74,  // 225: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	55,  // 226: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
-	55,  // 227: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
-	4,   // 228: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
-	3,   // 229: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	27,  // 230: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	78,  // 231: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	177, // 232: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	178, // 233: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	179, // 234: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	180, // 235: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	181, // 236: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	182, // 237: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	183, // 238: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	184, // 239: petal.meta.Message.release:type_name -> petal.meta.Release
-	185, // 240: petal.meta.Message.death:type_name -> petal.meta.Death
-	176, // 241: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	242, // [242:242] is the sub-list for method output_type
-	242, // [242:242] is the sub-list for method input_type
-	242, // [242:242] is the sub-list for extension type_name
-	242, // [242:242] is the sub-list for extension extendee
-	0,   // [0:242] is the sub-list for field type_name
+	141, // 58: petal.meta.GMap.classes:type_name -> petal.meta.Classes
+	49,  // 59: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
+	50,  // 60: petal.meta.Epoch.references:type_name -> petal.meta.Reference
+	50,  // 61: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
+	55,  // 62: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
+	105, // 63: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
+	55,  // 64: petal.meta.DiskSnapshot.expires:type_name -> petal.meta.Deadline
+	53,  // 65: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
+	55,  // 66: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
+	55,  // 67: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
+	55,  // 68: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
+	64,  // 69: petal.meta.Replication.now:type_name -> petal.meta.Replicated
+	65,  // 70: petal.meta.SetBackupStore.store:type_name -> petal.meta.BackupStore
+	64,  // 71: petal.meta.BackupPlan.now:type_name -> petal.meta.Replicated
+	69,  // 72: petal.meta.BackupPlan.last:type_name -> petal.meta.BackupResult
+	64,  // 73: petal.meta.NoteBackup.now:type_name -> petal.meta.Replicated
+	69,  // 74: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
+	75,  // 75: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
+	74,  // 76: petal.meta.Disk.limits:type_name -> petal.meta.Limits
+	165, // 77: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
+	105, // 78: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
+	76,  // 79: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
+	77,  // 80: petal.meta.Target.luns:type_name -> petal.meta.Lun
+	78,  // 81: petal.meta.Target.chap:type_name -> petal.meta.Chap
+	81,  // 82: petal.meta.Target.users:type_name -> petal.meta.ChapUser
+	78,  // 83: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
+	189, // 84: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	190, // 85: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	190, // 86: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	81,  // 87: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
+	88,  // 88: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
+	88,  // 89: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
+	92,  // 90: petal.meta.Command.init:type_name -> petal.meta.Init
+	93,  // 91: petal.meta.Command.start:type_name -> petal.meta.Start
+	150, // 92: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	162, // 93: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	163, // 94: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	170, // 95: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	171, // 96: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	172, // 97: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	173, // 98: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	174, // 99: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	175, // 100: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	176, // 101: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	177, // 102: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	95,  // 103: petal.meta.Command.join:type_name -> petal.meta.Join
+	98,  // 104: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	99,  // 105: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	111, // 106: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	112, // 107: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	114, // 108: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	115, // 109: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	116, // 110: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	117, // 111: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	129, // 112: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	130, // 113: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	131, // 114: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	133, // 115: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	134, // 116: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	138, // 117: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	139, // 118: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	149, // 119: petal.meta.Command.note:type_name -> petal.meta.Note
+	147, // 120: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	148, // 121: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	118, // 122: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	119, // 123: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	126, // 124: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	128, // 125: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	127, // 126: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	100, // 127: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	101, // 128: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	102, // 129: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	103, // 130: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
+	104, // 131: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
+	44,  // 132: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	135, // 133: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	136, // 134: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
+	137, // 135: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
+	72,  // 136: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	153, // 137: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	154, // 138: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	161, // 139: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	160, // 140: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	51,  // 141: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	53,  // 142: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	157, // 143: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	56,  // 144: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
+	57,  // 145: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
+	58,  // 146: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
+	61,  // 147: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
+	62,  // 148: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
+	63,  // 149: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	158, // 150: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	159, // 151: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	66,  // 152: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
+	67,  // 153: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
+	68,  // 154: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
+	70,  // 155: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
+	71,  // 156: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
+	151, // 157: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	120, // 158: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	121, // 159: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	122, // 160: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	123, // 161: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	124, // 162: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	82,  // 163: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	83,  // 164: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	84,  // 165: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	85,  // 166: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	86,  // 167: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	87,  // 168: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
+	12,  // 169: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
+	106, // 170: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
+	108, // 171: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
+	107, // 172: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
+	26,  // 173: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
+	27,  // 174: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
+	144, // 175: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
+	142, // 176: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
+	143, // 177: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
+	140, // 178: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	145, // 179: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	20,  // 180: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
+	21,  // 181: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
+	22,  // 182: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
+	23,  // 183: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
+	24,  // 184: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
+	25,  // 185: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
+	14,  // 186: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
+	15,  // 187: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
+	166, // 188: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
+	167, // 189: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
+	168, // 190: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
+	169, // 191: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
+	28,  // 192: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	96,  // 193: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	152, // 194: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
+	0,   // 195: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	94,  // 196: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 197: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	95,  // 198: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	97,  // 199: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	94,  // 200: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	38,  // 201: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	109, // 202: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	110, // 203: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	111, // 204: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	113, // 205: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	114, // 206: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	115, // 207: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	116, // 208: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	117, // 209: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	118, // 210: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	119, // 211: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	38,  // 212: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	120, // 213: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	42,  // 214: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	125, // 215: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	1,   // 216: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	132, // 217: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	32,  // 218: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	146, // 219: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	94,  // 220: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	46,  // 221: petal.meta.Note.about:type_name -> petal.meta.About
+	3,   // 222: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	27,  // 223: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	141, // 224: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
+	155, // 225: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	156, // 226: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 227: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	64,  // 228: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	74,  // 229: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	55,  // 230: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
+	55,  // 231: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
+	4,   // 232: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
+	3,   // 233: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	27,  // 234: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	78,  // 235: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	180, // 236: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	181, // 237: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	182, // 238: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	183, // 239: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	184, // 240: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	185, // 241: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	186, // 242: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	187, // 243: petal.meta.Message.release:type_name -> petal.meta.Release
+	188, // 244: petal.meta.Message.death:type_name -> petal.meta.Death
+	179, // 245: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	246, // [246:246] is the sub-list for method output_type
+	246, // [246:246] is the sub-list for method input_type
+	246, // [246:246] is the sub-list for extension type_name
+	246, // [246:246] is the sub-list for extension extendee
+	0,   // [0:246] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -18210,6 +18500,8 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_SetTrouble)(nil),
 		(*Command_SetGuard)(nil),
 		(*Command_RequireEncryption)(nil),
+		(*Command_SetBrickClass)(nil),
+		(*Command_RenameClass)(nil),
 		(*Command_SetTimeScale)(nil),
 		(*Command_AdvanceTimeScale)(nil),
 		(*Command_AddUser)(nil),
@@ -18234,9 +18526,9 @@ func file_cluster_meta_metapb_meta_proto_init() {
 	file_cluster_meta_metapb_meta_proto_msgTypes[118].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[131].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[134].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[140].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[154].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[170].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[143].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[157].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[173].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -18255,7 +18547,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   183,
+			NumMessages:   186,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

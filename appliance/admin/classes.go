@@ -1,0 +1,152 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/apierr"
+	"petal/appliance/health"
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
+	"petal/placement"
+)
+
+// classes changes the classes of bricks.
+type classes struct{ *core }
+
+func parseClass(name string) (placement.Class, error) {
+	class, err := placement.ParseClass(name)
+	if err != nil {
+		return "", &api.Error{Kind: api.Invalid, Message: err.Error(), Advice: "`petal class list` shows the classes of the cluster"}
+	}
+	return class, nil
+}
+
+func (a classes) SetBrickClass(ctx context.Context, node string, brick uint32, to api.ClassChoice) error {
+	s := a.node.State()
+	member, errNode := findNode(s, node)
+	class, errClass := parseClass(to.Class)
+	if err := cmp.Or(errNode, errClass); err != nil {
+		return err
+	}
+	if b := member.Brick(brick); b.Class != class && len(s.PartsOn(member.ID, brick)) > len(meta.Misplaced(s, placement.Brick{Server: member.ID, Number: brick})) {
+		if err := a.checkLeavesClass(ctx, s, member, b, class); err != nil {
+			return err
+		}
+		api.Warn(ctx, fmt.Sprintf("the brick's data of class %s is moving to other bricks; `petal cluster status` shows the progress", b.Class))
+	}
+	return a.commit(ctx, a.node.Submit(ctx, &metapb.SetBrickClass{Node: member.Name, Brick: brick, Class: class.String()}),
+		"class of brick set", "node", member.Name, "brick", brick, "class", class.String())
+}
+
+// checkLeavesClass returns an error if the other bricks of b's class are too few or too small for the data of b.
+func (a classes) checkLeavesClass(ctx context.Context, s *meta.State, member *meta.Node, b meta.Brick, to placement.Class) error {
+	kind, why := api.InUse, health.ClassObstacle(s, member, b.Number, b.Class, time.Now())
+	if why == "" {
+		ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
+		defer cancel()
+		used, total, space := uint64(0), uint64(0), cluster.ClassSpace(ctx, a.node, b.Class)
+		for _, v := range meta.NodesWith(s.DataNodes(), b.Class) {
+			c, answered := space[v.ID]
+			if used, total = used+c.Used, total+c.Total; !answered {
+				return nil
+			}
+		}
+		left := total - min(total, b.Capacity)
+		if used <= left/100*meta.FullPercent+a.api.trash.reclaimable(ctx, s) {
+			return nil
+		}
+		kind, why = api.NoSpace, fmt.Sprintf("the class holds %s, and its other bricks have a size of only %s", phrase.Size(used), phrase.Size(left))
+	}
+	return &api.Error{Kind: kind, Message: fmt.Sprintf("brick %d of node %q cannot leave class %s: %s", b.Number, member.Name, b.Class, why),
+		Advice: fmt.Sprintf("add drives to the class (`petal brick add --class %s`), or move disks out of it (`petal disk set NAME --class`); "+
+			"`petal class rename %[1]s %s` changes all its bricks and disks at once", b.Class, to)}
+}
+
+func (a classes) RenameClass(ctx context.Context, name string, to api.ClassChoice) error {
+	from, errFrom := parseClass(name)
+	next, errNext := parseClass(to.Class)
+	if err := cmp.Or(errFrom, errNext); err != nil {
+		return err
+	}
+	merges := from != next && slices.Contains(meta.Classes(a.node.State()), next)
+	err := a.commit(ctx, a.node.Submit(ctx, &metapb.RenameClass{From: from.String(), To: next.String()}),
+		"class renamed", "from", from.String(), "to", next.String())
+	if err == nil && merges {
+		api.Warn(ctx, fmt.Sprintf("class %s existed already, so the disks of both classes will be spread over the bricks of both", next))
+	}
+	return err
+}
+
+// layout resolves the scheme and the classes that a request names, each of which may be empty. They default to those
+// of the placement "from". If that is nil, the disk is new, and an empty scheme is left for the cluster to choose.
+func (a *core) layout(ctx context.Context, from *placement.GMap, scheme, class, sealed string) (_ string, c placement.Classes, err error) {
+	s := a.node.State()
+	if c = placement.OneClass(meta.DefaultClass(s)); from != nil {
+		c = from.Classes
+	}
+	seals := strings.HasPrefix(scheme, api.AnyParity) || scheme == "" && from != nil && from.Scheme.Seals()
+	keepsTier := c.Tiered() && seals
+	if class != "" {
+		if c.Copies, err = parseClass(class); err != nil {
+			return "", c, err
+		}
+	}
+	if sealed != "" {
+		if c.Shards, err = parseClass(sealed); err != nil {
+			return "", c, err
+		}
+	} else if !keepsTier {
+		c.Shards = c.Copies
+	}
+	if scheme == "" && from != nil {
+		scheme = from.Scheme.String()
+	} else {
+		var notes []string
+		scheme, notes = chooseScheme(s, scheme, c.Shards, time.Now())
+		for _, text := range notes {
+			api.Warn(ctx, text)
+		}
+	}
+	if kind, err := placement.ParseScheme(cmp.Or(scheme, meta.DefaultScheme(s))); err == nil && class+sealed != "" {
+		return scheme, c, apierr.From(meta.CheckClasses(s, kind, c))
+	}
+	return scheme, c, nil // the cluster refuses an invalid scheme
+}
+
+// describeClasses returns the values of api.Disk.Class and api.Disk.SealedClass.
+func describeClasses(c placement.Classes) (class, sealed string) {
+	if c.Tiered() {
+		return c.Copies.String(), c.Shards.String()
+	}
+	return string(c.Copies), ""
+}
+
+// classSpaces asks the nodes for the space of each class, until ctx ends.
+func (a *core) classSpaces(ctx context.Context, s *meta.State) []api.ClassSpace {
+	all := meta.Classes(s)
+	out := make([]api.ClassSpace, len(all))
+	var wg sync.WaitGroup
+	for i, class := range all {
+		wg.Go(func() {
+			space := cluster.ClassSpace(ctx, a.node, class)
+			x := api.ClassSpace{Class: class.String(), Default: class == meta.DefaultClass(s),
+				Capacity: capacities(newDiskNodes(s, class, time.Now()), limitByHomes(homeHolders(s, class), space))}
+			for _, v := range meta.NodesWith(s.DataNodes(), class) {
+				x.Nodes, x.Bricks = x.Nodes+1, x.Bricks+len(v.BricksIn(class))
+				x.Used, x.Total = x.Used+space[v.ID].Used, x.Total+space[v.ID].Total
+			}
+			out[i] = x
+		})
+	}
+	wg.Wait()
+	return out
+}

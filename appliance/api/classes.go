@@ -1,0 +1,66 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+// DefaultClass is the name of the class of bricks that have not been given one. Responses omit it in the fields Class
+// of disks and bricks.
+const DefaultClass = "default"
+
+// ClassSpace describes a class of bricks and its space. The space of nodes that do not respond is left out.
+type ClassSpace struct {
+	Class    string     `json:"class"`
+	Default  bool       `json:"default" doc:"a new disk gets this class unless it names another"`
+	Nodes    int        `json:"nodes" doc:"number of nodes that have a brick of the class"`
+	Bricks   int        `json:"bricks"`
+	Used     uint64     `json:"used" doc:"bytes on its bricks, including all copies and shards"`
+	Total    uint64     `json:"total" doc:"bytes on its bricks"`
+	Capacity []Capacity `json:"capacity" doc:"one entry for each scheme that is possible in the class"`
+}
+
+// CapacityIn returns the capacities for new disks with the given class and sealed class, either of which may be empty.
+// A disk with a sealed class keeps nearly all its data there. The result is empty if the class does not exist.
+func (s Space) CapacityIn(class, sealedClass string) []Capacity {
+	name := strings.ToLower(cmp.Or(sealedClass, class))
+	if name == "" || name == DefaultClass && len(s.Classes) == 0 { // petal 0.2 lists no classes
+		return s.Capacity
+	}
+	if at := slices.IndexFunc(s.Classes, func(c ClassSpace) bool { return c.Class == name }); at >= 0 {
+		return s.Classes[at].Capacity
+	}
+	return nil
+}
+
+// ClassChoice is a request that names a class.
+type ClassChoice struct {
+	Class string `json:"class" scope:"-" doc:"a word such as ssd or hdd, or default"`
+}
+
+// ClassService changes the classes of bricks. Space lists the classes.
+type ClassService interface {
+	SetBrickClass(ctx context.Context, node string, brick uint32, to ClassChoice) error
+	RenameClass(ctx context.Context, class string, to ClassChoice) error
+}
+
+// ClassClient holds the operations on classes. It is safe for concurrent use.
+type ClassClient struct{ c *Client }
+
+// Classes returns the operations on classes.
+func (c *Client) Classes() ClassClient { return ClassClient{c} }
+
+// SetBrick puts a brick into a class. Its data of other classes then moves away in the background. SetBrick fails with
+// the kind InUse or NoSpace if that data has nowhere to go.
+func (x ClassClient) SetBrick(ctx context.Context, node string, brick uint32, class string) error {
+	return x.c.call(ctx, "PUT", fmt.Sprintf("/v1/nodes/%s/bricks/%d/class", url.PathEscape(node), brick), ClassChoice{class}, nil)
+}
+
+// Rename puts all bricks and disks of one class into another, in one step. No data has to move.
+func (x ClassClient) Rename(ctx context.Context, class, to string) error {
+	return x.c.call(ctx, "POST", "/v1/classes/"+url.PathEscape(class)+"/rename", ClassChoice{to}, nil)
+}

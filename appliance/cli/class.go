@@ -1,0 +1,110 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"petal/appliance/api"
+	"petal/placement"
+)
+
+var classCommand = group("class", "list and rename the classes of bricks, such as ssd and hdd", classListCommand, classRenameCommand)
+
+var classListCommand = spec{name: "list", usage: "list the classes of bricks and their space", flags: nodeFlags(), run: func(c *call) error {
+	space, err := c.node().Space(c.ctx())
+	if err == nil && len(space.Classes) == 0 && len(space.Capacity) > 0 {
+		err = errNoClasses
+	}
+	return show(c, append([]api.ClassSpace{}, space.Classes...), err, showClasses)
+}}
+
+var errNoClasses = &api.Error{Kind: api.Invalid, Message: "the node does not know classes of bricks", Advice: "upgrade all nodes to petal 0.3"}
+
+func showClasses(w io.Writer, all []api.ClassSpace) {
+	rows := make([][]string, len(all))
+	for i, x := range all {
+		mirrored := "-"
+		if at := slices.IndexFunc(x.Capacity, func(c api.Capacity) bool { return c.Scheme == placement.Mirror.String() }); at >= 0 {
+			mirrored = size(x.Capacity[at].Available)
+		}
+		rows[i] = []string{x.Class, fmt.Sprint(x.Nodes), fmt.Sprint(x.Bricks), size(x.Total), size(x.Used), mirrored, yesNo(x.Default)}
+	}
+	columns(w, []string{"class", ">nodes", ">bricks", ">size", ">used", ">fits-mirrored", "for-new-disks"}, rows)
+}
+
+var classRenameCommand = spec{
+	name: "rename", usage: "put all bricks and disks of a class into another class", args: "CLASS NEWCLASS",
+	description: `No data has to move. Use the command to name the class of a cluster that has had none,
+as in "petal class rename default ssd". If NEWCLASS exists, the two classes become one.`,
+	flags: nodeFlags(),
+	run: func(c *call) error {
+		err := c.node().Classes().Rename(c.ctx(), c.arg(0), c.arg(1))
+		return c.line(map[string]string{"renamed": c.arg(0), "to": c.arg(1)}, err, "the bricks and disks of class %s are now in class %s", c.arg(0), c.arg(1))
+	},
+}
+
+var brickSetCommand = spec{
+	name: "set", usage: "change the class of a brick", args: "NODE PATH|NUMBER", must: "--class CLASS",
+	description: brickArgs + `The data on the brick moves to the other bricks of its former class, while
+hosts keep using it. The command is refused if those bricks are too few or too small.`,
+	flags: nodeFlags(&cli.StringFlag{Name: "class", Usage: "the brick's `CLASS`: a word such as ssd or hdd, or default"}),
+	run: func(c *call) error {
+		if !c.IsSet("class") {
+			return c.misuse("--class is missing", "give a word such as ssd or hdd")
+		}
+		node := c.node()
+		b, err := findBrick(c.ctx(), node, c.arg(0), c.arg(1))
+		if err == nil {
+			err = node.Classes().SetBrick(c.ctx(), b.Node, b.Number, c.String("class"))
+		}
+		return c.line(map[string]string{"brick": b.String(), "class": c.String("class")}, err, "%v is in class %s", b, c.String("class"))
+	},
+}
+
+// classFlag returns the flag that chooses the class of a disk.
+func classFlag(defaultText string) cli.Flag {
+	return &cli.StringFlag{Name: "class", Usage: "keep the data on bricks of this `CLASS`, such as ssd or hdd", DefaultText: defaultText}
+}
+
+const classDefault = "see petal class list"
+
+func sealedClassFlag() cli.Flag {
+	return &cli.StringFlag{Name: "sealed-class", Usage: "for a disk with parity, move the data to bricks of this `CLASS` when it is sealed"}
+}
+
+// checkClasses checks the flags --class and --sealed-class. It refuses an empty value, which an unset variable in a
+// script can produce. It also refuses a node that would ignore the flags.
+func checkClasses(c *call) error {
+	for _, flag := range []string{"class", "sealed-class"} {
+		if _, err := placement.ParseClass(c.String(flag)); err != nil && c.IsSet(flag) {
+			return c.misuse(fmt.Sprintf("--%s: %v", flag, err), "see `petal class list`")
+		}
+	}
+	if !c.IsSet("class") && !c.IsSet("sealed-class") {
+		return nil
+	}
+	space, err := c.node().Space(c.ctx())
+	if err == nil && len(space.Classes) == 0 {
+		return errNoClasses
+	}
+	return err
+}
+
+// hasClasses reports whether a disk has the requested classes. An empty request matches every class.
+func hasClasses(d api.Disk, class, sealed string) bool {
+	matches := func(asked, has string) bool { return asked == "" || strings.EqualFold(strings.TrimSpace(asked), has) }
+	return matches(class, cmp.Or(d.Class, api.DefaultClass)) && matches(sealed, cmp.Or(d.SealedClass, d.Class, api.DefaultClass))
+}
+
+// classText returns the class of a disk, and its sealed class if it has one.
+func classText(d api.Disk) string {
+	if d.SealedClass != "" {
+		return d.Class + ", sealed on " + d.SealedClass
+	}
+	return cmp.Or(d.Class, api.DefaultClass)
+}
