@@ -4,13 +4,20 @@
 # kernel that runs as a process) and the tools of an iSCSI host. The Debian packages are
 # unpacked, not installed, so their services never run on this machine, and the guest does
 # not inherit this machine's configuration. About 80 MB are fetched, once.
+# MORE="PACKAGE..." selects a separate directory that also has these packages.
 set -euo pipefail
 packages="user-mode-linux open-iscsi multipath-tools sg3-utils ddpt xfsprogs e2fsprogs util-linux mount
-	ocfs2-tools sanlock lvm2-lockd udev busybox-static base-files bash coreutils diffutils findutils grep sed mawk"
+	ocfs2-tools sanlock lvm2-lockd udev busybox-static base-files bash coreutils diffutils findutils grep sed mawk${MORE:+ $MORE}"
 unneeded='^(perl|libperl|python|libpython|media-types|initramfs|linux-base)' # for scripts that only an installation runs
 
 release=$(. /etc/os-release && echo "$ID-${VERSION_ID:-}")
 root=${XDG_CACHE_HOME:-$HOME/.cache}/petal/guest-$release-$(sha256sum <<<"$packages" | cut -c1-8)
+shim=${root%/*}/xstate.so
+if [ ! -e "$shim" ] && grep -qw amx_tile /proc/cpuinfo; then
+	mkdir -p "${root%/*}"
+	cc -O2 -shared -fPIC -o "$shim.$$" "$(dirname "$0")/guest-xstate.c"
+	mv "$shim.$$" "$shim"
+fi
 if [ -d "$root" ]; then
 	echo "$root"
 	exit

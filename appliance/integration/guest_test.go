@@ -217,6 +217,9 @@ func (g *guest) boot(t *testing.T, root string, log io.Writer, args ...string) {
 	dir := t.TempDir()
 	g.cmd = exec.Command(filepath.Join(root, "usr/bin/linux.uml"), append([]string{"uml_dir=" + dir + "/", "con=null"}, args...)...)
 	g.cmd.Env = []string{"HOME=" + dir, "TMPDIR=" + memoryDir(dir)}
+	if shim := filepath.Join(filepath.Dir(root), "xstate.so"); unix.Access(shim, unix.R_OK) == nil { // see packaging/guest-xstate.c
+		g.cmd.Env = append(g.cmd.Env, "LD_PRELOAD="+shim)
+	}
 	g.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	g.cmd.Stderr = log
 	input, err := g.cmd.StdinPipe()
