@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/audit"
 	"petal/appliance/config"
 	"petal/appliance/export"
 	"petal/cluster"
@@ -21,7 +22,7 @@ import (
 	"petal/target"
 )
 
-// Monitor reports the load, the sessions and the growth of all nodes. It is safe for concurrent use.
+// Monitor reports the load, the sessions, the growth and the records of all nodes. It is safe for concurrent use.
 // The exported fields must be set before the first call, and not changed afterwards.
 type Monitor struct {
 	Node    *cluster.Node
@@ -31,6 +32,8 @@ type Monitor struct {
 	Log     *slog.Logger
 
 	growth growthLog
+	recorder recorder
+	audit *audit.Store
 }
 
 // maxConcurrentReports limits the reports that a node prepares concurrently. Further requests are dropped,
@@ -58,7 +61,7 @@ func (m *Monitor) ServeReports() {
 }
 
 func (m *Monitor) ownActivity() activityReport {
-	r := activityReport{period: m.Metrics.load.current(), sessions: len(m.Server.Sessions()), bricks: m.growth.describe(m.Node.Status().Bricks, time.Now())}
+	r := activityReport{period: m.Metrics.load.current(), sessions: len(m.Server.Sessions()), bricks: m.ownBricks(query.None{})}
 	r.listen = reachableAt(m.Config().Admin.Listen, m.Node.State().Node(m.Node.Self()))
 	return r
 }

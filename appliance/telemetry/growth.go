@@ -1,6 +1,7 @@
 package telemetry
 
 import (
+	"cmp"
 	"encoding/json"
 	"io"
 	"math"
@@ -11,19 +12,18 @@ import (
 	"time"
 
 	"petal/appliance/api"
-	"petal/appliance/offline"
+	"petal/appliance/history"
 	"petal/cluster"
-	"petal/cluster/job"
+	"petal/cluster/meta"
 )
 
-// growthFile, in the node's directory, stores the usage history of its bricks. Only forecasts depend on the
-// file, so it need not be durable.
+// growthFile, in the node's directory, is where petal 0.2 stored the samples. They are now a part of the node's history,
+// and the file is only read.
 const growthFile = "growth.json"
 
 const (
-	growthEvery      = 30 * time.Second   // interval between samples; those older than an hour are thinned to one per hour
+	growthEvery      = 30 * time.Second   // least interval between samples; those older than an hour are thinned to one per hour
 	growthKept       = 7 * 24 * time.Hour // maximum age of a sample
-	growthStored     = 10 * time.Minute   // interval between writes of growthFile
 	growthMinSamples = 6                  // samples that a forecast needs
 	maxGrowthFile    = 4 << 20            // bytes
 	farFuture        = 10 * 365 * 24 * time.Hour
@@ -106,6 +106,7 @@ func fullAt(b api.BrickSpace, now time.Time) *time.Time {
 type growthLog struct {
 	mu     sync.Mutex
 	bricks map[uint32]useHistory // by number; replaced, not modified
+	sampled time.Time
 }
 
 func (g *growthLog) histories() map[uint32]useHistory {
@@ -115,13 +116,17 @@ func (g *growthLog) histories() map[uint32]useHistory {
 }
 
 // sample records the usage of each working brick, and forgets the others. It does nothing while a brick is
-// being opened, because the number of that brick is not known yet.
+// being opened, because the number of that brick is not known yet, or if the last sample is recent.
 func (g *growthLog) sample(bricks []cluster.BrickStatus, now time.Time) {
-	if len(bricks) == 0 || slices.ContainsFunc(bricks, func(b cluster.BrickStatus) bool { return b.Failed == cluster.ErrOpening }) {
+	if len(bricks) == 0 || slices.ContainsFunc(bricks, isOpening) {
 		return
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if now.Sub(g.sampled) < growthEvery {
+		return
+	}
+	g.sampled = now
 	next := map[uint32]useHistory{}
 	for _, b := range bricks {
 		if b.Failed == nil {
@@ -144,50 +149,47 @@ func (g *growthLog) describe(bricks []cluster.BrickStatus, now time.Time) (out [
 	return out
 }
 
-// read loads the histories from the contents of growthFile. It ignores invalid contents.
-func (g *growthLog) read(r io.Reader, now time.Time) {
-	var stored map[uint32]useHistory
-	if json.NewDecoder(io.LimitReader(r, maxGrowthFile)).Decode(&stored) != nil {
+// restore loads the samples of the bricks of a node, which may be nil, from its history. The month supplies those that are
+// older than an hour. It also takes over the samples in growthFile, and deletes that file once they are too old to be used.
+func (g *growthLog) restore(dir string, store *history.Store, self *meta.Node, now time.Time) {
+	samples, path := map[uint32]useHistory{}, filepath.Join(dir, growthFile)
+	if f, err := os.Open(path); err == nil {
+		samples = readGrowthFile(f)
+		if info, err := f.Stat(); err == nil && now.Sub(info.ModTime()) > growthKept {
+			os.Remove(path)
+		}
+		f.Close()
+	}
+	if self == nil {
 		return
 	}
-	for number, h := range stored {
-		h = h.with(useSample{Unix: now.Unix()}) // drops samples that are out of order
-		stored[number] = h[:len(h)-1]
+	var keys []history.Key
+	for _, b := range self.AllBricks() {
+		keys = append(keys, brickKey(b.Number))
+	}
+	month, _ := store.Read(history.Month, now, keys...) // the store logs damage, and a forecast can do without some samples
+	hour, _ := store.Read(history.Hour, now, keys...)
+	restored := map[uint32]useHistory{}
+	for _, b := range self.AllBricks() {
+		h := samples[b.Number]
+		for _, x := range slices.Concat(month, hour) {
+			if v := x.Values[brickKey(b.Number)]; v.Size > 0 {
+				h = append(h, useSample{x.Last, v.Used})
+			}
+		}
+		slices.SortFunc(h, func(x, y useSample) int { return cmp.Compare(x.Unix, y.Unix) })
+		h = h.with(useSample{Unix: now.Unix()}) // drops the samples that are too old, too close or in the future
+		restored[b.Number] = h[:len(h)-1]
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.bricks = stored
+	g.bricks = restored
 }
 
-// WatchGrowth starts the job that samples the bricks. The function stop ends it, and saves the samples.
-func (m *Monitor) WatchGrowth() (stop func()) {
-	path := filepath.Join(m.Config().Node.Dir, growthFile)
-	if f, err := os.Open(path); err == nil {
-		m.growth.read(f, time.Now())
-		f.Close()
-	}
-	saved := time.Now()
-	save := func() error {
-		if h := m.growth.histories(); len(h) > 0 {
-			return offline.ReplaceJSON(path, h)
-		}
+// readGrowthFile returns the samples in the contents of growthFile, or nil if the contents are invalid.
+func readGrowthFile(r io.Reader) (samples map[uint32]useHistory) {
+	if json.NewDecoder(io.LimitReader(r, maxGrowthFile)).Decode(&samples) != nil {
 		return nil
 	}
-	sample := func(t *job.Task) error {
-		m.growth.sample(m.Node.Status().Bricks, time.Now())
-		if time.Since(saved) < growthStored && t.LastError() == nil {
-			return nil
-		}
-		saved = time.Now()
-		return save()
-	}
-	items := []job.Item{{Subject: "history", Name: "the recording of the bricks' usage", Run: sample}}
-	remove := m.Node.Jobs().Add(job.Job{Name: "forecast", Local: true, Items: func() []job.Item { return items },
-		Every: growthEvery, ReportAfter: growthStored})
-	return func() {
-		remove()
-		if err := save(); err != nil {
-			m.Log.Warn("cannot save the usage history of the bricks", "err", err)
-		}
-	}
+	return samples
 }

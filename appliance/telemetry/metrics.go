@@ -1,8 +1,10 @@
 package telemetry
 
 import (
+	"maps"
 	"math/bits"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -65,6 +67,7 @@ type Metrics struct {
 	mu         sync.Mutex
 	initiators map[string]struct{}               // label values so far
 	disks      map[string]map[string]*lunMetrics // by disk and initiator
+	forgotten  []*lunMetrics                     // removed from disks, but their last commands are not in the history yet
 }
 
 // NewMetrics returns empty counters. Its argument is a function that returns the cluster state, which maps LUNs to
@@ -155,14 +158,17 @@ func diskAt(s *meta.State, name string, lun uint16) string {
 func (m *Metrics) series(disk, initiator string) *lunMetrics {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.names().Disk(disk) == nil {
+	var id meta.ID
+	if d := m.names().Disk(disk); d != nil {
+		id = d.ID
+	} else {
 		disk = noDisk
 	}
 	if m.disks[disk] == nil {
 		m.disks[disk] = map[string]*lunMetrics{}
 	}
 	if m.disks[disk][initiator] == nil {
-		m.disks[disk][initiator] = &lunMetrics{disk: disk, initiator: initiator, created: time.Now()}
+		m.disks[disk][initiator] = &lunMetrics{id: id, disk: disk, initiator: initiator, created: time.Now()}
 	}
 	return m.disks[disk][initiator]
 }
@@ -178,11 +184,12 @@ func (m *Metrics) allSeries() (out []*lunMetrics) {
 	return out
 }
 
-// Forget removes the series of deleted disks.
+// Forget removes the series of disks that were deleted or renamed.
 func (m *Metrics) Forget(gone []*meta.Disk) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, d := range gone {
+		m.forgotten = slices.AppendSeq(m.forgotten, maps.Values(m.disks[d.Name]))
 		delete(m.disks, d.Name)
 	}
 }
@@ -226,10 +233,12 @@ func (c *opCounters) count(d time.Duration, bytes int, failed bool) {
 
 // lunMetrics counts the commands of one initiator to one disk.
 type lunMetrics struct {
+	id meta.ID // of the disk; zero for noDisk
 	disk, initiator string
 	created         time.Time
 	ops             [operations]opCounters
 	sampled         tally // the counts at the last sample; owned by the loadMeter
+	recorded totals // the counts that are in the history; owned by addLoad
 }
 
 func (l *lunMetrics) tally() (t tally) {

@@ -1,0 +1,72 @@
+package telemetry
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"petal/appliance/api"
+	"petal/cluster/meta"
+	"petal/cluster/query"
+	"petal/placement"
+)
+
+func (m *Monitor) ownBricks(query.None) []api.BrickSpace {
+	return m.growth.describe(m.Node.Status().Bricks, time.Now())
+}
+
+// Provision compares the sizes of all disks with the space of the bricks of the nodes that answer before ctx ends.
+func (m *Monitor) Provision(ctx context.Context) api.Provision {
+	state := m.Node.State()
+	bricks, silent := gather(ctx, m.Node, &query.Bricks, state.DataNodes(), query.None{}, m.ownBricks)
+	p := provisionOf(state.Disks(), func(d *meta.Disk) placement.Scheme { return state.GMap(state.Family(d.Family).GMap).Scheme },
+		state.DataNodes(), bricks, time.Now())
+	p.Silent = silent
+	return p
+}
+
+// provisionOf compares some disks with some bricks, which are listed by the name of their node.
+func provisionOf(disks []*meta.Disk, scheme func(*meta.Disk) placement.Scheme, nodes []*meta.Node, bricks map[string][]api.BrickSpace,
+	now time.Time) api.Provision {
+	p := api.Provision{Promised: promised(disks)}
+	for _, d := range disks {
+		if !isPromise(d) {
+			continue
+		}
+		factor := float64(scheme(d).Copies())
+		if k, m := scheme(d).Shards(); k > 0 {
+			factor = float64(k+m) / float64(k)
+		}
+		p.Needed = addCapped(p.Needed, uint64(min(float64(d.Size)*factor, math.MaxInt64)))
+	}
+	for _, v := range nodes {
+		for _, b := range bricks[v.Name] {
+			p.Used, p.Available, p.Total = p.Used+b.Used, p.Available+b.Available, p.Total+b.Total
+			p.Growth, p.Watched = p.Growth+b.Growth, max(p.Watched, b.Watched)
+			if v.Draining || v.Brick(b.Number).Draining { // it gets no new data, whatever its past growth
+				continue
+			}
+			if at := fullAt(b, now); at != nil && (p.FullAt == nil || at.Before(*p.FullAt)) {
+				p.FullAt, p.FullNode, p.FullBrick = at, v.Name, b.Path
+			}
+		}
+	}
+	return p
+}
+
+// isPromise reports whether a disk is one that a host may fill, now or after a takeover.
+func isPromise(d *meta.Disk) bool {
+	return d.Trash == nil && !meta.IsPart(d.Name) && (d.Copy == nil || !d.Copy.Replaces)
+}
+
+func promised(disks []*meta.Disk) (bytes uint64) {
+	for _, d := range disks {
+		if isPromise(d) {
+			bytes = addCapped(bytes, d.Size)
+		}
+	}
+	return bytes
+}
+
+// addCapped returns the sum, or the largest value if the sum overflows. Thin disks can be that large.
+func addCapped(a, b uint64) uint64 { return a + min(b, math.MaxUint64-a) }
