@@ -30,7 +30,7 @@ const (
 
 // AuditQuery selects audit records. The zero value selects the latest DefaultAuditLimit records.
 type AuditQuery struct {
-	Search string    `query:"search" maxLength:"200" doc:"words that must all occur in a record, in upper or lower case"`
+	Search string    `query:"search" maxLength:"128" doc:"words that must all occur in a record, in upper or lower case"`
 	Kind   AuditKind `query:"kind" enum:"change,access,refused" doc:"only records of this kind"`
 	Since  time.Time `query:"since" doc:"only records of this time or later"`
 	Until  time.Time `query:"until" doc:"only records before this time; the time of the last record of a response selects the next page"`
@@ -43,6 +43,11 @@ type Audit struct {
 	More     bool          `json:"more,omitempty" doc:"older records match too"`
 	Silent   []string      `json:"silent,omitempty" doc:"nodes that did not respond, or that run petal 0.2; their records are missing"`
 	Problems []string      `json:"problems,omitempty" doc:"other reasons why records are missing, such as damaged files"`
+}
+
+// Notes describes in sentences which records are missing.
+func (a Audit) Notes() []string {
+	return append(silentNotes(a.Silent, "its records are missing"), a.Problems...)
 }
 
 // AuditRecord describes a request, a login or a logout.

@@ -2,7 +2,10 @@ package api
 
 import (
 	"context"
+	"fmt"
+	"maps"
 	"net/url"
+	"slices"
 	"time"
 )
 
@@ -53,6 +56,30 @@ type HistorySpace struct {
 	Used     uint64 `json:"used" doc:"bytes of data on the bricks; for a disk, as in Disk.Used"`
 	Total    uint64 `json:"total" doc:"bytes that the bricks hold; for a disk, its size"`
 	Promised uint64 `json:"promised,omitempty" doc:"for the cluster: the sum of the sizes of all disks, in bytes"`
+}
+
+// Notes describes in sentences which parts of the history are missing.
+func (h History) Notes() []string {
+	notes := silentNotes(h.Silent, "its part of the load and the space is missing")
+	lacking := map[string]int{}
+	for _, p := range h.Points {
+		for _, node := range p.Missing {
+			lacking[node]++
+		}
+	}
+	for _, node := range slices.Sorted(maps.Keys(lacking)) {
+		if !slices.Contains(h.Silent, node) {
+			notes = append(notes, fmt.Sprintf("%s has no record of %d of the %d intervals, so its part is missing there", node, lacking[node], len(h.Points)))
+		}
+	}
+	return append(notes, h.Problems...)
+}
+
+func silentNotes(nodes []string, effect string) (notes []string) {
+	for _, node := range nodes {
+		notes = append(notes, node+" did not answer (it is down, unreachable or runs petal 0.2), so "+effect)
+	}
+	return notes
 }
 
 // RecordService reads what the nodes have recorded. Its methods ask all nodes. They do not wait for nodes that are

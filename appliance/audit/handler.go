@@ -22,7 +22,9 @@ func (t tee) WithAttrs(attrs []slog.Attr) slog.Handler {
 	return tee{t.Handler.WithAttrs(attrs), t.store, t.audit || slices.ContainsFunc(attrs, slog.Bool("audit", true).Equal)}
 }
 
-func (t tee) WithGroup(name string) slog.Handler { return tee{t.Handler.WithGroup(name), t.store, t.audit} }
+func (t tee) WithGroup(name string) slog.Handler {
+	return tee{t.Handler.WithGroup(name), t.store, t.audit}
+}
 
 func (t tee) Handle(ctx context.Context, line slog.Record) error {
 	if t.audit {

@@ -274,7 +274,9 @@ func (t *tier) victim(runtime time.Duration) int64 {
 	if runtime-oldest.runtime >= time.Duration(t.Intervals)*t.Step {
 		return oldest.slot
 	}
-	return slices.MinFunc(hidden, func(a, b header) int { return cmp.Or(cmp.Compare(a.covered, b.covered), cmp.Compare(a.runtime, b.runtime)) }).slot
+	return slices.MinFunc(hidden, func(a, b header) int {
+		return cmp.Or(cmp.Compare(a.covered, b.covered), cmp.Compare(a.runtime, b.runtime))
+	}).slot
 }
 
 // Interval holds some series of one frame.

@@ -31,9 +31,9 @@ type Monitor struct {
 	Config  func() *config.Config // returns the configuration that is in effect
 	Log     *slog.Logger
 
-	growth growthLog
+	growth   growthLog
 	recorder recorder
-	audit *audit.Store
+	audit    *audit.Store
 }
 
 // maxConcurrentReports limits the reports that a node prepares concurrently. Further requests are dropped,

@@ -104,8 +104,8 @@ func fullAt(b api.BrickSpace, now time.Time) *time.Time {
 
 // growthLog holds the histories of a node's bricks. It is safe for concurrent use.
 type growthLog struct {
-	mu     sync.Mutex
-	bricks map[uint32]useHistory // by number; replaced, not modified
+	mu      sync.Mutex
+	bricks  map[uint32]useHistory // by number; replaced, not modified
 	sampled time.Time
 }
 

@@ -233,12 +233,12 @@ func (c *opCounters) count(d time.Duration, bytes int, failed bool) {
 
 // lunMetrics counts the commands of one initiator to one disk.
 type lunMetrics struct {
-	id meta.ID // of the disk; zero for noDisk
+	id              meta.ID // of the disk; zero for noDisk
 	disk, initiator string
 	created         time.Time
 	ops             [operations]opCounters
-	sampled         tally // the counts at the last sample; owned by the loadMeter
-	recorded totals // the counts that are in the history; owned by addLoad
+	sampled         tally  // the counts at the last sample; owned by the loadMeter
+	recorded        totals // the counts that are in the history; owned by addLoad
 }
 
 func (l *lunMetrics) tally() (t tally) {
