@@ -53,10 +53,8 @@ func pastTime(c *call, flag string) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
 	}
-	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly} {
-		if t, err := time.ParseInLocation(layout, strings.Replace(text, " ", "T", 1), time.Local); err == nil {
-			return t, nil
-		}
+	if t, ok := parseMoment(text); ok {
+		return t, nil
 	}
 	if age, err := config.ParseDuration(strings.TrimSuffix(text, " ago")); err == nil {
 		return time.Now().Add(-age.Abs()), nil

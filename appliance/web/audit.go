@@ -12,7 +12,7 @@ import (
 // search, so it covers all records.
 const auditRows = 2000
 
-var auditTones = map[api.AuditKind]tone{api.AuditChange: toneGood, api.AuditAccess: toneNeutral, api.AuditRefused: toneWarning}
+var auditTones = map[api.AuditKind]tone{api.AuditChange: good, api.AuditAccess: neutral, api.AuditRefused: warning}
 
 var auditTable = table[api.AuditRecord]{
 	name: "records", empty: "There are no such records.",
