@@ -85,6 +85,8 @@ appliance/health          > appliance/api, appliance/config, cluster/meta, clust
 appliance/notify          > cluster/job, appliance/api, appliance/config, appliance/health
 appliance/web             > appliance/api, appliance/config, appliance/health
 appliance/logging         > appliance/api, appliance/config
+appliance/audit           > appliance/api
+appliance/history
 appliance/keypair         > appliance/config
 appliance/apierr          > cluster, cluster/meta, cluster/volume, appliance/api
 appliance/export          > cluster, cluster/meta, cluster/query, cluster/volume, placement, target, target/lun, appliance/config
@@ -93,7 +95,7 @@ appliance/doctor          > cluster/meta, cluster/peer, appliance/api, appliance
 appliance/offline         > cluster, cluster/brick, cluster/meta, cluster/slab, cluster/times, journal/vfs, placement, appliance/api
                           > appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging, cluster/credential
 appliance/telemetry       > cluster, cluster/job, cluster/meta, cluster/query, placement, target, target/scsi, appliance/api, appliance/config
-                          > appliance/export, appliance/health, appliance/offline
+                          > appliance/export, appliance/health, appliance/apierr, appliance/audit, appliance/history
 appliance/transfer        > cluster, cluster/job, cluster/meta, cluster/volume, placement, appliance/api, appliance/apierr, appliance/health
                           > appliance/stream, appliance/backup, cluster/meta/metapb, cluster/query
 appliance/admin           > cluster, cluster/job, cluster/meta, cluster/meta/metapb, cluster/query, cluster/snapshot, cluster/times, placement, target

@@ -58,7 +58,7 @@ func Run(ctx context.Context, conf *config.Config, reload Reload, logTo io.Write
 	var background sync.WaitGroup
 	background.Go(func() { a.reloads(ctx, reload) })
 	stopWhenDone := func(stop func()) { background.Go(func() { <-ctx.Done(); stop() }) }
-	stopWhenDone(a.monitor.WatchGrowth())
+	stopWhenDone(a.monitor.Record())
 	for _, j := range append(a.service.NotifyJobs(), transfer.ReplicationJob(a.node, a.log), transfer.RetentionJob(a.node)) {
 		stopWhenDone(a.node.Jobs().Add(j))
 	}
@@ -156,6 +156,7 @@ func (a *appliance) start(ctx context.Context) error {
 	a.server = a.exports.Server()
 	a.onRelease(a.server.Close)
 	a.monitor = &telemetry.Monitor{Node: a.node, Server: a.server, Metrics: a.metrics, Config: a.live.Load, Log: a.log}
+	a.log = a.monitor.OpenRecords()
 	a.monitor.ServeReports()
 	a.exports.Start(a.portals)
 	a.names = offline.DiskNames{Dir: a.conf.Node.Dir, Log: a.log}

@@ -113,6 +113,7 @@ func (a parity) Space(ctx context.Context) (out api.Space, _ error) {
 	defer cancel()
 	s := a.node.State()
 	var wg sync.WaitGroup
+	wg.Go(func() { out.Provision = new(a.monitor.Provision(ctx)) })
 	wg.Go(func() {
 		out.Classes, out.Capacity = a.classSpaces(ctx, s), []api.Capacity{}
 		if at := slices.IndexFunc(out.Classes, func(c api.ClassSpace) bool { return c.Default }); at >= 0 {

@@ -95,6 +95,7 @@ var _ interface {
 	api.LockService
 	api.ClassService
 	api.MonitorService
+	api.RecordService
 	api.ReplicationService
 	api.SyncService
 	api.TrashService
@@ -106,7 +107,7 @@ func New(c Config) *Service {
 		log: c.Log, auditLog: logging.Audit(c.Log), process: c.Process, conf: c.Process.Config()}
 	k.notifier = notify.New(notifiedNode{status{k}}, func() time.Duration { return c.Node.Times().Longest().Lease }, c.Log)
 	k.api = &Service{audit{k}, backups{k}, &checkups{core: k}, classes{k}, control{k}, disks{k}, groups{k}, links{k}, locks{k}, moves{k}, nodes{k},
-		parity{k}, replications{k}, schedules{k}, scrubs{k}, sessions{k, c.Monitor}, shares{k}, snapshots{k},
+		parity{k}, replications{k}, schedules{k}, scrubs{k}, sessions{k, c.Monitor, c.Monitor}, shares{k}, snapshots{k},
 		status{k}, targets{k}, tokens{k}, transfers{k}, trash{k}, k.notifier}
 	k.receiver = &transfer.Receiver{Node: c.Node, Log: c.Log, Publish: k.publish, Cut: k.cutDisks,
 		WithSnapshot: k.withSnapshot, Layout: k.layout, Home: resolveHome, DeleteDisk: k.api.DeleteDisk,

@@ -15,10 +15,11 @@ import (
 	"petal/cluster/phrase"
 )
 
-// sessions lists and ends the sessions of initiators.
+// sessions lists and ends the sessions of initiators. It also offers the reports that the monitor gathers from all nodes.
 type sessions struct {
 	*core
 	api.ActivityService
+	api.RecordService
 }
 
 // Logins lists the initiators that are logged in to a target at any node. It warns about nodes that do not

@@ -24,6 +24,8 @@ type Sealing struct {
 
 // Space describes the used and the available space of the cluster.
 type Space struct {
+	Provision *Provision `json:"provision,omitempty" doc:"promised and real space; absent if the node runs petal 0.2"`
+
 	Parity   *Parity    `json:"parity,omitempty" doc:"total of all parity disks; absent if there are none"`
 	Trash    *Trash     `json:"trash,omitempty" doc:"absent if the trash is off and empty; its space does not count as available"`
 	Capacity []Capacity `json:"capacity" doc:"one entry for each scheme that is possible with the responding data nodes, in the class for new disks"`

@@ -302,6 +302,7 @@ func newApp(stdin io.Reader, stdout, stderr io.Writer) *cli.App {
 			lockCommand, classCommand, replicateCommand,
 			backupCommand, targetCommand, sessionCommand, clusterCommand, nodeCommand, linkCommand, scrubCommand, jobCommand,
 			attachCommand, detachCommand, eventsCommand, notifyCommand, accessCommand, witnessCommand, configCommand,
+			historyCommand, auditCommand,
 			brickCommand, benchCommand, debugCommand, versionCommand, completionCommand, manCommand,
 		),
 	}

@@ -90,6 +90,9 @@ func showStatus(w io.Writer, st statusReport) {
 		lines = append(lines, "brick", fmt.Sprintf("%s: %s, %s used, %s available of %s, journal %s of %s, %d checksum errors",
 			b.Path, state, size(b.Used), size(b.Available), size(b.Total), size(b.JournalUsed), size(b.JournalCapacity), b.ChecksumErrors))
 	}
+	if st.Space != nil {
+		lines = append(lines, provisionFacts(st.Space.Provision)...)
+	}
 	lines = append(lines, spaceFacts(st.Space)...)
 	if st.Scrub != nil { // petal 0.1 does not scrub
 		lines = append(lines, "scrub", scrubProgress(*st.Scrub))

@@ -111,6 +111,7 @@ func (d *dashboard) routes() http.Handler {
 	mux.HandleFunc("POST "+root+"login", d.logIn)
 	mux.HandleFunc("POST "+root+"logout", d.logOut)
 	mux.HandleFunc("GET "+root+"live", d.stream)
+	mux.Handle("GET "+root+"history.json", d.loggedIn(serveHistory))
 	mux.Handle("GET "+root, d.page(missingPage))
 	for _, p := range places() {
 		p.register(d, mux)

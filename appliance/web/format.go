@@ -16,7 +16,7 @@ import (
 var functions = template.FuncMap{
 	"size": size, "rate": byteRate, "iops": iops, "latency": latency, "count": phrase.Count[int], "number": phrase.Number[int], "span": span,
 	"when": when, "link": link, "static": static, "spans": spans, "percent": percent, "state": stateOf, "tone": toneOf,
-	"join": strings.Join, "lower": strings.ToLower,
+	"forecast": forecast, "join": strings.Join, "lower": strings.ToLower,
 	"sum": func(a, b float64) float64 { return a + b },
 }
 

@@ -26,6 +26,7 @@ func overviewPage(v *view) page {
 		Healthy     int
 		Sessions    int
 		Used, Total uint64
+		Provision   *api.Provision
 		Full        *brickRow // the brick that will fill up first
 		Activity    api.Activity
 		Disks       []api.NamedLoad
@@ -34,6 +35,8 @@ func overviewPage(v *view) page {
 	}
 	data.Ring, data.Nodes, data.Activity, data.Disks = p.draw(), len(p.nodes), p.activity, first(p.activity.Disks, fewRows)
 	data.Jobs, data.Events = first(v.jobs(), fewRows), first(eventTable.rows(v), fewRows)
+	space, _ := v.d.lists.space.peek() // the page Space reports an error
+	data.Provision = space.Provision
 	st := read(v, &v.d.lists.status)
 	data.Healthy = st.Disks - len(st.Unhealthy)
 	for _, n := range p.nodes {

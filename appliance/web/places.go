@@ -22,6 +22,7 @@ type place struct {
 func places() []place {
 	return []place{
 		{path: "", label: "Overview", fill: overviewPage},
+		{path: "history", fill: historyPage},
 
 		{path: "disks", group: "Storage", label: "Disks", fill: disksPage},
 		{path: "disk", under: "Disks", fill: diskPage},
@@ -49,6 +50,7 @@ func places() []place {
 		{path: "settings", group: "Cluster", label: "Settings", fill: settingsPage},
 
 		{path: "events", group: "Administration", label: "Events", fill: eventsPage},
+		{path: "audit", group: "Administration", label: "Audit", fill: auditPage, role: api.Admin},
 		{path: "tokens", group: "Administration", label: "Access tokens", fill: tokensPage},
 	}
 }

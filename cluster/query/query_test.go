@@ -83,6 +83,9 @@ func TestEncodings(t *testing.T) {
 	checkEncoding(t, &Checkup, None{}, "ask 140", []byte("[]"), "answer 140 5b5d")
 	checkEncoding(t, &Directory, "/a", "ask 143 2f61", []byte("{}"), "answer 143 7b7d")
 	checkEncoding(t, &Jobs, None{}, "ask 181", []byte("[]"), "answer 181 5b5d")
+	checkEncoding(t, &History, []byte("{}"), "ask 182 7b7d", []byte("[]"), "answer 182 5b5d")
+	checkEncoding(t, &Audit, []byte("{}"), "ask 183 7b7d", []byte("[]"), "answer 183 5b5d")
+	checkEncoding(t, &Bricks, []byte("{}"), "ask 184 7b7d", []byte("[]"), "answer 184 5b5d")
 	checkEncoding(t, &Clock, None{}, "ask 190", 946684800352, "answer 190 60adcf6adc000000")
 	checkEncoding(t, &Target, []byte{1, 2}, "ask 220 0102", []byte{3, 4}, "answer 220 0304")
 }

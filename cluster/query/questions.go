@@ -16,6 +16,9 @@ const MaxClockOffset = 5 * time.Second
 // twoLeases is long enough for the cluster to notice that a node has died.
 func twoLeases(t times.Times) time.Duration { return 2 * t.Lease }
 
+// readingFiles is long enough for a node to read some hundred files from a rotating drive.
+func readingFiles(times.Times) time.Duration { return 8 * time.Second }
+
 // ClockTimeout returns the timeout of the question Clock. It is short because the delay of an answer adds to
 // the error of the measured offset.
 func ClockTimeout(t times.Times) time.Duration { return min(t.Lease/4, MaxClockOffset/4) }
@@ -77,6 +80,15 @@ var (
 	Jobs = Question[None, []byte]{kind: wire.Ask, code: 181, feature: meta.JobLists, inContact: true,
 		timeout:  func(t times.Times) time.Duration { return t.Lease / 2 },
 		argument: extensible[None](), answer: raw[[]byte]()}
+
+	// History asks for a node's past load and space, Audit for its audit records, and Bricks for the space and growth of
+	// its bricks. Their arguments and answers are JSON, as package telemetry defines it. The first two read files.
+	History = Question[[]byte, []byte]{kind: wire.Ask, code: 182, feature: meta.JobLists, inContact: true, timeout: readingFiles,
+		argument: raw[[]byte](), answer: raw[[]byte]()}
+	Audit = Question[[]byte, []byte]{kind: wire.Ask, code: 183, feature: meta.JobLists, inContact: true, timeout: readingFiles,
+		argument: raw[[]byte](), answer: raw[[]byte]()}
+	Bricks = Question[[]byte, []byte]{kind: wire.Ask, code: 184, feature: meta.JobLists, inContact: true, timeout: twoLeases,
+		argument: raw[[]byte](), answer: raw[[]byte]()}
 
 	// Conditions asks a node for the conditions that only it can detect. The answer is a list of
 	// api.Condition in JSON.
