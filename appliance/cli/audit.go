@@ -86,5 +86,5 @@ func showAudit(w io.Writer, a api.Audit) {
 			notes = append(notes, "older records match too: add --until "+a.Records[len(a.Records)-1].Time.Local().Format(time.RFC3339Nano))
 		}
 	}
-	showNotes(w, notes)
+	showMissing(w, notes)
 }

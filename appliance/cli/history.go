@@ -71,7 +71,7 @@ func showHistory(w io.Writer, h api.History) {
 	} else {
 		columns(w, headers, rows)
 	}
-	showNotes(w, h.Notes())
+	showMissing(w, h.Notes())
 }
 
 func meanLatency(f api.MeanFlow) string {
@@ -81,8 +81,8 @@ func meanLatency(f api.MeanFlow) string {
 	return fmt.Sprintf("%.2fms", f.Latency*1000)
 }
 
-// showNotes prints sentences below a table.
-func showNotes(w io.Writer, notes []string) {
+// showMissing prints below a table which parts are missing from it.
+func showMissing(w io.Writer, notes []string) {
 	if len(notes) > 0 {
 		fmt.Fprintln(w)
 	}

@@ -1,10 +1,11 @@
 package telemetry
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"math"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -218,16 +219,14 @@ func TestGrowth(t *testing.T) {
 		"faster before":       {9 * day, 1000, 7 * day, func(s float64) float64 { return 1000*s + ramp(s, 0, day, 1e11) }},
 		"fills since an hour": {2 * day, 1e8, 3600, func(s float64) float64 { return ramp(s, 2*day-3600, 3600, 3.6e11) }},
 	} {
-		var g, restarted growthLog
+		var g growthLog
 		var bricks []cluster.BrickStatus
 		var now time.Time
 		for s := 0.0; s <= c.seconds; s += growthEvery.Seconds() {
 			now, bricks = time.Unix(1e9+int64(s), 0), []cluster.BrickStatus{{Number: 1, Used: uint64(c.used(s)), Available: total - uint64(c.used(s))}}
 			g.sample(bricks, now)
 		}
-		text, _ := json.Marshal(g.histories())
-		restarted.read(bytes.NewReader(text), now.Add(time.Second))
-		b := restarted.describe(bricks, now)[0]
+		b := g.describe(bricks, now)[0]
 		near(t, name+": growth", b.Growth, c.rate, 0.01)
 		near(t, name+": watched", b.Watched, c.watched, 0.02)
 		if n := len(g.histories()[1]); n > 300 {
@@ -241,12 +240,14 @@ func TestGrowth(t *testing.T) {
 
 // FuzzGrowthFile checks that a damaged or outdated file still gives a finite forecast.
 func FuzzGrowthFile(f *testing.F) {
-	f.Add(`{"1":[{"t":1,"used":5},{"t":1,"used":9},{"t":2},{"t":3},{"t":4},{"t":2},{"t":5},{"t":6},{"t":9999}]}`)
+	f.Add(`{"0":[{"t":1,"used":5},{"t":1,"used":9},{"t":2},{"t":3},{"t":4},{"t":2},{"t":5},{"t":6},{"t":9999}]}`)
 	f.Add(`null`)
 	f.Fuzz(func(t *testing.T, text string) {
 		var g growthLog
-		now, bricks := time.Unix(100, 0), []cluster.BrickStatus{{Number: 1}}
-		g.read(strings.NewReader(text), now)
+		now, bricks := time.Unix(100, 0), []cluster.BrickStatus{{Number: 0}}
+		dir := t.TempDir()
+		os.WriteFile(filepath.Join(dir, growthFile), []byte(text), 0o600)
+		g.restore(dir, openStore(dir), &meta.Node{Bricks: []meta.ID{{1}}}, now)
 		g.sample(bricks, now)
 		if _, err := json.Marshal(g.describe(bricks, now)); err != nil {
 			t.Error(err)
