@@ -18,7 +18,7 @@ var methodLimits = map[string]int{
 	"appliance.appliance": 40,
 	"cluster.Node":        180,
 
-	"appliance/api.Client":       114,
+	"appliance/api.Client":       115,
 	"appliance/cli.call":         58,
 	"appliance/csi.controller":   35,
 	"appliance/export.Exporter":  33,

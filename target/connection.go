@@ -100,6 +100,10 @@ func (x *connection) login() (*login.Result, login.Output) {
 			return nil, login.Output{}
 		}
 		out := m.Step(&request, data)
+		if out.Verdict == login.Done || out.Verdict == login.Failed {
+			x.server.attempts.record(Attempt{Initiator: m.Peer(), Target: x.auth.target, Source: x.auth.source,
+				Refused: out.Verdict == login.Failed && !out.Status.Redirects(), Time: time.Now()})
+		}
 		switch out.Verdict {
 		case login.Done:
 			return m.Result(), out

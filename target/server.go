@@ -119,6 +119,7 @@ type Server struct {
 	sessions      registry
 	halfOpen      halfOpen
 	refusals      refusals
+	attempts      attempts
 	lostHosts     lostHosts
 	moves         moves
 	shared        *session.Shared

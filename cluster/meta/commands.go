@@ -92,6 +92,7 @@ var commands = commandTable(
 	row(4, setOpenID),
 	row(4, setDestination),
 	row(4, dropDestination),
+	row(4, changeHost),
 	row(4, setTrash),
 	row(4, shortenTrash),
 	row(4, restoreTrash),

@@ -58,7 +58,7 @@ func (s *State) encode() *metapb.State {
 	}
 	s.encodeSnapshots(p)
 	for _, g := range s.groups.all() {
-		p.InitiatorGroups = append(p.InitiatorGroups, &metapb.InitiatorGroup{Name: g.Name, Initiators: g.Initiators})
+		p.InitiatorGroups = append(p.InitiatorGroups, &metapb.InitiatorGroup{Name: g.Name, Initiators: g.Initiators, System: g.System})
 	}
 	for id, g := range s.guards.all() {
 		p.Guards = append(p.Guards, g.Encode(id[:]))
@@ -163,7 +163,7 @@ func (s *State) decodeDisks(p *metapb.State) error {
 
 func (s *State) decodeTargets(p *metapb.State) error {
 	for _, g := range p.InitiatorGroups {
-		s.groups.set(g.Name, &InitiatorGroup{g.Name, g.Initiators})
+		s.groups.set(g.Name, &InitiatorGroup{g.Name, g.Initiators, g.System})
 	}
 	for _, t := range p.Targets {
 		tgt := &Target{Name: t.Name, ACL: t.Acl, CHAP: chapOf(t.Chap), WithDisk: t.WithDisk}

@@ -15,6 +15,7 @@ import (
 type InitiatorGroup struct {
 	Name       string
 	Initiators []string // sorted, at most MaxACL
+	System     string   // the operating system, if the group is a host; otherwise empty
 }
 
 const MaxGroups = 1024
@@ -89,7 +90,11 @@ func (n *State) changeGroup(c *metapb.ChangeGroup) error {
 	if err != nil {
 		return err
 	}
-	n.groups.set(c.Name, &InitiatorGroup{c.Name, members})
+	next := &InitiatorGroup{Name: c.Name, Initiators: members}
+	if old != nil {
+		next.System = old.System
+	}
+	n.groups.set(c.Name, next)
 	for _, t := range n.TargetsNaming(c.Name) { // store a new copy of each target, so that TargetsSince reports it as changed
 		n.setTarget(new(*t))
 	}

@@ -95,6 +95,7 @@ const (
 	DriveClasses       Feature = 4 // bricks and placements have classes
 	SlowDrives         Feature = 4 // a node sets a slow drive aside, and answers whether its drives lag
 	DiskLabels         Feature = 4 // disks have labels
+	Hosts              Feature = 4 // a group can be a host, and a node answers which initiators have tried to log in
 	DiskHomes          Feature = 4 // one node can head all links of a disk
 	JobLists           Feature = 4 // a node answers which background jobs it runs
 )

@@ -96,6 +96,11 @@ var (
 		timeout:  func(t times.Times) time.Duration { return t.Lease / 2 },
 		argument: extensible[None](), answer: raw[[]byte]()}
 
+	// Attempts asks for the latest logins at a node, for display. The answer is a list of api.LoginAttempt in JSON.
+	Attempts = Question[None, []byte]{kind: wire.Ask, code: 145, feature: meta.Hosts, inContact: true,
+		timeout:  func(t times.Times) time.Duration { return t.Lease / 2 },
+		argument: extensible[None](), answer: raw[[]byte]()}
+
 	// DrivesLag asks whether a drive that the node uses has recently taken seconds for a write.
 	DrivesLag = Question[None, bool]{kind: wire.Ask, code: 105, feature: meta.SlowDrives, inContact: true,
 		timeout:  func(t times.Times) time.Duration { return t.Lease / 2 },

@@ -24,7 +24,7 @@ func routes(s api.Service) []route {
 	return slices.Concat(diskRoutes(s), snapshotRoutes(s), targetRoutes(s), hostRoutes(s), nodeRoutes(s), clusterRoutes(s),
 		optional(s, recordRoutes), optional(s, contentsRoutes), optional(s, replicationRoutes), optional(s, monitorRoutes), optional(s, syncRoutes),
 		optional(s, userRoutes), optional(s, notifyRoutes),
-		optional(s, jobRoutes), optional(s, conditionRoutes), optional(s, doctorRoutes),
+		optional(s, hostSetupRoutes), optional(s, jobRoutes), optional(s, conditionRoutes), optional(s, doctorRoutes),
 		optional(s, classRoutes), optional(s, trashRoutes), optional(s, lockRoutes), optional(s, backupRoutes))
 }
 

@@ -269,7 +269,7 @@ func (x EmptyTrash_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EmptyTrash_Reason.Descriptor instead.
 func (EmptyTrash_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165, 0}
 }
 
 // Record is one record of the log. Its parts become durable together.
@@ -6782,6 +6782,7 @@ type InitiatorGroup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Initiators    []string               `protobuf:"bytes,2,rep,name=initiators,proto3" json:"initiators,omitempty"` // sorted
+	System        string                 `protobuf:"bytes,450,opt,name=system,proto3" json:"system,omitempty"`       // not empty if the group is a host
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6830,6 +6831,130 @@ func (x *InitiatorGroup) GetInitiators() []string {
 	return nil
 }
 
+func (x *InitiatorGroup) GetSystem() string {
+	if x != nil {
+		return x.System
+	}
+	return ""
+}
+
+// ChangeHost adds, changes or deletes a host: a group, and its place in the rules of targets.
+type ChangeHost struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Create        bool                   `protobuf:"varint,2,opt,name=create,proto3" json:"create,omitempty"` // also accepted if the host or group exists with these initiators
+	Delete        bool                   `protobuf:"varint,3,opt,name=delete,proto3" json:"delete,omitempty"`
+	System        string                 `protobuf:"bytes,4,opt,name=system,proto3" json:"system,omitempty"` // empty: unchanged
+	Add           []string               `protobuf:"bytes,5,rep,name=add,proto3" json:"add,omitempty"`       // initiators
+	Remove        []string               `protobuf:"bytes,6,rep,name=remove,proto3" json:"remove,omitempty"`
+	Give          []*ChangeHost_Gift     `protobuf:"bytes,7,rep,name=give,proto3" json:"give,omitempty"`
+	Take          []string               `protobuf:"bytes,8,rep,name=take,proto3" json:"take,omitempty"`                             // disks
+	NewSecret     bool                   `protobuf:"varint,9,opt,name=new_secret,json=newSecret,proto3" json:"new_secret,omitempty"` // the gifts replace existing accounts
+	InUse         bool                   `protobuf:"varint,10,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`            // the host may still try to use the disks that it loses
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeHost) Reset() {
+	*x = ChangeHost{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeHost) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeHost) ProtoMessage() {}
+
+func (x *ChangeHost) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeHost.ProtoReflect.Descriptor instead.
+func (*ChangeHost) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
+}
+
+func (x *ChangeHost) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ChangeHost) GetCreate() bool {
+	if x != nil {
+		return x.Create
+	}
+	return false
+}
+
+func (x *ChangeHost) GetDelete() bool {
+	if x != nil {
+		return x.Delete
+	}
+	return false
+}
+
+func (x *ChangeHost) GetSystem() string {
+	if x != nil {
+		return x.System
+	}
+	return ""
+}
+
+func (x *ChangeHost) GetAdd() []string {
+	if x != nil {
+		return x.Add
+	}
+	return nil
+}
+
+func (x *ChangeHost) GetRemove() []string {
+	if x != nil {
+		return x.Remove
+	}
+	return nil
+}
+
+func (x *ChangeHost) GetGive() []*ChangeHost_Gift {
+	if x != nil {
+		return x.Give
+	}
+	return nil
+}
+
+func (x *ChangeHost) GetTake() []string {
+	if x != nil {
+		return x.Take
+	}
+	return nil
+}
+
+func (x *ChangeHost) GetNewSecret() bool {
+	if x != nil {
+		return x.NewSecret
+	}
+	return false
+}
+
+func (x *ChangeHost) GetInUse() bool {
+	if x != nil {
+		return x.InUse
+	}
+	return false
+}
+
 // ChapUser is the account of one initiator, or of a group.
 type ChapUser struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6841,7 +6966,7 @@ type ChapUser struct {
 
 func (x *ChapUser) Reset() {
 	*x = ChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6853,7 +6978,7 @@ func (x *ChapUser) String() string {
 func (*ChapUser) ProtoMessage() {}
 
 func (x *ChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6866,7 +6991,7 @@ func (x *ChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChapUser.ProtoReflect.Descriptor instead.
 func (*ChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ChapUser) GetWho() string {
@@ -6896,7 +7021,7 @@ type ChangeGroup struct {
 
 func (x *ChangeGroup) Reset() {
 	*x = ChangeGroup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6908,7 +7033,7 @@ func (x *ChangeGroup) String() string {
 func (*ChangeGroup) ProtoMessage() {}
 
 func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6921,7 +7046,7 @@ func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeGroup.ProtoReflect.Descriptor instead.
 func (*ChangeGroup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ChangeGroup) GetName() string {
@@ -6965,7 +7090,7 @@ type LimitTarget struct {
 
 func (x *LimitTarget) Reset() {
 	*x = LimitTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6977,7 +7102,7 @@ func (x *LimitTarget) String() string {
 func (*LimitTarget) ProtoMessage() {}
 
 func (x *LimitTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6990,7 +7115,7 @@ func (x *LimitTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget.ProtoReflect.Descriptor instead.
 func (*LimitTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *LimitTarget) GetTarget() string {
@@ -7033,7 +7158,7 @@ type MaskLun struct {
 
 func (x *MaskLun) Reset() {
 	*x = MaskLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7045,7 +7170,7 @@ func (x *MaskLun) String() string {
 func (*MaskLun) ProtoMessage() {}
 
 func (x *MaskLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7058,7 +7183,7 @@ func (x *MaskLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MaskLun.ProtoReflect.Descriptor instead.
 func (*MaskLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *MaskLun) GetTarget() string {
@@ -7100,7 +7225,7 @@ type SetChapUser struct {
 
 func (x *SetChapUser) Reset() {
 	*x = SetChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7112,7 +7237,7 @@ func (x *SetChapUser) String() string {
 func (*SetChapUser) ProtoMessage() {}
 
 func (x *SetChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7125,7 +7250,7 @@ func (x *SetChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChapUser.ProtoReflect.Descriptor instead.
 func (*SetChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *SetChapUser) GetTarget() string {
@@ -7162,7 +7287,7 @@ type RenameTarget struct {
 
 func (x *RenameTarget) Reset() {
 	*x = RenameTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7174,7 +7299,7 @@ func (x *RenameTarget) String() string {
 func (*RenameTarget) ProtoMessage() {}
 
 func (x *RenameTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7187,7 +7312,7 @@ func (x *RenameTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameTarget.ProtoReflect.Descriptor instead.
 func (*RenameTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *RenameTarget) GetName() string {
@@ -7235,7 +7360,7 @@ type Reencrypt struct {
 
 func (x *Reencrypt) Reset() {
 	*x = Reencrypt{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7247,7 +7372,7 @@ func (x *Reencrypt) String() string {
 func (*Reencrypt) ProtoMessage() {}
 
 func (x *Reencrypt) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7260,7 +7385,7 @@ func (x *Reencrypt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reencrypt.ProtoReflect.Descriptor instead.
 func (*Reencrypt) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Reencrypt) GetSecrets() []*Reencrypted {
@@ -7283,7 +7408,7 @@ type Reencrypted struct {
 
 func (x *Reencrypted) Reset() {
 	*x = Reencrypted{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7295,7 +7420,7 @@ func (x *Reencrypted) String() string {
 func (*Reencrypted) ProtoMessage() {}
 
 func (x *Reencrypted) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7308,7 +7433,7 @@ func (x *Reencrypted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reencrypted.ProtoReflect.Descriptor instead.
 func (*Reencrypted) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Reencrypted) GetTarget() string {
@@ -7357,7 +7482,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7369,7 +7494,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7382,7 +7507,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Reservation) GetDisk() []byte {
@@ -7418,7 +7543,7 @@ type Retired struct {
 
 func (x *Retired) Reset() {
 	*x = Retired{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7430,7 +7555,7 @@ func (x *Retired) String() string {
 func (*Retired) ProtoMessage() {}
 
 func (x *Retired) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7443,7 +7568,7 @@ func (x *Retired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retired.ProtoReflect.Descriptor instead.
 func (*Retired) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Retired) GetTarget() string {
@@ -7550,6 +7675,7 @@ type Command struct {
 	//	*Command_SetChapUser
 	//	*Command_RenameTarget
 	//	*Command_Reencrypt
+	//	*Command_ChangeHost
 	//	*Command_SetDelivery
 	//	*Command_AcceptLoss
 	//	*Command_LostBlocks
@@ -7587,7 +7713,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7599,7 +7725,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7612,7 +7738,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Command) GetKind() isCommand_Kind {
@@ -8333,6 +8459,15 @@ func (x *Command) GetReencrypt() *Reencrypt {
 	return nil
 }
 
+func (x *Command) GetChangeHost() *ChangeHost {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ChangeHost); ok {
+			return x.ChangeHost
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetSetDelivery() *Delivery {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_SetDelivery); ok {
@@ -8901,6 +9036,10 @@ type Command_Reencrypt struct {
 	Reencrypt *Reencrypt `protobuf:"bytes,235,opt,name=reencrypt,proto3,oneof"`
 }
 
+type Command_ChangeHost struct {
+	ChangeHost *ChangeHost `protobuf:"bytes,450,opt,name=change_host,json=changeHost,proto3,oneof"`
+}
+
 type Command_SetDelivery struct {
 	SetDelivery *Delivery `protobuf:"bytes,240,opt,name=set_delivery,json=setDelivery,proto3,oneof"`
 }
@@ -9163,6 +9302,8 @@ func (*Command_RenameTarget) isCommand_Kind() {}
 
 func (*Command_Reencrypt) isCommand_Kind() {}
 
+func (*Command_ChangeHost) isCommand_Kind() {}
+
 func (*Command_SetDelivery) isCommand_Kind() {}
 
 func (*Command_AcceptLoss) isCommand_Kind() {}
@@ -9232,7 +9373,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9244,7 +9385,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9257,7 +9398,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Init) GetClusterId() []byte {
@@ -9345,7 +9486,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9357,7 +9498,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9370,7 +9511,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Start) GetNode() uint32 {
@@ -9475,7 +9616,7 @@ type SeenLink struct {
 
 func (x *SeenLink) Reset() {
 	*x = SeenLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9487,7 +9628,7 @@ func (x *SeenLink) String() string {
 func (*SeenLink) ProtoMessage() {}
 
 func (x *SeenLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9500,7 +9641,7 @@ func (x *SeenLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeenLink.ProtoReflect.Descriptor instead.
 func (*SeenLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *SeenLink) GetGmap() uint32 {
@@ -9542,7 +9683,7 @@ type Join struct {
 
 func (x *Join) Reset() {
 	*x = Join{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9554,7 +9695,7 @@ func (x *Join) String() string {
 func (*Join) ProtoMessage() {}
 
 func (x *Join) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9567,7 +9708,7 @@ func (x *Join) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Join.ProtoReflect.Descriptor instead.
 func (*Join) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Join) GetTokenHash() []byte {
@@ -9650,7 +9791,7 @@ type ReplaceNode struct {
 
 func (x *ReplaceNode) Reset() {
 	*x = ReplaceNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9662,7 +9803,7 @@ func (x *ReplaceNode) String() string {
 func (*ReplaceNode) ProtoMessage() {}
 
 func (x *ReplaceNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9675,7 +9816,7 @@ func (x *ReplaceNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceNode.ProtoReflect.Descriptor instead.
 func (*ReplaceNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ReplaceNode) GetName() string {
@@ -9747,7 +9888,7 @@ type FoundBrick struct {
 
 func (x *FoundBrick) Reset() {
 	*x = FoundBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9759,7 +9900,7 @@ func (x *FoundBrick) String() string {
 func (*FoundBrick) ProtoMessage() {}
 
 func (x *FoundBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9772,7 +9913,7 @@ func (x *FoundBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundBrick.ProtoReflect.Descriptor instead.
 func (*FoundBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *FoundBrick) GetId() []byte {
@@ -9813,7 +9954,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9825,7 +9966,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9838,7 +9979,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Leave) GetName() string {
@@ -9862,7 +10003,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9874,7 +10015,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9887,7 +10028,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Confirm) GetNode() uint32 {
@@ -9941,7 +10082,7 @@ type OpenBrick struct {
 
 func (x *OpenBrick) Reset() {
 	*x = OpenBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9953,7 +10094,7 @@ func (x *OpenBrick) String() string {
 func (*OpenBrick) ProtoMessage() {}
 
 func (x *OpenBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9966,7 +10107,7 @@ func (x *OpenBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenBrick.ProtoReflect.Descriptor instead.
 func (*OpenBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *OpenBrick) GetNode() uint32 {
@@ -10030,7 +10171,7 @@ type DrainBrick struct {
 
 func (x *DrainBrick) Reset() {
 	*x = DrainBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10042,7 +10183,7 @@ func (x *DrainBrick) String() string {
 func (*DrainBrick) ProtoMessage() {}
 
 func (x *DrainBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10055,7 +10196,7 @@ func (x *DrainBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrick.ProtoReflect.Descriptor instead.
 func (*DrainBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *DrainBrick) GetNode() string {
@@ -10091,7 +10232,7 @@ type RemoveBrick struct {
 
 func (x *RemoveBrick) Reset() {
 	*x = RemoveBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10103,7 +10244,7 @@ func (x *RemoveBrick) String() string {
 func (*RemoveBrick) ProtoMessage() {}
 
 func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10116,7 +10257,7 @@ func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBrick.ProtoReflect.Descriptor instead.
 func (*RemoveBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *RemoveBrick) GetNode() string {
@@ -10155,7 +10296,7 @@ type ReplaceBrick struct {
 
 func (x *ReplaceBrick) Reset() {
 	*x = ReplaceBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10167,7 +10308,7 @@ func (x *ReplaceBrick) String() string {
 func (*ReplaceBrick) ProtoMessage() {}
 
 func (x *ReplaceBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10180,7 +10321,7 @@ func (x *ReplaceBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceBrick.ProtoReflect.Descriptor instead.
 func (*ReplaceBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ReplaceBrick) GetNode() uint32 {
@@ -10230,7 +10371,7 @@ type BrickResponds struct {
 
 func (x *BrickResponds) Reset() {
 	*x = BrickResponds{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10242,7 +10383,7 @@ func (x *BrickResponds) String() string {
 func (*BrickResponds) ProtoMessage() {}
 
 func (x *BrickResponds) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10255,7 +10396,7 @@ func (x *BrickResponds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickResponds.ProtoReflect.Descriptor instead.
 func (*BrickResponds) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *BrickResponds) GetNode() uint32 {
@@ -10291,7 +10432,7 @@ type Gap struct {
 
 func (x *Gap) Reset() {
 	*x = Gap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10303,7 +10444,7 @@ func (x *Gap) String() string {
 func (*Gap) ProtoMessage() {}
 
 func (x *Gap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10316,7 +10457,7 @@ func (x *Gap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gap.ProtoReflect.Descriptor instead.
 func (*Gap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Gap) GetLinks() []byte {
@@ -10351,7 +10492,7 @@ type AcceptLoss struct {
 
 func (x *AcceptLoss) Reset() {
 	*x = AcceptLoss{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10363,7 +10504,7 @@ func (x *AcceptLoss) String() string {
 func (*AcceptLoss) ProtoMessage() {}
 
 func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10376,7 +10517,7 @@ func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptLoss.ProtoReflect.Descriptor instead.
 func (*AcceptLoss) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *AcceptLoss) GetBricks() []*LinkMember {
@@ -10405,7 +10546,7 @@ type SealsRestored struct {
 
 func (x *SealsRestored) Reset() {
 	*x = SealsRestored{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10417,7 +10558,7 @@ func (x *SealsRestored) String() string {
 func (*SealsRestored) ProtoMessage() {}
 
 func (x *SealsRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10430,7 +10571,7 @@ func (x *SealsRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealsRestored.ProtoReflect.Descriptor instead.
 func (*SealsRestored) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *SealsRestored) GetGmap() uint32 {
@@ -10470,7 +10611,7 @@ type LostBlocks struct {
 
 func (x *LostBlocks) Reset() {
 	*x = LostBlocks{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10482,7 +10623,7 @@ func (x *LostBlocks) String() string {
 func (*LostBlocks) ProtoMessage() {}
 
 func (x *LostBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10495,7 +10636,7 @@ func (x *LostBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostBlocks.ProtoReflect.Descriptor instead.
 func (*LostBlocks) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *LostBlocks) GetGmap() uint32 {
@@ -10559,7 +10700,7 @@ type LostPart struct {
 
 func (x *LostPart) Reset() {
 	*x = LostPart{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10571,7 +10712,7 @@ func (x *LostPart) String() string {
 func (*LostPart) ProtoMessage() {}
 
 func (x *LostPart) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10584,7 +10725,7 @@ func (x *LostPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostPart.ProtoReflect.Descriptor instead.
 func (*LostPart) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *LostPart) GetDisk() []byte {
@@ -10627,7 +10768,7 @@ type OverwrittenGap struct {
 
 func (x *OverwrittenGap) Reset() {
 	*x = OverwrittenGap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10639,7 +10780,7 @@ func (x *OverwrittenGap) String() string {
 func (*OverwrittenGap) ProtoMessage() {}
 
 func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10652,7 +10793,7 @@ func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverwrittenGap.ProtoReflect.Descriptor instead.
 func (*OverwrittenGap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *OverwrittenGap) GetDisk() []byte {
@@ -10692,7 +10833,7 @@ type Reopen struct {
 
 func (x *Reopen) Reset() {
 	*x = Reopen{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10704,7 +10845,7 @@ func (x *Reopen) String() string {
 func (*Reopen) ProtoMessage() {}
 
 func (x *Reopen) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10717,7 +10858,7 @@ func (x *Reopen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reopen.ProtoReflect.Descriptor instead.
 func (*Reopen) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Reopen) GetNode() uint32 {
@@ -10775,7 +10916,7 @@ type Reconfigure struct {
 
 func (x *Reconfigure) Reset() {
 	*x = Reconfigure{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10787,7 +10928,7 @@ func (x *Reconfigure) String() string {
 func (*Reconfigure) ProtoMessage() {}
 
 func (x *Reconfigure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10800,7 +10941,7 @@ func (x *Reconfigure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconfigure.ProtoReflect.Descriptor instead.
 func (*Reconfigure) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *Reconfigure) GetLinks() []*LinkChange {
@@ -10838,7 +10979,7 @@ type LinkChange struct {
 
 func (x *LinkChange) Reset() {
 	*x = LinkChange{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10850,7 +10991,7 @@ func (x *LinkChange) String() string {
 func (*LinkChange) ProtoMessage() {}
 
 func (x *LinkChange) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10863,7 +11004,7 @@ func (x *LinkChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkChange.ProtoReflect.Descriptor instead.
 func (*LinkChange) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *LinkChange) GetGmap() uint32 {
@@ -10926,7 +11067,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10938,7 +11079,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10951,7 +11092,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *Fence) GetGmap() uint32 {
@@ -11017,7 +11158,7 @@ type FenceConfirm struct {
 
 func (x *FenceConfirm) Reset() {
 	*x = FenceConfirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11029,7 +11170,7 @@ func (x *FenceConfirm) String() string {
 func (*FenceConfirm) ProtoMessage() {}
 
 func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11042,7 +11183,7 @@ func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceConfirm.ProtoReflect.Descriptor instead.
 func (*FenceConfirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *FenceConfirm) GetGmap() uint32 {
@@ -11094,7 +11235,7 @@ type Rejoined struct {
 
 func (x *Rejoined) Reset() {
 	*x = Rejoined{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11106,7 +11247,7 @@ func (x *Rejoined) String() string {
 func (*Rejoined) ProtoMessage() {}
 
 func (x *Rejoined) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11119,7 +11260,7 @@ func (x *Rejoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoined.ProtoReflect.Descriptor instead.
 func (*Rejoined) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Rejoined) GetGmap() uint32 {
@@ -11172,7 +11313,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11184,7 +11325,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11197,7 +11338,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -11258,7 +11399,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11270,7 +11411,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11283,7 +11424,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -11344,7 +11485,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11356,7 +11497,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11369,7 +11510,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -11428,7 +11569,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11440,7 +11581,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11453,7 +11594,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *MoveShards) GetGmap() uint32 {
@@ -11507,7 +11648,7 @@ type ShardsChecked struct {
 
 func (x *ShardsChecked) Reset() {
 	*x = ShardsChecked{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11519,7 +11660,7 @@ func (x *ShardsChecked) String() string {
 func (*ShardsChecked) ProtoMessage() {}
 
 func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11532,7 +11673,7 @@ func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
 func (*ShardsChecked) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ShardsChecked) GetGmap() uint32 {
@@ -11594,7 +11735,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11606,7 +11747,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11619,7 +11760,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Freeze) GetFamily() uint32 {
@@ -11642,7 +11783,7 @@ type SetScrub struct {
 
 func (x *SetScrub) Reset() {
 	*x = SetScrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11654,7 +11795,7 @@ func (x *SetScrub) String() string {
 func (*SetScrub) ProtoMessage() {}
 
 func (x *SetScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11667,7 +11808,7 @@ func (x *SetScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
 func (*SetScrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *SetScrub) GetEveryS() uint32 {
@@ -11720,7 +11861,7 @@ type Scrubbed struct {
 
 func (x *Scrubbed) Reset() {
 	*x = Scrubbed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11732,7 +11873,7 @@ func (x *Scrubbed) String() string {
 func (*Scrubbed) ProtoMessage() {}
 
 func (x *Scrubbed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11745,7 +11886,7 @@ func (x *Scrubbed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
 func (*Scrubbed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Scrubbed) GetGmap() uint32 {
@@ -11854,7 +11995,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11866,7 +12007,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11879,7 +12020,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *ScrubFinding) GetKind() ScrubFindingKind {
@@ -11942,7 +12083,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11954,7 +12095,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11967,7 +12108,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Drain) GetName() string {
@@ -11995,7 +12136,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12007,7 +12148,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12020,7 +12161,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Maintain) GetName() string {
@@ -12049,7 +12190,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12061,7 +12202,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12074,7 +12215,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -12114,7 +12255,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12126,7 +12267,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12139,7 +12280,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -12195,7 +12336,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12207,7 +12348,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12220,7 +12361,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -12250,7 +12391,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12262,7 +12403,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12275,7 +12416,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -12318,7 +12459,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12330,7 +12471,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12343,7 +12484,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -12385,7 +12526,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12397,7 +12538,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12410,7 +12551,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -12443,7 +12584,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12455,7 +12596,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12468,7 +12609,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -12487,7 +12628,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12499,7 +12640,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12512,7 +12653,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -12535,7 +12676,7 @@ type ChangeAccess struct {
 
 func (x *ChangeAccess) Reset() {
 	*x = ChangeAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12547,7 +12688,7 @@ func (x *ChangeAccess) String() string {
 func (*ChangeAccess) ProtoMessage() {}
 
 func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12560,7 +12701,7 @@ func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
 func (*ChangeAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ChangeAccess) GetName() string {
@@ -12605,7 +12746,7 @@ type NoteArrival struct {
 
 func (x *NoteArrival) Reset() {
 	*x = NoteArrival{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12617,7 +12758,7 @@ func (x *NoteArrival) String() string {
 func (*NoteArrival) ProtoMessage() {}
 
 func (x *NoteArrival) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12630,7 +12771,7 @@ func (x *NoteArrival) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteArrival.ProtoReflect.Descriptor instead.
 func (*NoteArrival) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *NoteArrival) GetDisk() string {
@@ -12685,7 +12826,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12697,7 +12838,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12710,7 +12851,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -12784,7 +12925,7 @@ type UpdateNode struct {
 
 func (x *UpdateNode) Reset() {
 	*x = UpdateNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12796,7 +12937,7 @@ func (x *UpdateNode) String() string {
 func (*UpdateNode) ProtoMessage() {}
 
 func (x *UpdateNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12809,7 +12950,7 @@ func (x *UpdateNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNode.ProtoReflect.Descriptor instead.
 func (*UpdateNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *UpdateNode) GetNode() uint32 {
@@ -12871,7 +13012,7 @@ type SetTimeScale struct {
 
 func (x *SetTimeScale) Reset() {
 	*x = SetTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12883,7 +13024,7 @@ func (x *SetTimeScale) String() string {
 func (*SetTimeScale) ProtoMessage() {}
 
 func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12896,7 +13037,7 @@ func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeScale.ProtoReflect.Descriptor instead.
 func (*SetTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *SetTimeScale) GetPermille() uint32 {
@@ -12917,7 +13058,7 @@ type Classes struct {
 
 func (x *Classes) Reset() {
 	*x = Classes{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12929,7 +13070,7 @@ func (x *Classes) String() string {
 func (*Classes) ProtoMessage() {}
 
 func (x *Classes) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12942,7 +13083,7 @@ func (x *Classes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Classes.ProtoReflect.Descriptor instead.
 func (*Classes) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *Classes) GetCopies() string {
@@ -12970,7 +13111,7 @@ type SetBrickClass struct {
 
 func (x *SetBrickClass) Reset() {
 	*x = SetBrickClass{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12982,7 +13123,7 @@ func (x *SetBrickClass) String() string {
 func (*SetBrickClass) ProtoMessage() {}
 
 func (x *SetBrickClass) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12995,7 +13136,7 @@ func (x *SetBrickClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBrickClass.ProtoReflect.Descriptor instead.
 func (*SetBrickClass) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *SetBrickClass) GetNode() string {
@@ -13030,7 +13171,7 @@ type RenameClass struct {
 
 func (x *RenameClass) Reset() {
 	*x = RenameClass{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13042,7 +13183,7 @@ func (x *RenameClass) String() string {
 func (*RenameClass) ProtoMessage() {}
 
 func (x *RenameClass) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13055,7 +13196,7 @@ func (x *RenameClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameClass.ProtoReflect.Descriptor instead.
 func (*RenameClass) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *RenameClass) GetFrom() string {
@@ -13082,7 +13223,7 @@ type RequireEncryption struct {
 
 func (x *RequireEncryption) Reset() {
 	*x = RequireEncryption{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13094,7 +13235,7 @@ func (x *RequireEncryption) String() string {
 func (*RequireEncryption) ProtoMessage() {}
 
 func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13107,7 +13248,7 @@ func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequireEncryption.ProtoReflect.Descriptor instead.
 func (*RequireEncryption) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *RequireEncryption) GetOff() bool {
@@ -13127,7 +13268,7 @@ type AdvanceTimeScale struct {
 
 func (x *AdvanceTimeScale) Reset() {
 	*x = AdvanceTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13139,7 +13280,7 @@ func (x *AdvanceTimeScale) String() string {
 func (*AdvanceTimeScale) ProtoMessage() {}
 
 func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13152,7 +13293,7 @@ func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceTimeScale.ProtoReflect.Descriptor instead.
 func (*AdvanceTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *AdvanceTimeScale) GetStep() uint64 {
@@ -13172,7 +13313,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13184,7 +13325,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13197,7 +13338,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -13222,7 +13363,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13234,7 +13375,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13247,7 +13388,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *BrickFailed) GetNode() uint32 {
@@ -13309,7 +13450,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13321,7 +13462,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13334,7 +13475,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *BrickSpace) GetNode() uint32 {
@@ -13408,7 +13549,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13420,7 +13561,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13433,7 +13574,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *Note) GetKind() string {
@@ -13513,7 +13654,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13525,7 +13666,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13538,7 +13679,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -13747,7 +13888,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13759,7 +13900,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13772,7 +13913,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -13843,7 +13984,7 @@ type AdvanceConversion struct {
 
 func (x *AdvanceConversion) Reset() {
 	*x = AdvanceConversion{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13855,7 +13996,7 @@ func (x *AdvanceConversion) String() string {
 func (*AdvanceConversion) ProtoMessage() {}
 
 func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13868,7 +14009,7 @@ func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceConversion.ProtoReflect.Descriptor instead.
 func (*AdvanceConversion) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *AdvanceConversion) GetDisk() []byte {
@@ -13902,7 +14043,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13914,7 +14055,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13927,7 +14068,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -13952,7 +14093,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13964,7 +14105,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13977,7 +14118,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -14032,7 +14173,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14044,7 +14185,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14057,7 +14198,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -14133,7 +14274,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14145,7 +14286,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14158,7 +14299,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -14184,7 +14325,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14196,7 +14337,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14209,7 +14350,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -14228,7 +14369,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14240,7 +14381,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14253,7 +14394,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -14275,7 +14416,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14287,7 +14428,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14300,7 +14441,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -14337,7 +14478,7 @@ type MergeEpoch struct {
 
 func (x *MergeEpoch) Reset() {
 	*x = MergeEpoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14349,7 +14490,7 @@ func (x *MergeEpoch) String() string {
 func (*MergeEpoch) ProtoMessage() {}
 
 func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14362,7 +14503,7 @@ func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
 func (*MergeEpoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *MergeEpoch) GetFamily() uint32 {
@@ -14403,7 +14544,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14415,7 +14556,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14428,7 +14569,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -14466,7 +14607,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14478,7 +14619,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14491,7 +14632,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -14596,7 +14737,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14608,7 +14749,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14621,7 +14762,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -14659,7 +14800,7 @@ type Trash struct {
 
 func (x *Trash) Reset() {
 	*x = Trash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14671,7 +14812,7 @@ func (x *Trash) String() string {
 func (*Trash) ProtoMessage() {}
 
 func (x *Trash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14684,7 +14825,7 @@ func (x *Trash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trash.ProtoReflect.Descriptor instead.
 func (*Trash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *Trash) GetKeepS() uint64 {
@@ -14736,7 +14877,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14748,7 +14889,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14761,7 +14902,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *TrashEntry) GetNumber() uint64 {
@@ -14815,7 +14956,7 @@ type SetTrash struct {
 
 func (x *SetTrash) Reset() {
 	*x = SetTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14827,7 +14968,7 @@ func (x *SetTrash) String() string {
 func (*SetTrash) ProtoMessage() {}
 
 func (x *SetTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14840,7 +14981,7 @@ func (x *SetTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTrash.ProtoReflect.Descriptor instead.
 func (*SetTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *SetTrash) GetKeepS() uint64 {
@@ -14859,7 +15000,7 @@ type ShortenTrash struct {
 
 func (x *ShortenTrash) Reset() {
 	*x = ShortenTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14871,7 +15012,7 @@ func (x *ShortenTrash) String() string {
 func (*ShortenTrash) ProtoMessage() {}
 
 func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14884,7 +15025,7 @@ func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenTrash.ProtoReflect.Descriptor instead.
 func (*ShortenTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
 }
 
 type RestoreTrash struct {
@@ -14898,7 +15039,7 @@ type RestoreTrash struct {
 
 func (x *RestoreTrash) Reset() {
 	*x = RestoreTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14910,7 +15051,7 @@ func (x *RestoreTrash) String() string {
 func (*RestoreTrash) ProtoMessage() {}
 
 func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14923,7 +15064,7 @@ func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrash.ProtoReflect.Descriptor instead.
 func (*RestoreTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *RestoreTrash) GetEntry() uint64 {
@@ -14958,7 +15099,7 @@ type EmptyTrash struct {
 
 func (x *EmptyTrash) Reset() {
 	*x = EmptyTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14970,7 +15111,7 @@ func (x *EmptyTrash) String() string {
 func (*EmptyTrash) ProtoMessage() {}
 
 func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14983,7 +15124,7 @@ func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyTrash.ProtoReflect.Descriptor instead.
 func (*EmptyTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *EmptyTrash) GetEntries() []uint64 {
@@ -15018,7 +15159,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15030,7 +15171,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15043,7 +15184,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -15076,7 +15217,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15088,7 +15229,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15101,7 +15242,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{166}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -15121,7 +15262,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15133,7 +15274,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15146,7 +15287,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{167}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -15180,7 +15321,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15192,7 +15333,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15205,7 +15346,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{168}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -15282,7 +15423,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15294,7 +15435,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15307,7 +15448,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{169}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -15342,7 +15483,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15354,7 +15495,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15367,7 +15508,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{170}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -15403,7 +15544,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15415,7 +15556,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15428,7 +15569,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{171}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -15457,7 +15598,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15469,7 +15610,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15482,7 +15623,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{172}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -15537,7 +15678,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15549,7 +15690,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15562,7 +15703,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{173}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -15758,7 +15899,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15770,7 +15911,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15783,7 +15924,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{174}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -15807,7 +15948,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15819,7 +15960,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15832,7 +15973,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{175}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -15887,7 +16028,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15899,7 +16040,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15912,7 +16053,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{176}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -15981,7 +16122,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15993,7 +16134,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16006,7 +16147,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{177}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -16031,7 +16172,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16043,7 +16184,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16056,7 +16197,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{178}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -16116,7 +16257,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16128,7 +16269,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16141,7 +16282,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{179}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -16196,7 +16337,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16208,7 +16349,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16221,7 +16362,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{180}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -16253,7 +16394,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16265,7 +16406,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16278,7 +16419,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{181}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -16333,7 +16474,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16345,7 +16486,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16358,7 +16499,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{182}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -16379,7 +16520,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16391,7 +16532,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16404,7 +16545,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{183}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -16421,6 +16562,74 @@ func (x *Death) GetIncarnation() uint64 {
 	return 0
 }
 
+type ChangeHost_Gift struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Disk          string                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
+	Target        string                 `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"` // exports the disk, or will export it
+	Chap          *Chap                  `protobuf:"bytes,3,opt,name=chap,proto3" json:"chap,omitempty"`     // the host's account, encrypted for this target
+	LunRule       LunRule                `protobuf:"varint,4,opt,name=lun_rule,json=lunRule,proto3,enum=petal.meta.LunRule" json:"lun_rule,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeHost_Gift) Reset() {
+	*x = ChangeHost_Gift{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeHost_Gift) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeHost_Gift) ProtoMessage() {}
+
+func (x *ChangeHost_Gift) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeHost_Gift.ProtoReflect.Descriptor instead.
+func (*ChangeHost_Gift) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76, 0}
+}
+
+func (x *ChangeHost_Gift) GetDisk() string {
+	if x != nil {
+		return x.Disk
+	}
+	return ""
+}
+
+func (x *ChangeHost_Gift) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *ChangeHost_Gift) GetChap() *Chap {
+	if x != nil {
+		return x.Chap
+	}
+	return nil
+}
+
+func (x *ChangeHost_Gift) GetLunRule() LunRule {
+	if x != nil {
+		return x.LunRule
+	}
+	return LunRule_NEVER_AGAIN
+}
+
 type LimitTarget_Texts struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	All           []string               `protobuf:"bytes,1,rep,name=all,proto3" json:"all,omitempty"`
@@ -16430,7 +16639,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16442,7 +16651,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16455,7 +16664,7 @@ func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Texts.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Texts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79, 0}
 }
 
 func (x *LimitTarget_Texts) GetAll() []string {
@@ -16474,7 +16683,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16486,7 +16695,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16499,7 +16708,7 @@ func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Numbers.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Numbers) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78, 1}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79, 1}
 }
 
 func (x *LimitTarget_Numbers) GetAll() []uint32 {
@@ -17131,12 +17340,32 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05users\x18s \x03(\v2\x14.petal.meta.ChapUserR\x05users\x12\x18\n" +
 	"\asubnets\x18t \x03(\tR\asubnets\x12\x14\n" +
 	"\x05nodes\x18u \x03(\rR\x05nodes\x12#\n" +
-	"\rportal_groups\x18v \x03(\rR\fportalGroups\"D\n" +
+	"\rportal_groups\x18v \x03(\rR\fportalGroups\"]\n" +
 	"\x0eInitiatorGroup\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
 	"\n" +
 	"initiators\x18\x02 \x03(\tR\n" +
-	"initiators\"B\n" +
+	"initiators\x12\x17\n" +
+	"\x06system\x18\xc2\x03 \x01(\tR\x06system\"\x98\x03\n" +
+	"\n" +
+	"ChangeHost\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06create\x18\x02 \x01(\bR\x06create\x12\x16\n" +
+	"\x06delete\x18\x03 \x01(\bR\x06delete\x12\x16\n" +
+	"\x06system\x18\x04 \x01(\tR\x06system\x12\x10\n" +
+	"\x03add\x18\x05 \x03(\tR\x03add\x12\x16\n" +
+	"\x06remove\x18\x06 \x03(\tR\x06remove\x12/\n" +
+	"\x04give\x18\a \x03(\v2\x1b.petal.meta.ChangeHost.GiftR\x04give\x12\x12\n" +
+	"\x04take\x18\b \x03(\tR\x04take\x12\x1d\n" +
+	"\n" +
+	"new_secret\x18\t \x01(\bR\tnewSecret\x12\x15\n" +
+	"\x06in_use\x18\n" +
+	" \x01(\bR\x05inUse\x1a\x88\x01\n" +
+	"\x04Gift\x12\x12\n" +
+	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x16\n" +
+	"\x06target\x18\x02 \x01(\tR\x06target\x12$\n" +
+	"\x04chap\x18\x03 \x01(\v2\x10.petal.meta.ChapR\x04chap\x12.\n" +
+	"\blun_rule\x18\x04 \x01(\x0e2\x13.petal.meta.LunRuleR\alunRule\"B\n" +
 	"\bChapUser\x12\x10\n" +
 	"\x03who\x18\x01 \x01(\tR\x03who\x12$\n" +
 	"\x04chap\x18\x02 \x01(\v2\x10.petal.meta.ChapR\x04chap\"c\n" +
@@ -17184,7 +17413,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\x912\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xcd2\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -17279,6 +17508,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\rset_chap_user\x18\xe9\x01 \x01(\v2\x17.petal.meta.SetChapUserH\x00R\vsetChapUser\x12@\n" +
 	"\rrename_target\x18\xea\x01 \x01(\v2\x18.petal.meta.RenameTargetH\x00R\frenameTarget\x126\n" +
 	"\treencrypt\x18\xeb\x01 \x01(\v2\x15.petal.meta.ReencryptH\x00R\treencrypt\x12:\n" +
+	"\vchange_host\x18\xc2\x03 \x01(\v2\x16.petal.meta.ChangeHostH\x00R\n" +
+	"changeHost\x12:\n" +
 	"\fset_delivery\x18\xf0\x01 \x01(\v2\x14.petal.meta.DeliveryH\x00R\vsetDelivery\x12:\n" +
 	"\vaccept_loss\x18\xc0\x02 \x01(\v2\x16.petal.meta.AcceptLossH\x00R\n" +
 	"acceptLoss\x12:\n" +
@@ -17958,7 +18189,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 186)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 188)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ScrubFindingKind)(0),       // 1: petal.meta.ScrubFindingKind
@@ -18041,122 +18272,124 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*Chap)(nil),                // 78: petal.meta.Chap
 	(*Target)(nil),              // 79: petal.meta.Target
 	(*InitiatorGroup)(nil),      // 80: petal.meta.InitiatorGroup
-	(*ChapUser)(nil),            // 81: petal.meta.ChapUser
-	(*ChangeGroup)(nil),         // 82: petal.meta.ChangeGroup
-	(*LimitTarget)(nil),         // 83: petal.meta.LimitTarget
-	(*MaskLun)(nil),             // 84: petal.meta.MaskLun
-	(*SetChapUser)(nil),         // 85: petal.meta.SetChapUser
-	(*RenameTarget)(nil),        // 86: petal.meta.RenameTarget
-	(*Reencrypt)(nil),           // 87: petal.meta.Reencrypt
-	(*Reencrypted)(nil),         // 88: petal.meta.Reencrypted
-	(*Reservation)(nil),         // 89: petal.meta.Reservation
-	(*Retired)(nil),             // 90: petal.meta.Retired
-	(*Command)(nil),             // 91: petal.meta.Command
-	(*Init)(nil),                // 92: petal.meta.Init
-	(*Start)(nil),               // 93: petal.meta.Start
-	(*SeenLink)(nil),            // 94: petal.meta.SeenLink
-	(*Join)(nil),                // 95: petal.meta.Join
-	(*ReplaceNode)(nil),         // 96: petal.meta.ReplaceNode
-	(*FoundBrick)(nil),          // 97: petal.meta.FoundBrick
-	(*Leave)(nil),               // 98: petal.meta.Leave
-	(*Confirm)(nil),             // 99: petal.meta.Confirm
-	(*OpenBrick)(nil),           // 100: petal.meta.OpenBrick
-	(*DrainBrick)(nil),          // 101: petal.meta.DrainBrick
-	(*RemoveBrick)(nil),         // 102: petal.meta.RemoveBrick
-	(*ReplaceBrick)(nil),        // 103: petal.meta.ReplaceBrick
-	(*BrickResponds)(nil),       // 104: petal.meta.BrickResponds
-	(*Gap)(nil),                 // 105: petal.meta.Gap
-	(*AcceptLoss)(nil),          // 106: petal.meta.AcceptLoss
-	(*SealsRestored)(nil),       // 107: petal.meta.SealsRestored
-	(*LostBlocks)(nil),          // 108: petal.meta.LostBlocks
-	(*LostPart)(nil),            // 109: petal.meta.LostPart
-	(*OverwrittenGap)(nil),      // 110: petal.meta.OverwrittenGap
-	(*Reopen)(nil),              // 111: petal.meta.Reopen
-	(*Reconfigure)(nil),         // 112: petal.meta.Reconfigure
-	(*LinkChange)(nil),          // 113: petal.meta.LinkChange
-	(*Fence)(nil),               // 114: petal.meta.Fence
-	(*FenceConfirm)(nil),        // 115: petal.meta.FenceConfirm
-	(*Rejoined)(nil),            // 116: petal.meta.Rejoined
-	(*Filled)(nil),              // 117: petal.meta.Filled
-	(*AddMember)(nil),           // 118: petal.meta.AddMember
-	(*DropMember)(nil),          // 119: petal.meta.DropMember
-	(*MoveShards)(nil),          // 120: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 121: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 122: petal.meta.Freeze
-	(*SetScrub)(nil),            // 123: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 124: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 125: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 126: petal.meta.Drain
-	(*Maintain)(nil),            // 127: petal.meta.Maintain
-	(*Rebalance)(nil),           // 128: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 129: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 130: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 131: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 132: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 133: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 134: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 135: petal.meta.RemoveAccess
-	(*ChangeAccess)(nil),        // 136: petal.meta.ChangeAccess
-	(*NoteArrival)(nil),         // 137: petal.meta.NoteArrival
-	(*SetCA)(nil),               // 138: petal.meta.SetCA
-	(*UpdateNode)(nil),          // 139: petal.meta.UpdateNode
-	(*SetTimeScale)(nil),        // 140: petal.meta.SetTimeScale
-	(*Classes)(nil),             // 141: petal.meta.Classes
-	(*SetBrickClass)(nil),       // 142: petal.meta.SetBrickClass
-	(*RenameClass)(nil),         // 143: petal.meta.RenameClass
-	(*RequireEncryption)(nil),   // 144: petal.meta.RequireEncryption
-	(*AdvanceTimeScale)(nil),    // 145: petal.meta.AdvanceTimeScale
-	(*Hosts)(nil),               // 146: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 147: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 148: petal.meta.BrickSpace
-	(*Note)(nil),                // 149: petal.meta.Note
-	(*CreateDisk)(nil),          // 150: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 151: petal.meta.StepCopy
-	(*AdvanceConversion)(nil),   // 152: petal.meta.AdvanceConversion
-	(*ReleaseHold)(nil),         // 153: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 154: petal.meta.Cut
-	(*CutDisk)(nil),             // 155: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 156: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 157: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 158: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 159: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 160: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 161: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 162: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 163: petal.meta.DeleteDisk
-	(*Trash)(nil),               // 164: petal.meta.Trash
-	(*TrashEntry)(nil),          // 165: petal.meta.TrashEntry
-	(*SetTrash)(nil),            // 166: petal.meta.SetTrash
-	(*ShortenTrash)(nil),        // 167: petal.meta.ShortenTrash
-	(*RestoreTrash)(nil),        // 168: petal.meta.RestoreTrash
-	(*EmptyTrash)(nil),          // 169: petal.meta.EmptyTrash
-	(*FamilyFreed)(nil),         // 170: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 171: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 172: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 173: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 174: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 175: petal.meta.SetAcl
-	(*SetChap)(nil),             // 176: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 177: petal.meta.SwapReservation
-	(*Message)(nil),             // 178: petal.meta.Message
-	(*Forgot)(nil),              // 179: petal.meta.Forgot
-	(*Renew)(nil),               // 180: petal.meta.Renew
-	(*Grant)(nil),               // 181: petal.meta.Grant
-	(*Propose)(nil),             // 182: petal.meta.Propose
-	(*Refused)(nil),             // 183: petal.meta.Refused
-	(*Piece)(nil),               // 184: petal.meta.Piece
-	(*PieceAck)(nil),            // 185: petal.meta.PieceAck
-	(*Complaint)(nil),           // 186: petal.meta.Complaint
-	(*Release)(nil),             // 187: petal.meta.Release
-	(*Death)(nil),               // 188: petal.meta.Death
-	(*LimitTarget_Texts)(nil),   // 189: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 190: petal.meta.LimitTarget.Numbers
+	(*ChangeHost)(nil),          // 81: petal.meta.ChangeHost
+	(*ChapUser)(nil),            // 82: petal.meta.ChapUser
+	(*ChangeGroup)(nil),         // 83: petal.meta.ChangeGroup
+	(*LimitTarget)(nil),         // 84: petal.meta.LimitTarget
+	(*MaskLun)(nil),             // 85: petal.meta.MaskLun
+	(*SetChapUser)(nil),         // 86: petal.meta.SetChapUser
+	(*RenameTarget)(nil),        // 87: petal.meta.RenameTarget
+	(*Reencrypt)(nil),           // 88: petal.meta.Reencrypt
+	(*Reencrypted)(nil),         // 89: petal.meta.Reencrypted
+	(*Reservation)(nil),         // 90: petal.meta.Reservation
+	(*Retired)(nil),             // 91: petal.meta.Retired
+	(*Command)(nil),             // 92: petal.meta.Command
+	(*Init)(nil),                // 93: petal.meta.Init
+	(*Start)(nil),               // 94: petal.meta.Start
+	(*SeenLink)(nil),            // 95: petal.meta.SeenLink
+	(*Join)(nil),                // 96: petal.meta.Join
+	(*ReplaceNode)(nil),         // 97: petal.meta.ReplaceNode
+	(*FoundBrick)(nil),          // 98: petal.meta.FoundBrick
+	(*Leave)(nil),               // 99: petal.meta.Leave
+	(*Confirm)(nil),             // 100: petal.meta.Confirm
+	(*OpenBrick)(nil),           // 101: petal.meta.OpenBrick
+	(*DrainBrick)(nil),          // 102: petal.meta.DrainBrick
+	(*RemoveBrick)(nil),         // 103: petal.meta.RemoveBrick
+	(*ReplaceBrick)(nil),        // 104: petal.meta.ReplaceBrick
+	(*BrickResponds)(nil),       // 105: petal.meta.BrickResponds
+	(*Gap)(nil),                 // 106: petal.meta.Gap
+	(*AcceptLoss)(nil),          // 107: petal.meta.AcceptLoss
+	(*SealsRestored)(nil),       // 108: petal.meta.SealsRestored
+	(*LostBlocks)(nil),          // 109: petal.meta.LostBlocks
+	(*LostPart)(nil),            // 110: petal.meta.LostPart
+	(*OverwrittenGap)(nil),      // 111: petal.meta.OverwrittenGap
+	(*Reopen)(nil),              // 112: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 113: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 114: petal.meta.LinkChange
+	(*Fence)(nil),               // 115: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 116: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 117: petal.meta.Rejoined
+	(*Filled)(nil),              // 118: petal.meta.Filled
+	(*AddMember)(nil),           // 119: petal.meta.AddMember
+	(*DropMember)(nil),          // 120: petal.meta.DropMember
+	(*MoveShards)(nil),          // 121: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 122: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 123: petal.meta.Freeze
+	(*SetScrub)(nil),            // 124: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 125: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 126: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 127: petal.meta.Drain
+	(*Maintain)(nil),            // 128: petal.meta.Maintain
+	(*Rebalance)(nil),           // 129: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 130: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 131: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 132: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 133: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 134: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 135: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 136: petal.meta.RemoveAccess
+	(*ChangeAccess)(nil),        // 137: petal.meta.ChangeAccess
+	(*NoteArrival)(nil),         // 138: petal.meta.NoteArrival
+	(*SetCA)(nil),               // 139: petal.meta.SetCA
+	(*UpdateNode)(nil),          // 140: petal.meta.UpdateNode
+	(*SetTimeScale)(nil),        // 141: petal.meta.SetTimeScale
+	(*Classes)(nil),             // 142: petal.meta.Classes
+	(*SetBrickClass)(nil),       // 143: petal.meta.SetBrickClass
+	(*RenameClass)(nil),         // 144: petal.meta.RenameClass
+	(*RequireEncryption)(nil),   // 145: petal.meta.RequireEncryption
+	(*AdvanceTimeScale)(nil),    // 146: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 147: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 148: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 149: petal.meta.BrickSpace
+	(*Note)(nil),                // 150: petal.meta.Note
+	(*CreateDisk)(nil),          // 151: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 152: petal.meta.StepCopy
+	(*AdvanceConversion)(nil),   // 153: petal.meta.AdvanceConversion
+	(*ReleaseHold)(nil),         // 154: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 155: petal.meta.Cut
+	(*CutDisk)(nil),             // 156: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 157: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 158: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 159: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 160: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 161: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 162: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 163: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 164: petal.meta.DeleteDisk
+	(*Trash)(nil),               // 165: petal.meta.Trash
+	(*TrashEntry)(nil),          // 166: petal.meta.TrashEntry
+	(*SetTrash)(nil),            // 167: petal.meta.SetTrash
+	(*ShortenTrash)(nil),        // 168: petal.meta.ShortenTrash
+	(*RestoreTrash)(nil),        // 169: petal.meta.RestoreTrash
+	(*EmptyTrash)(nil),          // 170: petal.meta.EmptyTrash
+	(*FamilyFreed)(nil),         // 171: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 172: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 173: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 174: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 175: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 176: petal.meta.SetAcl
+	(*SetChap)(nil),             // 177: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 178: petal.meta.SwapReservation
+	(*Message)(nil),             // 179: petal.meta.Message
+	(*Forgot)(nil),              // 180: petal.meta.Forgot
+	(*Renew)(nil),               // 181: petal.meta.Renew
+	(*Grant)(nil),               // 182: petal.meta.Grant
+	(*Propose)(nil),             // 183: petal.meta.Propose
+	(*Refused)(nil),             // 184: petal.meta.Refused
+	(*Piece)(nil),               // 185: petal.meta.Piece
+	(*PieceAck)(nil),            // 186: petal.meta.PieceAck
+	(*Complaint)(nil),           // 187: petal.meta.Complaint
+	(*Release)(nil),             // 188: petal.meta.Release
+	(*Death)(nil),               // 189: petal.meta.Death
+	(*ChangeHost_Gift)(nil),     // 190: petal.meta.ChangeHost.Gift
+	(*LimitTarget_Texts)(nil),   // 191: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 192: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	6,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
 	7,   // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
 	8,   // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
-	91,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
+	92,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
 	11,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
 	35,  // 5: petal.meta.State.nodes:type_name -> petal.meta.Node
 	47,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
@@ -18164,8 +18397,8 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	73,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
 	79,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
 	78,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
-	89,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
-	90,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
+	90,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
+	91,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
 	37,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
 	33,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
 	34,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
@@ -18174,7 +18407,7 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	31,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
 	29,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
 	30,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
-	90,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
+	91,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
 	44,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
 	80,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
 	52,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
@@ -18188,14 +18421,14 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	68,  // 32: petal.meta.State.backup_plans:type_name -> petal.meta.BackupPlan
 	39,  // 33: petal.meta.State.shards:type_name -> petal.meta.Shards
 	41,  // 34: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	124, // 35: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	125, // 35: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
 	12,  // 36: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
 	16,  // 37: petal.meta.State.people:type_name -> petal.meta.People
 	13,  // 38: petal.meta.State.destinations:type_name -> petal.meta.Destination
 	26,  // 39: petal.meta.State.troubles:type_name -> petal.meta.Trouble
-	164, // 40: petal.meta.State.trash:type_name -> petal.meta.Trash
+	165, // 40: petal.meta.State.trash:type_name -> petal.meta.Trash
 	27,  // 41: petal.meta.State.guards:type_name -> petal.meta.Guard
-	108, // 42: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
+	109, // 42: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
 	17,  // 43: petal.meta.People.users:type_name -> petal.meta.User
 	18,  // 44: petal.meta.People.links:type_name -> petal.meta.LoginLink
 	19,  // 45: petal.meta.People.provider:type_name -> petal.meta.OpenID
@@ -18211,12 +18444,12 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	38,  // 55: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
 	42,  // 56: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
 	46,  // 57: petal.meta.Event.about:type_name -> petal.meta.About
-	141, // 58: petal.meta.GMap.classes:type_name -> petal.meta.Classes
+	142, // 58: petal.meta.GMap.classes:type_name -> petal.meta.Classes
 	49,  // 59: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
 	50,  // 60: petal.meta.Epoch.references:type_name -> petal.meta.Reference
 	50,  // 61: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
 	55,  // 62: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
-	105, // 63: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
+	106, // 63: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
 	55,  // 64: petal.meta.DiskSnapshot.expires:type_name -> petal.meta.Deadline
 	53,  // 65: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
 	55,  // 66: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
@@ -18230,180 +18463,184 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	69,  // 74: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
 	75,  // 75: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
 	74,  // 76: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	165, // 77: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
-	105, // 78: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
+	166, // 77: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
+	106, // 78: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
 	76,  // 79: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
 	77,  // 80: petal.meta.Target.luns:type_name -> petal.meta.Lun
 	78,  // 81: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	81,  // 82: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	78,  // 83: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	189, // 84: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	190, // 85: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	190, // 86: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
-	81,  // 87: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
-	88,  // 88: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
-	88,  // 89: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
-	92,  // 90: petal.meta.Command.init:type_name -> petal.meta.Init
-	93,  // 91: petal.meta.Command.start:type_name -> petal.meta.Start
-	150, // 92: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	162, // 93: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	163, // 94: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	170, // 95: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	171, // 96: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	172, // 97: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	173, // 98: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	174, // 99: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	175, // 100: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	176, // 101: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	177, // 102: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	95,  // 103: petal.meta.Command.join:type_name -> petal.meta.Join
-	98,  // 104: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	99,  // 105: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	111, // 106: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	112, // 107: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	114, // 108: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	115, // 109: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	116, // 110: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	117, // 111: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	129, // 112: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	130, // 113: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	131, // 114: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	133, // 115: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	134, // 116: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	138, // 117: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	139, // 118: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	149, // 119: petal.meta.Command.note:type_name -> petal.meta.Note
-	147, // 120: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	148, // 121: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	118, // 122: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	119, // 123: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	126, // 124: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	128, // 125: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	127, // 126: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	100, // 127: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	101, // 128: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	102, // 129: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	103, // 130: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
-	104, // 131: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
-	44,  // 132: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	135, // 133: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	136, // 134: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
-	137, // 135: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
-	72,  // 136: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	153, // 137: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	154, // 138: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	161, // 139: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	160, // 140: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
-	51,  // 141: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
-	53,  // 142: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	157, // 143: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	56,  // 144: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
-	57,  // 145: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
-	58,  // 146: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
-	61,  // 147: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
-	62,  // 148: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
-	63,  // 149: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	158, // 150: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	159, // 151: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	66,  // 152: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
-	67,  // 153: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
-	68,  // 154: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
-	70,  // 155: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
-	71,  // 156: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
-	151, // 157: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	120, // 158: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	121, // 159: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	122, // 160: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	123, // 161: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	124, // 162: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	82,  // 163: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	83,  // 164: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	84,  // 165: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	85,  // 166: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	86,  // 167: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	87,  // 168: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
-	12,  // 169: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
-	106, // 170: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
-	108, // 171: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
-	107, // 172: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
-	26,  // 173: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
-	27,  // 174: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	144, // 175: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
-	142, // 176: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
-	143, // 177: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
-	140, // 178: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	145, // 179: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
-	20,  // 180: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
-	21,  // 181: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
-	22,  // 182: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
-	23,  // 183: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
-	24,  // 184: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
-	25,  // 185: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
-	14,  // 186: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
-	15,  // 187: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
-	166, // 188: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
-	167, // 189: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
-	168, // 190: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
-	169, // 191: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
-	28,  // 192: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	96,  // 193: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	152, // 194: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
-	0,   // 195: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	94,  // 196: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 197: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	95,  // 198: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	97,  // 199: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	94,  // 200: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	38,  // 201: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	109, // 202: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	110, // 203: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	111, // 204: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	113, // 205: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	114, // 206: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	115, // 207: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	116, // 208: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	117, // 209: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	118, // 210: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	119, // 211: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	38,  // 212: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	120, // 213: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	42,  // 214: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	125, // 215: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	1,   // 216: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	132, // 217: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	32,  // 218: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	146, // 219: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	94,  // 220: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	46,  // 221: petal.meta.Note.about:type_name -> petal.meta.About
-	3,   // 222: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	27,  // 223: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	141, // 224: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
-	155, // 225: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	156, // 226: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 227: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	64,  // 228: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	74,  // 229: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	55,  // 230: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
-	55,  // 231: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
-	4,   // 232: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
-	3,   // 233: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	27,  // 234: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	78,  // 235: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	180, // 236: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	181, // 237: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	182, // 238: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	183, // 239: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	184, // 240: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	185, // 241: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	186, // 242: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	187, // 243: petal.meta.Message.release:type_name -> petal.meta.Release
-	188, // 244: petal.meta.Message.death:type_name -> petal.meta.Death
-	179, // 245: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	246, // [246:246] is the sub-list for method output_type
-	246, // [246:246] is the sub-list for method input_type
-	246, // [246:246] is the sub-list for extension type_name
-	246, // [246:246] is the sub-list for extension extendee
-	0,   // [0:246] is the sub-list for field type_name
+	82,  // 82: petal.meta.Target.users:type_name -> petal.meta.ChapUser
+	190, // 83: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
+	78,  // 84: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
+	191, // 85: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	192, // 86: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	192, // 87: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	82,  // 88: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
+	89,  // 89: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
+	89,  // 90: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
+	93,  // 91: petal.meta.Command.init:type_name -> petal.meta.Init
+	94,  // 92: petal.meta.Command.start:type_name -> petal.meta.Start
+	151, // 93: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	163, // 94: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	164, // 95: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	171, // 96: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	172, // 97: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	173, // 98: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	174, // 99: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	175, // 100: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	176, // 101: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	177, // 102: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	178, // 103: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	96,  // 104: petal.meta.Command.join:type_name -> petal.meta.Join
+	99,  // 105: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	100, // 106: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	112, // 107: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	113, // 108: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	115, // 109: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	116, // 110: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	117, // 111: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	118, // 112: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	130, // 113: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	131, // 114: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	132, // 115: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	134, // 116: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	135, // 117: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	139, // 118: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	140, // 119: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	150, // 120: petal.meta.Command.note:type_name -> petal.meta.Note
+	148, // 121: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	149, // 122: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	119, // 123: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	120, // 124: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	127, // 125: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	129, // 126: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	128, // 127: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	101, // 128: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	102, // 129: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	103, // 130: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	104, // 131: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
+	105, // 132: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
+	44,  // 133: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	136, // 134: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	137, // 135: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
+	138, // 136: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
+	72,  // 137: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	154, // 138: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	155, // 139: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	162, // 140: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	161, // 141: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	51,  // 142: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	53,  // 143: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	158, // 144: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	56,  // 145: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
+	57,  // 146: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
+	58,  // 147: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
+	61,  // 148: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
+	62,  // 149: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
+	63,  // 150: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	159, // 151: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	160, // 152: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	66,  // 153: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
+	67,  // 154: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
+	68,  // 155: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
+	70,  // 156: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
+	71,  // 157: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
+	152, // 158: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	121, // 159: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	122, // 160: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	123, // 161: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	124, // 162: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	125, // 163: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	83,  // 164: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	84,  // 165: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	85,  // 166: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	86,  // 167: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	87,  // 168: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	88,  // 169: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
+	81,  // 170: petal.meta.Command.change_host:type_name -> petal.meta.ChangeHost
+	12,  // 171: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
+	107, // 172: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
+	109, // 173: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
+	108, // 174: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
+	26,  // 175: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
+	27,  // 176: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
+	145, // 177: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
+	143, // 178: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
+	144, // 179: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
+	141, // 180: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	146, // 181: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	20,  // 182: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
+	21,  // 183: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
+	22,  // 184: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
+	23,  // 185: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
+	24,  // 186: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
+	25,  // 187: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
+	14,  // 188: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
+	15,  // 189: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
+	167, // 190: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
+	168, // 191: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
+	169, // 192: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
+	170, // 193: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
+	28,  // 194: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	97,  // 195: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	153, // 196: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
+	0,   // 197: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	95,  // 198: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 199: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	96,  // 200: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	98,  // 201: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	95,  // 202: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	38,  // 203: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	110, // 204: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	111, // 205: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	112, // 206: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	114, // 207: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	115, // 208: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	116, // 209: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	117, // 210: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	118, // 211: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	119, // 212: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	120, // 213: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	38,  // 214: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	121, // 215: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	42,  // 216: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	126, // 217: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	1,   // 218: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	133, // 219: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	32,  // 220: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	147, // 221: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	95,  // 222: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	46,  // 223: petal.meta.Note.about:type_name -> petal.meta.About
+	3,   // 224: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	27,  // 225: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	142, // 226: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
+	156, // 227: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	157, // 228: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 229: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	64,  // 230: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	74,  // 231: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	55,  // 232: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
+	55,  // 233: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
+	4,   // 234: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
+	3,   // 235: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	27,  // 236: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	78,  // 237: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	181, // 238: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	182, // 239: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	183, // 240: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	184, // 241: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	185, // 242: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	186, // 243: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	187, // 244: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	188, // 245: petal.meta.Message.release:type_name -> petal.meta.Release
+	189, // 246: petal.meta.Message.death:type_name -> petal.meta.Death
+	180, // 247: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	78,  // 248: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
+	3,   // 249: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
+	250, // [250:250] is the sub-list for method output_type
+	250, // [250:250] is the sub-list for method input_type
+	250, // [250:250] is the sub-list for extension type_name
+	250, // [250:250] is the sub-list for extension extendee
+	0,   // [0:250] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -18413,7 +18650,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 	}
 	file_cluster_meta_metapb_meta_proto_msgTypes[6].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[69].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[86].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[87].OneofWrappers = []any{
 		(*Command_Init)(nil),
 		(*Command_Start)(nil),
 		(*Command_CreateDisk)(nil),
@@ -18493,6 +18730,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_SetChapUser)(nil),
 		(*Command_RenameTarget)(nil),
 		(*Command_Reencrypt)(nil),
+		(*Command_ChangeHost)(nil),
 		(*Command_SetDelivery)(nil),
 		(*Command_AcceptLoss)(nil),
 		(*Command_LostBlocks)(nil),
@@ -18520,15 +18758,15 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_ReplaceNode)(nil),
 		(*Command_AdvanceConversion)(nil),
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[94].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[113].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[95].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[114].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[118].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[131].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[134].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[143].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[157].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[173].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[115].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[119].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[132].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[135].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[144].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[158].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[174].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -18547,7 +18785,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   186,
+			NumMessages:   188,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,302 @@
+package meta
+
+import (
+	"fmt"
+	"slices"
+
+	"petal/cluster/meta/metapb"
+)
+
+// A host is a group of initiators that has a System. It has no other state: its disks follow from the access lists,
+// masks and CHAP accounts that name the group. The command ChangeHost edits these together, so that an interruption
+// can neither leave a disk open nor leave a host without its account.
+
+const maxSystem = 32
+
+// HostLUN is a LUN that was given to a host.
+type HostLUN struct {
+	Target *Target
+	LUN
+}
+
+// HostNamed returns a host, or nil if there is no such group or the group is not a host.
+func HostNamed(s *State, name string) *InitiatorGroup {
+	if g := s.groups.get(name); g != nil && g.System != "" {
+		return g
+	}
+	return nil
+}
+
+// LUNsOfHost returns the LUNs that a host has through its own name, sorted by target and number. It omits LUNs that
+// the host's initiators can use only because they are open to all, or under another name.
+func LUNsOfHost(s *State, host string) (out []HostLUN) {
+	for _, t := range s.targets.all() {
+		for _, l := range t.LUNs {
+			if t.gives(l, host) {
+				out = append(out, HostLUN{t, l})
+			}
+		}
+	}
+	return out
+}
+
+func (t *Target) gives(l LUN, host string) bool {
+	listed, masked := slices.Contains(t.ACL, host), slices.Contains(l.Mask, host)
+	return (listed || len(t.ACL) == 0) && (masked || len(l.Mask) == 0) && (listed || masked || t.Account(host).Enabled())
+}
+
+// Account returns the CHAP account of exactly this initiator or group. It is not Enabled if there is none.
+func (t *Target) Account(who string) CHAPUser {
+	if i := slices.IndexFunc(t.Users, func(u CHAPUser) bool { return u.Who == who }); i >= 0 {
+		return t.Users[i]
+	}
+	return CHAPUser{}
+}
+
+// NeedsCHAP reports whether initiators must authenticate.
+func (t *Target) NeedsCHAP() bool { return t.CHAP.Enabled() || len(t.Users) > 0 }
+
+// UsersOf returns the initiators and groups that may use a LUN, apart from a host and its initiators. If the rules
+// name nobody and admit any initiator, anyone is true.
+func (t *Target) UsersOf(l LUN, except *InitiatorGroup) (names []string, anyone bool) {
+	switch {
+	case len(l.Mask) > 0:
+		names = l.Mask
+	case len(t.ACL) > 0:
+		names = t.ACL
+	case len(t.Users) > 0 && !t.CHAP.Enabled():
+		names = mapAll(t.Users, func(u CHAPUser) string { return u.Who })
+	default:
+		return nil, true
+	}
+	return except.without(names), false
+}
+
+// covers reports whether name is the group itself or one of its members.
+func (g *InitiatorGroup) covers(name string) bool {
+	return name == g.Name || slices.Contains(g.Initiators, name)
+}
+
+func (g *InitiatorGroup) without(names []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), g.covers)
+}
+
+func (g *InitiatorGroup) addedTo(names []string) []string {
+	if slices.Contains(names, g.Name) {
+		return names
+	}
+	return append(slices.Clone(names), g.Name)
+}
+
+func hostThing(name string) string { return fmt.Sprintf("host %q", name) }
+
+func changeHost(n *State, c *metapb.ChangeHost) error {
+	if err := checkHostChange(n, c); err != nil {
+		return err
+	}
+	if len(c.Add)+len(c.Remove) > 0 {
+		if err := n.changeGroup(&metapb.ChangeGroup{Name: c.Name, Add: c.Add, Remove: c.Remove}); err != nil {
+			return err
+		}
+	}
+	host := n.groups.get(c.Name)
+	if c.System != "" && c.System != host.System {
+		host = &InitiatorGroup{c.Name, host.Initiators, c.System}
+		n.groups.set(c.Name, host)
+		n.event("host.set", AboutName("host", c.Name), "%s is a host with the system %s", c.Name, c.System)
+	}
+	if err := takeDisks(n, host, c); err != nil {
+		return err
+	}
+	if c.Delete {
+		return n.deleteGroup(c.Name)
+	}
+	return giveDisks(n, host, c)
+}
+
+func checkHostChange(n *State, c *metapb.ChangeHost) error {
+	old, thing := n.groups.get(c.Name), hostThing(c.Name)
+	switch {
+	case !printable(c.System, maxSystem) || c.Create && c.System == "":
+		return refuse(ErrInvalid, thing, "its system is missing or invalid", "")
+	case !c.Create && HostNamed(n, c.Name) == nil:
+		return refuse(ErrNotFound, thing, "", "see `petal host list`")
+	case !c.Create:
+	case !IsGroupName(c.Name):
+		return refuse(ErrInvalid, thing, "this is not a valid name for a host", defaultHintDisk+`; "all" and iSCSI names are not allowed`)
+	case old == nil && len(c.Add) == 0:
+		return refuse(ErrInvalid, thing, "it has no initiator", "`petal host initiators` lists those that have recently tried to log in")
+	case old == nil:
+	case old.System == "" && len(old.without(c.Add)) > 0:
+		return refuse(ErrExists, groupThing(c.Name), "it has other initiators", "choose another name; or name no initiator, to make this group a host")
+	case old.System != "" && (old.System != c.System || len(old.without(c.Add)) > 0):
+		return refuse(ErrExists, thing, "it has another system or other initiators", "choose another name, or change the host with `petal host set`")
+	}
+	return nil
+}
+
+// giveDisks gives a host exactly the disks that the command names, in addition to those that it has.
+func giveDisks(n *State, host *InitiatorGroup, c *metapb.ChangeHost) error {
+	wanted := map[ID]bool{}
+	for _, x := range LUNsOfHost(n, host.Name) {
+		wanted[x.Disk] = true
+	}
+	for _, g := range c.Give {
+		d, err := n.diskForChange(g.Disk)
+		if err == nil && len(n.Exports(d.ID)) == 0 {
+			err = exportForHost(n, host, d, g)
+		}
+		if err != nil {
+			return err
+		}
+		wanted[d.ID] = true
+	}
+	for _, g := range c.Give {
+		if err := admitHost(n, host, g, wanted, c.NewSecret); err != nil {
+			return err
+		}
+	}
+	for _, x := range LUNsOfHost(n, host.Name) {
+		if name := n.disks.get(x.Disk).Name; !wanted[x.Disk] {
+			return refuse(ErrInUse, hostThing(host.Name), fmt.Sprintf("it would also get disk %s, which is in the same target", name),
+				fmt.Sprintf("give it that disk too; or first run `petal target mask %s %d --to` with the hosts that use that disk", x.Target.Name, x.Number))
+		}
+	}
+	return nil
+}
+
+// exportForHost maps a disk that is in no target. A new target gets the subnets and portals that the disk has kept.
+func exportForHost(n *State, host *InitiatorGroup, d *Disk, g *metapb.ChangeHost_Gift) error {
+	kept, old := n.guards.get(d.ID), n.targets.get(g.Target)
+	cmd := &metapb.MapLun{Target: g.Target, Disk: d.Name, Auto: true, LunRule: g.LunRule, Make: true}
+	if old == nil {
+		cmd.Acl = []string{host.Name}
+	} else if len(old.LUNs)+len(old.ACL) > 0 || old.NeedsCHAP() {
+		cmd.Mask = []string{host.Name}
+	}
+	if err := n.mapLUN(cmd); err != nil || old != nil || kept == nil {
+		return err
+	}
+	t := *n.targets.get(g.Target)
+	t.Subnets, t.Nodes, t.PortalGroups = kept.Subnets, kept.Nodes, kept.PortalGroups
+	n.setTarget(&t)
+	return nil
+}
+
+// admitHost lets a host use a disk that is exported. A disk that was open to all is closed to all others. Initiators
+// that the rules name keep their access. Since the first CHAP account of a target would lock them out, the host gets
+// no account at a target that they use without CHAP.
+func admitHost(n *State, host *InitiatorGroup, g *metapb.ChangeHost_Gift, wanted map[ID]bool, newSecret bool) error {
+	t, err := n.targetForChange(g.Target)
+	if err != nil {
+		return err
+	}
+	id := n.Disk(g.Disk).ID
+	at := slices.IndexFunc(t.LUNs, func(l LUN) bool { return l.Disk == id })
+	if at < 0 {
+		return refuse(ErrStale, diskThing(g.Disk), "another request has just changed its targets", "try again")
+	}
+	withoutCHAP := !t.NeedsCHAP() && (len(host.without(t.ACL)) > 0 || slices.ContainsFunc(t.LUNs, func(l LUN) bool {
+		others, anyone := t.UsersOf(l, host)
+		return len(others) > 0 || anyone && !wanted[l.Disk]
+	}))
+	l, had := &t.LUNs[at], t.gives(t.LUNs[at], host.Name)
+	if len(l.Mask) > 0 || withoutCHAP && len(t.ACL) == 0 {
+		l.Mask = host.addedTo(l.Mask)
+	}
+	if len(t.ACL) > 0 || !withoutCHAP && !t.NeedsCHAP() {
+		t.ACL = host.addedTo(t.ACL)
+	}
+	for _, list := range [][]string{t.ACL, l.Mask} {
+		if err := checkACL(list, true); err != nil {
+			return err
+		}
+	}
+	n.setTarget(t)
+	if !had {
+		n.event("host.disk-given", AboutName("host", host.Name), "gave disk %s to host %s", g.Disk, host.Name)
+	}
+	if withoutCHAP || t.Account(host.Name).Enabled() && !newSecret {
+		return nil
+	}
+	if g.Chap.GetUser() == "" {
+		return refuse(ErrInvalid, hostThing(host.Name), "its CHAP account is missing", "")
+	}
+	return n.setCHAPUser(&metapb.SetChapUser{Target: t.Name, User: &metapb.ChapUser{Who: host.Name, Chap: g.Chap}})
+}
+
+// takeDisks takes the disks that the command names from a host, or all disks if the host is deleted.
+func takeDisks(n *State, host *InitiatorGroup, c *metapb.ChangeHost) error {
+	taken := map[ID]bool{}
+	for _, name := range c.Take {
+		d, err := n.diskForChange(name)
+		if err != nil {
+			return err
+		}
+		taken[d.ID] = true
+	}
+	for _, t := range n.TargetsNaming(host.Name) {
+		var gone []LUN
+		stays := false
+		for _, l := range t.LUNs {
+			if t.gives(l, host.Name) && (c.Delete || taken[l.Disk]) {
+				gone = append(gone, l)
+			} else {
+				stays = stays || t.gives(l, host.Name)
+			}
+		}
+		for _, l := range gone {
+			if err := takeLUN(n, host, t, l, stays, c.InUse); err != nil {
+				return err
+			}
+		}
+		if !stays && (c.Delete || len(gone) > 0) {
+			if err := leaveTarget(n, host, t.Name); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// takeLUN hides a LUN from a host. If nobody else may use the LUN, it is unmapped, because an empty list of names
+// would open it to all. stays reports that the host keeps other LUNs of the target.
+func takeLUN(n *State, host *InitiatorGroup, t *Target, l LUN, stays, inUse bool) error {
+	name := n.disks.get(l.Disk).Name
+	n.event("host.disk-taken", AboutName("host", host.Name), "took disk %s from host %s", name, host.Name)
+	switch others, anyone := t.UsersOf(l, host); {
+	case !anyone && len(others) == 0:
+		return n.unmapLUN(&metapb.UnmapLun{Target: t.Name, Number: uint32(l.Number), InUse: inUse})
+	case !stays && len(l.Mask) == 0:
+		return nil // the host leaves the target
+	case anyone:
+		return refuse(ErrInUse, diskThing(name), "every initiator that may log in to its target sees it, and the host needs that target for other disks",
+			fmt.Sprintf("run `petal target mask %s %d --to` with the hosts that should keep the disk", t.Name, l.Number))
+	default:
+		return n.maskLUN(&metapb.MaskLun{Target: t.Name, Number: uint32(l.Number), Disk: l.Disk[:], Mask: others})
+	}
+}
+
+// leaveTarget removes a host from all rules of a target, and deletes a target that was only for this host. It refuses
+// to leave the target with fewer kinds of protection than it had.
+func leaveTarget(n *State, host *InitiatorGroup, name string) error {
+	old := n.targets.get(name)
+	t := *old
+	t.ACL = host.without(t.ACL)
+	t.Users = slices.DeleteFunc(slices.Clone(t.Users), func(u CHAPUser) bool { return host.covers(u.Who) })
+	opened := len(t.ACL) == 0 && len(old.ACL) > 0 || !t.NeedsCHAP() && old.NeedsCHAP()
+	if opened && len(t.LUNs) == 0 {
+		return n.deleteTarget(&metapb.DeleteTarget{Name: name, Forget: true})
+	}
+	t.LUNs = slices.Clone(t.LUNs)
+	for i, l := range t.LUNs {
+		t.LUNs[i].Mask = host.without(l.Mask)
+		opened = opened || len(t.LUNs[i].Mask) == 0 && len(l.Mask) > 0
+	}
+	if opened {
+		return refuse(ErrInUse, targetThing(name), fmt.Sprintf("without host %s, it would lose an access list, a mask or its last CHAP account", host.Name),
+			fmt.Sprintf("`petal target show %s` shows its rules; change them with `petal target acl`, `petal target mask` or `petal target chap`", name))
+	}
+	n.setTarget(&t)
+	return nil
+}
