@@ -87,6 +87,7 @@ appliance/web             > appliance/api, appliance/config, appliance/health
 appliance/logging         > appliance/api, appliance/config
 appliance/audit           > appliance/api
 appliance/history
+appliance/hostscript      >
 appliance/keypair         > appliance/config
 appliance/apierr          > cluster, cluster/meta, cluster/volume, appliance/api
 appliance/export          > cluster, cluster/meta, cluster/query, cluster/volume, placement, target, target/lun, appliance/config
@@ -101,7 +102,7 @@ appliance/transfer        > cluster, cluster/job, cluster/meta, cluster/volume, 
 appliance/admin           > cluster, cluster/job, cluster/meta, cluster/meta/metapb, cluster/query, cluster/snapshot, cluster/times, placement, target
                           > target/lun, appliance/api, appliance/api/server, appliance/apierr, appliance/config, appliance/export, appliance/health
                           > appliance/doctor, appliance/keypair, appliance/logging, appliance/notify, appliance/stream, appliance/telemetry, appliance/transfer
-                          > appliance/backup
+                          > appliance/backup, appliance/hostscript
 appliance                 > cluster, cluster/meta, target, appliance/admin, appliance/api, appliance/api/server, appliance/config
                           > appliance/export, appliance/keypair, appliance/logging, appliance/offline, appliance/telemetry, appliance/transfer
                           > appliance/web, cluster/loop

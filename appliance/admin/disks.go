@@ -17,7 +17,6 @@ import (
 	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/placement"
-	"petal/target/lun"
 )
 
 // disks creates, changes and describes disks.
@@ -45,7 +44,7 @@ func (a disks) Disk(ctx context.Context, name string) (api.Disk, error) {
 
 func (a disks) describeDisk(state *meta.State, d *meta.Disk, sessions map[string]int, disks health.Disks, stored epochSizes) api.Disk {
 	snapshots := slices.DeleteFunc(state.Snapshots(d.ID), (*meta.Snapshot).ForCopy)
-	out := api.Disk{ID: meta.UUID(d.ID), Name: d.Name, WWID: fmt.Sprintf("%x", lun.NAA(d.ID)), Size: d.Size, Used: stored(d.Family, 0),
+	out := api.Disk{ID: meta.UUID(d.ID), Name: d.Name, WWID: wwidOf(d.ID), Size: d.Size, Used: stored(d.Family, 0),
 		Own: stored(d.Family, d.Epoch), BlockSize: d.BlockSize,
 		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Created: d.Created, Scheme: gmapOf(state, d).Scheme.String(),
 		Health: disks.Of(d), Earlier: disks.Earlier(d, snapshots), Exports: []api.Export{}, URLs: []string{},

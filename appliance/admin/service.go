@@ -62,6 +62,7 @@ type Service struct {
 	control
 	disks
 	groups
+	hosts
 	links
 	locks
 	moves
@@ -91,6 +92,7 @@ var _ interface {
 	api.ConditionService
 	api.ContentsService
 	api.DoctorService
+	api.HostSetupService
 	api.JobService
 	api.LockService
 	api.ClassService
@@ -106,13 +108,14 @@ func New(c Config) *Service {
 	k := &core{node: c.Node, exports: c.Exports, server: c.Exports.Server(), monitor: c.Monitor,
 		log: c.Log, auditLog: logging.Audit(c.Log), process: c.Process, conf: c.Process.Config()}
 	k.notifier = notify.New(notifiedNode{status{k}}, func() time.Duration { return c.Node.Times().Longest().Lease }, c.Log)
-	k.api = &Service{audit{k}, backups{k}, &checkups{core: k}, classes{k}, control{k}, disks{k}, groups{k}, links{k}, locks{k}, moves{k}, nodes{k},
+	k.api = &Service{audit{k}, backups{k}, &checkups{core: k}, classes{k}, control{k}, disks{k}, groups{k}, hosts{k}, links{k}, locks{k}, moves{k}, nodes{k},
 		parity{k}, replications{k}, schedules{k}, scrubs{k}, sessions{k, c.Monitor, c.Monitor}, shares{k}, snapshots{k},
 		status{k}, targets{k}, tokens{k}, transfers{k}, trash{k}, k.notifier}
 	k.receiver = &transfer.Receiver{Node: c.Node, Log: c.Log, Publish: k.publish, Cut: k.cutDisks,
 		WithSnapshot: k.withSnapshot, Layout: k.layout, Home: resolveHome, DeleteDisk: k.api.DeleteDisk,
 		CheckUnused: func(ctx context.Context, d *meta.Disk) (bool, error) { return k.checkDiskUnused(ctx, d, harmOfRemoval) }}
 	query.Jobs.Answer(c.Node.Queries(), status{k}.answerJobs)
+	query.Attempts.Answer(c.Node.Queries(), hosts{k}.answerAttempts)
 	query.Conditions.Answer(c.Node.Queries(), status{k}.answerConditions)
 	query.Checkup.Handle(c.Node.Queries(), k.api.checkups.answer)
 	transfer.AnswerDirectory(c.Node)

@@ -298,7 +298,7 @@ func newApp(stdin io.Reader, stdout, stderr io.Writer) *cli.App {
 		HideHelpCommand: true, OnUsageError: onUsageError,
 		ExitErrHandler: func(*cli.Context, error) {}, // Run reports the error, once
 		Commands: build(
-			setupCommand, serveCommand, demoCommand, statusCommand, doctorCommand, topCommand, diskCommand, snapshotCommand, trashCommand,
+			setupCommand, serveCommand, demoCommand, statusCommand, doctorCommand, topCommand, diskCommand, hostCommand, snapshotCommand, trashCommand,
 			lockCommand, classCommand, replicateCommand,
 			backupCommand, targetCommand, sessionCommand, clusterCommand, nodeCommand, linkCommand, scrubCommand, jobCommand,
 			attachCommand, detachCommand, eventsCommand, notifyCommand, accessCommand, witnessCommand, configCommand,

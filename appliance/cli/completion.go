@@ -160,6 +160,14 @@ func valuesOf(path, name string, node endpoint) []string {
 		return nil // the argument is a new name, so there is nothing to suggest
 	case "trash restore ENTRY", "trash empty ENTRY":
 		return namesOf(node, (*api.Client).TrashEntries, func(x api.TrashEntry) string { return x.Name })
+	case "host show HOST", "host script HOST", "host set HOST", "host remove HOST":
+		return namesOf(node, listHosts, func(h api.Host) string { return h.Name })
+	case "host add system", "host set system":
+		return hostSystems
+	case "host add initiator", "host set add-initiator":
+		return namesOf(node, listAttempts, func(x api.LoginAttempt) string { return x.Initiator })
+	case "host add disk", "host set add-disk", "host set remove-disk":
+		name = "DISK"
 	case "trash set keep":
 		return []string{"24h", "7d", "off"}
 	case "scrub set every":

@@ -80,6 +80,7 @@ func TestEncodings(t *testing.T) {
 	checkEncoding(t, &DrivesLag, None{}, "ask 105", true, "answer 105 01")
 	checkEncoding(t, &Report, []byte{1, 2}, "ask 180 0102", []byte{3, 4}, "answer 180 0304")
 	checkEncoding(t, &Conditions, None{}, "ask 135", []byte("[]"), "answer 135 5b5d")
+	checkEncoding(t, &Attempts, None{}, "ask 145", []byte("[]"), "answer 145 5b5d")
 	checkEncoding(t, &Checkup, None{}, "ask 140", []byte("[]"), "answer 140 5b5d")
 	checkEncoding(t, &Directory, "/a", "ask 143 2f61", []byte("{}"), "answer 143 7b7d")
 	checkEncoding(t, &Jobs, None{}, "ask 181", []byte("[]"), "answer 181 5b5d")

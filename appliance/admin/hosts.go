@@ -1,0 +1,292 @@
+package admin
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"petal/appliance/api"
+	"petal/appliance/api/server"
+	"petal/appliance/apierr"
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
+)
+
+// hosts adds, changes and removes hosts. Each change is one command of the cluster state; see meta.HostNamed.
+type hosts struct{ *core }
+
+func findHost(s *meta.State, name string) (*meta.InitiatorGroup, error) {
+	if h := meta.HostNamed(s, targetName(name)); h != nil {
+		return h, nil
+	}
+	return nil, apierr.NotFound("host", name, "petal host list")
+}
+
+func (a hosts) AddHost(ctx context.Context, h api.NewHost) (api.Host, error) {
+	change := api.HostChange{System: h.System, AddInitiators: h.Initiators, AddDisks: h.Disks, Force: h.Force}
+	if err := a.change(ctx, &metapb.ChangeHost{Name: targetName(h.Name), Create: true}, change); err != nil {
+		return api.Host{}, err
+	}
+	return a.Host(ctx, h.Name)
+}
+
+func (a hosts) ChangeHost(ctx context.Context, name string, c api.HostChange) (api.Host, error) {
+	if i := slices.IndexFunc(c.AddDisks, func(d string) bool { return slices.Contains(c.RemoveDisks, d) }); i >= 0 {
+		return api.Host{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q: the request both adds and removes it", c.AddDisks[i]), Advice: "name it once"}
+	}
+	if err := a.change(ctx, &metapb.ChangeHost{Name: targetName(name)}, c); err != nil {
+		return api.Host{}, err
+	}
+	return a.Host(ctx, name)
+}
+
+func (a hosts) RemoveHost(ctx context.Context, name string, force bool) error {
+	return a.change(ctx, &metapb.ChangeHost{Name: targetName(name), Delete: true}, api.HostChange{Force: force})
+}
+
+// change completes a command from a request, checks whom it would lock out, and submits it.
+func (a hosts) change(ctx context.Context, cmd *metapb.ChangeHost, c api.HostChange) (err error) {
+	if cmd.Add, err = accessList(c.AddInitiators); err != nil {
+		return err
+	}
+	if cmd.Remove, err = accessList(c.RemoveInitiators); err != nil {
+		return err
+	}
+	if err := a.node.Sync(ctx); err != nil { // a disk may have just been created through another node
+		return apierr.From(err)
+	}
+	before := a.node.State()
+	if !cmd.Create {
+		if _, err := findHost(before, cmd.Name); err != nil {
+			return err
+		}
+	}
+	cmd.System, cmd.Take, cmd.NewSecret = c.System, c.RemoveDisks, c.RenewCHAP
+	if cmd.Give, err = a.gifts(ctx, before, cmd, c.AddDisks); err != nil {
+		return err
+	}
+	// A host that is switched off or cut off may come back, and resend its writes to a LUN that it has lost.
+	cmd.InUse = true
+	if !c.Force {
+		if err := a.checkNobodyLockedOut(ctx, before, cmd); err != nil {
+			return err
+		}
+	}
+	err = a.node.Targets.ChangeHost(ctx, cmd, a.accountFor(before, cmd))
+	if err := a.commit(ctx, err, "host changed", "host", cmd.Name, "removed", cmd.Delete); err != nil {
+		return err
+	}
+	a.warnAboutChange(ctx, before, cmd)
+	return nil
+}
+
+// gifts chooses a target for each disk that the host gets. If the secret is renewed, it adds the host's other targets.
+func (a hosts) gifts(ctx context.Context, s *meta.State, cmd *metapb.ChangeHost, disks []string) (out []*metapb.ChangeHost_Gift, _ error) {
+	held, who := meta.LUNsOfHost(s, cmd.Name), server.CallerOf(ctx)
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(disks))) {
+		d := s.Disk(name)
+		if d == nil {
+			return nil, apierr.NoDisk(name)
+		}
+		target := targetName(a.defaultTarget(name))
+		if i := slices.IndexFunc(held, func(x meta.HostLUN) bool { return x.Disk == d.ID }); i >= 0 {
+			target = held[i].Target.Name
+		} else if exports := s.Exports(d.ID); len(exports) > 0 {
+			target = exports[0].Target
+		}
+		if who.Narrow() && !a.api.Scope(who).Includes(server.Target, target) {
+			return nil, server.NeedsWideToken(fmt.Sprintf("exporting disk %s through a target that has disks of others", name), who)
+		}
+		out = append(out, &metapb.ChangeHost_Gift{Disk: name, Target: target})
+	}
+	for _, x := range held {
+		if name := s.DiskByID(x.Disk).Name; cmd.NewSecret && !slices.Contains(cmd.Take, name) && x.Target.Account(cmd.Name).Enabled() {
+			out = append(out, &metapb.ChangeHost_Gift{Disk: name, Target: x.Target.Name})
+		}
+	}
+	return out, nil
+}
+
+// secretLength is the longest CHAP secret that Windows accepts.
+const secretLength = 16
+
+// accountFor returns the account for the targets that a host gets. A host keeps one secret for all its targets.
+func (a hosts) accountFor(s *meta.State, cmd *metapb.ChangeHost) cluster.Account {
+	for _, t := range s.TargetsNaming(cmd.Name) {
+		old, err := a.node.Targets.DecryptCHAPUser(t.Name, t.Account(cmd.Name))
+		if err == nil && !cmd.NewSecret && old.User == cmd.Name && old.MutualUser == "" && len(old.Secret) <= secretLength {
+			return old
+		}
+	}
+	return cluster.Account{User: cmd.Name, Secret: newSecret()}
+}
+
+// newSecret returns random letters and digits, which is all that ESXi documents. The first is a letter, because
+// Windows takes a secret that begins with 0x for a hexadecimal number.
+func newSecret() string {
+	const letters, digits = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz", "0123456789"
+	var secret []byte
+	for alphabet := letters; len(secret) < secretLength; {
+		var b [1]byte
+		rand.Read(b[:])
+		if i := int(b[0] % 64); i < len(alphabet) {
+			secret, alphabet = append(secret, alphabet[i]), letters+digits
+		}
+	}
+	return string(secret)
+}
+
+// openAt reports whether any initiator can use a disk at a target without a secret. t may be nil.
+func openAt(t *meta.Target, d *meta.Disk) bool {
+	return t != nil && len(t.ACL) == 0 && !t.NeedsCHAP() &&
+		slices.ContainsFunc(t.LUNs, func(l meta.LUN) bool { return l.Disk == d.ID && len(l.Mask) == 0 })
+}
+
+// checkNobodyLockedOut returns an error if the command would take a disk from an initiator that is logged in. Like
+// checkUnused, it does not block logins.
+func (a hosts) checkNobodyLockedOut(ctx context.Context, s *meta.State, cmd *metapb.ChangeHost) error {
+	members := s.Initiators(cmd.Name)
+	for _, g := range cmd.Give {
+		if !openAt(s.Target(g.Target), s.Disk(g.Disk)) {
+			continue
+		}
+		stranger := func(name string) bool { return !slices.Contains(members, name) && !slices.Contains(cmd.Add, name) }
+		if err := a.checkLogins(ctx, g.Disk, g.Target, stranger,
+			fmt.Sprintf("to let them keep the disk, first list them with `petal target acl %s --add`", g.Target)); err != nil {
+			return err
+		}
+	}
+	for _, x := range meta.LUNsOfHost(s, cmd.Name) {
+		disk, losers := s.DiskByID(x.Disk).Name, cmd.Remove
+		if cmd.Delete || slices.Contains(cmd.Take, disk) {
+			losers = members
+		}
+		if len(losers) == 0 {
+			continue
+		}
+		loses := func(name string) bool { return slices.Contains(losers, name) }
+		if err := a.checkLogins(ctx, disk, x.Target.Name, loses, "unmount the disk on the host and log out first"); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkLogins returns an error if an initiator that loses a disk is logged in to its target, or if a node does not answer.
+func (a hosts) checkLogins(ctx context.Context, disk, target string, loses func(initiator string) bool, advice string) error {
+	in, err := a.node.Sessions.Logins(ctx, target)
+	if err != nil {
+		return apierr.From(err)
+	}
+	var losers []string
+	for _, names := range in.At {
+		losers = append(losers, slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !loses(name) })...)
+	}
+	slices.Sort(losers)
+	var why string
+	switch losers = slices.Compact(losers); {
+	case len(losers) > 0:
+		why = fmt.Sprintf("%s %s logged in to its target, and would lose the disk", someNames(losers), phrase.Pick(len(losers), "is", "are"))
+	case len(in.Silent) > 0:
+		why, advice = "it may be in use at "+nodeList(a.node.State(), in.Silent)+", which did not answer", "check that with `petal node list`"
+	default:
+		return nil
+	}
+	return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q: %s", disk, why), Advice: advice + ", or use --force: " + harmOfRemoval}
+}
+
+// someNames lists initiators and groups in a message. An initiator chooses its name, so the name is quoted, and cannot
+// contain the backquotes that mark a command.
+func someNames(names []string) string {
+	quoted := make([]string, len(names))
+	for i, name := range names {
+		quoted[i] = strings.ReplaceAll(strconv.Quote(name), "`", `\x60`)
+	}
+	return phrase.Some(quoted)
+}
+
+// warnAboutChange reports the effects of a command that its request does not name.
+func (a hosts) warnAboutChange(ctx context.Context, before *meta.State, cmd *metapb.ChangeHost) {
+	after := a.node.State()
+	warnAboutLostDisks(ctx, before, after, cmd.Name)
+	host := meta.HostNamed(after, cmd.Name)
+	if host == nil {
+		return
+	}
+	for _, other := range after.InitiatorGroups() {
+		both := slices.DeleteFunc(slices.Clone(cmd.Add), func(name string) bool { return !slices.Contains(other.Initiators, name) })
+		if other.System != "" && other != host && len(both) > 0 && !server.CallerOf(ctx).Narrow() {
+			api.Warn(ctx, fmt.Sprintf("%s also belongs to host %s; if these are two machines, give each its own initiator name", someNames(both), other.Name))
+		}
+	}
+	if cmd.NewSecret {
+		api.Warn(ctx, fmt.Sprintf("host %s needs its new secret at its next login, also after a lost connection: "+
+			"log it out when you can, remove its stored logins on Windows, and run `petal host script %[1]s`", host.Name))
+	}
+	for _, x := range meta.LUNsOfHost(after, host.Name) {
+		d := after.DiskByID(x.Disk)
+		if !cmd.NewSecret && slices.ContainsFunc(cmd.Give, func(g *metapb.ChangeHost_Gift) bool { return g.Disk == d.Name }) {
+			a.warnAboutGift(ctx, before, host, d, x)
+		}
+	}
+}
+
+func (a hosts) warnAboutGift(ctx context.Context, before *meta.State, host *meta.InitiatorGroup, d *meta.Disk, x meta.HostLUN) {
+	warn := func(format string, args ...any) { api.Warn(ctx, fmt.Sprintf(format, args...)) }
+	t, state := x.Target, a.node.State()
+	if openAt(before.Target(t.Name), d) {
+		warn("disk %s was open to every initiator; now only host %s may use it", d.Name, host.Name)
+	}
+	if !t.NeedsCHAP() {
+		warn("host %s uses disk %s without CHAP, because an account would lock out the other initiators of target %s", host.Name, d.Name, t.Name)
+	}
+	others, anyone := t.UsersOf(x.LUN, host)
+	if anyone {
+		warn("the hosts that have the default CHAP account of target %s can also use disk %s", t.Name, d.Name)
+	} else if len(others) > 0 {
+		warn("%s can also use disk %s; hosts that use a disk at the same time need a cluster file system", someNames(others), d.Name)
+	}
+	if d.WriteBack && len(others)+len(host.Initiators) > 1 {
+		warn("disk %s is write-back; if several machines use it at the same time, run `petal disk set %[1]s --write through`", d.Name)
+	}
+	for _, other := range exportingTargets(state, d.ID) {
+		if other != t.Name {
+			warn("target %s also exports disk %s, and its rules have not changed", other, d.Name)
+		}
+	}
+	if len(before.Exports(d.ID)) == 0 {
+		a.warnAboutExport(ctx, t.Name, d.Name)
+	}
+}
+
+// warnAboutLostDisks reports the disks that a host has lost, if they are no longer exported, or if its initiators can
+// still use them under another name.
+func warnAboutLostDisks(ctx context.Context, before, after *meta.State, host string) {
+	var unexported, reachable []string
+	kept, members := meta.LUNsOfHost(after, host), before.Initiators(host)
+	for _, x := range meta.LUNsOfHost(before, host) {
+		d := after.DiskByID(x.Disk)
+		if d == nil || slices.ContainsFunc(kept, func(y meta.HostLUN) bool { return y.Disk == x.Disk }) {
+			continue
+		}
+		admits := func(g *meta.Guard) bool {
+			return slices.ContainsFunc(after.Initiators(g.ACL...), func(name string) bool { return slices.Contains(members, name) })
+		}
+		if len(after.Exports(d.ID)) == 0 {
+			unexported = append(unexported, d.Name)
+		} else if slices.ContainsFunc(after.Guards(d.ID), admits) {
+			reachable = append(reachable, d.Name)
+		}
+	}
+	if n := len(unexported); n > 0 {
+		api.Warn(ctx, fmt.Sprintf("%s had no other host, and %s no longer exported; the data stays", phrase.Named("disk", unexported), phrase.Pick(n, "is", "are")))
+	}
+	if len(reachable) > 0 {
+		api.Warn(ctx, fmt.Sprintf("another group or target still admits initiators of host %s to %s; see `petal target list`", host, phrase.Named("disk", reachable)))
+	}
+}

@@ -1,0 +1,47 @@
+#!/bin/sh
+# Connects this ESXi host to its petal disks through the software iSCSI adapter. Run it in the ESXi Shell.
+# It can be run again at any time, and writes to no disk. It contains a CHAP secret: delete it afterwards.
+(
+set -eu
+
+{{template "sh data" .}}
+
+# The settings are made for each portal of each target, so that other arrays at the same adapter are not affected.
+configure_target() {
+  target=$1 user=$2 secret=$3
+  shift 3
+  for portal; do
+    if ! esxcli iscsi adapter discovery statictarget list --adapter="$adapter" | sed 's/.*/ & /' | grep -F " $target " | grep -qF " $portal "; then
+      esxcli iscsi adapter discovery statictarget add --adapter="$adapter" --address="$portal" --name="$target" ||
+        warn "cannot add $target at $portal; it may exist already."
+    fi
+    if [ -n "$user" ]; then
+      esxcli iscsi adapter target portal auth chap set --adapter="$adapter" --address="$portal" --name="$target" \
+        --direction=uni --level=required --authname="$user" --secret="$secret"
+    else
+      esxcli iscsi adapter target portal auth chap set --adapter="$adapter" --address="$portal" --name="$target" --direction=uni --level=prohibited
+    fi
+    esxcli iscsi adapter target portal param set --adapter="$adapter" --address="$portal" --name="$target" --key=RecoveryTimeout --value={{.Recovery}}
+  done
+}
+
+name_device() {
+  paths=$(esxcli storage core path list --device="naa.$2" 2>/dev/null | grep -c '^ *State: active' || true)
+  if [ "$paths" -gt 0 ]; then # the rule below does not affect a disk that the host has found earlier
+    esxcli storage nmp device set --device="naa.$2" --psp=VMW_PSP_RR || warn "cannot select round robin for disk $1."
+  fi
+  report "$1" "naa.$2" "$paths" "$4"
+}
+
+esxcli iscsi software set --enabled=true >/dev/null
+adapter=$(esxcli iscsi adapter list | awk '$2 == "iscsi_vmk" { print $1; exit }')
+[ -n "$adapter" ] || fail "this host has no software iSCSI adapter; see 'esxcli iscsi adapter list'."
+check_initiator "$(esxcli iscsi adapter get --adapter="$adapter" | sed -n 's/^ *Name: *//p')"
+esxcli storage nmp satp rule list | grep -qw PETAL ||
+  esxcli storage nmp satp rule add --satp=VMW_SATP_ALUA --vendor=PETAL --psp=VMW_PSP_RR --claim-option=tpgs_on
+each_target configure_target
+esxcli iscsi adapter discovery rediscover --adapter="$adapter" >/dev/null
+esxcli storage core adapter rescan --adapter="$adapter"
+each_disk name_device
+exit $status
+)

@@ -1,0 +1,107 @@
+#!/bin/sh
+# Connects this machine to its petal disks. Run it as root. It needs open-iscsi and multipath-tools.
+# It can be run again at any time, and writes to no disk. It contains a CHAP secret: delete it afterwards.
+(
+set -eu
+PATH=$PATH:/usr/sbin:/sbin
+
+{{template "sh data" .}}
+
+running() { grep -qsx "$1" /proc/[0-9]*/comm; }
+
+start_service() {
+  if [ -d /run/systemd/system ]; then
+    systemctl --quiet enable --now "$1"
+  elif ! running "$1"; then
+    "$1"
+    warn "started $1. This machine has no systemd, so make sure that $1 also starts at boot."
+  fi
+}
+
+configure_multipath() {
+  conf=/etc/multipath/conf.d/petal.conf
+  mkdir -p "${conf%/*}"
+  cat >"$conf.new" <<'END'
+{{template "multipath.conf" .Settings}}END
+  [ -e /etc/multipath.conf ] || : >/etc/multipath.conf # Red Hat's multipathd does not start without it
+  if [ -f "$conf" ] && [ "$(cat "$conf")" = "$(cat "$conf.new")" ]; then
+    rm "$conf.new"
+    return
+  elif [ -f "$conf" ]; then
+    cp "$conf" "$conf.old"
+    warn "replaced $conf. The previous settings are in $conf.old."
+  fi
+  mv "$conf.new" "$conf"
+  if running multipathd; then multipathd reconfigure >/dev/null; fi
+}
+
+# A registered disk gets a multipath device even while it has only one path.
+register_disk() { multipath -a "3$2" >/dev/null; }
+
+configure_target() {
+  target=$1 user=$2 secret=$3
+  shift 3
+  for portal; do
+    iscsiadm -m node -T "$target" -p "$portal" >/dev/null 2>&1 || iscsiadm -m node -T "$target" -p "$portal" -o new >/dev/null
+  done
+  set -- -n node.session.auth.authmethod -v None
+  if [ -n "$user" ]; then
+    set -- -n node.session.auth.authmethod -v CHAP -n node.session.auth.username -v "$user" -n node.session.auth.password -v "$secret"
+  fi
+  iscsiadm -m node -T "$target" -o update "$@" -n node.startup -v automatic \
+    -n node.session.timeo.replacement_timeout -v {{.Replacement}} \
+    -n 'node.conn[0].timeo.noop_out_interval' -v {{.Ping}} -n 'node.conn[0].timeo.noop_out_timeout' -v {{.Ping}}
+}
+
+sessions() { cat /sys/class/iscsi_session/session*/targetname 2>/dev/null | grep -cxF -e "$1" || true; }
+
+# The logins run concurrently, because a portal that does not answer delays a login by two minutes.
+log_in() {
+  have=$(sessions "$1")
+  if [ "$have" -gt 0 ]; then iscsiadm -m node -T "$1" --rescan >/dev/null || true; fi
+  if [ "$have" -lt $(($# - 3)) ]; then iscsiadm -m node -T "$1" --login >/dev/null & fi
+}
+
+find_map() {
+  device='' paths=0
+  for map in /sys/block/dm-*; do
+    if [ -r "$map/dm/uuid" ] && read -r uuid <"$map/dm/uuid" && [ "$uuid" = "mpath-3$1" ] && read -r name <"$map/dm/name" && [ -b "/dev/mapper/$name" ]; then
+      device=/dev/mapper/$name
+      for path in "$map"/slaves/*; do
+        if [ -e "$path" ]; then paths=$((paths + 1)); fi
+      done
+    fi
+  done
+}
+
+name_device() {
+  have=$(sessions "$3") seconds=0
+  while find_map "$2" && [ "$paths" -lt "$have" ] && [ $((seconds += 1)) -le 60 ]; do sleep 1; done
+  report "$1" "$device" "$paths" "$4"
+}
+
+[ "$(id -u)" = 0 ] || fail "run this script as root."
+for program in iscsiadm multipathd; do
+  command -v $program >/dev/null ||
+    fail "$program is missing. Run 'apt install open-iscsi multipath-tools' or 'dnf install iscsi-initiator-utils device-mapper-multipath'."
+done
+modprobe -qa iscsi_tcp dm-multipath dm-service-time scsi_dh_alua || true # they may be part of the kernel
+start_service iscsid
+check_initiator "$(sed -n 's/^ *InitiatorName *= *//p' /etc/iscsi/initiatorname.iscsi | sed -n 's/ *$//; $p')"
+if [ -d /run/systemd/system ]; then # this unit logs in at boot; its name depends on the distribution
+  systemctl --quiet enable open-iscsi 2>/dev/null || systemctl --quiet enable iscsi || warn "cannot enable the logins at boot."
+fi
+configure_multipath
+each_disk register_disk
+start_service multipathd
+each_target configure_target
+say "Logging in. This takes two minutes if a portal does not answer."
+each_target log_in
+wait
+{{- if .Proxmox}}
+say "Run this script on every machine of the Proxmox cluster. To use an empty disk as shared storage, then run on one machine:"
+say "  pvcreate DEVICE && vgcreate petal DEVICE && pvesm add lvm petal --vgname petal --shared 1 --content images"
+{{- end}}
+each_disk name_device
+exit $status
+)
