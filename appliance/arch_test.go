@@ -82,14 +82,17 @@ appliance/image           > appliance/stream
 appliance/backup          > appliance/api, appliance/stream
 appliance/backup/s3test
 appliance/health          > appliance/api, appliance/config, cluster/meta, cluster/meta/metapb, cluster/times, placement
+appliance/apierr          > cluster, cluster/meta, cluster/volume, appliance/api
+appliance/people          > cluster/meta, cluster/meta/metapb, appliance/api, appliance/apierr
+appliance/people/providertest
 appliance/notify          > cluster/job, appliance/api, appliance/config, appliance/health
 appliance/web             > appliance/api, appliance/config, appliance/health
+                          > appliance/people
 appliance/logging         > appliance/api, appliance/config
 appliance/audit           > appliance/api
 appliance/history
 appliance/hostscript      >
 appliance/keypair         > appliance/config
-appliance/apierr          > cluster, cluster/meta, cluster/volume, appliance/api
 appliance/export          > cluster, cluster/meta, cluster/query, cluster/volume, placement, target, target/lun, appliance/config
                           > cluster/loop, target/session
 appliance/doctor          > cluster/meta, cluster/peer, appliance/api, appliance/config, appliance/export, appliance/keypair
@@ -100,10 +103,12 @@ appliance/telemetry       > cluster, cluster/job, cluster/meta, cluster/query, p
 appliance/transfer        > cluster, cluster/job, cluster/meta, cluster/volume, placement, appliance/api, appliance/apierr, appliance/health
                           > appliance/stream, appliance/backup, cluster/meta/metapb, cluster/query
 appliance/admin           > cluster, cluster/job, cluster/meta, cluster/meta/metapb, cluster/query, cluster/snapshot, cluster/times, placement, target
+                          > appliance/people
                           > target/lun, appliance/api, appliance/api/server, appliance/apierr, appliance/config, appliance/export, appliance/health
                           > appliance/doctor, appliance/keypair, appliance/logging, appliance/notify, appliance/stream, appliance/telemetry, appliance/transfer
                           > appliance/backup, appliance/hostscript
 appliance                 > cluster, cluster/meta, target, appliance/admin, appliance/api, appliance/api/server, appliance/config
+                          > appliance/people
                           > appliance/export, appliance/keypair, appliance/logging, appliance/offline, appliance/telemetry, appliance/transfer
                           > appliance/web, cluster/loop
 appliance/setup           > appliance/api, appliance/config, appliance/offline, cluster/credential
@@ -146,6 +151,7 @@ var walls = []struct{ from, to, reason string }{
 	{"appliance/config", "*", "config check runs anywhere"},
 	{"appliance/stream", "*", "its files must stay readable by every version"},
 	{"appliance/cmd", "appliance/backup/s3test", "it is only for tests"},
+	{"appliance/cmd", "appliance/people/providertest", "it is only for tests"},
 	{"appliance/api", "*", "the API's types are a library for other programs"},
 }
 
@@ -169,6 +175,10 @@ var modules = map[string]string{
 	"github.com/anishathalye/porcupine":   "checks histories in tests; not in the binary petal",
 	"github.com/cespare/xxhash/v2":        "digests by which a token for copy offload notices changed data; Pebble brings it anyway",
 	"github.com/cockroachdb/pebble/v2":    "a brick's physical map",
+	"github.com/coreos/go-oidc/v3":        "logging in through OpenID Connect",
+	"golang.org/x/oauth2":                 "the code flow of OpenID Connect",
+	"golang.org/x/crypto":                 "Argon2id for passwords",
+	"golang.org/x/text":                   "Unicode normalization of passwords",
 	"github.com/coreos/go-systemd/v22":    "sd_notify, watchdog",
 	"github.com/danielgtaylor/huma/v2":    "the admin API and its OpenAPI document",
 	"github.com/jedib0t/go-pretty/v6":     "the width of text on a terminal",

@@ -14,8 +14,10 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/api/server"
 	"petal/appliance/logging"
+	"petal/appliance/people"
 	"petal/appliance/telemetry"
 	"petal/appliance/web"
+	"petal/cluster"
 	"petal/cluster/meta"
 )
 
@@ -27,21 +29,26 @@ func (a *appliance) adminHandlers() adminHandlers {
 	ctx, stop := context.WithCancel(context.Background())
 	go trust.run(ctx)
 	a.onRelease(func() { stop(); refusals.summarize() })
+	refused := func(from netip.Addr, why string) {
+		a.metrics.Refused.Inc()
+		refusals.add(from, why)
+	}
+	persons := people.NewGate(cluster.Settings{Trust: a.node.Trust}, refused)
 	gate := &server.Authenticator{
 		Known: func(hash [32]byte) (api.Caller, error) {
+			if who, err := persons.Known(hash); err != people.ErrNoLogin {
+				return who, err
+			}
 			t, known := a.node.State().AccessBy(hash)
 			return callerOf(t, known, a.node.Trust.Authority(), time.Now())
 		},
 		Current: trust.check,
-		Refused: func(from netip.Addr, why string) {
-			a.metrics.Refused.Inc()
-			refusals.add(from, why)
-		},
+		Refused: refused,
 	}
 	scrape := a.metrics.Handler(telemetry.Source{Node: a.node, Status: service.Status, Disks: service.Disks, Trash: service.Trash,
 		Locks: service.Locks, Sessions: a.exports.SessionCounts, Notified: service.Notifier.Outcomes})
 	remote := web.New(web.Config{Source: service, API: server.RemoteHandler(service, Version, scrape, gate), Admit: gate.Admit, Current: gate.Current,
-		Log: a.log, Audit: audit})
+		People: persons, Log: a.log, Audit: audit})
 	return adminHandlers{server.Handler(service, Version, scrape), scrape, remote, a.node.Trust.AdminTLS()}
 }
 
@@ -110,7 +117,7 @@ func (t *tokenTrust) check(ctx context.Context) error {
 		since = fmt.Sprintf("for more than %v", limit)
 	}
 	return &api.Error{Kind: api.Unavailable,
-		Message: "this node has had no quorum " + since + ", so it cannot check that the token is still valid; it answers only status requests",
+		Message: "this node has had no quorum " + since + ", so it cannot check that the token or login is still valid; it answers only status requests",
 		Advice:  "ask another node, or log in to this node and omit --node; `petal status` shows what is wrong"}
 }
 
@@ -166,7 +173,7 @@ func (l *refusalLog) summarize() {
 		if address.IsValid() {
 			from = address.String()
 		}
-		l.log.Warn(refusedMessage, "from", from, "why", "no valid token; there were too many such requests to log each one", "requests", n)
+		l.log.Warn(refusedMessage, "from", from, "why", "no valid token or password; there were too many such requests to log each one", "requests", n)
 	}
 	clear(l.counted)
 }

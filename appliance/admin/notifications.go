@@ -13,12 +13,12 @@ import (
 	"petal/placement"
 )
 
-// TestNotify sends a test message to each receiver in the node's configuration.
+// TestNotify sends a test message to each receiver of the cluster and of the node's petal.toml.
 func (a status) TestNotify(ctx context.Context) ([]api.Notified, error) {
 	out := a.notifier.Test(ctx)
 	if len(out) == 0 {
 		return nil, &api.Error{Kind: api.Invalid, Message: "this node has no webhook and no mail address to notify",
-			Advice: "set them under [notify] in petal.toml, as `petal config example` shows, then run `systemctl reload petal`"}
+			Advice: "add one with `petal notify webhook` or `petal notify mail`"}
 	}
 	return out, nil
 }

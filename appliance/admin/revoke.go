@@ -56,6 +56,15 @@ func (a tokens) describeRevocation(s *meta.State) api.Revocation {
 	for _, x := range meta.BackupStores(s) {
 		out.BackupStores = append(out.BackupStores, x.Name)
 	}
+	out.Users = describeUsers(s)
+	if x := meta.PeopleOf(s).OpenID; x != nil {
+		out.OIDCIssuer = x.Issuer
+	}
+	for _, d := range meta.Destinations(s) {
+		if d.Until == 0 {
+			out.Notify = append(out.Notify, d.Kind)
+		}
+	}
 	for _, node := range s.Nodes() {
 		if node.Incarnation == 0 || node.Awaited() || !node.Down.IsZero() || a.node.Silent(node.ID) {
 			out.Absent = append(out.Absent, node.Name)

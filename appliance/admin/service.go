@@ -68,6 +68,7 @@ type Service struct {
 	moves
 	nodes
 	parity
+	receivers
 	replications
 	schedules
 	scrubs
@@ -79,6 +80,7 @@ type Service struct {
 	tokens
 	transfers
 	trash
+	users
 
 	// Notifier sends events by webhook and mail.
 	Notifier *notify.Notifier
@@ -98,9 +100,11 @@ var _ interface {
 	api.ClassService
 	api.MonitorService
 	api.RecordService
+	api.NotifyService
 	api.ReplicationService
 	api.SyncService
 	api.TrashService
+	api.UserService
 } = (*Service)(nil)
 
 // New returns the operations of a running node.
@@ -109,8 +113,8 @@ func New(c Config) *Service {
 		log: c.Log, auditLog: logging.Audit(c.Log), process: c.Process, conf: c.Process.Config()}
 	k.notifier = notify.New(notifiedNode{status{k}}, func() time.Duration { return c.Node.Times().Longest().Lease }, c.Log)
 	k.api = &Service{audit{k}, backups{k}, &checkups{core: k}, classes{k}, control{k}, disks{k}, groups{k}, hosts{k}, links{k}, locks{k}, moves{k}, nodes{k},
-		parity{k}, replications{k}, schedules{k}, scrubs{k}, sessions{k, c.Monitor, c.Monitor}, shares{k}, snapshots{k},
-		status{k}, targets{k}, tokens{k}, transfers{k}, trash{k}, k.notifier}
+		parity{k}, receivers{k}, replications{k}, schedules{k}, scrubs{k}, sessions{k, c.Monitor, c.Monitor}, shares{k}, snapshots{k},
+		status{k}, targets{k}, tokens{k}, transfers{k}, trash{k}, users{k}, k.notifier}
 	k.receiver = &transfer.Receiver{Node: c.Node, Log: c.Log, Publish: k.publish, Cut: k.cutDisks,
 		WithSnapshot: k.withSnapshot, Layout: k.layout, Home: resolveHome, DeleteDisk: k.api.DeleteDisk,
 		CheckUnused: func(ctx context.Context, d *meta.Disk) (bool, error) { return k.checkDiskUnused(ctx, d, harmOfRemoval) }}

@@ -301,7 +301,7 @@ func newApp(stdin io.Reader, stdout, stderr io.Writer) *cli.App {
 			setupCommand, serveCommand, demoCommand, statusCommand, doctorCommand, topCommand, diskCommand, hostCommand, snapshotCommand, trashCommand,
 			lockCommand, classCommand, replicateCommand,
 			backupCommand, targetCommand, sessionCommand, clusterCommand, nodeCommand, linkCommand, scrubCommand, jobCommand,
-			attachCommand, detachCommand, eventsCommand, notifyCommand, accessCommand, witnessCommand, configCommand,
+			attachCommand, detachCommand, eventsCommand, notifyCommand, userCommand, oidcCommand, accessCommand, witnessCommand, configCommand,
 			historyCommand, auditCommand,
 			brickCommand, benchCommand, debugCommand, versionCommand, completionCommand, manCommand,
 		),

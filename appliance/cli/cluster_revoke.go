@@ -19,8 +19,9 @@ var clusterRevokeCommand = spec{
 Remove or replace that node first, because every member receives the new keys.
 
 The cluster gets a new certificate authority and a new key for its secrets, and all
-access tokens and join tokens stop working. Hosts notice nothing. Kubernetes, clusters
-that replicate to this one, and other remote clients stop until they get new tokens.
+access tokens and join tokens stop working. All users and the OpenID provider are removed.
+Hosts notice nothing. Kubernetes, clusters that replicate to this one, and other remote
+clients stop until they get new tokens.
 
 Run the command on a node. It lists what must be created again and which secrets must be
 changed, and changes nothing until you confirm.`,
@@ -60,6 +61,15 @@ func showRevocation(w io.Writer, r api.Revocation) {
 			fmt.Fprintf(w, "  petal access create %s --role %s\n", t.Name, t.Role)
 		}
 	}
+	if len(r.Users) > 0 {
+		fmt.Fprintln(w, "\nThe revocation removes all users. Add those that you recognize again, with new passwords:")
+		for _, u := range r.Users {
+			fmt.Fprintf(w, "  petal user add %s --role %s\n", u.Name, u.Role)
+		}
+	}
+	if r.OIDCIssuer != "" {
+		fmt.Fprintf(w, "\nThe revocation removes the OpenID provider %s.\nGet a new client secret there, and repeat `petal oidc set`.\n", r.OIDCIssuer)
+	}
 	fmt.Fprintln(w, "\nChange these secrets yourself, because a thief can read them:")
 	list := func(format string, names []string) {
 		if len(names) > 0 {
@@ -73,6 +83,7 @@ func showRevocation(w io.Writer, r api.Revocation) {
 	}
 	list("the tokens for the replication of %s: replace them in the other cluster, and repeat `petal replicate set`", r.Replications)
 	list("the credentials and signing keys of the backup stores %s: get new credentials, remove each store, and add it again", r.BackupStores)
+	list("the secrets of the cluster's notifications (%s), after you have checked `petal notify show`", r.Notify)
 	fmt.Fprintln(w, "  the webhook URL, the mail password and the key of admin.certificate, if petal.toml has them")
 	fmt.Fprintln(w, "\nThen check `petal node list`, `petal access list` and `petal replicate list` for entries that you do not recognize,\n"+
 		"and make a new backup of each node's directory.")

@@ -43,9 +43,9 @@ type bundle struct {
 }
 
 var (
-	// anyToken matches join and access tokens. Petal logs none, but other programs write to the same
-	// logs.
-	anyToken = regexp.MustCompile(`petal-[A-Za-z0-9_-]{80,}`)
+	// anyToken matches join tokens, access tokens and login links. Petal logs none, but other programs write to
+	// the same logs.
+	anyToken = regexp.MustCompile(`petal-[A-Za-z0-9_-]{80,}|petal-link-[A-Z2-7]+`)
 	// arguments matches the raw argument values in a stack trace. They are removed, because they are memory
 	// contents and could include secrets.
 	arguments = regexp.MustCompile(`(?m)\([{0_.][^()]*\)$`)

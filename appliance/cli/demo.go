@@ -132,8 +132,8 @@ The disk is thin-provisioned and durable. Try this in another terminal:
   %[6]s bench --time 10s %[2]s      (overwrites the disk)
   iscsiadm -m discovery -t st -p %[3]s && iscsiadm -m node -T %[4]s -l   (as root)%[7]s
 The dashboard is at https://%[8]s/ (the browser warns, because the cluster signs its own certificates).
-To get a token to log in with, run:
-  %[6]s access create me --role admin
+To get a link that logs in, run:
+  %[6]s user link
 Stop with Ctrl-C.%[5]s`, first.Socket(), d.URL(), first.Portal, demo.Target, keep, self, cluster, first.Dashboard)
 }
 

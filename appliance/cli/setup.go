@@ -61,7 +61,7 @@ node out of a cluster permanently, first use "petal node drain" and "petal node 
 		encryptFlag, recoveryKeyFlag,
 		&cli.StringFlag{Name: "hosts", Usage: "`ADDRESS` that hosts connect to"},
 		&cli.StringFlag{Name: "nodes", Usage: "`ADDRESS` that other nodes connect to"},
-		&cli.StringFlag{Name: "dashboard", Usage: "serve the dashboard and the API at `ADDRESS`; both need a token", DefaultText: "not served"},
+		&cli.StringFlag{Name: "dashboard", Usage: "serve the dashboard and the API at `ADDRESS`, and print a link that logs in", DefaultText: "not served"},
 		&cli.StringFlag{Name: "name", Usage: "`NAME` of the node in the cluster", DefaultText: "the machine's name"},
 		&cli.BoolFlag{Name: "replace-config", Usage: "replace a petal.toml that was edited by hand, and keep a copy of it"},
 		&cli.BoolFlag{Name: "undo", Usage: "undo the setup, but keep the data"},

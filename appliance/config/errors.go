@@ -65,6 +65,7 @@ func (e Errors) sorted() Errors {
 type problem struct{ text, hint string }
 
 func (p problem) Error() string { return p.text }
+func (p problem) Hint() string  { return p.hint }
 
 func bad(hint, format string, args ...any) error {
 	return problem{fmt.Sprintf(format, args...), hint}

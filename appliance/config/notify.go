@@ -33,6 +33,7 @@ type Notify struct {
 	MailTLS          string // MailStartTLS, MailTLS or MailPlain
 	MailUser         string // empty if the mail server needs no login
 	MailPasswordFile string
+	MailSecret       Secret // the password itself, for settings that do not come from petal.toml
 
 	Gather time.Duration // events within this time become one message
 }
@@ -41,10 +42,10 @@ type Notify struct {
 const maxPasswordFile = 4 << 10
 
 // MailPassword reads the password for the mail server, which is the first line of its file. It is
-// empty if the configuration names no file.
+// MailSecret if the configuration names no file.
 func (n Notify) MailPassword() (string, error) {
 	if n.MailPasswordFile == "" {
-		return "", nil
+		return string(n.MailSecret), nil
 	}
 	data, err := ReadFile(n.MailPasswordFile, maxPasswordFile)
 	if err != nil {

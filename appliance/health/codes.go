@@ -97,6 +97,7 @@ var (
 	certificateInvalid = declare("certificate-invalid", warning, recordedByNode)
 	reloadRefused      = declare("reload-refused", warning, recordedByNode)
 	configIgnored      = declare("config-ignored", warning, recordedByNode)
+	notifyChanged      = declare("notify-changed", warning, onlyEvent)
 	notifyFailing      = declare("notify-failing", warning, noAlert)
 )
 

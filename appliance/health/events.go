@@ -61,6 +61,7 @@ var alerts = map[meta.EventCode]alert{
 	meta.StartRefused:        {raises, nodeStartFailed, ""},
 	meta.TrashGaveWayEvent:   {raises, trashGaveWay, ""},
 	meta.TrashShortenedEvent: {raises, trashShortened, ""},
+	meta.DestinationChanged:  {raises, notifyChanged, ""},
 	meta.ClockJumped:         {raises, clockJumped, ""},
 	meta.BrickNotOpened:      {raises, BrickFailed, ""},
 	meta.EncryptionOff:       {raises, encryptionOff, ""},

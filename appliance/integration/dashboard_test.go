@@ -23,7 +23,7 @@ func (d *demo) browse(logs object) *browser {
 	b := startBrowser(d.t, d.dashboard(1), logs)
 	b.open("/")
 	b.fill("Access token", d.token("tester"))
-	b.choose("Log in")
+	b.choose("Log in with the token")
 	b.says("h1", "Overview")
 	return b
 }

@@ -32,10 +32,12 @@ const (
 	skipAfter  = 200 // advance Progress after this many events that need no message, so that they do not count as missed when the log drops them
 )
 
-// courier sends the messages for one receiver, the webhook or mail. Any goroutine may use the fields ownFailure and
-// works. The courier's other mutable fields belong to the goroutine that runs the method look.
+// courier sends the messages for one receiver of petal.toml, or for one Destination. Any goroutine may use the fields
+// ownFailure and works. The courier's other mutable fields belong to the goroutine that runs the method look.
 type courier struct {
 	receiver
+	name   string // of its Progress
+	stored bool   // it works for the Destination of that name
 	node   Node
 	outage func() time.Duration
 	log    *slog.Logger
@@ -43,7 +45,8 @@ type courier struct {
 	ownFailure atomic.Pointer[string] // why the events in quorumWatch.own could not be delivered; nil if they were
 	works      atomic.Bool            // a test message was delivered since the method look last ran
 
-	conf config.Notify // the configuration when the method look last ran
+	conf        config.Notify // petal.toml when the method look last ran
+	destination Destination   // likewise; zero unless the field stored is set
 	backlog
 	quorumWatch
 }
@@ -78,14 +81,21 @@ func (c *courier) look(t *job.Task) error {
 	if c.works.Swap(false) || !reflect.DeepEqual(conf, c.conf) { // the cause of a failure may be gone
 		c.conf, c.changed, c.tried = conf, time.Time{}, time.Time{}
 	}
-	if !c.set(conf) {
+	var wanted bool
+	if c.destination, wanted = c.settings(conf); !wanted {
 		c.quorumWatch = quorumWatch{}
 		c.ownFailure.Store(nil)
 		t.Recovered()
 		return job.ErrInterrupted
 	}
 	v := c.node.View(c.name)
-	c.watchQuorum(v)
+	share := c.share(v)
+	if share.idle {
+		c.quorumWatch = quorumWatch{}
+		c.ownFailure.Store(nil)
+	} else {
+		c.watchQuorum(v)
+	}
 	if len(c.own) == 0 && v.Progress.Failures == 0 { // another node may have delivered the message
 		t.Recovered()
 	}
@@ -93,9 +103,22 @@ func (c *courier) look(t *job.Task) error {
 		return c.sendOwn(t.Context())
 	}
 	if v.Quorum && v.Agrees {
-		return c.sendEvents(t.Context(), v)
+		return c.sendEvents(t.Context(), v, share)
 	}
 	return job.ErrInterrupted
+}
+
+// settings returns the courier's Destination, if it works for one, and reports whether its receiver still exists.
+func (c *courier) settings(conf config.Notify) (Destination, bool) {
+	if !c.stored {
+		return Destination{}, c.set(conf)
+	}
+	for _, d := range c.node.Destinations() {
+		if d.Receiver == c.name {
+			return d, true
+		}
+	}
+	return Destination{}, false
 }
 
 // retryAfter returns the pause after a number of consecutive failures.
@@ -139,7 +162,15 @@ func (c *courier) sendOwn(ctx context.Context) error {
 
 func (c *courier) deliver(ctx context.Context, events []api.Event, missed uint64) error {
 	m := newMessage(c.node.Status(), events, missed)
-	err := c.sendInTime(ctx, c.conf, m)
+	var err error
+	// If petal.toml has the address of the Destination, its settings come first. A wrong password from the API then does no harm.
+	inFile := !c.stored || SameAddress(c.kind, c.conf, c.destination.Settings)
+	if inFile {
+		err = c.sendInTime(ctx, c.conf, m)
+	}
+	if !inFile || c.stored && c.kind == Mail && err != nil && !errors.As(err, new(partlyError)) {
+		err = c.destination.send(ctx, c.receiver, m)
+	}
 	if errors.As(err, new(partlyError)) {
 		c.log.Warn("a notification has not reached all recipients", "by", c.name, "id", m.ID, "err", err)
 		return nil
@@ -155,26 +186,32 @@ func (c *courier) deliver(ctx context.Context, events []api.Event, missed uint64
 // sendEvents takes the next step in delivering the cluster's events. Each step stores a new Progress in the cluster
 // state. If the cluster refuses the change, for example because another node has taken the turn first, the next call
 // starts over.
-func (c *courier) sendEvents(ctx context.Context, v View) error {
+func (c *courier) sendEvents(ctx context.Context, v View, s share) error {
 	p := v.Progress
 	next := func(to Progress) bool {
 		to.Turn = p.Turn + 1
 		p = to
 		return c.node.Agree(ctx, c.name, to) == nil
 	}
-	if p.Turn == 0 { // a new receiver gets no past events
-		next(Progress{Through: v.LastEvent})
+	if p.Turn == 0 { // a new receiver gets no past events; a Destination without a Progress has just been dropped
+		if !c.stored {
+			next(Progress{Through: v.LastEvent})
+		}
 		return job.ErrInterrupted
 	}
 	if p.Turn != c.turn {
 		c.turn, c.changed = p.Turn, time.Now()
 	}
-	c.collect(max(p.Through, c.sent), v.LastEvent)
+	c.collect(max(p.Through, c.sent), s.last)
 	switch {
+	case c.finished(p):
+		c.node.Drop(ctx, c.name) // if this fails, the next call tries again
+	case s.done > p.Through:
+		next(Progress{Through: s.done})
 	case c.sent > p.Through:
 		next(Progress{Through: c.sent, Sender: v.Self})
 	case c.since.IsZero():
-		if c.seen >= p.Through+skipAfter {
+		if c.seen >= p.Through+skipAfter || s.bounded && c.seen > p.Through {
 			next(Progress{Through: c.seen})
 		}
 	case time.Since(c.since) < c.conf.Gather || time.Since(c.changed) < c.pause(v):
@@ -208,21 +245,24 @@ func (c *courier) pause(v View) time.Duration {
 }
 
 // collect updates c.pending from the event log. The events with numbers up to the parameter through need no
-// more sending. last is the number of the newest event in the log.
+// more sending. Those after last are left for later.
 func (c *courier) collect(through, last uint64) {
-	c.pending = slices.DeleteFunc(c.pending, func(e api.Event) bool { return e.Number <= through })
+	c.pending = slices.DeleteFunc(c.pending, func(e api.Event) bool { return e.Number <= through || e.Number > last })
 	if through >= c.missedTo {
 		c.missed = 0
 	}
 	if len(c.pending) == 0 && c.missed == 0 {
 		c.since = time.Time{}
 	}
-	if c.seen = max(c.seen, through); last <= c.seen {
+	if c.seen = max(min(c.seen, last), through); last <= c.seen {
 		return
 	}
 	for _, e := range c.node.Events(c.seen) {
-		if gap := e.Number - c.seen - 1; gap > 0 {
-			c.missed, c.missedTo = c.missed+gap, e.Number-1
+		if before := min(e.Number-1, last); before > c.seen {
+			c.missed, c.missedTo, c.seen = c.missed+before-c.seen, before, before
+		}
+		if e.Number > last {
+			break
 		}
 		if c.seen = e.Number; e.Attention || e.Resolved {
 			c.pending = append(c.pending, e)

@@ -25,9 +25,11 @@ type world struct {
 
 	events   []api.Event
 	last     uint64
-	progress Progress
+	progress Progress // of the webhook in petal.toml
+	stored   []*storedWebhook
 	nodes    [4]*testNode // from 1
 	got      []*Message
+	byURL    map[config.Secret]string // the spans of the messages that each webhook got
 	attempts int
 }
 
@@ -46,7 +48,7 @@ type testNode struct {
 
 func inWorld(t *testing.T, f func(*world)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t}
+		w := &world{t: t, byURL: map[config.Secret]string{}}
 		w.log(3, api.Event{Attention: true}) // older than the receiver
 		for id := uint32(1); id <= 3; id++ {
 			w.nodes[id] = &testNode{w: w, id: id, conf: config.Notify{Webhook: "x", Gather: config.DefaultGather}}
@@ -117,7 +119,10 @@ func (w *world) wantFailure(want string) {
 
 func (n *testNode) start() {
 	n.notifier = New(n, func() time.Duration { return 2 * time.Second }, slog.New(slog.DiscardHandler))
-	n.notifier.couriers[0].send = func(ctx context.Context, _ config.Notify, m *Message) (err error) {
+	n.notifier.couriers[0].send = func(ctx context.Context, conf config.Notify, m *Message) (err error) {
+		if conf.Webhook == deadURL {
+			return errors.New("dead")
+		}
 		var send func(context.Context) (bool, error)
 		n.w.do(func() { n.w.attempts++; send = n.send })
 		delivered := true
@@ -125,7 +130,7 @@ func (n *testNode) start() {
 			delivered, err = send(ctx)
 		}
 		if delivered {
-			n.w.do(func() { n.w.got = append(n.w.got, m) })
+			n.w.do(func() { n.w.got = append(n.w.got, m); n.w.byURL[conf.Webhook] += " " + m.span() })
 		}
 		return err
 	}
@@ -157,9 +162,9 @@ func (n *testNode) Config() (c config.Notify) {
 
 func (n *testNode) Status() api.Status { return api.Status{Node: fmt.Sprint("n", n.id)} }
 
-func (n *testNode) View(string) (v View) {
+func (n *testNode) View(receiver string) (v View) {
 	n.w.do(func() {
-		p := n.w.progress
+		p := *n.w.progressOf(receiver)
 		v = View{Removed: n.removed, Self: n.id, Quorum: !n.cut, Agrees: true,
 			LastEvent: n.w.last, Progress: p, SenderUp: p.Sender != 0 && !n.w.nodes[p.Sender].down}
 		if n.before {
@@ -176,11 +181,11 @@ func (n *testNode) Events(after uint64) (out []api.Event) {
 	return out
 }
 
-func (n *testNode) Agree(_ context.Context, _ string, p Progress) (err error) {
+func (n *testNode) Agree(_ context.Context, receiver string, p Progress) (err error) {
 	time.Sleep(10 * time.Millisecond) // so that the other nodes compete for the same turn
 	n.w.do(func() {
-		if err = errors.New("refused"); !n.cut && !n.down && p.Turn == n.w.progress.Turn+1 {
-			n.w.progress, err = p, nil
+		if err = errors.New("refused"); !n.cut && !n.down && p.Turn == n.w.progressOf(receiver).Turn+1 {
+			*n.w.progressOf(receiver), err = p, nil
 		}
 	})
 	return err

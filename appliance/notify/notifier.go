@@ -2,7 +2,8 @@
 // which events those are.
 //
 // The webhook and mail are called receivers. Every node runs a courier, which is a background sender, for
-// each receiver in its configuration. The queue of unsent events is the cluster's event log. The couriers of
+// each receiver in its petal.toml, and for each Destination, which is a receiver that the cluster state holds. The
+// queue of unsent events is the cluster's event log. The couriers of
 // all nodes share one Progress per receiver, which is part of the cluster state. Before a courier sends a
 // message, it claims the right to do so by changing the Progress with compare-and-swap. This is called taking
 // the turn:
@@ -17,8 +18,10 @@
 package notify
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -27,10 +30,14 @@ import (
 	"petal/cluster/job"
 )
 
-// Node is the node that a Notifier works for. Its methods are called concurrently, and only Agree
-// waits for other nodes.
+// Node is the node that a Notifier works for. Its methods are called concurrently, and only Agree and
+// Drop wait for other nodes.
 type Node interface {
 	Config() config.Notify
+	// Destinations returns the receivers in the cluster state, including the former ones.
+	Destinations() []Destination
+	// Drop removes a former Destination from the cluster state.
+	Drop(ctx context.Context, receiver string) error
 	// View returns the node's present view of the cluster.
 	View(receiver string) View
 	// Events returns the events in the log whose numbers are greater than after, oldest first.
@@ -65,14 +72,14 @@ type Progress struct {
 
 // receiver is a channel for notifications.
 type receiver struct {
-	name string
+	kind string
 	set  func(config.Notify) bool
 	send func(context.Context, config.Notify, *Message) error // the error contains no secrets
 }
 
 var receivers = []receiver{
-	{"webhook", func(c config.Notify) bool { return c.Webhook != "" }, post},
-	{"mail", func(c config.Notify) bool { return len(c.MailTo) > 0 }, mailer{}.send},
+	{Webhook, func(c config.Notify) bool { return c.Webhook != "" }, post},
+	{Mail, func(c config.Notify) bool { return len(c.MailTo) > 0 }, mailer{}.send},
 }
 
 // sendLimit is how long a receiver may take to accept a message.
@@ -87,7 +94,10 @@ func (r receiver) sendInTime(ctx context.Context, conf config.Notify, m *Message
 // Notifier sends the messages of a node. Its methods may be called concurrently.
 type Notifier struct {
 	node     Node
-	couriers []*courier
+	couriers []*courier // for petal.toml, one of each kind
+
+	mu     sync.Mutex
+	stored map[string]*courier // by Destination.Receiver
 }
 
 // New returns a Notifier. The function outage returns how long a node may lack a quorum in normal operation, such as
@@ -95,59 +105,104 @@ type Notifier struct {
 func New(node Node, outage func() time.Duration, log *slog.Logger) *Notifier {
 	n := &Notifier{node: node}
 	for _, r := range receivers {
-		n.couriers = append(n.couriers, &courier{receiver: r, node: node, outage: outage, log: log})
+		n.couriers = append(n.couriers, &courier{receiver: r, name: r.kind, node: node, outage: outage, log: log})
 	}
 	return n
+}
+
+// all returns the couriers for petal.toml, followed by one for each Destination.
+func (n *Notifier) all() []*courier {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	all, stored := slices.Clone(n.couriers), map[string]*courier{}
+	for _, d := range n.node.Destinations() {
+		for _, c := range n.couriers {
+			if c.kind == d.Kind {
+				stored[d.Receiver] = cmp.Or(n.stored[d.Receiver],
+					&courier{receiver: c.receiver, name: d.Receiver, stored: true, node: c.node, outage: c.outage, log: c.log})
+				all = append(all, stored[d.Receiver])
+			}
+		}
+	}
+	n.stored = stored
+	return all
+}
+
+// label returns the courier's api.Notified.Receiver.
+func (c *courier) label() string {
+	if c.stored {
+		return "cluster-" + c.kind
+	}
+	return c.kind
+}
+
+// inUse calls f for each receiver that gets new alerts. The Destination is zero for a receiver of petal.toml.
+func (n *Notifier) inUse(conf config.Notify, f func(*courier, Destination)) {
+	for _, c := range n.all() {
+		if d, exists := c.settings(conf); exists && d.Until == 0 {
+			f(c, d)
+		}
+	}
 }
 
 // Job returns the job that sends the messages. The job has no pause after a failure, because the couriers
 // derive their pauses from the shared Progress. The job runner does not report the job's failures, because
 // such a report would be one more event that cannot be delivered.
 func (n *Notifier) Job() job.Job {
-	var items []job.Item
-	for _, c := range n.couriers {
-		items = append(items, job.Item{Subject: c.name, Name: "the notification by " + c.name, Run: c.look})
+	items := func() (items []job.Item) {
+		for _, c := range n.all() {
+			items = append(items, job.Item{Subject: c.name, Name: "the notification by " + c.label(), Run: c.look})
+		}
+		return items
 	}
-	return job.Job{Name: "notification", Local: true, Items: func() []job.Item { return items },
-		Every: min(lookEvery, n.node.Config().Gather/2), ReportAfter: job.Never}
+	return job.Job{Name: "notification", Local: true, Items: items, Every: min(lookEvery, n.node.Config().Gather/2), ReportAfter: job.Never}
 }
 
-// Outcomes returns an entry for each configured receiver. If the latest message to that receiver could not be
+// Outcomes returns an entry for each receiver in use. If the latest message to that receiver could not be
 // delivered, whichever node tried, the entry's Error gives the reason.
 func (n *Notifier) Outcomes() (out []api.Notified) {
-	for _, c := range n.couriers {
-		if !c.set(n.node.Config()) {
-			continue
-		}
+	n.inUse(n.node.Config(), func(c *courier, d Destination) {
 		failed := n.node.View(c.name).Progress.Failed
 		if own := c.ownFailure.Load(); own != nil {
 			failed = *own
 		}
-		out = append(out, api.Notified{Receiver: c.name, Error: failed})
-	}
+		if d.Err != nil {
+			failed = d.Err.Error()
+		}
+		out = append(out, api.Notified{Receiver: c.label(), Error: failed})
+	})
 	return out
 }
 
-// Test sends a test message to each configured receiver. It waits at most sendLimit.
+// Test sends a test message to each receiver in use, with that receiver's own settings. It waits at most sendLimit.
 func (n *Notifier) Test(ctx context.Context) []api.Notified {
 	conf, st := n.node.Config(), n.node.Status()
 	m := newMessage(st, []api.Event{{Time: time.Now(), Kind: "test", Code: "test.message", Node: st.Node, Text: "this is a test message"}}, 0)
-	out := make([]api.Notified, 0, len(n.couriers))
-	var all sync.WaitGroup
-	for _, c := range n.couriers {
-		if !c.set(conf) {
-			continue
-		}
-		out = append(out, api.Notified{Receiver: c.name})
-		outcome := &out[len(out)-1]
+	var (
+		outcomes []*api.Notified
+		all      sync.WaitGroup
+	)
+	n.inUse(conf, func(c *courier, d Destination) {
+		outcome := &api.Notified{Receiver: c.label()}
+		outcomes = append(outcomes, outcome)
 		all.Go(func() {
-			if err := c.sendInTime(ctx, conf, m); err != nil {
+			var err error
+			if c.stored {
+				err = d.send(ctx, c.receiver, m)
+			} else {
+				err = c.sendInTime(ctx, conf, m)
+			}
+			if err != nil {
 				outcome.Error = err.Error()
 			} else {
 				c.works.Store(true)
 			}
 		})
-	}
+	})
 	all.Wait()
+	out := make([]api.Notified, len(outcomes))
+	for i, outcome := range outcomes {
+		out[i] = *outcome
+	}
 	return out
 }

@@ -89,7 +89,7 @@ func (o *Options) interview(f *facts, ask Asker) error {
 	if conf, err := config.Parse(config.DefaultFile, f.config); err == nil && !shipped(conf) {
 		fallback = cmp.Or(conf.Admin.Listen, "none") // the default leaves a configured node unchanged
 	}
-	answer, err := ask("Address of the dashboard (logging in needs a token), or none", fallback)
+	answer, err := ask("Address of the dashboard (visitors must log in), or none", fallback)
 	switch strings.ToLower(answer) {
 	case "none", "no", "n":
 	case "yes", "y":

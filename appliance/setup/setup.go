@@ -45,17 +45,18 @@ type Dialog struct {
 
 // Result describes the node after a setup.
 type Result struct {
-	Node    string     `json:"node"`
-	Config  string     `json:"config"`
-	Hosts   []string   `json:"hosts"`
-	Nodes   string     `json:"nodes,omitempty"`
-	Admin   string     `json:"dashboard,omitempty"`
-	Bricks  []string   `json:"bricks"`
-	Done    []string   `json:"done"`
-	Serving bool       `json:"serving"`
-	Start   string     `json:"start,omitempty"` // command that starts the node, if setup cannot start it
-	Token   *api.Token `json:"token,omitempty"` // join token for further nodes
-	Next    string     `json:"next,omitempty"`  // command to run on further machines
+	Node    string         `json:"node"`
+	Config  string         `json:"config"`
+	Hosts   []string       `json:"hosts"`
+	Nodes   string         `json:"nodes,omitempty"`
+	Admin   string         `json:"dashboard,omitempty"`
+	Bricks  []string       `json:"bricks"`
+	Done    []string       `json:"done"`
+	Serving bool           `json:"serving"`
+	Start   string         `json:"start,omitempty"` // command that starts the node, if setup cannot start it
+	Token   *api.Token     `json:"token,omitempty"` // join token for further nodes
+	Link    *api.LoginLink `json:"link,omitempty"`  // logs in to the dashboard once
+	Next    string         `json:"next,omitempty"`  // command to run on further machines
 
 	members  []api.Node
 	onSystem []string // bricks on the system drive
@@ -193,6 +194,12 @@ func (m *Machine) result(ctx context.Context, onlyKey bool) (*Result, error) {
 		return nil, err
 	}
 	r.Serving = true
+	if r.Admin != "" && !onlyKey {
+		// The node is set up even if there is no link, as while another node runs petal 0.2. Print says how to get one.
+		if link, err := node.Users().Link(ctx); err == nil {
+			r.Link = &link
+		}
+	}
 	if r.Nodes == "" || onlyKey {
 		return r, nil
 	}
@@ -230,9 +237,6 @@ func (r *Result) Print(w io.Writer) {
 		return
 	}
 	fmt.Fprintf(w, "\n%s is running.\n", r.Node)
-	if r.Admin != "" {
-		fmt.Fprintf(w, "\nIts dashboard is at https://%s/. To get a token to log in with, run\n\n    petal access create me --role admin\n", r.Admin)
-	}
 	create := "Create"
 	if r.Token != nil {
 		fmt.Fprintf(w, "\nUp to %d more machines can join until %s. On each of them, run\n\n    %s\n\nand enter this token when it asks:\n\n    %s\n",
@@ -248,4 +252,11 @@ func (r *Result) Print(w io.Writer) {
     petal target chap iqn.2026-11.petal:data --user host1 --secret-file -
     petal disk show data                    # where hosts find it
 `, create)
+	switch {
+	case r.Link != nil:
+		fmt.Fprintf(w, "\nYou can also do that in the dashboard. This link logs in once, until %s; `petal user link` prints a new one:\n\n    %s\n",
+			r.Link.Expires.Local().Format(time.TimeOnly), r.Link.URL)
+	case r.Admin != "":
+		fmt.Fprintf(w, "\nYou can also do that in the dashboard at https://%s/. `petal user link` prints a link that logs in.\n", r.Admin)
+	}
 }

@@ -62,8 +62,13 @@ func (m *Monitor) ServeReports() {
 
 func (m *Monitor) ownActivity() activityReport {
 	r := activityReport{period: m.Metrics.load.current(), sessions: len(m.Server.Sessions()), bricks: m.ownBricks(query.None{})}
-	r.listen = reachableAt(m.Config().Admin.Listen, m.Node.State().Node(m.Node.Self()))
+	r.listen = m.Dashboard()
 	return r
+}
+
+// Dashboard returns the ADDRESS:PORT at which clients reach this node's dashboard, or "" if it has none.
+func (m *Monitor) Dashboard() string {
+	return reachableAt(m.Config().Admin.Listen, m.Node.State().Node(m.Node.Self()))
 }
 
 func (m *Monitor) ownSessions() sessionsReport {

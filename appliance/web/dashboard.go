@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"petal/appliance/api"
+	"petal/appliance/people"
 )
 
 // Source is the subset of api.Service that pages read. All roles see the same data. Callers must not modify
@@ -47,7 +48,9 @@ type Config struct {
 	// Current is server.Authenticator.Current, or nil. While it returns an error, pages show only that error
 	// and the node's status.
 	Current func(context.Context) error
-	Log     *slog.Logger
+	// People admits those who log in without a token. Admit must accept its tokens. If it is nil, only tokens log in.
+	People *people.Gate
+	Log    *slog.Logger
 	// Audit records logins, logouts, and forms that are rejected before they reach the API. If it is nil, Log
 	// is used.
 	Audit *slog.Logger
@@ -80,7 +83,7 @@ const (
 // no work while no page is open.
 func New(c Config) http.Handler {
 	c.Audit = cmp.Or(c.Audit, c.Log)
-	d := &dashboard{Config: c, lists: newLists(c.Source), streams: make(chan struct{}, maxStreams)}
+	d := &dashboard{Config: c, logins: logins{people: c.People}, lists: newLists(c.Source), streams: make(chan struct{}, maxStreams)}
 	own := http.NewCrossOriginProtection().Handler(d.routes())
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch path := r.URL.Path; {
@@ -110,6 +113,9 @@ func (d *dashboard) routes() http.Handler {
 	mux.HandleFunc("GET "+root+"login", d.showLogin)
 	mux.HandleFunc("POST "+root+"login", d.logIn)
 	mux.HandleFunc("POST "+root+"logout", d.logOut)
+	if d.People != nil {
+		d.peopleRoutes(mux)
+	}
 	mux.HandleFunc("GET "+root+"live", d.stream)
 	mux.Handle("GET "+root+"history.json", d.loggedIn(serveHistory))
 	mux.Handle("GET "+root, d.page(missingPage))

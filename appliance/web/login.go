@@ -15,10 +15,11 @@ import (
 	"golang.org/x/time/rate"
 
 	"petal/appliance/api"
+	"petal/appliance/people"
 )
 
-// These are the limits on logins. A login expires after loginIdle without a request. If a token has more than
-// loginsOfToken logins on a node, the least recently used one ends. Each login may send a burst of
+// These are the limits on logins. A login expires after loginIdle without a request. If a token or a person has more
+// than loginsOfToken logins on a node, the least recently used one ends. Each login may send a burst of
 // requestsAtOnce requests, and then requestsASecond each second.
 const (
 	loginIdle       = 12 * time.Hour
@@ -30,10 +31,11 @@ const (
 // cookieName has the prefix that makes browsers restrict the cookie to this host and to TLS.
 const cookieName = "__Host-petal"
 
-// login is a browser session that has presented a token. The browser stores only a random key, which is
-// useless for the API and on other nodes.
+// login is a browser session. Its token is the one that the visitor has presented, or one from package people. The
+// browser stores only a random key, which is useless for the API and on other nodes.
 type login struct {
 	token    string
+	who      string // api.Caller.Name
 	requests *rate.Limiter
 
 	// logins.mu guards the fields below.
@@ -43,12 +45,14 @@ type login struct {
 
 // logins holds this node's logins in memory. The zero value is empty.
 type logins struct {
+	people *people.Gate // is told when a login ends; may be nil
+
 	mu  sync.Mutex
 	all map[string]*login // by the cookie's value
 }
 
-// add creates a login and returns the value of its cookie.
-func (l *logins) add(token string) string {
+// add creates a login, with an outcome or nil for its first page, and returns the value of its cookie.
+func (l *logins) add(token, who string, result *outcome) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.all == nil {
@@ -58,18 +62,18 @@ func (l *logins) add(token string) string {
 	for key, x := range l.all {
 		switch {
 		case time.Since(x.used) > loginIdle:
-			delete(l.all, key)
-		case x.token == token:
+			l.end(key)
+		case x.who == who:
 			if same++; oldest == "" || x.used.Before(l.all[oldest].used) {
 				oldest = key
 			}
 		}
 	}
 	if same >= loginsOfToken {
-		delete(l.all, oldest)
+		l.end(oldest)
 	}
 	key := rand.Text()
-	l.all[key] = &login{token: token, requests: rate.NewLimiter(requestsASecond, requestsAtOnce), used: time.Now()}
+	l.all[key] = &login{token: token, who: who, result: result, requests: rate.NewLimiter(requestsASecond, requestsAtOnce), used: time.Now()}
 	return key
 }
 
@@ -77,7 +81,7 @@ func (l *logins) add(token string) string {
 func (l *logins) of(r *http.Request) *login {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	x := l.all[cookieOf(r)]
+	x := l.all[cookieOf(r, cookieName)]
 	if x == nil || time.Since(x.used) > loginIdle {
 		return nil
 	}
@@ -88,7 +92,15 @@ func (l *logins) of(r *http.Request) *login {
 func (l *logins) remove(r *http.Request) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.all, cookieOf(r))
+	l.end(cookieOf(r, cookieName))
+}
+
+// end deletes a login, if it exists. The caller holds l.mu.
+func (l *logins) end(key string) {
+	if x := l.all[key]; x != nil && l.people != nil {
+		l.people.End(x.token)
+	}
+	delete(l.all, key)
 }
 
 // swapOutcome stores an outcome, or nil, for the login's next page, and returns the previous one.
@@ -99,15 +111,16 @@ func (l *logins) swapOutcome(x *login, result *outcome) *outcome {
 	return result
 }
 
-func cookieOf(r *http.Request) string {
-	if c, err := r.Cookie(cookieName); err == nil {
+func cookieOf(r *http.Request, name string) string {
+	if c, err := r.Cookie(name); err == nil {
 		return c.Value
 	}
 	return ""
 }
 
-func setCookie(w http.ResponseWriter, value string, maxAge int) {
-	http.SetCookie(w, &http.Cookie{Name: cookieName, Value: value, Path: "/", MaxAge: maxAge, Secure: true, HttpOnly: true, SameSite: http.SameSiteLaxMode})
+// setCookie uses SameSite=Lax, because a stricter cookie would not be sent when the OpenID provider returns the browser.
+func setCookie(w http.ResponseWriter, name, value string, maxAge int) {
+	http.SetCookie(w, &http.Cookie{Name: name, Value: value, Path: "/", MaxAge: maxAge, Secure: true, HttpOnly: true, SameSite: http.SameSiteLaxMode})
 }
 
 var errLoggedOut = errors.New("not logged in")
@@ -146,7 +159,7 @@ func (d *dashboard) loggedIn(f func(*view)) http.Handler {
 	})
 }
 
-// ifCurrent calls f, unless the node cannot verify that the token is still valid. In that case the page shows
+// ifCurrent calls f, unless the node cannot verify that the login is still valid. In that case the page shows
 // only the error and the node's status.
 func (v *view) ifCurrent(f func(*view)) {
 	if v.d.Current != nil {
@@ -173,13 +186,36 @@ func tooMany(w http.ResponseWriter, why string) {
 	http.Error(w, why+"; wait a moment", http.StatusTooManyRequests)
 }
 
+// loginForm is the data of the templates "login" and "welcome".
 type loginForm struct {
-	Next    string
-	Refusal *api.Error
+	Next     string
+	Name     string // as the visitor has typed it
+	Link     string // a login link that can be tried again
+	Provider string // host name of the OpenID provider
+	Refusal  *api.Error
 }
 
 func (d *dashboard) showLogin(w http.ResponseWriter, r *http.Request) {
-	d.render(w, http.StatusOK, "login", "bare", frame{page: page{Title: "Log in", Data: loginForm{Next: nextOf(r.FormValue("next"))}}})
+	d.renderLogin(w, http.StatusOK, loginForm{Next: nextOf(r.FormValue("next"))})
+}
+
+func (d *dashboard) refuseLogin(w http.ResponseWriter, form loginForm, err error) {
+	form.Refusal = asError(err)
+	d.renderLogin(w, statusOfLogin(form.Refusal), form)
+}
+
+func statusOfLogin(refusal *api.Error) int {
+	if refusal.Kind == api.Unavailable {
+		return http.StatusTooManyRequests
+	}
+	return http.StatusForbidden
+}
+
+func (d *dashboard) renderLogin(w http.ResponseWriter, status int, form loginForm) {
+	if d.People != nil {
+		form.Provider = d.People.Provider()
+	}
+	d.render(w, status, "login", "bare", frame{page: page{Title: "Log in", Data: form}})
 }
 
 // ownPage matches the URLs that a login may redirect to.
@@ -195,23 +231,46 @@ func nextOf(next string) string {
 }
 
 func (d *dashboard) logIn(w http.ResponseWriter, r *http.Request) {
-	token, next := strings.TrimSpace(r.PostFormValue("token")), nextOf(r.PostFormValue("next"))
+	token, form := strings.TrimSpace(r.PostFormValue("token")), loginForm{Next: nextOf(r.PostFormValue("next"))}
+	var err error
+	password := r.PostFormValue("password")
+	if _, notToken := api.ParseAccessToken(password); notToken == nil { // a password manager has filled a token into the wrong field
+		token = strings.TrimSpace(password)
+	} else if r.PostForm.Has("password") && d.People != nil {
+		form.Name = api.Excerpt(r.PostFormValue("username"), maxNext)
+		token, err = d.People.LogIn(r.Context(), addressOf(r), form.Name, password)
+	}
+	if err == nil {
+		err = d.begin(w, r, token, nil)
+	}
+	if err != nil {
+		d.refuseLogin(w, form, err)
+		return
+	}
+	redirectToOwn(w, r, form.Next)
+}
+
+// begin logs the browser in with a token, in place of any login that it has. The attributes are added to the audit record.
+func (d *dashboard) begin(w http.ResponseWriter, r *http.Request, token string, result *outcome, attrs ...any) error {
 	who, err := d.Admit(r, token)
 	if err == nil && who.Narrow() { // pages read the whole cluster from the Source, not through the API
 		err = &api.Error{Kind: api.Forbidden, Message: "the dashboard shows the whole cluster, but " + who.Name + " is limited to a part of it",
 			Advice: "use the petal command, or a token that has neither a prefix nor the role replica"}
 	}
 	if err != nil {
-		refusal, status := asError(err), http.StatusForbidden
-		if refusal.Kind == api.Unavailable {
-			status = http.StatusTooManyRequests
+		if d.People != nil {
+			d.People.End(token)
 		}
-		d.render(w, status, "login", "bare", frame{page: page{Title: "Log in", Data: loginForm{next, refusal}}})
-		return
+		return err
 	}
 	d.logins.remove(r)
-	setCookie(w, d.logins.add(strings.Clone(token)), 0)
-	d.Audit.Info("logged in at the dashboard", "who", who.Name, "role", who.Role, "from", r.RemoteAddr)
+	setCookie(w, cookieName, d.logins.add(strings.Clone(token), who.Name, result), 0)
+	d.Audit.Info("logged in at the dashboard", append([]any{"who", who.Name, "role", who.Role, "from", r.RemoteAddr}, attrs...)...)
+	return nil
+}
+
+// redirectToOwn redirects to next if that is a page of the dashboard, and otherwise to the overview.
+func redirectToOwn(w http.ResponseWriter, r *http.Request, next string) {
 	if !ownPage.MatchString(next) {
 		next = root
 	}
@@ -223,7 +282,7 @@ func (d *dashboard) logOut(w http.ResponseWriter, r *http.Request) {
 		d.Audit.Info("logged out of the dashboard", "who", who.Name, "from", r.RemoteAddr)
 	}
 	d.logins.remove(r)
-	setCookie(w, "", -1)
+	setCookie(w, cookieName, "", -1)
 	http.Redirect(w, r, root+"login", http.StatusSeeOther)
 }
 

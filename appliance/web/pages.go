@@ -21,6 +21,7 @@ func (v *view) picture(picked subject) picture {
 func overviewPage(v *view) page {
 	p := v.picture(subject{})
 	var data struct {
+		FirstSteps  *firstSteps
 		Ring        ring
 		Up, Nodes   int
 		Healthy     int
@@ -38,6 +39,7 @@ func overviewPage(v *view) page {
 	space, _ := v.d.lists.space.peek() // the page Space reports an error
 	data.Provision = space.Provision
 	st := read(v, &v.d.lists.status)
+	data.FirstSteps = firstStepsOf(v)
 	data.Healthy = st.Disks - len(st.Unhealthy)
 	for _, n := range p.nodes {
 		if !stateOf(n).Away {

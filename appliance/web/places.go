@@ -51,6 +51,10 @@ func places() []place {
 
 		{path: "events", group: "Administration", label: "Events", fill: eventsPage},
 		{path: "audit", group: "Administration", label: "Audit", fill: auditPage, role: api.Admin},
+		{path: "notifications", group: "Administration", label: "Notifications", fill: notificationsPage},
+		{path: "users", group: "Administration", label: "Users", fill: usersPage, role: api.Admin},
+		{path: "first-user", under: "Users", fill: firstUserPage, role: api.Admin},
+		{path: "account", group: "Administration", label: "Your account", fill: accountPage},
 		{path: "tokens", group: "Administration", label: "Access tokens", fill: tokensPage},
 	}
 }
