@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"math"
 	"slices"
 	"testing"
 
@@ -23,7 +24,7 @@ func (d *demo) silentAt(node int) (names []string) {
 }
 
 // TestActivity checks that a node without hosts reports the load and sessions of the other nodes, and reports
-// a node's failure before the cluster has declared it down.
+// a node's failure before the cluster has declared it down. It also checks the history and the audit of all nodes.
 func TestActivity(t *testing.T) {
 	const host = "iqn.2026-11.test:watched"
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--set", longLeases, "--unsupervised")
@@ -46,6 +47,25 @@ func TestActivity(t *testing.T) {
 		t.Errorf("%+v", sessions)
 	}
 	l.finish()
+	d.well("disk", "rename", "demo", "renamed")
+	if _, err := d.clientOf(2).CreateDisk(t.Context(), api.NewDisk{Name: "audited", Size: 1 << 20}); err != nil {
+		t.Fatal(err)
+	}
+	records := d.client().Records()
+	writes := func(q api.HistoryQuery) (commands float64) {
+		h, err := records.History(t.Context(), q)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, p := range h.Points {
+			commands += p.Write.IOPS * p.Seconds
+		}
+		return math.Round(commands)
+	}
+	eventually(t, healLimit, "the history of the disk has the writes of n2 and n3", func() bool {
+		n2, n3 := writes(api.HistoryQuery{Node: "n2"}), writes(api.HistoryQuery{Node: "n3", Range: "day"})
+		return n2 > 0 && n3 > 0 && writes(api.HistoryQuery{Disk: "renamed", Range: "year"}) == n2+n3 && writes(api.HistoryQuery{}) == n2+n3
+	})
 
 	eventually(t, healLimit, "n1 hears all", func() bool { return len(d.silentAt(1)) == 0 })
 	d.play("kill", 3)
@@ -54,5 +74,13 @@ func TestActivity(t *testing.T) {
 		a, _ = d.client().Activity(t.Context())
 		return len(a.Nodes) == 2 && slices.Equal(a.Silent, []string{"n3"})
 	})
+	h, err := records.History(t.Context(), api.HistoryQuery{Disk: "renamed"})
+	if err != nil || !slices.Equal(h.Silent, []string{"n3"}) || len(h.Points) == 0 || !slices.Contains(h.Points[len(h.Points)-1].Missing, "n3") {
+		t.Errorf("the history without n3: %+v, %v", h, err)
+	}
+	audit, err := records.Audit(t.Context(), api.AuditQuery{Search: "create audited", Kind: api.AuditChange})
+	if err != nil || !slices.Equal(audit.Silent, []string{"n3"}) || len(audit.Records) != 1 || audit.Records[0].Node != "n2" {
+		t.Errorf("the audit without n3: %+v, %v", audit, err)
+	}
 	d.play("kill", 1, 2) // in a clean shutdown they would wait for each other
 }

@@ -33,6 +33,8 @@ type cluster struct {
 		Jobs         api.Jobs
 		Moves        api.Moves
 		Space        api.Space
+		History      api.History
+		Audit        api.Audit
 		Disks        []api.Disk
 		Snapshots    []api.Snapshot
 		Replications []api.Replication
