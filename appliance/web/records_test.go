@@ -42,7 +42,7 @@ func TestAuditPage(t *testing.T) {
 	if err != nil || len(rows) != 3 || rows[1][2] != "'=token al" || rows[2][4] != "name==data" {
 		t.Errorf("%q, %v", rows, err)
 	}
-	s.expect(s.get("/ui/audit?until=yesterday"), 400, "is not a time")
+	s.expect(s.get("/ui/audit?until=yesterday"), 422, "is not a time")
 }
 
 func TestHistoryShowsWhatIsMissing(t *testing.T) {
