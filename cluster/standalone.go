@@ -190,9 +190,15 @@ func openUnused(ctx context.Context, opt *Options) (*standalone, error) {
 	if err != nil {
 		return nil, err
 	}
-	if a.group != nil && len(a.group.State().Access())+len(a.group.State().InitiatorGroups()) > 0 {
+	if a.group != nil && hasSettings(a.group.State()) {
 		a.close()
 		return nil, inUse
 	}
 	return a, nil
+}
+
+// hasSettings reports whether an administrator has stored something in a state that has no disks.
+func hasSettings(s *meta.State) bool {
+	people := meta.PeopleOf(s)
+	return len(s.Access())+len(s.InitiatorGroups())+len(people.Users())+len(meta.Destinations(s)) > 0 || people.OpenID != nil
 }

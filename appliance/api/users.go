@@ -62,16 +62,16 @@ type OIDCProvider struct {
 
 // OIDCChange configures the OpenID Connect provider. An absent field stays as it is, and an empty list clears it.
 type OIDCChange struct {
-	Issuer         string   `json:"issuer,omitempty" doc:"the provider's HTTPS address, without /.well-known/openid-configuration"`
-	ClientID       string   `json:"client_id,omitempty" doc:"the name of petal at the provider"`
-	ClientSecret   string   `json:"client_secret,omitempty" doc:"must be given again if the issuer or the CA changes"`
-	Public         bool     `json:"public,omitempty" doc:"the client has no secret; deletes a stored one"`
-	AdminGroups    []string `json:"admin_groups,omitzero" doc:"members of these groups get the role admin"`
-	OperatorGroups []string `json:"operator_groups,omitzero" doc:"members of these groups get the role operator"`
-	ViewerGroups   []string `json:"viewer_groups,omitzero" doc:"members of these groups get the role viewer"`
-	GroupsClaim    string   `json:"groups_claim,omitempty" doc:"the claim that lists a person's groups, such as roles or realm_access.roles; default: groups"`
-	Scopes         []string `json:"scopes,omitzero" doc:"the scopes to request besides openid; default: profile, email, and groups if the provider offers it"`
-	CA             []string `json:"ca,omitzero" doc:"the lines of the certificates in PEM that verify the provider; default: those of the system"`
+	Issuer         string    `json:"issuer,omitempty" doc:"the provider's HTTPS address, without /.well-known/openid-configuration"`
+	ClientID       string    `json:"client_id,omitempty" doc:"the name of petal at the provider"`
+	ClientSecret   string    `json:"client_secret,omitempty" doc:"must be given again if the issuer or the CA changes"`
+	Public         bool      `json:"public,omitempty" doc:"the client has no secret; deletes a stored one"`
+	AdminGroups    *[]string `json:"admin_groups,omitempty" doc:"members of these groups get the role admin"`
+	OperatorGroups *[]string `json:"operator_groups,omitempty" doc:"members of these groups get the role operator"`
+	ViewerGroups   *[]string `json:"viewer_groups,omitempty" doc:"members of these groups get the role viewer"`
+	GroupsClaim    string    `json:"groups_claim,omitempty" doc:"the claim that lists a person's groups, such as roles or realm_access.roles; default: groups"`
+	Scopes         *[]string `json:"scopes,omitempty" doc:"the scopes to request besides openid; default: profile, email, and groups if the provider offers it"`
+	CA             []string  `json:"ca,omitzero" doc:"the lines of the certificates in PEM that verify the provider; default: those of the system"`
 }
 
 // Users is the client for users and login links.

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -43,11 +44,11 @@ a list or the CA. If the issuer or the CA changes, give the client secret again.
 }
 
 func runOIDCSet(c *call) (err error) {
-	list := func(flag string) []string { // a group's name may contain spaces
+	list := func(flag string) *[]string { // a group's name may contain spaces
 		if !c.IsSet(flag) {
 			return nil
 		}
-		return append([]string{}, c.StringSlice(flag)...)
+		return new(slices.DeleteFunc(append([]string{}, c.StringSlice(flag)...), func(entry string) bool { return entry == "" }))
 	}
 	change := api.OIDCChange{Issuer: c.String("issuer"), ClientID: c.String("client-id"), Public: c.Bool("public"), GroupsClaim: c.String("groups-claim"),
 		AdminGroups: list("admin-groups"), OperatorGroups: list("operator-groups"), ViewerGroups: list("viewer-groups"), Scopes: list("scopes")}

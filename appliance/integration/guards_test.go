@@ -37,6 +37,8 @@ func TestGuards(t *testing.T) {
 	g.forgeReplicas(rounds)
 	g.endBackups()
 	g.changeAccess()
+	g.changePeople()
+	g.redirectAlerts()
 	g.changeDisks()
 	g.giveUpNode()
 	g.removeHardware()
@@ -54,6 +56,7 @@ func TestGuards(t *testing.T) {
 var socketRoutes = map[string]string{
 	"POST /v1/nodes/{name}/ended": "only a supervisor on the node can know that a process has exited",
 	"PUT /v1/debug/cut":           "it partitions a node, for experiments",
+	"POST /v1/login-links":        "it is the way back in for root on a node",
 	"POST /v1/cluster/revoke":     "it is the administrator's answer to a stolen token",
 }
 

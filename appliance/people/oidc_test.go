@@ -20,7 +20,7 @@ type claims = map[string]any
 func withProvider(t *testing.T) (*testNode, *providertest.Provider) {
 	n, p := newNode(t), providertest.Start(t)
 	n.setProvider(api.OIDCChange{Issuer: p.URL, ClientID: providertest.ClientID, ClientSecret: providertest.ClientSecret, CA: p.CA(),
-		AdminGroups: []string{"Storage Admins"}, ViewerGroups: []string{"staff"}})
+		AdminGroups: &[]string{"Storage Admins"}, ViewerGroups: &[]string{"staff"}})
 	return n, p
 }
 
@@ -131,11 +131,11 @@ func TestProviderLoginsFollowTheState(t *testing.T) {
 	b := providertest.Behaviour{Claims: claims{"realm_access": claims{"roles": []string{"staff", "Storage Admins"}}}}
 	token, _ := n.finish(n.visit(p, b))
 	n.is(token, "oidc visitor, admin")
-	n.setProvider(api.OIDCChange{AdminGroups: []string{}})
+	n.setProvider(api.OIDCChange{AdminGroups: &[]string{}})
 	n.is(token, "oidc visitor, viewer")
-	n.setProvider(api.OIDCChange{ViewerGroups: []string{"others"}})
+	n.setProvider(api.OIDCChange{ViewerGroups: &[]string{"others"}})
 	n.is(token, ended)
-	n.setProvider(api.OIDCChange{ViewerGroups: []string{"staff"}, ClientID: "other"})
+	n.setProvider(api.OIDCChange{ViewerGroups: &[]string{"staff"}, ClientID: "other"})
 	n.is(token, ended)
 
 	n.setProvider(api.OIDCChange{ClientID: providertest.ClientID, ClientSecret: "hush"})
@@ -151,7 +151,7 @@ func TestProviderSettings(t *testing.T) {
 		"the client secret is missing":  {Issuer: p.URL + "/other"},
 		"does not send a stored secret": {CA: []string{}},
 		"not an HTTPS address":          {Issuer: strings.Replace(p.URL, "https", "http", 1), Public: true},
-		"nobody could log in":           {AdminGroups: []string{""}, ViewerGroups: []string{}},
+		"nobody could log in":           {AdminGroups: &[]string{""}, ViewerGroups: &[]string{}},
 		"no certificate in PEM":         {CA: []string{"x"}, Public: true},
 	} {
 		_, err := n.changedProvider(c)

@@ -51,7 +51,7 @@ func ChangedProvider(old meta.OpenID, c api.OIDCChange, encrypt func(secret []by
 	x.AdminGroups, x.OperatorGroups = changedList(old.AdminGroups, c.AdminGroups), changedList(old.OperatorGroups, c.OperatorGroups)
 	x.ViewerGroups, x.Scopes = changedList(old.ViewerGroups, c.ViewerGroups), strings.Fields(strings.Join(changedList(old.Scopes, c.Scopes), " "))
 	if c.CA != nil {
-		x.CA = []byte(strings.Join(changedList(nil, c.CA), "\n"))
+		x.CA = []byte(strings.Join(changedList(nil, &c.CA), "\n"))
 	}
 	secret := strings.TrimSpace(c.ClientSecret)
 	switch u, err := url.Parse(x.Issuer); {
@@ -81,11 +81,11 @@ func ChangedProvider(old meta.OpenID, c api.OIDCChange, encrypt func(secret []by
 }
 
 // changedList returns old if the change is absent, and otherwise the entries of the change that are not blank.
-func changedList(old, change []string) (out []string) {
+func changedList(old []string, change *[]string) (out []string) {
 	if change == nil {
 		return old
 	}
-	for _, entry := range change {
+	for _, entry := range *change {
 		if entry = strings.TrimSpace(entry); entry != "" {
 			out = append(out, entry)
 		}
