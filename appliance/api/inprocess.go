@@ -42,3 +42,9 @@ type bufferedResponse struct {
 
 func (w *bufferedResponse) Header() http.Header    { return w.header }
 func (w *bufferedResponse) WriteHeader(status int) { w.status = status }
+
+// Call sends a request that the caller has derived from the description of the API. The path includes the query. body
+// is sent as JSON, and the response is decoded into answer; either may be nil. Prefer the methods of Client.
+func Call(ctx context.Context, c *Client, method, path string, body, answer any) error {
+	return c.call(ctx, method, path, body, answer)
+}

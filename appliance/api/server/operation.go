@@ -65,6 +65,9 @@ func register[I, O any](f func(context.Context, *I, *[]string) (*O, error)) hand
 			hasBody: hasBody, secret: protocol.HasSecrets(input), grants: protocol.HasSecrets(reflect.TypeFor[O]()),
 			transfer: uploads || downloads, audited: method != http.MethodGet || route.role != api.Viewer || downloads}
 		r.operations = append(r.operations, rules)
+		if r.API == nil { // the caller wants only the description
+			return
+		}
 		op := huma.Operation{Method: method, Path: path, OperationID: strings.ReplaceAll(route.summary, " ", "-"), Summary: route.summary,
 			MaxBodyBytes: maxBody, BodyReadTimeout: -1, Middlewares: huma.Middlewares{rules.serve}} // serve reads the body before huma does
 		if route.role == onSocket {

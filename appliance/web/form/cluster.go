@@ -1,0 +1,111 @@
+package form
+
+import (
+	"cmp"
+	"strings"
+
+	"petal/appliance/api"
+	"petal/cluster/phrase"
+)
+
+var clusterRows = []row{
+	{name: "doctor", route: "POST /v1/doctor", label: "Check the machines and the network", button: "Run the checks", command: "petal doctor", next: "nodes",
+		about: "All nodes examine their machines, their drives and the network between them. This takes a few seconds, and hosts keep working.",
+		report: reporting(func(_ *Form, x api.Checkup, r *Result) {
+			r.Done, r.Findings = "The checks have "+phrase.Count(len(x.Findings), "finding")+".", x.Findings
+			r.Facts = []Fact{{Label: "Checked", Text: strings.Join(x.Checked, ", ")}}
+		})},
+	{name: "test-notifications", route: "POST /v1/notify/test", label: "Send a test notification", button: "Send", command: "petal notify test",
+		about: "The node that serves this page sends a test message to each receiver.", done: "The test is complete.",
+		report: reporting(func(_ *Form, all []api.Notified, r *Result) {
+			for _, x := range all {
+				r.Facts = append(r.Facts, Fact{Label: x.Receiver, Text: cmp.Or(x.Error, "accepted the message")})
+				if x.Error != "" {
+					r.Warnings = append(r.Warnings, "The "+x.Receiver+" receiver did not get the message.")
+				}
+			}
+		})},
+	{name: "scrub-now", route: "POST /v1/scrub", label: "Scrub now", command: "petal scrub now", done: "The scrub has begun.", next: "jobs",
+		about: "A scrub reads and verifies all stored data, and repairs damaged copies from the others. Hosts keep working."},
+	{name: "change-scrub", route: "PATCH /v1/scrub", label: "Change the scrub", button: "Save", command: "petal scrub set", next: "jobs",
+		fields: []field{{key: "every_seconds", label: "Scrub all data every", zero: "off", help: "Such as 14d. If empty, scrubs run only on request."},
+			{key: "rate", label: "Rate for each brick", required: true, help: "Such as 64 MiB/s."},
+			{key: "between", label: "Hours", required: true, help: "In UTC, such as 22:00-06:00, or always."}},
+		done: "The settings of the scrub were changed."},
+	{name: "rebalance-now", route: "POST /v1/rebalance", label: "Rebalance now", command: "petal cluster rebalance now", next: "jobs",
+		about: "Data moves until each disk is spread evenly over the nodes. Hosts keep working.", done: "The rebalance has begun."},
+	{name: "set-rebalance", route: "PUT /v1/rebalance", label: "Turn automatic rebalancing on or off", button: "Save", command: "petal cluster rebalance {on}",
+		about:  "While it is off, data moves only to replace missing copies or to drain a node.",
+		fields: []field{{key: "on", label: "Automatic rebalancing", kind: yesNo, spelling: [2]string{"off", "on"}, required: true}},
+		current: func(f *Form) any {
+			moves, err := f.client.Moves(f.ctx)
+			f.note(err)
+			return tree{"on": moves.Rebalance}
+		}, done: "Automatic rebalancing is {on}.", next: "jobs"},
+	{name: "change-cluster", route: "PATCH /v1/cluster", label: "Change the time scale", button: "Save", command: "petal cluster set", next: "nodes",
+		about: "The time scale multiplies the cluster's leases and timeouts. Raise it if slow machines lose their leases; a failover then takes longer.\n" +
+			"A host that loses a path must wait 5 seconds times the scale before it retries on another. Raise the hosts' timeouts before you raise the scale.",
+		fields:  []field{{key: "time_scale", label: "Time scale", required: true, help: "From 0.1 to 100."}},
+		current: clusterSettings, done: "The time scale is changing to {time_scale}."},
+	{name: "require-encryption", route: "PATCH /v1/cluster", label: "Require encrypted bricks", button: "Save", command: "petal cluster set", next: "nodes",
+		about:   "New disks then use only encrypted bricks. A brick that is not encrypted keeps its data until you drain or replace it.",
+		fields:  []field{{key: "encrypted", label: "Encryption is required", spelling: [2]string{"false", "true"}}},
+		current: clusterSettings, done: "The requirement of encryption was changed."},
+	{name: "accept-loss", route: "POST /v1/loss", label: "Give up lost nodes and drives", button: "Give up the data", when: never,
+		command: "petal cluster accept-loss {nodes} [--yes]", confirm: "lose data", fixed: map[string]string{"dry_run": ""},
+		about: "The cluster waits for a node that is down, or a drive that has failed, if it may have the only good copy of some data. " +
+			"This ends the wait, and cannot be undone. Hosts get an I/O error when they read a lost block.",
+		fields:  []field{{key: "nodes", label: "Nodes", required: true, help: "Of a node that is up, only the failed bricks are given up."}},
+		explain: explainLoss, done: "The data on {nodes} was given up.", report: reporting(func(_ *Form, x api.AcceptedLoss, r *Result) {
+			r.Done, r.Warnings = "Given up: "+cmp.Or(phrase.And(x.GivenUp), "nothing")+".", append(r.Warnings, x.Losses...)
+		})},
+	{name: "force-link", route: "POST /v1/links/{name}/force", label: "Use an outdated copy", title: "Use an outdated copy of {link}",
+		command: "petal link force {link} --accept-loss", confirm: "{link}", fixed: map[string]string{"accept_loss": "yes"},
+		about: "All writes that the chosen node has missed are lost, and the other copies are replaced if they ever return. " +
+			"If at all possible, start the nodes that have a current copy instead.",
+		fields: []field{{key: "node", label: "Use the copy on", pick: "node"}}, done: "Link {link} now uses the copy on {node}."},
+}
+
+func clusterSettings(f *Form) any {
+	st, err := f.client.Status(f.ctx)
+	f.note(err)
+	return api.ClusterChange{TimeScale: cmp.Or(st.Cluster.TimeScale, &api.TimeScale{}).Scale, Encrypted: &st.Cluster.Encrypted}
+}
+
+// explainLoss shows what would be lost, and selects the nodes that the cluster is waiting for.
+func explainLoss(f *Form) {
+	if f.posted != nil {
+		return
+	}
+	plan, err := f.client.AcceptLoss(f.ctx, api.AcceptLoss{Nodes: f.values["nodes"], DryRun: true})
+	f.note(err)
+	if f.values["nodes"] = plan.Nodes; err == nil && len(plan.Nodes) == 0 {
+		f.About = append(f.About, "The cluster is not waiting for data on any node or drive.")
+	}
+	for _, loss := range plan.Losses {
+		f.About = append(f.About, "Lost: "+loss+".")
+	}
+}
+
+var (
+	quotaField   = field{key: "quota", label: "Quota", zero: "none", help: "Limits the sum of the sizes of the disks with the prefix, or of the token's replicas."}
+	keepForField = field{key: "keep_for_seconds", label: "Role replica: keep released snapshots for", rare: true,
+		help: "How long a snapshot stays after the sender no longer wants it. A new token has 7d."}
+	followField = field{key: "follow_rules", label: "Role replica: the sender may change access rules", kind: yesNo, rare: true}
+)
+
+var accessRows = []row{
+	{name: "create-token", route: "POST /v1/access", label: "Create an access token", button: "Create", command: "petal access create {name}", next: "tokens",
+		about: "A token lets a program use the API, or the command petal from another machine.",
+		fields: []field{nameField,
+			{key: "role", label: "Role", help: "A viewer reads. An operator manages disks, targets and snapshots. An admin also manages nodes and access. " +
+				"replica is for another cluster that replicates to this one."},
+			{key: "seconds", label: "Expires after", flag: "expires", help: "Such as 90d. If empty, it never expires."},
+			{key: "prefix", label: "Prefix", rare: true, help: "The token may use only the disks and targets whose names begin with this text."},
+			rarely(quotaField), keepForField, followField},
+		done: "Token {name} was created. Copy it now: it is not shown again."},
+	{name: "change-token", route: "PATCH /v1/access/{name}", label: "Limits", title: "Change the limits of {token}", button: "Save", primary: true,
+		command: "petal access set {token}", fields: []field{quotaField, keepForField, followField}, done: "The limits of token {token} were changed."},
+	{name: "remove-token", route: "DELETE /v1/access/{name}", label: "Revoke", title: "Revoke {token}", primary: true, command: "petal access remove {token}",
+		confirm: "{token}", about: "All logins and transfers that use the token end.", done: "Token {token} was revoked."},
+}

@@ -1,0 +1,78 @@
+package form
+
+var replicationRows = []row{
+	{name: "set-replication", route: "PUT /v1/replications", label: "Replicate", title: "Replicate disks to another cluster", button: "Save",
+		command: "petal replicate set {disks}", identity: []string{"disks"},
+		about: "The other cluster receives snapshots of these disks, all of the same moment, and can take over if this cluster is lost.",
+		fields: []field{disksField,
+			{key: "to", label: "Nodes of the other cluster", help: "The addresses of their dashboards, such as 198.51.100.7:3261, separated by commas."},
+			{key: "token", label: "Token of the other cluster", flag: "to-token-file", optional: true,
+				help: "Create it there, with the role replica. If empty, an existing replication keeps its token."},
+			{key: "every_seconds", label: "Send a new snapshot every", initial: "1h",
+				help: "Such as 15m or 1d. If empty, the snapshots that you or a schedule take are sent."},
+			{key: "keep", label: "Snapshots that the other cluster keeps", initial: "7"},
+			{key: "names", label: "Names of the replicas", flag: "as", rare: true, help: "One for each disk. If empty, they have the names of the disks."},
+			{key: "scheme", label: "Scheme of new replicas", rare: true}},
+		done: "The replication of {disks} was saved.", next: "replication"},
+	{name: "replicate-now", route: "POST /v1/replications/{name}/now", label: "Replicate now", title: "Replicate {disk} now", when: never,
+		command: "petal replicate now {disk}", about: "The cluster takes a snapshot, and sends it in the background.",
+		done: "A new snapshot of {disk} is being sent.", next: "replication"},
+	{name: "delete-replication", route: "DELETE /v1/replications/{name}", label: "Stop replicating", title: "Stop replicating {disk}", when: never,
+		command: "petal replicate delete {disk}", confirm: "{disk}",
+		about: "This also ends the replication of the disks that are replicated together with it. The replicas remain.",
+		done:  "The replication of {disk} has ended.", next: "replication"},
+	{name: "take-over", route: "POST /v1/takeover", label: "Take over", title: "Take over replicas", when: "replica",
+		command: "petal replicate takeover {disks}", confirm: "yes",
+		about: "The replicas become ordinary disks, with the contents of their latest common snapshot. The other cluster can no longer update them.",
+		fields: []field{disksField,
+			{key: "initiators", label: "Hosts that may use them", flag: "to", help: hostsHelp + "If there are none, the access rules of the sources apply."},
+			openField, {key: "no_export", label: "Do not export them yet", rare: true}},
+		done: "Taken over: {disks}."},
+	{name: "yield-disks", route: "POST /v1/yield", label: "Yield", title: "Turn disks into replicas", when: never, command: "petal replicate yield {disks}",
+		confirm: "yes", fields: []field{disksField, forceField},
+		about: "Use this after another cluster has taken over the disks. Hosts lose access to them here. Their present contents are kept as a snapshot.",
+		done:  "These disks are now replicas: {disks}."},
+}
+
+var (
+	credentialsField = field{key: "secret", label: "Credentials for S3", flag: "key-file", help: "As ACCESS-KEY:SECRET-KEY."}
+	recipientsField  = field{key: "recipients", label: "Public keys", flag: "recipient",
+		help: "The backups are encrypted for these keys, which begin with age1. `petal backup keygen FILE` creates one on any computer. " +
+			"Keep its private key outside the cluster: no backup can be restored without it."}
+	authorityField = field{key: "ca", label: "Certificate authorities", kind: lines, flag: "ca-file", file: true, rare: true,
+		help: "In PEM, if the server's certificate is not signed by a public authority."}
+	storeLimitField = field{key: "limit_bytes_per_second", label: "Bandwidth limit", zero: "0", help: "Such as 50 MiB/s. 0 means no limit.", rare: true}
+	whichStoreField = field{key: "store", label: "Store", flag: "to", pick: "store", help: "Needed if the disk is backed up to several stores."}
+)
+
+var backupRows = []row{
+	{name: "add-backup-store", route: "POST /v1/backup-stores", label: "Add a backup store", button: "Check and add",
+		command: "petal backup store add {name} {url}", about: "A store is an S3 bucket, or a directory that all nodes share.",
+		fields: []field{nameField, {key: "url", label: "Bucket or directory", help: "s3://BUCKET/PATH, or an absolute path."},
+			{key: "endpoint", label: "S3 server", help: "Such as https://s3.eu-central-1.amazonaws.com."}, credentialsField, recipientsField,
+			{key: "region", label: "Region", rare: true, help: "If empty, it is taken from the server's name."}, authorityField, storeLimitField},
+		done: "Store {name} was added.", next: "backups", then: []Link{{"Back up disks to it", "do/set-backup-plan?store={name}"}}},
+	{name: "change-backup-store", route: "PATCH /v1/backup-stores/{name}", label: "Change", title: "Change {store}", button: "Check and save", primary: true,
+		command: "petal backup store set {store}", about: "Empty credentials stay as they are. New keys apply to new backups.",
+		fields: []field{credentialsField, recipientsField, authorityField, storeLimitField}, done: "Store {store} was changed."},
+	{name: "remove-backup-store", route: "DELETE /v1/backup-stores/{name}", label: "Remove", title: "Remove {store}",
+		command: "petal backup store remove {store}", confirm: "{store}",
+		about: "The cluster forgets the store and its credentials. The backups in it remain.", done: "Store {store} was removed."},
+	{name: "set-backup-plan", route: "PUT /v1/backup-plans", label: "Back up", title: "Back up disks regularly", button: "Save",
+		command: "petal backup set {disks}", identity: []string{"disks", "store"},
+		about: "The disks are backed up as of the same moment. After the first backup, only their changes are sent.",
+		fields: []field{disksField, {key: "store", label: "Store", flag: "to", pick: "store"},
+			{key: "every_seconds", label: "Every", initial: "1d", help: "Such as 4h or 1d."}, atField, zoneField,
+			{key: "keep_seconds", label: "Keep each backup for", initial: "30d"},
+			{key: "lock", label: "Lock each backup for that time", help: "The bucket then refuses to delete it, whoever asks."}},
+		explain: func(f *Form) { f.Related = []Link{{"Add a backup store", "do/add-backup-store"}} },
+		done:    "The backup plan of {disks} was saved.", next: "backups"},
+	{name: "back-up-now", route: "POST /v1/backup-plans/{name}/now", label: "Back up now", title: "Back up {disk} now", when: never,
+		command: "petal backup now {disk} [--no-wait]", about: "The cluster takes a snapshot, and backs it up in the background.",
+		fields: []field{whichStoreField, {key: "full", label: "Full backup", help: "It depends on no earlier backup."}},
+		done:   "A new snapshot of {disk} is being backed up.", next: "backups"},
+	{name: "delete-backup-plan", route: "DELETE /v1/backup-plans/{name}", label: "Stop the backups", title: "Stop backing up {disk}", when: never,
+		command: "petal backup delete {disk}", confirm: "{disk}", fields: []field{whichStoreField},
+		about: "This also ends the backups of the other disks of its plan. The existing backups remain in the store, and do not expire.",
+		done:  "The backups of {disk} have ended.", next: "backups"},
+}
