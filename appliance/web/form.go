@@ -1,146 +1,242 @@
 package web
 
 import (
-	"context"
 	"fmt"
-	"math"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
+	"sync"
 
+	"petal/appliance/admin"
 	"petal/appliance/api"
-	"petal/appliance/config"
+	"petal/appliance/api/server"
+	"petal/appliance/web/form"
+	"petal/cluster/phrase"
 )
 
-// action builds a form that changes something in the cluster. The form reflects the cluster's current state.
-// The URL names the object to change, and is the same for showing and submitting the form.
-type action func(v *view) (form, error)
+// forms returns all forms. The empty service only tells which operations exist; forms reach the real one through the API.
+var forms = sync.OnceValue(func() *form.Catalog { return form.NewCatalog(server.Operations(new(admin.Service))) })
 
-// form is a page that collects input and confirmation for a change.
-type form struct {
-	title  string
-	role   api.Role // used only for display; the API enforces roles
-	About  []string // what will happen
-	Fields []field
-	// Confirm, if not empty, is the name that the user must type to confirm a destructive change.
-	Confirm string
-	Button  string
-	Back    string // the page that Cancel returns to
-	Refusal *api.Error
-	// do calls the API. It returns a message about the result, and the page to show next.
-	do func(ctx context.Context, c *api.Client, in entries) (done, next string, err error)
+// formLink returns the URL of a form. The pairs are its parameters, as for link.
+func formLink(name string, pairs ...any) string { return link("do/"+name, pairs...) }
+
+// mayUse reports whether a role may use a form. The result is for display only, because the API enforces roles.
+func mayUse(role api.Role, name string) bool {
+	t := forms().Task(name)
+	return t != nil && role.May(t.Role)
 }
-
-// field is a text input, a selection (with Options) or a checkbox (with Check).
-type field struct {
-	Name, Label, Help string
-	Value             string
-	Options           []string // an empty one stands for the default
-	Check, Required   bool
-}
-
-// inPageWords rewrites advice about command-line flags to refer to form fields.
-var inPageWords = strings.NewReplacer("use --force", `tick "`+forceField.Label+`"`, "leave --lun out", "leave the LUN empty")
 
 // outcome is the result of a form, which the next page shows.
 type outcome struct {
 	Done     string
 	Warnings []string
+	Then     []button // suggestions for the next step
 }
 
-func (a action) show(v *view) { v.showForm(a.form(v)) }
-
-func (a action) form(v *view) (form, error) {
-	f, err := a(v)
-	if err == nil && !v.who.Role.May(f.role) {
-		err = &api.Error{Kind: api.Forbidden, Message: fmt.Sprintf("This action needs the role %s, but %s has the role %s.", f.role, v.who.Name, v.who.Role),
-			Advice: "`petal access create NAME --role " + string(f.role) + "` creates a token with that role."}
-	}
-	return f, err
+// formView is the data of the template "form".
+type formView struct {
+	*form.Form
+	Common, Rare []form.Input
+	Refusal      *api.Error
+	Kept         url.Values // while a subject is being chosen: the parameters that the URL already has
+	Cancel       string
+	Preview      string // the URL that returns the commands for the present values
+	Links        []button
+	// Risky is the label of a checkbox that makes a confirmation necessary, if the form needs none otherwise.
+	Risky string
 }
 
-func (v *view) showForm(f form, err error) {
-	p := page{Title: f.title, template: "form", Data: f}
-	switch {
-	case err != nil:
-		p = refused("Not possible", err)
-	case f.Refusal != nil:
-		p.status = f.Refusal.GetStatus()
+// resultView is the data of the template "result".
+type resultView struct {
+	Results []form.Result
+	Links   []button
+	Next    string
+}
+
+// openForm returns the form that the URL names. For a POST request, it has the submitted values.
+func (v *view) openForm() (*form.Form, error) {
+	t := forms().Task(v.r.PathValue("form"))
+	if t == nil {
+		return nil, &api.Error{Kind: api.NotFound, Message: "There is no page " + v.r.URL.Path + "."}
 	}
-	p.static = true
+	if !v.who.Role.May(t.Role) {
+		return nil, &api.Error{Kind: api.Forbidden, Advice: "Ask an admin for that role.",
+			Message: fmt.Sprintf("This action needs the role %s, but %s has the role %s.", t.Role, v.who.Name, v.who.Role)}
+	}
+	if v.r.Method == http.MethodPost && v.r.ParseForm() != nil {
+		return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("The form is damaged, or longer than %s.", size(maxForm)), Advice: "Nothing was changed."}
+	}
+	return t.Open(v.r.Context(), v.client(), v.r.URL.Query(), v.r.PostForm)
+}
+
+// pageAfter returns the URL of the page that follows a form. The parameter back overrides the given path.
+func (v *view) pageAfter(path string) string {
+	if back := v.param("back"); ownPage.MatchString(back) {
+		return back
+	}
+	return root + path
+}
+
+func showForm(v *view) {
+	f, err := v.openForm()
+	v.showForm(f, err)
+}
+
+// showForm shows a form, with the reason why it was refused if err is not nil. If f is nil, it shows only the reason.
+func (v *view) showForm(f *form.Form, err error) {
+	if f == nil {
+		p := refused("Not possible", err)
+		p.static = true
+		v.show(p)
+		return
+	}
+	data := formView{Form: f, Cancel: v.pageAfter(f.Back()), Preview: root + "command/" + f.Task.Name + "?" + v.r.URL.RawQuery, Links: v.buttonsOf(f.Related)}
+	for _, in := range f.Inputs() {
+		if in.Confirms && f.Confirm == "" {
+			data.Risky = in.Label
+		}
+		if in.Rare {
+			data.Rare = append(data.Rare, in)
+		} else {
+			data.Common = append(data.Common, in)
+		}
+	}
+	if f.Choosing {
+		data.Kept = v.queryWith(data.Common[0].Name, "")
+	}
+	for _, problem := range f.Problems {
+		v.note(problem)
+	}
+	p := page{Title: f.Title, template: "form", static: true}
+	if err != nil {
+		data.Refusal = asError(err)
+		p.status = data.Refusal.GetStatus()
+		data.Links = append(data.Links, remedies(v.who.Role, api.Fix{Description: data.Refusal.Advice})...)
+	}
+	p.Data = data
 	v.show(p)
 }
 
-// submit carries out a form. If the change is rejected, it shows the form again with the user's input.
-func (a action) submit(v *view) {
-	f, err := a.form(v)
-	if err == nil && v.r.ParseForm() != nil {
-		err = &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("The form is damaged, or longer than %s.", size(maxForm)), Advice: "Nothing was changed."}
+// submitForm carries out a form. If the change is refused, it shows the form again with the user's input.
+func submitForm(v *view) {
+	f, err := v.openForm()
+	var results []form.Result
+	if err == nil {
+		results, err = f.Submit()
 	}
-	if err != nil {
+	if err != nil { // the API has not seen the request, and so has not recorded it
 		v.auditRefusal(err)
 		v.showForm(f, err)
 		return
 	}
-	in, result, next := entries(v.r.PostForm), &outcome{}, ""
-	reached := false // a change has reached the API, which writes the audit record itself
-	if err = in.confirm(f.Confirm); err == nil {
-		audited := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			reached = reached || r.Method != http.MethodGet
-			v.d.API.ServeHTTP(w, r)
-		})
-		c := api.NewHandlerClient(audited, v.login.token, v.r.RemoteAddr)
-		c.OnWarning = func(text string) { result.Warnings = append(result.Warnings, text) }
-		result.Done, next, err = f.do(v.r.Context(), c, in)
-		v.d.lists.changed()
+	v.d.lists.changed()
+	first := results[0]
+	switch {
+	case len(results) > 1:
+		failed := len(slices.DeleteFunc(slices.Clone(results), func(r form.Result) bool { return r.Err == nil }))
+		for i, r := range results {
+			if r.Err != nil {
+				results[i].Err = asError(r.Err)
+			}
+		}
+		title := fmt.Sprintf("%s: %s done, %s refused", f.Title, phrase.Number(len(results)-failed), phrase.Number(failed))
+		v.show(page{Title: title, template: "result", static: true, Data: resultView{Results: results, Next: v.pageAfter(f.Back())}})
+	case first.Err != nil:
+		v.showForm(f, first.Err)
+	case first.Facts != nil || first.Findings != nil: // shown in this response, so that the node does not keep a secret
+		v.show(page{Title: f.Title, template: "result", static: true, Data: resultView{results, v.buttonsOf(first.Then), v.pageAfter(first.Next)}})
+	default:
+		v.d.logins.swapOutcome(v.login, &outcome{first.Done, first.Warnings, v.buttonsOf(first.Then)})
+		http.Redirect(v.w, v.r, v.pageAfter(first.Next), http.StatusSeeOther)
 	}
+}
+
+// previewCommand answers a form's present values with the equivalent commands. It changes nothing.
+func previewCommand(v *view) {
+	f, err := v.openForm()
 	if err != nil {
-		if !reached {
-			v.auditRefusal(err)
-		}
-		f.Refusal = asError(err)
-		f.Refusal.Advice = inPageWords.Replace(f.Refusal.Advice)
-		for i := range f.Fields {
-			f.Fields[i].Value = api.Excerpt(in.text(f.Fields[i].Name), maxEcho)
-		}
-		v.showForm(f, nil)
+		e := asError(err)
+		http.Error(v.w, e.Message, e.GetStatus())
 		return
 	}
-	v.d.logins.swapOutcome(v.login, result)
-	http.Redirect(v.w, v.r, next, http.StatusSeeOther)
+	v.w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	fmt.Fprint(v.w, strings.Join(f.Commands(), "\n"))
 }
 
-// entries are the submitted values of a form.
-type entries url.Values
-
-func (e entries) text(name string) string { return strings.TrimSpace(url.Values(e).Get(name)) }
-
-func (e entries) ticked(name string) bool { return e.text(name) != "" }
-
-func (e entries) words(name string) []string { return config.Words(e.text(name)) }
-
-// size returns a size in bytes, rounded up to whole blocks.
-func (e entries) size(name string, block int) (uint64, error) {
-	bytes, err := config.ParseSize(strings.ReplaceAll(e.text(name), "\u00a0", " ")) // sizes copied from a page have a non-breaking space
-	if err != nil {
-		return 0, &api.Error{Kind: api.Invalid, Message: "Size: " + err.Error(), Advice: "Write a size such as 100 GiB or 1.5 TB."}
+// buttonsOf returns the links that the login may follow.
+func (v *view) buttonsOf(links []form.Link) (all []button) {
+	for _, l := range links {
+		b := button{Label: l.Label, URL: root + l.Path}
+		if rest, isForm := strings.CutPrefix(l.Path, "do/"); isForm {
+			b.form, _, _ = strings.Cut(rest, "?")
+		}
+		all = append(all, b)
 	}
-	// A number without a unit is surely a mistake, and shrinking a disk to that many bytes would destroy it.
-	if strings.Trim(e.text(name), "0123456789.") == "" {
-		return 0, &api.Error{Kind: api.Invalid, Message: "Size: " + e.text(name) + " has no unit.", Advice: "Write a size such as 100 GiB or 1.5 TB."}
-	}
-	if b := uint64(block); bytes%b != 0 && bytes < math.MaxUint64-b {
-		bytes += b - bytes%b
-	}
-	return bytes, nil
+	return offered(v.who.Role, all)
 }
 
-// confirm returns an error unless the user has typed the given name into the confirmation field. If the name is
-// empty, no confirmation is needed.
-func (e entries) confirm(name string) error {
-	if name == "" || e.text("confirm") == name {
-		return nil
+// tasksPage lists all forms that the login may use.
+func tasksPage(v *view) page {
+	var groups []menuGroup
+	for _, t := range forms().Tasks {
+		if !v.who.Role.May(t.Role) {
+			continue
+		}
+		if len(groups) == 0 || groups[len(groups)-1].Heading != t.Section {
+			groups = append(groups, menuGroup{Heading: t.Section})
+		}
+		last := &groups[len(groups)-1]
+		last.Entries = append(last.Entries, formButton(t.Title(), t.Name))
 	}
-	return &api.Error{Kind: api.Invalid, Message: "Nothing was changed: the name that you typed is not " + name + ".",
-		Advice: "To continue, type the name exactly."}
+	return page{Title: "Tasks", template: "tasks", static: true, Data: groups}
+}
+
+// taskMenu is the data of the template "tasks".
+type taskMenu struct{ Primary, More []button }
+
+// Tasks returns the forms for one object of a noun, such as a disk. object is its description in the API, and decides
+// which forms apply.
+func (f frame) Tasks(noun, name string, object any) (menu taskMenu) {
+	for _, t := range forms().For(noun, object) {
+		switch b := formButton(t.Label, t.Name, noun, name); {
+		case !f.role.May(t.Role):
+		case t.Primary():
+			menu.Primary = append(menu.Primary, b)
+		default:
+			menu.More = append(menu.More, b)
+		}
+	}
+	return menu
+}
+
+// remedy is the data of the template "fix".
+type remedy struct {
+	api.Fix
+	Buttons []button
+}
+
+// Fixes returns the fixes of a condition, with buttons for those that the login can carry out. The others keep their
+// command, as text to copy.
+func (f frame) Fixes(fixes []api.Fix) (all []remedy) {
+	for _, fix := range fixes {
+		r := remedy{fix, remedies(f.role, fix)}
+		if r.Buttons != nil {
+			r.Command = ""
+		}
+		all = append(all, r)
+	}
+	return all
+}
+
+// remedies returns the buttons that carry out a fix, in order. It returns nil unless the role may use them all.
+func remedies(role api.Role, fix api.Fix) (all []button) {
+	for _, s := range forms().Remedy(fix) {
+		address := strings.TrimSuffix(formLink(s.Task.Name)+"?"+s.Query.Encode(), "?")
+		if !role.May(s.Task.Role) || len(address) > maxAddress {
+			return nil
+		}
+		all = append(all, button{Label: s.Title(), URL: address, form: s.Task.Name})
+	}
+	return all
 }

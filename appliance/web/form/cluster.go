@@ -25,9 +25,9 @@ var clusterRows = []row{
 				}
 			}
 		})},
-	{name: "scrub-now", route: "POST /v1/scrub", label: "Scrub now", command: "petal scrub now", done: "The scrub has begun.", next: "jobs",
+	{name: "scrub-now", route: "POST /v1/scrub", label: "Scrub now", command: "petal scrub now", done: "The scrub has begun.", next: "scrub",
 		about: "A scrub reads and verifies all stored data, and repairs damaged copies from the others. Hosts keep working."},
-	{name: "change-scrub", route: "PATCH /v1/scrub", label: "Change the scrub", button: "Save", command: "petal scrub set", next: "jobs",
+	{name: "change-scrub", route: "PATCH /v1/scrub", label: "Change the scrub", button: "Save", command: "petal scrub set", next: "scrub",
 		fields: []field{{key: "every_seconds", label: "Scrub all data every", zero: "off", help: "Such as 14d. If empty, scrubs run only on request."},
 			{key: "rate", label: "Rate for each brick", required: true, help: "Such as 64 MiB/s."},
 			{key: "between", label: "Hours", required: true, help: "In UTC, such as 22:00-06:00, or always."}},
@@ -41,13 +41,13 @@ var clusterRows = []row{
 			moves, err := f.client.Moves(f.ctx)
 			f.note(err)
 			return tree{"on": moves.Rebalance}
-		}, done: "Automatic rebalancing is {on}.", next: "jobs"},
-	{name: "change-cluster", route: "PATCH /v1/cluster", label: "Change the time scale", button: "Save", command: "petal cluster set", next: "nodes",
+		}, done: "Automatic rebalancing is {on}.", next: "settings"},
+	{name: "change-cluster", route: "PATCH /v1/cluster", label: "Change the time scale", button: "Save", command: "petal cluster set", next: "settings",
 		about: "The time scale multiplies the cluster's leases and timeouts. Raise it if slow machines lose their leases; a failover then takes longer.\n" +
 			"A host that loses a path must wait 5 seconds times the scale before it retries on another. Raise the hosts' timeouts before you raise the scale.",
 		fields:  []field{{key: "time_scale", label: "Time scale", required: true, help: "From 0.1 to 100."}},
 		current: clusterSettings, done: "The time scale is changing to {time_scale}."},
-	{name: "require-encryption", route: "PATCH /v1/cluster", label: "Require encrypted bricks", button: "Save", command: "petal cluster set", next: "nodes",
+	{name: "require-encryption", route: "PATCH /v1/cluster", label: "Require encrypted bricks", button: "Save", command: "petal cluster set", next: "settings",
 		about:   "New disks then use only encrypted bricks. A brick that is not encrypted keeps its data until you drain or replace it.",
 		fields:  []field{{key: "encrypted", label: "Encryption is required", spelling: [2]string{"false", "true"}}},
 		current: clusterSettings, done: "The requirement of encryption was changed."},

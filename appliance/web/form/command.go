@@ -25,6 +25,11 @@ func (f *Form) Commands() (lines []string) {
 	return lines
 }
 
+// ReadsFiles reports whether the command takes some values from files.
+func (f *Form) ReadsFiles() bool {
+	return slices.ContainsFunc(f.Task.inputs, func(x field) bool { return x.kind == secret || x.file })
+}
+
 func (f *Form) commandLine() string {
 	t := f.Task
 	var line []string
@@ -110,6 +115,9 @@ type Step struct {
 	Task  *Task
 	Query url.Values
 }
+
+// Title returns the title of the step's form.
+func (s Step) Title() string { return s.Task.titleFor(s.Query) }
 
 // Match is the inverse of Form.Commands. It returns a step for each of the commands that && joins in a line. If any of
 // them has no form, or must run on a machine, Match returns nil.

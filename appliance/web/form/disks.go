@@ -17,9 +17,10 @@ var (
 			"With two or more nodes the default is mirror."}
 	homeField = field{key: "home", label: "Home node", pick: "node", options: []string{api.AutoHome, api.NoHome}, rare: true,
 		help: "The home holds a whole copy and coordinates all writes, which is faster. With none, the disk is spread over all nodes."}
-	lunField  = field{key: "lun", label: "LUN", help: "0 to 255. If empty, the lowest free number is used."}
-	atField   = field{key: "at", label: "At the time of day", help: "Such as 02:00. The intervals are counted from this time, or else from midnight."}
-	zoneField = field{key: "zone", label: "Time zone", help: "Such as Europe/Berlin. If empty, UTC is used."}
+	labelsField = field{key: "labels", label: "Labels", help: "One KEY=VALUE in each line.", rare: true}
+	lunField    = field{key: "lun", label: "LUN", help: "0 to 255. If empty, the lowest free number is used."}
+	atField     = field{key: "at", label: "At the time of day", help: "Such as 02:00. The intervals are counted from this time, or else from midnight."}
+	zoneField   = field{key: "zone", label: "Time zone", help: "Such as Europe/Berlin. If empty, UTC is used."}
 )
 
 // newDiskFields returns the fields that say how a new disk is exported. hosts explains an empty list of hosts.
@@ -29,6 +30,7 @@ func newDiskFields(hosts string, own ...field) []field {
 		field{key: "target", label: "Target", pick: "target", open: true, rare: true,
 			help: "It is created if necessary. If empty, the disk gets a target of its own."},
 		field{key: "lun", label: lunField.label, help: lunField.help, rare: true},
+		labelsField,
 		field{key: "no_export", label: "Do not export it yet", rare: true},
 		field{key: "read_only", label: "Read-only", rare: true},
 		field{key: "write_back", label: "Acknowledge writes before they are durable", rare: true,
@@ -70,6 +72,10 @@ var diskRows = []row{
 				help: "data copies the blocks. map shares them through a snapshot, and must be set on both disks."},
 			{key: "sender", label: "Token that may update this replica", pick: "token", open: true, rare: true}},
 		done: "The settings of {disk} were changed."},
+	{name: "label-disk", route: changeDisk, label: "Labels", title: "Change the labels of {disk}", button: "Save", command: "petal disk set {disk}",
+		fields: []field{{key: "labels.set", label: "Labels to add or replace", flag: "label", help: "One KEY=VALUE in each line."},
+			{key: "labels.remove", label: "Labels to remove", flag: "unlabel", help: "Their keys, separated by commas."}},
+		done: "The labels of {disk} were changed."},
 	{name: "limit-disk", route: changeDisk, label: "Limits", title: "Limit the I/O of {disk}", button: "Save", command: "petal disk set {disk}",
 		about: "The limits apply to all hosts together. Commands above a limit wait; they do not fail.",
 		fields: []field{{key: "limits.iops", label: "Reads and writes per second", flag: "iops", zero: "none", help: "At least 10."},
@@ -107,8 +113,7 @@ var snapshotRows = []row{
 		command: "petal snapshot create {disks}",
 		about: "A snapshot captures a disk as a power failure would leave it. It takes space only as hosts overwrite data on the disk. " +
 			"The snapshots of several disks are taken at the same instant.",
-		fields: []field{{key: "name", label: "Name", help: "If empty, the current time in UTC is used."}, disksField,
-			{key: "labels", label: "Labels", help: "One KEY=VALUE in each line.", rare: true}},
+		fields: []field{{key: "name", label: "Name", help: "If empty, the current time in UTC is used."}, disksField, labelsField},
 		report: reporting(func(_ *Form, made []api.Snapshot, r *Result) {
 			var names []string
 			for _, s := range made {
@@ -190,7 +195,7 @@ var snapshotRows = []row{
 			locks, err := f.client.Locks(f.ctx)
 			f.note(err)
 			return api.Lock{For: locks.Limit}
-		}, done: "The longest lock that may be requested is {for_seconds}.", next: "snapshots"},
+		}, done: "The longest lock that may be requested is {for_seconds}.", next: "locks"},
 }
 
 func rarely(f field) field {

@@ -53,13 +53,16 @@ type Form struct {
 // holds the submitted values, or is nil. The error is an *api.Error.
 func (t *Task) Open(ctx context.Context, client *api.Client, query, posted url.Values) (*Form, error) {
 	f := &Form{Task: t, ctx: ctx, client: client, query: query, posted: posted, fetched: map[string]response{}}
-	return f, f.open()
+	if err := f.open(); err != nil {
+		return nil, err
+	}
+	return f, nil
 }
 
 func (f *Form) open() error {
 	f.values, f.was = map[string][]string{}, map[string][]string{}
 	if err := f.findSubjects(); err != nil || f.Choosing {
-		f.Title = f.Task.Title()
+		f.Title = f.Task.titleFor(f.query)
 		return err
 	}
 	if f.posted == nil {
@@ -68,7 +71,7 @@ func (f *Form) open() error {
 		f.read()
 	}
 	t := f.Task
-	f.Title, f.Confirm = f.title(), f.expand(t.confirm)
+	f.Title, f.Confirm = t.titleFor(f.query), f.expand(t.confirm)
 	for paragraph := range strings.Lines(t.about) {
 		if f.rows == nil || !strings.Contains(paragraph, "{.") {
 			f.About = append(f.About, f.expand(strings.TrimSpace(paragraph)))
@@ -250,17 +253,6 @@ func (f *Form) danger(word, explanation string) {
 }
 
 var placeholder = regexp.MustCompile(`\{\.?[a-z_.]+\}`)
-
-// title expands the row's title. A subject whose name says nothing, such as a number, follows its noun.
-func (f *Form) title() string {
-	return placeholder.ReplaceAllStringFunc(cmp.Or(f.Task.title, f.Task.label), func(p string) string {
-		name := strings.Trim(p, "{}")
-		if f.values[name] == nil {
-			return f.lookup(p)
-		}
-		return nouns[name].before + f.lookup(p)
-	})
-}
 
 // expand replaces the placeholders of a row's text.
 func (f *Form) expand(text string) string { return placeholder.ReplaceAllStringFunc(text, f.lookup) }

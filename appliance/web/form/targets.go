@@ -100,7 +100,7 @@ var targetRows = []row{
 		command: "petal target group add {group} {add}", about: "A group's name can be used wherever an initiator's name can.",
 		fields: []field{{key: "group", label: "Group", inline: true, open: true, help: "It is created if it does not exist."},
 			{key: "add", label: "Initiators", pick: "login", open: true, required: true}},
-		done: "Group {group} was changed.", next: "targets"},
+		done: "Group {group} was changed.", next: "groups"},
 	{name: "shrink-group", route: "PATCH /v1/groups/{name}", label: "Remove initiators", title: "Remove initiators from {group}", button: "Remove",
 		command: "petal target group remove {group} {remove}", confirm: "{group}",
 		about:  "They lose the access that the group gives them, also in their present sessions.",

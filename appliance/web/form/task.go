@@ -10,6 +10,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/api/server"
+	"petal/cluster/phrase"
 )
 
 // row is what the table says about a form. In its texts, {name} stands for the value of a subject or a field, and
@@ -77,10 +78,20 @@ type Task struct {
 }
 
 // Title returns a title that does not depend on the subjects.
-func (t *Task) Title() string {
-	return placeholder.ReplaceAllStringFunc(cmp.Or(t.title, t.label), func(name string) string {
-		name = strings.Trim(name, "{.}")
-		return cmp.Or(nouns[name].some, "a "+name)
+func (t *Task) Title() string { return t.titleFor(nil) }
+
+// titleFor returns the title for the subjects that have the given names.
+func (t *Task) titleFor(subjects map[string][]string) string {
+	return placeholder.ReplaceAllStringFunc(cmp.Or(t.title, t.label), func(noun string) string {
+		noun = strings.Trim(noun, "{}")
+		switch names := subjects[noun]; len(names) {
+		case 0:
+			return cmp.Or(nouns[noun].some, "a "+noun)
+		case 1:
+			return nouns[noun].before + names[0]
+		default:
+			return phrase.Count(len(names), noun)
+		}
 	})
 }
 

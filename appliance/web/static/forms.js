@@ -1,0 +1,50 @@
+// Conveniences for forms: the command line follows what is typed, text can be copied, and a new node's progress is shown.
+// Every form works without this script.
+"use strict";
+
+(() => {
+  document.addEventListener("click", async (event) => {
+    const button = event.target.closest("[data-copy]");
+    if (!button) return;
+    const text = button.previousElementSibling;
+    try {
+      await navigator.clipboard.writeText(text.textContent);
+      button.textContent = "Copied";
+      setTimeout(() => (button.textContent = "Copy"), 2000);
+    } catch {
+      getSelection().selectAllChildren(text);
+    }
+  });
+
+  const form = document.querySelector("form[data-preview]");
+  const command = document.querySelector("#command code");
+  if (form && command) {
+    let timer, latest = 0;
+    const preview = async () => {
+      const asked = ++latest, body = new URLSearchParams(new FormData(form));
+      // The command only needs to know that there is a secret.
+      for (const secret of form.querySelectorAll("[type=password]")) if (secret.value) body.set(secret.name, "secret");
+      const answer = await fetch(form.dataset.preview, { method: "POST", body, redirect: "error" }).catch(() => null);
+      const text = answer?.ok ? await answer.text() : "# The command cannot be shown now. Reload the page.";
+      if (asked === latest) command.textContent = text;
+    };
+    form.addEventListener("input", () => {
+      clearTimeout(timer);
+      timer = setTimeout(preview, 200);
+    });
+    if (!form.querySelector(".buttons button")) form.addEventListener("submit", (event) => event.preventDefault());
+  }
+
+  const follow = document.querySelector("[data-follow]");
+  if (follow) {
+    const shown = document.getElementById("stages");
+    const refresh = async () => {
+      const answer = await fetch(follow.href, { headers: { "HX-Request": "true" } }).catch(() => null);
+      const stages = new DOMParser().parseFromString(answer?.ok ? await answer.text() : "", "text/html").getElementById("stages");
+      if (!stages) shown.textContent = "The node that serves this page does not answer.";
+      else if (stages.innerHTML !== shown.innerHTML) shown.replaceChildren(...stages.childNodes);
+      setTimeout(refresh, 1000);
+    };
+    refresh();
+  }
+})();
