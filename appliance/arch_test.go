@@ -86,8 +86,6 @@ appliance/apierr          > cluster, cluster/meta, cluster/volume, appliance/api
 appliance/people          > cluster/meta, cluster/meta/metapb, appliance/api, appliance/apierr
 appliance/people/providertest
 appliance/notify          > cluster/job, appliance/api, appliance/config, appliance/health
-appliance/web             > appliance/api, appliance/config, appliance/health
-                          > appliance/people
 appliance/logging         > appliance/api, appliance/config
 appliance/audit           > appliance/api
 appliance/history
@@ -107,6 +105,8 @@ appliance/admin           > cluster, cluster/job, cluster/meta, cluster/meta/met
                           > target/lun, appliance/api, appliance/api/server, appliance/apierr, appliance/config, appliance/export, appliance/health
                           > appliance/doctor, appliance/keypair, appliance/logging, appliance/notify, appliance/stream, appliance/telemetry, appliance/transfer
                           > appliance/backup, appliance/hostscript
+appliance/web/form        > appliance/api, appliance/api/server, appliance/config
+appliance/web             > appliance/admin, appliance/api, appliance/api/server, appliance/health, appliance/people, appliance/web/form
 appliance                 > cluster, cluster/meta, target, appliance/admin, appliance/api, appliance/api/server, appliance/config
                           > appliance/people
                           > appliance/export, appliance/keypair, appliance/logging, appliance/offline, appliance/telemetry, appliance/transfer

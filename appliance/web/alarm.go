@@ -66,7 +66,8 @@ func stateOf(n api.Node) nodeState {
 type alarm struct {
 	Tone     tone
 	Headline string
-	Why, Fix []string
+	Why      []string
+	Fix      []api.Fix
 }
 
 // maxAlarmLines limits the number of conditions, and of fixes, in an alarm.
@@ -98,7 +99,8 @@ func alarmOf(st api.Status) alarm {
 	}
 	if !st.Cluster.Quorum {
 		a.Tone, a.Headline = bad, st.Node+" cannot reach a majority of the nodes. It serves no disks, and what it shows may be out of date."
-		a.Fix = slices.Insert(a.Fix, 0, "ask another node first: if the others are running, only "+st.Node+" is cut off, and they continue without it")
+		a.Fix = slices.Insert(a.Fix, 0,
+			api.Fix{Description: "ask another node first: if the others are running, only " + st.Node + " is cut off, and they continue without it"})
 	}
 	return a
 }
@@ -154,16 +156,16 @@ func (a *alarm) addAdvice(st api.Status) {
 	for _, g := range first(groups, maxAlarmLines) {
 		a.Why = append(a.Why, health.Tagged(g.Code, g.Text(len(st.Unhealthy))))
 		for _, f := range g.Fixes {
-			switch text := f.String(); {
-			case slices.Contains(a.Fix, text):
+			switch {
+			case slices.Contains(a.Fix, f):
 			case f.LosesData || len(a.Fix) == maxAlarmLines:
 				omitted = true
 			default:
-				a.Fix = append(a.Fix, text)
+				a.Fix = append(a.Fix, f)
 			}
 		}
 	}
 	if omitted {
-		a.Fix = append(a.Fix, "for details, open a disk's page or run `petal cluster status`")
+		a.Fix = append(a.Fix, api.Fix{Description: "for details, open a disk's page or run `petal cluster status`"})
 	}
 }

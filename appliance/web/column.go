@@ -234,7 +234,7 @@ type button struct {
 
 // formButton returns a button that opens a form. The pairs are its parameters, as for link.
 func formButton(label, form string, pairs ...any) button {
-	return button{Label: label, URL: link("do/"+form, pairs...), form: form}
+	return button{Label: label, URL: formLink(form, pairs...), form: form}
 }
 
 // repeated returns the pairs that give a parameter several values.
@@ -249,6 +249,3 @@ func repeated(key string, values []string) (pairs []any) {
 func offered(role api.Role, buttons []button) []button {
 	return slices.DeleteFunc(slices.Clone(buttons), func(b button) bool { return b.form != "" && !mayUse(role, b.form) })
 }
-
-// mayUse reports whether a role may use a form.
-func mayUse(role api.Role, form string) bool { return actions[form] != nil && role.May(api.Operator) }

@@ -73,10 +73,9 @@ const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src
 // Size limits for requests and responses, in bytes. docs/api.md lists them.
 const (
 	maxForm    = 64 << 10
-	maxAddress = 4096    // the path and the query
-	maxNext    = 1024    // the URL to return to after a login
-	maxEcho    = 8 << 10 // a field that is echoed in a rejected form
-	maxMessage = 2048    // an error message
+	maxAddress = 4096 // the path and the query
+	maxNext    = 1024 // the URL to return to after a login
+	maxMessage = 2048 // an error message
 )
 
 // New returns the handler for a node's administration port, which serves the dashboard and the API. It does
@@ -122,10 +121,9 @@ func (d *dashboard) routes() http.Handler {
 	for _, p := range places() {
 		p.register(d, mux)
 	}
-	for name, a := range actions {
-		mux.Handle("GET "+root+"do/"+name, d.loggedIn(a.show))
-		mux.Handle("POST "+root+"do/"+name, d.loggedIn(a.submit))
-	}
+	mux.Handle("GET "+root+"do/{form}", d.loggedIn(showForm))
+	mux.Handle("POST "+root+"do/{form}", d.loggedIn(submitForm))
+	mux.Handle("POST "+root+"command/{form}", d.loggedIn(previewCommand))
 	return mux
 }
 

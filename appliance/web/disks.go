@@ -44,7 +44,7 @@ var diskTable = table[diskRow]{
 }
 
 func disksPage(v *view) page {
-	return listPage("Disks", "", diskTable.list(v), formButton("Create a disk", "create"))
+	return listPage("Disks", "", diskTable.list(v), formButton("Create a disk", "create-disk"))
 }
 
 func exportsOf(d api.Disk) (out []string) {

@@ -229,6 +229,21 @@ func (f frame) Fixes(fixes []api.Fix) (all []remedy) {
 	return all
 }
 
+// FixesOf is like Fixes, for the different fixes of several conditions. Those that can lose data come last.
+func (f frame) FixesOf(conditions []api.Condition) []remedy {
+	var fixes []api.Fix
+	for _, lossy := range []bool{false, true} {
+		for _, c := range conditions {
+			for _, fix := range c.Fixes {
+				if fix.LosesData == lossy && !slices.Contains(fixes, fix) {
+					fixes = append(fixes, fix)
+				}
+			}
+		}
+	}
+	return f.Fixes(fixes)
+}
+
 // remedies returns the buttons that carry out a fix, in order. It returns nil unless the role may use them all.
 func remedies(role api.Role, fix api.Fix) (all []button) {
 	for _, s := range forms().Remedy(fix) {

@@ -75,6 +75,8 @@ func link(path string, pairs ...any) string {
 	return (&url.URL{Path: root + path, RawQuery: query.Encode()}).String()
 }
 
+func diskLink(name string) string { return link("disk", "name", name) }
+
 func static(name string) string { return link("static/"+name, "v", staticVersion()) }
 
 // textSpan is a part of a message. Code is set for text between backquotes.

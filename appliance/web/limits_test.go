@@ -53,15 +53,15 @@ func TestDashboardIsAudited(t *testing.T) {
 	}
 	s.as(api.Viewer)
 	want("logged in")
-	s.send("POST", "/ui/do/delete?disk=data", url.Values{"confirm": {"data"}})
+	s.send("POST", "/ui/do/delete-disk?disk=data", url.Values{"confirm": {"data"}})
 	want("This action needs the role operator")
 	s.send("POST", "/ui/logout", nil)
 	want("logged out")
 	s.as(api.Operator)
 	want("logged in")
-	s.send("POST", "/ui/do/delete?disk=data", url.Values{"confirm": {"other"}})
-	want(`what="form delete" request.query="disk=data" outcome="Nothing was changed`)
-	s.send("POST", "/ui/do/delete?disk=data", url.Values{"confirm": {"data"}})
+	s.send("POST", "/ui/do/delete-disk?disk=data", url.Values{"confirm": {"other"}})
+	want(`what="form delete-disk" request.query="disk=data" outcome="Nothing was changed`)
+	s.send("POST", "/ui/do/delete-disk?disk=data", url.Values{"confirm": {"data"}})
 	want(`what="delete disk" from=192.0.2.1:1234 via=dashboard`)
 }
 
@@ -69,7 +69,7 @@ func TestOnlyStatusWithoutQuorum(t *testing.T) {
 	s := newAuditedSite(t)
 	s.as(api.Admin)
 	s.stale = &api.Error{Kind: api.Unavailable, Message: "accepts tokens only for its status"}
-	for _, target := range []string{"/ui/", "/ui/disks", "/ui/disks.csv", "/ui/do/create"} {
+	for _, target := range []string{"/ui/", "/ui/disks", "/ui/disks.csv", "/ui/do/create-disk"} {
 		s.expect(s.get(target), 503, "only for its status")
 	}
 	s.stale = nil
@@ -80,8 +80,8 @@ func TestOnlyStatusWithoutQuorum(t *testing.T) {
 // audit log and the memory use stay small.
 func FuzzForms(f *testing.F) {
 	targets := []string{"login?next=", "disk?name=", "disks?q=", "nothing/"}
-	for name := range actions {
-		targets = append(targets, "do/"+name+"?disk=data&snapshot=old&node=n1&on=1&name=")
+	for _, name := range []string{"create-disk", "delete-disk", "resize-disk", "set-schedule", "roll-back", "limit-target", "drain-node"} {
+		targets = append(targets, "do/"+name+"?disk=data&snapshot=data@old&node=n1&name=", "command/"+name+"?disk=data&disk=")
 	}
 	slices.Sort(targets)
 	for i := range targets {

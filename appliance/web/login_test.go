@@ -16,10 +16,10 @@ import (
 
 func TestNothingWithoutLogin(t *testing.T) {
 	s := newSite(t)
-	for _, target := range []string{"/ui/", "/ui/disk?name=data", "/ui/events.csv", "/ui/do/create", "/ui/nothing"} {
+	for _, target := range []string{"/ui/", "/ui/disk?name=data", "/ui/events.csv", "/ui/do/create-disk", "/ui/nothing"} {
 		s.expect(s.get(target), 303, "/ui/login?next="+url.QueryEscape(target))
 	}
-	s.expect(s.send("POST", "/ui/do/delete?disk=data", url.Values{"confirm": {"data"}}), 303, "/ui/login")
+	s.expect(s.send("POST", "/ui/do/delete-disk?disk=data", url.Values{"confirm": {"data"}}), 303, "/ui/login")
 	s.expect(s.get("/ui/live"), 200, "event: out")
 	if page := s.get("/ui/login").Body.String(); strings.Contains(page, "n1") || len(s.changes) > 0 {
 		t.Errorf("changes %q; page %s", s.changes, page)

@@ -46,8 +46,8 @@ func allPages(name string) []string {
 	for _, p := range places() {
 		out = append(out, link(p.path, "name", name), link(p.path, "name", name, "q", name))
 	}
-	for a := range actions {
-		out = append(out, link("do/"+a, "disk", name, "snapshot", name, "node", name, "target", name, "lun", name, "brick", name))
+	for _, t := range forms().Tasks {
+		out = append(out, formLink(t.Name, "disk", name, "snapshot", name+"@"+name, "node", name, "target", name, "lun", 1, "brick", 1, "name", name))
 	}
 	return out
 }
@@ -57,7 +57,7 @@ func TestNamesStayText(t *testing.T) {
 	s := newSite(t).as(api.Admin)
 	fill(reflect.ValueOf(&s.Lists).Elem())
 	for _, target := range append(allPages(hostile), link("login", "next", hostile)) {
-		w := s.get(target)
+		w := s.as(api.Admin).get(target)
 		_, body, _ := strings.Cut(w.Body.String(), "<body")
 		if w.Code != 200 || strings.Contains(body, "<script") || strings.Contains(body, `1"'`) || strings.Contains(body, "ZgotmplZ") ||
 			!strings.Contains(html.UnescapeString(body), "<script>alert(1)") {
@@ -90,7 +90,7 @@ func TestEmptyCluster(t *testing.T) {
 	s := newSite(t).as(api.Admin)
 	reflect.ValueOf(&s.Lists).Elem().SetZero()
 	for _, target := range allPages("") {
-		if w := s.get(target); w.Code != 200 && w.Code != 404 || !strings.Contains(w.Body.String(), "cannot reach a majority") {
+		if w := s.as(api.Admin).get(target); w.Code != 200 && w.Code != 404 || !strings.Contains(w.Body.String(), "cannot reach a majority") {
 			t.Errorf("%s: %d %s", target, w.Code, w.Body)
 		}
 	}
@@ -161,7 +161,7 @@ func TestAlarm(t *testing.T) {
 		{Disk: "y", Health: api.Health{State: "unavailable", Conditions: []api.Condition{off, half}}}}
 	want := alarm{Tone: bad, Headline: "b is off for maintenance. Partly or completely unavailable: y. Served, but with too few copies: x.",
 		Why: []string{"[node-in-maintenance] b is down", "[disk-unavailable] half of y is gone"},
-		Fix: []string{"start b", "for details, open a disk's page or run `petal cluster status`"}}
+		Fix: []api.Fix{{Description: "start b"}, {Description: "for details, open a disk's page or run `petal cluster status`"}}}
 	if a := alarmOf(st); !reflect.DeepEqual(a, want) {
 		t.Errorf("%+v", a)
 	}

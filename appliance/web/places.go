@@ -45,10 +45,12 @@ func places() []place {
 
 		{path: "nodes", group: "Cluster", label: "Nodes", fill: nodesPage},
 		{path: "node", under: "Nodes", fill: nodePage},
+		{path: "progress", under: "Nodes", fill: progressPage},
 		{path: "links", group: "Cluster", label: "Placement", fill: linksPage},
 		{path: "jobs", group: "Cluster", label: "Jobs", fill: jobsPage},
 		{path: "settings", group: "Cluster", label: "Settings", fill: settingsPage},
 
+		{path: "tasks", group: "Administration", label: "Tasks", fill: tasksPage},
 		{path: "events", group: "Administration", label: "Events", fill: eventsPage},
 		{path: "audit", group: "Administration", label: "Audit", fill: auditPage, role: api.Admin},
 		{path: "notifications", group: "Administration", label: "Notifications", fill: notificationsPage},
