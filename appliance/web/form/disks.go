@@ -39,7 +39,7 @@ func newDiskFields(hosts string, own ...field) []field {
 
 var (
 	openField  = field{key: "open", label: "Open to every host", rare: true}
-	afterADisk = []Link{{"Connect a host", "connect-host?disk={name}"}, {"Take snapshots on a schedule", "do/set-schedule?name={name}&disk={name}"}}
+	afterADisk = []Link{{"Connect a host", "do/connect-host?disk={name}"}, {"Take snapshots on a schedule", "do/set-schedule?name={name}&disk={name}"}}
 )
 
 const changeDisk = "PATCH /v1/disks/{name}"
