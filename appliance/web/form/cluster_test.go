@@ -62,6 +62,9 @@ func newRecorder() *recorder {
 		"/v1/scrub":          api.Scrub{Every: 86400, Rate: 1 << 26, Between: "always"},
 		"/v1/status":         api.Status{Cluster: api.Cluster{TimeScale: &api.TimeScale{Scale: 1}}},
 		"/v1/locks":          api.Locks{Limit: 86400},
+		"/v1/users":          []api.User{{Name: "ops", Role: api.Operator}},
+		"/v1/oidc":           api.OIDCProvider{Issuer: "https://login.example.com", AdminGroups: []string{"Storage Admins"}},
+		"/v1/notify":         api.NotifySettings{Receivers: []api.Receiver{{Kind: "mail", Source: "cluster", To: []string{"a@example.com"}, User: "petal"}}},
 		"/v1/moves":          api.Moves{},
 		"/v1/discovery/chap": api.CHAP{},
 	}}

@@ -39,6 +39,7 @@ var nouns = map[string]noun{
 	"brick":    {in: "bricks", value: "{number}", alias: "{path}", label: "{number}: {path}", before: "brick "},
 	"link":     {list: "/v1/links", value: "{id}", label: "{id}, {state}", page: "links", before: "link "},
 	"token":    {list: "/v1/access", page: "tokens", before: "token "},
+	"user":     {list: "/v1/users", page: "users", before: "user "},
 	"scheme":   {list: "/v1/space", in: "capacity", value: "{scheme}"},
 }
 

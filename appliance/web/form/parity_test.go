@@ -36,6 +36,7 @@ var withoutEquivalent = map[string]string{
 // samples are values for the fields in which a word, a number, a size or a time makes no sense, by name or by form and name.
 var samples = map[string]string{
 	"secret": "KEY:a-secret-of-20-bytes", "mutual_secret": "another-long-secret", "token": "petal-access-secret", "labels": "a=it's $x\nb=2",
+	"password": "a long password", "client_secret": "a-client-secret", "secret_url": "https://chat.example.com/hush",
 	"labels.set": "a=1", "url": "/srv/backups", "add-backup-store endpoint": "https://s3.example.org", "name": "it's a $name", "size": "1.5 GB",
 	"rate": "2 MiB/s", "time_scale": "2.5", "nodes": "n1", "to": "a:1, b:2", "initiators": "iqn.2026-11.example:b web", "ca": "line 1\nline 2",
 }
@@ -154,7 +155,8 @@ func (x trial) run(t *testing.T, c *recorder) (*form.Form, request, bool) {
 // compares the two requests.
 func TestCommandsDoWhatFormsDo(t *testing.T) {
 	t.Chdir(t.TempDir())
-	files := map[string]string{"secret.txt": "secret", "key.txt": "secret", "mutual-secret.txt": "mutual_secret", "to-token.txt": "token", "ca.txt": "ca"}
+	files := map[string]string{"secret.txt": "secret", "key.txt": "secret", "mutual-secret.txt": "mutual_secret", "to-token.txt": "token", "ca.txt": "ca",
+		"password.txt": "password", "client-secret.txt": "client_secret", "url.txt": "secret_url"}
 	for file, name := range files {
 		if err := os.WriteFile(file, []byte(samples[name]), 0o600); err != nil {
 			t.Fatal(err)

@@ -1,0 +1,61 @@
+package form
+
+import "petal/appliance/api"
+
+var (
+	userRoleField = field{key: "role", label: "Role", required: true,
+		help: "A viewer reads. An operator manages disks, targets and snapshots. An admin also manages nodes and access."}
+	passwordField = field{key: "password", label: "Password", required: true, help: "At least 12 characters. The user can change it after logging in."}
+)
+
+func groupsField(role string) field {
+	return field{key: role + "_groups", label: "Groups of " + role + "s", kind: lines, help: "One in each line, exactly as the provider names it."}
+}
+
+var peopleRows = []row{
+	{name: "add-user", route: "POST /v1/users", label: "Add a user", button: "Add", command: "petal user add {name}", next: "users",
+		fields: []field{{key: "name", label: "Name"}, userRoleField, passwordField}, done: "User {name} was added, and can log in at every node."},
+	{name: "change-user", route: "PATCH /v1/users/{name}", label: "Role", title: "Change the role of {user}", button: "Save", command: "petal user set {user}",
+		about: "The role also applies to the user's open logins.", fields: []field{userRoleField}, done: "User {user} has the role {role}."},
+	{name: "set-password", route: "PATCH /v1/users/{name}", label: "Password", title: "Set the password of {user}", button: "Save",
+		command: "petal user passwd {user}", about: "The user's logins end on all nodes.", fields: []field{passwordField}, done: "User {user} has a new password."},
+	{name: "remove-user", route: "DELETE /v1/users/{name}", label: "Remove", title: "Remove {user}", command: "petal user remove {user}", confirm: "{user}",
+		about: "The user's logins end on all nodes. Access tokens that the user has created stay valid.", done: "User {user} was removed."},
+
+	{name: "set-oidc", route: "PATCH /v1/oidc", label: "Set up OpenID Connect", button: "Save", command: "petal oidc set", next: "users",
+		about: "First register petal at the provider as a web application, with the redirect URLs from the page Users.\n" +
+			"A person gets the highest role of any of their groups, and cannot log in without one.",
+		fields: []field{{key: "issuer", label: "Issuer", help: "Such as https://login.example.com/realms/staff."}, {key: "client_id", label: "Client ID"},
+			{key: "client_secret", label: "Client secret", help: "If it is empty, the stored one stays. Give it again if the issuer or the CA changes."},
+			groupsField("admin"), groupsField("operator"), groupsField("viewer"),
+			{key: "groups_claim", label: "Claim with the groups", rare: true}, {key: "scopes", label: "Scopes", rare: true},
+			{key: "public", label: "The client has no secret", help: "A stored secret is deleted.", rare: true}, authorityField},
+		done: "The login page of every node offers the provider."},
+	{name: "remove-oidc", route: "DELETE /v1/oidc", label: "Remove the OpenID provider", button: "Remove", command: "petal oidc remove", next: "users",
+		confirm: "yes", about: "All logins through the provider end.", done: "The OpenID provider was removed."},
+
+	{name: "set-webhook", route: "PUT /v1/notify/webhook", label: "Set the webhook", button: "Save", command: "petal notify webhook", next: "notifications",
+		about:  "Each alert is posted as JSON, in a form that Slack and Mattermost display. If the cluster has another webhook, that one is told of the change.",
+		fields: []field{{key: "secret_url", label: "URL", flag: "url-file", help: "It is a secret, and is never shown again."}}, done: "The webhook was set."},
+	{name: "remove-webhook", route: "DELETE /v1/notify/webhook", label: "Remove the webhook", button: "Remove", command: "petal notify remove webhook",
+		next: "notifications", confirm: "yes", about: "The webhook is told of that, and then gets no further alerts.", done: "The webhook was removed."},
+	{name: "set-mail", route: "PATCH /v1/notify/mail", label: "Set up mail", button: "Save", command: "petal notify mail", next: "notifications",
+		about: "If the cluster has mail settings, their recipients are told of the change.", current: mailSettings,
+		fields: []field{{key: "to", label: "Recipients", required: true}, {key: "from", label: "Sender", required: true},
+			{key: "server", label: "Mail server", required: true}, {key: "tls", label: "TLS"}, {key: "user", label: "User"},
+			{key: "password", label: "Password", help: "If it is empty, the stored one stays. Give it again if the server, TLS or the user changes."}},
+		done: "The mail settings were saved."},
+	{name: "remove-mail", route: "DELETE /v1/notify/mail", label: "Stop sending mail", button: "Remove", command: "petal notify remove mail",
+		next: "notifications", confirm: "yes", about: "The recipients are told of that, and then get no further alerts.", done: "The mail settings were removed."},
+}
+
+func mailSettings(f *Form) any {
+	settings, err := f.client.Notifications().Show(f.ctx)
+	f.note(err)
+	for _, r := range settings.Receivers {
+		if r.Kind == "mail" && r.Source == "cluster" {
+			return r
+		}
+	}
+	return api.Receiver{}
+}
