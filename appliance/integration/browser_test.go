@@ -151,7 +151,7 @@ func (b *browser) tabTo(name string) {
 	b.t.Helper()
 	for range 10 {
 		var presses int // an estimate
-		b.eval(`const all = [...document.querySelectorAll("a, button, input, select, summary")].filter((e) => e.checkVisibility());
+		b.eval(`const all = [...document.querySelectorAll("a, button, input, select, textarea, summary")].filter((e) => e.checkVisibility());
 			const to = all.findIndex((e) => (e.ariaLabel ?? (e.labels?.[0] ?? e).textContent.trim()) == arguments[0]);
 			return to < 0 ? -1 : (to - all.indexOf(document.activeElement) + all.length) % all.length`, &presses, name)
 		if presses == 0 {

@@ -1,10 +1,8 @@
 package integration
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -12,7 +10,6 @@ import (
 	"time"
 
 	"petal/appliance/api"
-	"petal/target/initiator"
 )
 
 func (d *demo) dashboard(node int) string { return fmt.Sprintf("127.0.2.%d:%d", node, d.port) }
@@ -41,100 +38,6 @@ func (b *browser) hasNoComplaints(where string) {
 	b.t.Helper()
 	if list := b.complaints(); len(list) > 0 {
 		b.t.Errorf("%s: %q", where, list)
-	}
-}
-
-// hostile is a name that would run as a script, end an attribute or act as a formula if it were not escaped.
-const hostile = `=1+1"'><script>hit=1</script><img/src=x>`
-
-// audit checks the current page: axe finds no violation, the page fits the window, no user input has become
-// markup, and the browser reports no errors.
-func (b *browser) audit(axe, name string) {
-	b.t.Helper()
-	b.until("[...document.querySelectorAll('[data-plot]')].every((e) => e.firstChild.firstChild.clientWidth == e.clientWidth)")
-	b.shoot(name)
-	var found []string
-	if b.eval("return window.axe ? [] : null", &found); found == nil {
-		b.eval(axe, nil)
-	}
-	b.eval(`return axe.run({preload: false, resultTypes: ["violations"]}).then((r) => r.violations
-		.flatMap((v) => v.nodes.map((n) => v.id + ": " + n.html + " " + n.failureSummary)).concat(
-		document.documentElement.scrollWidth > document.documentElement.clientWidth ? ["wider than the window"] : [],
-		window.hit || document.querySelector("img[src=x], main script") ? ["a name has become markup"] : []))`, &found)
-	if len(found) > 0 {
-		b.t.Errorf("%s: %s", name, strings.Join(found[:min(len(found), 5)], "\n"))
-	}
-	b.hasNoComplaints(name)
-}
-
-// furnish creates one of each object that pages show, and returns the name of a host.
-func (d *demo) furnish() string {
-	t, ctx, c := d.t, context.Background(), d.clientOf(1)
-	_, err := c.CreateDisk(ctx, api.NewDisk{Name: "scratch", Size: 1 << 30, Scheme: "stripe"})
-	if err == nil {
-		_, err = c.CreateSnapshots(ctx, api.NewSnapshots{Disks: []string{"demo", "scratch"}, Name: "monday", Labels: map[string]string{"note": hostile}})
-	}
-	if err == nil {
-		_, err = c.CreateDisk(ctx, api.NewDisk{Name: "trial", From: "demo@monday"})
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	host := "iqn.2026-11.example:" + hostile
-	s, err := initiator.Dial(ctx, initiator.URL{Host: d.portal(2), Target: "iqn.2026-11.petal:demo"}, initiator.Options{Name: host})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { s.Logout(ctx) })
-	return host
-}
-
-// TestDashboardPages shows every page in Chromium, wide and light, narrow and dark. With
-// PETAL_SHOTS=DIR it shows the other two ways as well, and leaves pictures there.
-func TestDashboardPages(t *testing.T) {
-	o := run(t, runLimit, "../../packaging/axe.sh")
-	axe, err := os.ReadFile(strings.TrimSpace(o.stdout))
-	if err != nil {
-		t.Skip("SKIPPED: ", o.stderr)
-	}
-	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "256MiB", "--scale", "5")
-	host := d.furnish()
-	limit := uint64(100)
-	// leaves CPU time for the browser
-	if _, err := d.clientOf(1).ChangeDisk(context.Background(), "demo", api.DiskChange{Limits: &api.LimitsChange{IOPS: &limit}}); err != nil {
-		t.Fatal(err)
-	}
-	d.loadOn(1, 2)
-	b := d.browse(watched)
-	b.until("Number(document.querySelector('.flows tbody td').innerText) > 0 && points.some((p) => p.write.p99_seconds > 0)")
-	type look struct {
-		width   int
-		colours string
-	}
-	looks := []look{{1280, "light"}, {390, "dark"}}
-	if os.Getenv("PETAL_SHOTS") != "" {
-		looks = append(looks, look{1280, "dark"}, look{390, "light"})
-	}
-	for _, p := range []struct{ path, says string }{
-		{"", "3 of 3 up"}, {"disks", "trial"}, {"disk?name=demo", "stays available, whichever"},
-		{"snapshots", "scratch@monday"}, {"nodes", "1 disk would lose data"},
-		{"node?name=n2", "Still served: 2 disks"}, {"hosts", hostile}, {"host?name=" + url.QueryEscape(host), "iqn.2026-11.petal:demo"}, {"space", "mirror3"},
-		{"jobs", "Scrub"}, {"events", "scratch"}, {"do/create", "Scheme"}, {"do/delete?disk=demo", "To confirm"}, {"login", "Access token"},
-	} {
-		b.open("/ui/" + p.path)
-		b.says("main", p.says)
-		for _, l := range looks {
-			b.look(l.width, l.colours)
-			name, _, _ := strings.Cut(strings.TrimPrefix(p.path, "do/"), "?")
-			b.audit(string(axe), fmt.Sprintf("%s-%d-%s", cmp.Or(name, "overview"), l.width, l.colours))
-		}
-	}
-	d.play("kill", 3)
-	b.open("/ui/")
-	b.says("#alarm", "Partly or completely unavailable: scratch")
-	for _, l := range looks {
-		b.look(l.width, l.colours)
-		b.audit(string(axe), fmt.Sprintf("alarm-%d-%s", l.width, l.colours))
 	}
 }
 

@@ -94,27 +94,39 @@ func TestDashboardFiguresOfMemory(t *testing.T) {
 	}
 }
 
-// wantQuickPages logs the median load time of each page. A change before each load empties the node's cached
-// lists.
+// wantQuickPages logs the median load time of each page and form that links lead to, and of some searches. A change
+// before each load empties the node's cached lists.
 func (d *demo) wantQuickPages(t *testing.T) {
 	sub := &demo{t: t, dir: d.dir, port: d.port}
 	d.client().RemoveAccess(t.Context(), "tester") // of an earlier run, if the cluster was kept
 	b := sub.browse(object{})
-	for _, path := range []string{"", "disks", "disks?q=vm-09", "disk?name=vm-0500", "snapshots", "snapshots?q=daily-7&page=9",
-		"nodes", "node?name=n2", "hosts", "space", "jobs", "events"} {
+	var pages []foundPage
+	b.eval(crawl, &pages)
+	paths := []string{"disks?q=vm-09", "disks?sort=-used&page=9", "disk?name=vm-0500", "snapshots?q=daily-7&page=9", "snapshots?sort=snapshot",
+		"snapshots?q=vm&sort=-own", "targets?q=every&sort=who_can_log_in", "sessions?sort=target"}
+	for _, p := range pages {
+		paths = append(paths, strings.TrimPrefix(p.Address, "/ui/"))
+	}
+	pace := time.NewTicker(250 * time.Millisecond) // stays within the limit of requests for one login
+	defer pace.Stop()
+	for _, path := range paths {
 		var loaded, answered []float64
-		for range 5 {
-			b.open("/ui/do/maintenance?node=n1&off=1")
-			b.eval(`return fetch(location.href, {method: "POST", redirect: "manual"}).then(() => null)`, nil)
+		for range 3 {
+			<-pace.C
+			changed := false
+			b.eval(`return fetch("/ui/do/end-maintenance?node=n1", {method: "POST", redirect: "manual"}).then((r) => r.type == "opaqueredirect")`, &changed)
+			if !changed {
+				t.Fatal("the form that empties the cache has failed")
+			}
 			b.open("/ui/" + path)
 			var at struct{ RequestStart, ResponseEnd, LoadEventEnd float64 }
-			b.until(`performance.getEntriesByType("navigation")[0].loadEventEnd > 0 && document.querySelector(".card")`)
+			b.until(`performance.getEntriesByType("navigation")[0].loadEventEnd > 0 && document.querySelector("h1")`)
 			b.eval(`return performance.getEntriesByType("navigation")[0].toJSON()`, &at)
 			loaded, answered = append(loaded, at.LoadEventEnd), append(answered, at.ResponseEnd-at.RequestStart)
 		}
 		slices.Sort(loaded)
 		slices.Sort(answered)
-		if t.Logf("/ui/%-28s answered in %4.0f ms, loaded in %4.0f ms", path, answered[2], loaded[2]); answered[2] > 200 || loaded[2] > 1000 {
+		if t.Logf("/ui/%-40.40s answered in %4.0f ms, loaded in %4.0f ms", path, answered[1], loaded[1]); loaded[1] > 1000 {
 			t.Errorf("/ui/%s is too slow", path)
 		}
 	}

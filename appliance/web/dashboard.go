@@ -20,6 +20,7 @@ import (
 // the results.
 type Source interface {
 	api.ActivityService
+	api.ConditionService
 	api.JobService
 	Status(ctx context.Context) (api.Status, error)
 	Nodes(ctx context.Context) ([]api.Node, error)
@@ -32,6 +33,9 @@ type Source interface {
 	Target(ctx context.Context, name string) (api.Target, error)
 	Targets(ctx context.Context) ([]api.Target, error)
 	Groups(ctx context.Context) ([]api.Group, error)
+	Locks(ctx context.Context) (api.Locks, error)
+	Trash(ctx context.Context) (api.Trash, error)
+	TrashEntries(ctx context.Context) ([]api.TrashEntry, error)
 	Replications(ctx context.Context) ([]api.Replication, error)
 	Events(ctx context.Context, after uint64) ([]api.Event, error)
 }

@@ -42,6 +42,7 @@ type cluster struct {
 		Activity     api.Activity
 		Sessions     []api.NodeSession
 		Target       api.Target
+		Peers        []api.Condition
 		Groups       []api.Group
 		Discovery    api.CHAP
 		Schedules    []api.Schedule
@@ -107,6 +108,8 @@ func (c *cluster) TrashEntries(ctx) ([]api.TrashEntry, error)  { return c.Lists.
 func (c *cluster) Locks(ctx) (api.Locks, error)                { return c.Lists.Locks, nil }
 func (c *cluster) BackupStores(ctx) ([]api.BackupStore, error) { return c.Lists.Stores, nil }
 func (c *cluster) BackupPlans(ctx) ([]api.BackupPlan, error)   { return c.Lists.Plans, nil }
+
+func (c *cluster) PeerConditions(ctx) ([]api.Condition, error) { return c.Lists.Peers, nil }
 
 func (c *cluster) Moves(ctx) (api.Moves, error) {
 	if hangs, _ := locked(c, &c.hangs); hangs != nil {

@@ -123,7 +123,7 @@ func protectionOf(v *view, d api.Disk) *facts {
 	add("Backups", "backups", "set-backup-plan", ok, piecesOf(plans, func(p api.BackupPlan) []piece {
 		return []piece{{Text: "to " + p.Store + ", every " + period(p.Every)}, planProgress(p).state()}
 	}, func(p api.BackupPlan) bool { return slices.Contains(p.Disks, d.Name) }))
-	locks, ok := answerOf(v, c.Locks)
+	locks, ok := answerOf(v, v.d.lists.locks.get)
 	add("Automatic lock", "locks", "set-auto-lock", ok, piecesOf(locks.Disks, func(l api.DiskLocks) []piece {
 		return []piece{{Text: autoLockOf(l.Auto)}, trouble(l.Auto.Alarm)}
 	}, func(l api.DiskLocks) bool { return l.Disk == d.Name && l.Auto != nil }))

@@ -22,6 +22,10 @@ type lists struct {
 	sessions     cached[[]api.NodeSession]
 	targets      cached[[]api.Target]
 	groups       cached[[]api.Group]
+	locks        cached[api.Locks]
+	trash        cached[api.Trash]
+	trashEntries cached[[]api.TrashEntry]
+	peers        cached[[]api.Condition]
 	replications cached[[]api.Replication]
 	jobs         cached[api.Jobs]
 	moves        cached[api.Moves]
@@ -55,6 +59,10 @@ func newLists(s Source) *lists {
 	l.sessions.from(s.AllSessions, freshLong)
 	l.targets.from(s.Targets, freshLong)
 	l.groups.from(s.Groups, freshLong)
+	l.locks.from(s.Locks, freshLong)
+	l.trash.from(s.Trash, freshLong)
+	l.trashEntries.from(s.TrashEntries, freshLong)
+	l.peers.from(s.PeerConditions, freshLong)
 	l.replications.from(s.Replications, freshLoad)
 	l.jobs.from(s.Jobs, freshLoad)
 	l.moves.from(s.Moves, freshLoad)
@@ -79,7 +87,7 @@ func newLists(s Source) *lists {
 // changed invalidates the cache, so that the next page shows the effect of a form.
 func (l *lists) changed() {
 	for _, k := range []interface{ forget() }{&l.status, &l.nodes, &l.links, &l.events, &l.disks, &l.snapshots, &l.moves, &l.space,
-		&l.sessions, &l.targets, &l.groups, &l.replications} {
+		&l.sessions, &l.targets, &l.groups, &l.locks, &l.trash, &l.trashEntries, &l.peers, &l.replications} {
 		k.forget()
 	}
 }

@@ -48,6 +48,7 @@ func places() []place {
 		{path: "progress", under: "Nodes", fill: progressPage},
 		{path: "links", group: "Cluster", label: "Placement", fill: linksPage},
 		{path: "jobs", group: "Cluster", label: "Jobs", fill: jobsPage},
+		{path: "doctor", group: "Cluster", label: "Doctor", fill: doctorPage},
 		{path: "settings", group: "Cluster", label: "Settings", fill: settingsPage},
 
 		{path: "tasks", group: "Administration", label: "Tasks", fill: tasksPage},

@@ -223,7 +223,7 @@ func autoLockOf(a *api.AutoLock) string {
 }
 
 func locksPage(v *view) page {
-	locks, ok := answerOf(v, v.client().Locks)
+	locks, ok := answerOf(v, v.d.lists.locks.get)
 	settings := factsOf(v, "Settings").add("Longest lock", textIf(ok, period(locks.Limit)), formButton("Change", "set-lock-limit"))
 	return cardsPage("Locks", "Nobody can delete a locked snapshot until its lock ends. An automatic lock locks a disk's snapshots "+
 		"when hosts overwrite much more than usual, as ransomware does.", []card{lockTable.of(v, locks.Disks), settings},

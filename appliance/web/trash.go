@@ -9,7 +9,7 @@ import (
 
 var trashTable = table[api.TrashEntry]{
 	name: "entries", subject: "entry", empty: "The trash is empty.",
-	rows: func(v *view) []api.TrashEntry { return reversed(ask(v, v.client().TrashEntries)) },
+	rows: func(v *view) []api.TrashEntry { return reversed(read(v, &v.d.lists.trashEntries)) },
 	columns: []column[api.TrashEntry]{
 		textColumn("Entry", func(e api.TrashEntry) string { return e.Name }).adding(func(e api.TrashEntry) []piece {
 			return []piece{pieceIf(e.Health != api.DiskHealthy, badge(toneOf(e.Health), e.Health)),
@@ -36,7 +36,7 @@ var trashTable = table[api.TrashEntry]{
 
 func trashPage(v *view) page {
 	settings := factsOf(v, "Settings and space")
-	if t, ok := answerOf(v, v.client().Trash); ok {
+	if t, ok := answerOf(v, v.d.lists.trash.get); ok {
 		keep := func(seconds uint64) string { return pick(seconds == 0, "off", "keeps entries for "+period(seconds)) }
 		next := orZero(t.Next)
 		settings.show("Trash", []piece{message(keep(t.Keep)), pieceIf(t.Next != nil, hint("From "+when(next.From)+": "+keep(next.Keep)))},
