@@ -111,7 +111,11 @@ func (d *demo) wantQuickPages(t *testing.T) {
 	defer pace.Stop()
 	for _, path := range paths {
 		var loaded, answered []float64
-		for range 3 {
+		loads := 3
+		if strings.HasPrefix(path, "do/") { // there are many forms, and they are alike
+			loads = 1
+		}
+		for range loads {
 			<-pace.C
 			changed := false
 			b.eval(`return fetch("/ui/do/end-maintenance?node=n1", {method: "POST", redirect: "manual"}).then((r) => r.type == "opaqueredirect")`, &changed)
@@ -126,7 +130,7 @@ func (d *demo) wantQuickPages(t *testing.T) {
 		}
 		slices.Sort(loaded)
 		slices.Sort(answered)
-		if t.Logf("/ui/%-40.40s answered in %4.0f ms, loaded in %4.0f ms", path, answered[1], loaded[1]); loaded[1] > 1000 {
+		if t.Logf("/ui/%-40.40s answered in %4.0f ms, loaded in %4.0f ms", path, answered[loads/2], loaded[loads/2]); loaded[loads/2] > 1000 {
 			t.Errorf("/ui/%s is too slow", path)
 		}
 	}

@@ -107,6 +107,27 @@ type inspector struct {
 	turn     int // selects the look of the next sample
 }
 
+// axeSource returns the source of axe-core, or skips the test.
+func axeSource(t *testing.T) string {
+	o := run(t, runLimit, "../../packaging/axe.sh")
+	axe, err := os.ReadFile(strings.TrimSpace(o.stdout))
+	if err != nil {
+		t.Skip("SKIPPED: ", o.stderr)
+	}
+	return string(axe)
+}
+
+// audit checks the current page in its present look, for tests that reach a page by other means than links.
+func (b *browser) audit(axe, name string) {
+	b.t.Helper()
+	in := &inspector{browser: b, axe: axe}
+	b.shoot(name)
+	if found := append(in.layoutFaults(), in.violations()...); len(found) > 0 {
+		b.t.Errorf("%s: %s", name, strings.Join(found[:min(len(found), 5)], "\n"))
+	}
+	b.hasNoComplaints(name)
+}
+
 // inspect checks the current page. A thorough inspector uses all looks. Otherwise the pages take turns with the looks,
 // because axe is expensive, and each page is only measured at the other width.
 func (in *inspector) inspect(name string) {
@@ -119,7 +140,7 @@ func (in *inspector) inspect(name string) {
 	for i, l := range looks {
 		name := fmt.Sprintf("%s-%d-%s", name, l.width, l.colours)
 		in.look(l.width, l.colours)
-		in.until("[...document.querySelectorAll('[data-plot]')].every((e) => e.firstChild.firstChild.clientWidth == e.clientWidth)")
+		in.until("[...document.querySelectorAll('.uplot')].every((e) => e.firstChild.clientWidth == e.parentNode.clientWidth)")
 		in.shoot(name)
 		in.eval(`window.folded = [...document.querySelectorAll("details:not([open])")]; folded.forEach((e) => e.open = true)`, nil)
 		found := in.layoutFaults()
@@ -190,15 +211,11 @@ func (in *inspector) keyboardFaults() (found []string) {
 // it inspects everything in all looks. PETAL_SHOTS=DIR leaves pictures there, and PETAL_PAGES=TEXT limits the
 // inspection to the pages whose address contains one of the words of TEXT.
 func TestDashboardPages(t *testing.T) {
-	o := run(t, runLimit, "../../packaging/axe.sh")
-	axe, err := os.ReadFile(strings.TrimSpace(o.stdout))
-	if err != nil {
-		t.Skip("SKIPPED: ", o.stderr)
-	}
+	axe := axeSource(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "256MiB", "--scale", "5")
 	d.furnish()
 	d.loadOn(1, 2, "--time", "2h")
-	in := &inspector{browser: d.browse(watched), axe: string(axe), thorough: os.Getenv("PETAL_SOAK") != ""}
+	in := &inspector{browser: d.browse(watched), axe: axe, thorough: os.Getenv("PETAL_SOAK") != ""}
 	in.until("Number(document.querySelector('.flows tbody td').innerText) > 0 && points.some((p) => p.write.p99_seconds > 0)")
 	in.hasNoComplaints("the login")
 

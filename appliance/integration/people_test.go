@@ -16,11 +16,7 @@ const firstPassword, secondPassword = "the first password", "the second password
 // TestPeople goes through the first run in Chromium: the link, the first user, the notifications, a new password and a
 // login through an OpenID provider. It uses two nodes, to show that changes reach the logins at the other one.
 func TestPeople(t *testing.T) {
-	o := run(t, runLimit, "../../packaging/axe.sh")
-	axe, err := os.ReadFile(strings.TrimSpace(o.stdout))
-	if err != nil {
-		t.Skip("SKIPPED: ", o.stderr)
-	}
+	axe := axeSource(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "2", "--size", "1MiB", "--scale", "5", "--set", `notify.gather="100ms"`)
 	d.well("disk", "delete", "demo")
 	provider := providertest.Start(t)
@@ -31,10 +27,10 @@ func TestPeople(t *testing.T) {
 	}
 	check := func(name string) {
 		t.Helper()
-		b.audit(string(axe), name+"-1280-light")
+		b.audit(axe, name+"-1280-light")
 		if os.Getenv("PETAL_SHOTS") != "" {
 			b.look(390, "dark")
-			b.audit(string(axe), name+"-390-dark")
+			b.audit(axe, name+"-390-dark")
 			b.look(1280, "light")
 		}
 	}

@@ -77,9 +77,10 @@ const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src
 // Size limits for requests and responses, in bytes. docs/api.md lists them.
 const (
 	maxForm    = 64 << 10
-	maxAddress = 4096 // the path and the query
-	maxNext    = 1024 // the URL to return to after a login
-	maxMessage = 2048 // an error message
+	maxAddress = 4096     // the path and the query
+	maxTask    = 12 << 10 // the same for a form, which may name all rows of a list
+	maxNext    = 1024     // the URL to return to after a login
+	maxMessage = 2048     // an error message
 )
 
 // New returns the handler for a node's administration port, which serves the dashboard and the API. It does
@@ -96,8 +97,8 @@ func New(c Config) http.Handler {
 			h.Set("X-Content-Type-Options", "nosniff")
 			h.Set("Referrer-Policy", "same-origin")
 			h.Set("Cache-Control", "no-store")
-			if len(r.URL.RequestURI()) > maxAddress {
-				http.Error(w, fmt.Sprintf("the address is longer than %d bytes", maxAddress), http.StatusRequestURITooLong)
+			if limit := addressLimit(path); len(r.URL.RequestURI()) > limit {
+				http.Error(w, fmt.Sprintf("the address is longer than %d bytes", limit), http.StatusRequestURITooLong)
 				return
 			}
 			r.Body = http.MaxBytesReader(w, r.Body, maxForm)
@@ -108,6 +109,13 @@ func New(c Config) http.Handler {
 			c.API.ServeHTTP(w, r)
 		}
 	})
+}
+
+func addressLimit(path string) int {
+	if strings.HasPrefix(path, root+"do/") {
+		return maxTask
+	}
+	return maxAddress
 }
 
 func (d *dashboard) routes() http.Handler {

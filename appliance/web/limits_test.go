@@ -102,7 +102,7 @@ func FuzzForms(f *testing.F) {
 			w := s.send(method, address, form)
 			runtime.ReadMemStats(&after)
 			size, used := w.Body.Len()+len(w.Header().Get("Location")), after.TotalAlloc-before.TotalAlloc
-			if size > 80<<10 || len(address) > maxAddress && size > 100 || used > 32<<20 || s.log.Len() > 16<<10 {
+			if size > 80<<10 || len(address) > addressLimit(address) && size > 100 || used > 32<<20 || s.log.Len() > 16<<10 {
 				t.Errorf("%s %.80s: an answer of %d bytes, an audit of %d bytes, %d bytes allocated", method, address, size, s.log.Len(), used)
 			}
 		}

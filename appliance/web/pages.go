@@ -104,7 +104,6 @@ type brickRow struct {
 	api.NodeBrick
 	Node  string
 	Space api.BrickSpace
-	Taken int // percentage of the space that is not available
 }
 
 func brickRows(nodes []api.Node, a api.Activity) (out []brickRow) {
@@ -114,7 +113,7 @@ func brickRows(nodes []api.Node, a api.Activity) (out []brickRow) {
 			if n.Draining || b.Draining { // a draining brick gets no new data, whatever its past growth
 				space.FullAt = nil
 			}
-			out = append(out, brickRow{b, n.Name, space, percent(usedOf([]api.BrickSpace{space}))})
+			out = append(out, brickRow{b, n.Name, space})
 		}
 	}
 	return out
@@ -150,8 +149,8 @@ func spacePage(v *view) page {
 	disks := slices.SortedStableFunc(slices.Values(read(v, &l.disks)), func(a, b api.Disk) int { return cmp.Compare(b.Used, a.Used) })
 	data := struct {
 		api.Space
-		Bricks  []brickRow
+		Bricks  listing
 		Largest []api.Disk
-	}{read(v, &l.space), brickRows(read(v, &l.nodes), v.activity()), first(disks, fewRows)}
-	return page{Title: "Space", template: "space", Section: "Space", Data: data}
+	}{read(v, &l.space), brickTable.list(v).titled("Bricks"), first(disks, fewRows)}
+	return page{Title: "Space", template: "space", Data: data}
 }

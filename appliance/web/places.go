@@ -57,8 +57,8 @@ func places() []place {
 		{path: "notifications", group: "Administration", label: "Notifications", fill: notificationsPage},
 		{path: "users", group: "Administration", label: "Users", fill: usersPage, role: api.Admin},
 		{path: "first-user", under: "Users", fill: firstUserPage, role: api.Admin},
-		{path: "account", group: "Administration", label: "Your account", fill: accountPage},
 		{path: "tokens", group: "Administration", label: "Access tokens", fill: tokensPage},
+		{path: "account", group: "Administration", label: "Your account", fill: accountPage},
 	}
 }
 
