@@ -65,7 +65,8 @@ func (v *view) openForm() (*form.Form, error) {
 			Message: fmt.Sprintf("This action needs the role %s, but %s has the role %s.", t.Role, v.who.Name, v.who.Role)}
 	}
 	if v.r.Method == http.MethodPost && v.r.ParseForm() != nil {
-		return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("The form is damaged, or longer than %s.", size(maxForm)), Advice: "Nothing was changed."}
+		return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("The form is damaged, or longer than %s.", size(maxForm)),
+			Advice: "Nothing was changed."}
 	}
 	return t.Open(v.r.Context(), v.client(), v.r.URL.Query(), v.r.PostForm)
 }

@@ -127,12 +127,12 @@ var brickTable = table[brickRow]{
 		to := func(label, form string) button { return formButton(label, form, "node", b.Node, "brick", b.Number) }
 		switch {
 		case b.State != "ok":
-			return []button{to("Remove", "remove-brick")}
+			return []button{to("Replace", "replace-drive"), to("Remove", "remove-brick")}
 		case b.Draining && b.Links == 0:
 			return []button{to("End the drain", "undrain-brick"), to("Remove", "remove-brick")}
 		case b.Draining:
 			return []button{to("End the drain", "undrain-brick")}
 		}
-		return []button{to("Drain", "drain-brick")}
+		return []button{to("Replace", "replace-drive"), to("Class", "set-brick-class"), to("Drain", "drain-brick")}
 	},
 }

@@ -2,6 +2,7 @@ package form
 
 import (
 	"cmp"
+	"encoding/json"
 	"strings"
 
 	"petal/appliance/api"
@@ -14,6 +15,13 @@ var clusterRows = []row{
 		report: reporting(func(_ *Form, x api.Checkup, r *Result) {
 			r.Done, r.Findings = "The checks have "+phrase.Count(len(x.Findings), "finding")+".", x.Findings
 			r.Facts = []Fact{{Label: "Checked", Text: strings.Join(x.Checked, ", ")}}
+		})},
+	{name: "diagnostics", route: "GET /v1/diagnostics", label: "Show the configuration and the log", button: "Show",
+		about: "This shows the configuration and the recent log of the node that serves this page, without secrets. " +
+			"For a bug report, `petal debug bundle` collects these and more into one file.",
+		done: "This is the present state of the node.", next: "nodes", report: reporting(func(_ *Form, x api.Diagnostics, r *Result) {
+			settings, _ := json.MarshalIndent(x.Config, "", "  ")
+			r.Facts = []Fact{{"Configuration", string(settings), true}, {"Log", x.Log, true}, {"Build", x.Build, true}}
 		})},
 	{name: "test-notifications", route: "POST /v1/notify/test", label: "Send a test notification", button: "Send", command: "petal notify test",
 		about: "The node that serves this page sends a test message to each receiver.", done: "The test is complete.",
@@ -88,7 +96,8 @@ func explainLoss(f *Form) {
 }
 
 var (
-	quotaField   = field{key: "quota", label: "Quota", zero: "none", help: "Limits the sum of the sizes of the disks with the prefix, or of the token's replicas."}
+	quotaField = field{key: "quota", label: "Quota", zero: "none",
+		help: "Limits the sum of the sizes of the disks with the prefix, or of the token's replicas."}
 	keepForField = field{key: "keep_for_seconds", label: "Role replica: keep released snapshots for", rare: true,
 		help: "How long a snapshot stays after the sender no longer wants it. A new token has 7d."}
 	followField = field{key: "follow_rules", label: "Role replica: the sender may change access rules", kind: yesNo, rare: true}

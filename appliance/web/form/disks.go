@@ -18,9 +18,12 @@ var (
 	homeField = field{key: "home", label: "Home node", pick: "node", options: []string{api.AutoHome, api.NoHome}, rare: true,
 		help: "The home holds a whole copy and coordinates all writes, which is faster. With none, the disk is spread over all nodes."}
 	labelsField = field{key: "labels", label: "Labels", help: "One KEY=VALUE in each line.", rare: true}
-	lunField    = field{key: "lun", label: "LUN", help: "0 to 255. If empty, the lowest free number is used."}
-	atField     = field{key: "at", label: "At the time of day", help: "Such as 02:00. The intervals are counted from this time, or else from midnight."}
-	zoneField   = field{key: "zone", label: "Time zone", help: "Such as Europe/Berlin. If empty, UTC is used."}
+	classField  = field{key: "class", label: "Class of drives", pick: "class", rare: true, help: "The data is kept on the bricks of this class, such as ssd."}
+	sealedField = field{key: "sealed_class", label: "Class for sealed data", pick: "class", rare: true,
+		help: "For a disk with parity: sealing moves the data to the bricks of this class."}
+	lunField  = field{key: "lun", label: "LUN", help: "0 to 255. If empty, the lowest free number is used."}
+	atField   = field{key: "at", label: "At the time of day", help: "Such as 02:00. The intervals are counted from this time, or else from midnight."}
+	zoneField = field{key: "zone", label: "Time zone", help: "Such as Europe/Berlin. If empty, UTC is used."}
 )
 
 // newDiskFields returns the fields that say how a new disk is exported. hosts explains an empty list of hosts.
@@ -50,7 +53,7 @@ var diskRows = []row{
 		fields: newDiskFields("If there are none, every host that can reach the nodes has access, until you connect a host.", nameField,
 			field{key: "size", label: "Size", help: "Such as 100 GiB or 2 TB.", required: true, blocks: true}, schemeField,
 			field{key: "block_size", label: "Block size", options: []string{"512", "4096"}, initial: "512", implied: true, rare: true,
-				help: "In bytes. Choose 512 for VMware ESXi. It cannot be changed later."}, homeField),
+				help: "In bytes. Choose 512 for VMware ESXi. It cannot be changed later."}, homeField, classField, sealedField),
 		done: "Disk {name} was created.", next: "disk?name={name}", then: afterADisk},
 	{name: "resize-disk", route: changeDisk, label: "Resize", title: "Resize {disk}", primary: true, command: "petal disk resize {disk} {size}",
 		about: "The current size is {.size}.\nHosts are notified of the new size; you must grow the file system on the host.",
@@ -82,16 +85,18 @@ var diskRows = []row{
 			{key: "limits.bandwidth", label: "Bandwidth", flag: "bandwidth", zero: "none", help: "Such as 100 MiB/s."},
 			{key: "limits.burst", label: "Burst", flag: "burst", zero: "none", help: "Unused allowance accumulates for this time, such as 30s."}},
 		done: "The limits of {disk} were changed."},
-	{name: "convert-disk", route: changeDisk, label: "Change the scheme or home", title: "Change the scheme or home of {disk}", button: "Convert",
+	{name: "convert-disk", route: changeDisk, label: "Scheme, home and class", title: "Change the scheme, home or class of {disk}", button: "Convert",
 		command: "petal disk set {disk} [--no-wait]",
 		about:   "The data and the snapshots are copied in the background, while hosts use the disk. Until the end, they take space twice.",
 		fields: []field{schemeField,
-			{key: "home", label: homeField.label, help: homeField.help, pick: "node", options: homeField.options, zero: api.NoHome}},
+			{key: "home", label: homeField.label, help: homeField.help, pick: "node", options: homeField.options, zero: api.NoHome},
+			{key: "class", label: classField.label, help: classField.help, pick: "class", zero: api.DefaultClass}, sealedField},
 		done: "The conversion of {disk} has begun."},
 	{name: "copy-disk", route: "POST /v1/disks", label: "Copy", title: "Copy {disk}", command: "petal disk copy {disk} {name} [--no-wait]",
 		about: "The copy is an independent disk. It is filled in the background, and hosts see it when it is complete.",
 		fields: newDiskFields("If there are none, the access rules of {disk} apply, including CHAP.",
-			field{key: "from", name: "disk", pick: "disk", subject: true, label: "Disk"}, nameField, schemeField, homeField, openField),
+			field{key: "from", name: "disk", pick: "disk", subject: true, label: "Disk"}, nameField,
+			schemeField, homeField, classField, sealedField, openField),
 		fixed: map[string]string{"copy": "yes"}, done: "Disk {name} is being copied from {disk}.", next: "disk?name={name}"},
 	{name: "flatten-disk", route: changeDisk, label: "Make independent", title: "Make {disk} independent of its origin", when: "clone",
 		command: "petal disk flatten {disk} [--no-wait]", fixed: map[string]string{"flatten": "yes"},
@@ -130,7 +135,8 @@ var snapshotRows = []row{
 	{name: "copy-snapshot", route: "POST /v1/disks", label: "Copy", title: "Copy {snapshot}", command: "petal disk copy {snapshot} {name} [--no-wait]",
 		about: "The copy is an independent disk. It is filled in the background, and hosts see it when it is complete.",
 		fields: newDiskFields("If there are none, the access rules of {.disk} apply, including CHAP.",
-			field{key: "from", name: "snapshot", pick: "snapshot", subject: true, label: "Snapshot"}, nameField, schemeField, homeField, openField),
+			field{key: "from", name: "snapshot", pick: "snapshot", subject: true, label: "Snapshot"}, nameField,
+			schemeField, homeField, classField, sealedField, openField),
 		fixed: map[string]string{"copy": "yes"}, done: "Disk {name} is being copied from {snapshot}.", next: "disk?name={name}"},
 	{name: "roll-back", route: "POST /v1/disks/{name}/rollback", label: "Roll back", title: "Roll back to {snapshot}", primary: true,
 		command: "petal snapshot rollback {snapshot}", confirm: "{.disk}",
@@ -165,9 +171,10 @@ var snapshotRows = []row{
 				r.Next = "schedules"
 			}
 		})},
-	{name: "delete-schedule", route: "DELETE /v1/schedules/{name}", label: "Delete", title: "Delete {schedule}", command: "petal snapshot schedule delete {schedule}",
-		about: "No more snapshots are taken, and the existing ones remain. A schedule that locks its snapshots is deleted after 24 hours.",
-		done:  "The deletion of schedule {schedule} was accepted."},
+	{name: "delete-schedule", route: "DELETE /v1/schedules/{name}", label: "Delete", title: "Delete {schedule}",
+		command: "petal snapshot schedule delete {schedule}",
+		about:   "No more snapshots are taken, and the existing ones remain. A schedule that locks its snapshots is deleted after 24 hours.",
+		done:    "The deletion of schedule {schedule} was accepted."},
 	{name: "set-auto-lock", route: "PUT /v1/disks/{name}/auto-lock", label: "Automatic lock", title: "Protect {disk} against ransomware", button: "Save",
 		command: "petal lock auto {disk}",
 		about: "If hosts overwrite much more of the disk than usual, the cluster raises an alarm and locks the disk's snapshots. " +

@@ -81,7 +81,7 @@ func (f *Form) open() error {
 		f.Confirm = f.subject()
 	}
 	if f.rows != nil {
-		if f.About = append(f.About, "This applies to "+phrase.And(f.rows)+"."); f.Confirm != "" || t.guard != nil {
+		if f.About = append(f.About, "This applies to "+phrase.And(f.rows)+"."); f.Confirm != "" || t.confirm != "" || t.guard != nil {
 			f.Confirm = f.subject()
 		}
 		return nil

@@ -36,7 +36,8 @@ func TestWhatPeopleType(t *testing.T) {
 		{"limit-disk?disk=data", []string{"limits.iops", "", "limits.burst", "1m"}, `PATCH /v1/disks/data {"limits":{"burst":60,"iops":0}}`},
 		{"limit-disk?disk=data&disk=logs", []string{"limits.iops", "none"},
 			`PATCH /v1/disks/data {"limits":{"iops":0}}` + "\n" + `PATCH /v1/disks/logs {"limits":{"iops":0}}`},
-		{"resize-disk?disk=data&disk=logs", []string{"size", "2000001 KB"}, `PATCH /v1/disks/data {"size":2000003072}` + "\n" + `PATCH /v1/disks/logs {"size":2000001024}`},
+		{"resize-disk?disk=data&disk=logs", []string{"size", "2000001 KB"},
+			`PATCH /v1/disks/data {"size":2000003072}` + "\n" + `PATCH /v1/disks/logs {"size":2000001024}`},
 		{"resize-disk?disk=data", []string{"size", "1M", "shrink", "yes"}, "needs a confirmation"},
 		{"set-schedule?name=nightly&disk=data", nil, `PUT /v1/schedules {"at":"02:00","disks":["logs","data"],"every_seconds":86400,` +
 			`"keep":{"daily":5,"hourly":0,"last":0,"monthly":0,"weekly":0},"name":"nightly"}`},
@@ -77,6 +78,9 @@ func TestSeveralRows(t *testing.T) {
 	if err != nil || len(results) != 3 || results[0].Done != "Disk data was deleted." || !api.IsKind(results[1].Err, api.NotFound) ||
 		results[1].Subject != "missing" || results[2].Done != "Disk logs was deleted." || r.sent() != "DELETE /v1/disks/data\nDELETE /v1/disks/logs" {
 		t.Errorf("%+v, %v", results, err)
+	}
+	if _, err := r.submit(t, "roll-back?snapshot=data@old&snapshot=logs@old"); err == nil || r.sent() != "" {
+		t.Errorf("several rollbacks need no confirmation: %v", err)
 	}
 	many := url.Values{}
 	for i := range form.MaxRows + 1 {
@@ -159,14 +163,16 @@ func TestNewFieldsAppear(t *testing.T) {
 		Password string  `json:"password,omitempty"`
 	}
 	op := server.Operation{Method: "PATCH", Path: "/v1/scrub", Role: api.Admin, Input: reflect.TypeFor[struct{ Body body }]()}
-	r, typed := newRecorder(), url.Values{"rate": {"1M"}, "between": {"always"}, "pause_seconds": {"1m"}, "buffer": {"1 KiB"}, "mode": {"deep"}, "password": {"p"}}
+	r := newRecorder()
+	typed := url.Values{"rate": {"1M"}, "between": {"always"}, "pause_seconds": {"1m"}, "buffer": {"1 KiB"}, "mode": {"deep"}, "password": {"p"}}
 	task := form.NewCatalog([]server.Operation{op}).Task("change-scrub")
 	f, _ := task.Open(t.Context(), r.client(), nil, nil)
 	var got []string
 	for _, in := range f.Inputs()[3:] {
 		got = append(got, fmt.Sprint(in.Label, " ", in.Control, " ", in.Rare, " ", in.Help))
 	}
-	if want := []string{"Pause line true Time between two links.", "Buffer line true Bytes.", "Mode select true ", "Password password true "}; !slices.Equal(got, want) {
+	want := []string{"Pause line true Time between two links.", "Buffer line true Bytes.", "Mode select true ", "Password password true "}
+	if !slices.Equal(got, want) {
 		t.Errorf("%q", got)
 	}
 	f, _ = task.Open(t.Context(), r.client(), nil, typed)

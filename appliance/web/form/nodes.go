@@ -22,9 +22,10 @@ const (
 var (
 	on, off = map[string]string{"on": "yes"}, map[string]string{"on": "no"}
 
-	tokenFields = []field{{key: "seconds", label: "The token expires after", flag: "expires", initial: "1h", implied: true, rare: true},
-		{key: "uses", label: "Machines that may join with the token", initial: "1", implied: true, rare: true}}
-	driveField = field{key: "drive", label: "New drive", required: true, help: "An empty drive: a path such as /dev/sdb, or its serial number. `lsblk` lists them."}
+	tokenFields = []field{{key: "seconds", label: "The token expires after", flag: "expires", initial: "1h", required: true, rare: true},
+		{key: "uses", label: "Machines that may join with the token", initial: "1", implied: true, required: true, rare: true}}
+	driveField = field{key: "drive", label: "New drive", required: true,
+		help: "An empty drive: a path such as /dev/sdb, or its serial number. `lsblk` lists them."}
 )
 
 var nodeRows = []row{
@@ -59,7 +60,8 @@ var nodeRows = []row{
 	{name: "end-maintenance", route: maintainNode, label: "End the maintenance", title: "End the maintenance of {node}", primary: true, when: "maintenance",
 		command: "petal node maintenance {node} off", fixed: off,
 		about: "If the node is then down for more than a few minutes, its copies are rebuilt on other nodes.", done: "The maintenance of {node} has ended."},
-	{name: "drain-node", route: drainNode, label: "Drain", title: "Drain {node}", primary: true, when: "!draining", command: "petal node drain {node}", fixed: on,
+	{name: "drain-node", route: drainNode, label: "Drain", title: "Drain {node}", primary: true, when: "!draining",
+		command: "petal node drain {node}", fixed: on,
 		about: "A drain moves all data from {node}" + aboutDrain, done: "The drain of {node} has begun.",
 		then: []Link{{"Follow the drain", "progress?leaving={node}"}}},
 	{name: "undrain-node", route: drainNode, label: "End the drain", title: "End the drain of {node}", primary: true, when: "draining",
@@ -75,8 +77,9 @@ var nodeRows = []row{
 			"To return, the machine must be set up again.",
 		done: "Node {node} was removed.", next: "nodes"},
 	{name: "add-drive", label: "Add a drive", title: "Add a drive to {node}", command: "petal brick add",
-		about:  onMachine + " It formats the drive, and the node uses it as a new brick without a restart.",
-		fields: []field{{key: "node", pick: "node", subject: true}, driveField}},
+		about: onMachine + " It formats the drive, and the node uses it as a new brick without a restart.",
+		fields: []field{{key: "node", pick: "node", subject: true}, driveField,
+			{key: "class", label: "Class", pick: "class", open: true, rare: true, help: "A word such as ssd or hdd."}}},
 	{name: "replace-drive", label: "Replace the drive", title: "Replace the drive of {brick} of {node}", command: "petal brick replace {.path}",
 		about:  onMachine + " The node keeps running. If the old drive works, its data is moved; otherwise it is rebuilt from the other nodes.",
 		fields: []field{{key: "node", pick: "node", subject: true}, {key: "brick", pick: "brick", subject: true}, driveField}},
@@ -85,7 +88,8 @@ var nodeRows = []row{
 			"submit the form again when it is empty. Afterwards, remove its [[brick]] table from petal.toml.\n" +
 			"To use a new drive, choose \"Replace the drive\" instead, which does all of this.",
 		fields: []field{{key: "old", label: "Path of the old brick"}, {key: "new", label: "Path of the brick that replaces it"},
-			{key: "accept_loss", label: "Give up the data that has no other copy", confirms: true, rare: true}, {key: "check", label: "Only check", rare: true}},
+			{key: "accept_loss", label: "Give up the data that has no other copy", confirms: true, rare: true},
+			{key: "check", label: "Only check", rare: true}},
 		explain: func(f *Form) { f.Related = []Link{{"Replace the drive", "do/replace-drive"}} }, next: "space",
 		report: reporting(func(f *Form, x api.BrickReplaced, r *Result) {
 			switch {
@@ -106,6 +110,13 @@ var nodeRows = []row{
 		about: "Brick {brick} is {.path}.\nThe brick must hold no data, so drain it first. Afterwards, remove its [[brick]] table from petal.toml on {node}, " +
 			"or the node creates a new brick there at its next start. If you run the command below on {node}, it does both.",
 		done: "Brick {.path} was removed. Remove its [[brick]] table from petal.toml on {node}."},
+	{name: "set-brick-class", route: "PUT /v1/nodes/{name}/bricks/{brick}/class", label: "Class", title: "Change the class of {brick} of {node}",
+		button: "Save", command: "petal brick set {node} {brick}", about: "Brick {brick} is {.path}.\nData of other classes then moves off the brick.",
+		fields: []field{{key: "class", label: "Class", pick: "class", open: true, help: "A word such as ssd or hdd, or default."}},
+		done:   "Brick {brick} of {node} is in the class {class}."},
+	{name: "rename-class", route: "POST /v1/classes/{name}/rename", label: "Rename", title: "Rename {class}", command: "petal class rename {class} {new}",
+		about: "All bricks and disks of the class are put into the other class.", fields: []field{{key: "class", name: "new", label: "New name"}},
+		done: "Class {class} is now called {new}."},
 	{name: "reload", route: "POST /v1/reload", label: "Reload petal.toml", command: "systemctl reload petal", next: "nodes",
 		about: "The node that serves this page reads its configuration again. Hosts keep working.", done: "The node has reloaded its configuration."},
 	{name: "set-resync-rate", route: "PUT /v1/throttle", label: "Limit the rate of catching up", button: "Save", command: "petal node throttle {rate}",

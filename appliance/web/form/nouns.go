@@ -40,11 +40,13 @@ var nouns = map[string]noun{
 	"link":     {list: "/v1/links", value: "{id}", label: "{id}, {state}", page: "links", before: "link "},
 	"token":    {list: "/v1/access", page: "tokens", before: "token "},
 	"user":     {list: "/v1/users", page: "users", before: "user "},
+	"class":    {list: "/v1/space", in: "classes", value: "{class}", page: "space", before: "class "},
 	"scheme":   {list: "/v1/space", in: "capacity", value: "{scheme}"},
 }
 
 // irregularNouns gives the noun of the collections whose names are not its plural.
-var irregularNouns = map[string]string{"access": "token", "backup-stores": "store", "entries": "entry", "replications": "disk", "backup-plans": "disk"}
+var irregularNouns = map[string]string{"access": "token", "backup-stores": "store", "entries": "entry", "classes": "class",
+	"replications": "disk", "backup-plans": "disk"}
 
 // Option is a value that a picker offers.
 type Option struct {

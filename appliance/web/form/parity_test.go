@@ -2,6 +2,10 @@ package form_test
 
 import (
 	"bytes"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
 	"maps"
 	"net/http"
 	"net/url"
@@ -38,7 +42,13 @@ var samples = map[string]string{
 	"secret": "KEY:a-secret-of-20-bytes", "mutual_secret": "another-long-secret", "token": "petal-access-secret", "labels": "a=it's $x\nb=2",
 	"password": "a long password", "client_secret": "a-client-secret", "secret_url": "https://chat.example.com/hush",
 	"labels.set": "a=1", "url": "/srv/backups", "add-backup-store endpoint": "https://s3.example.org", "name": "it's a $name", "size": "1.5 GB",
-	"rate": "2 MiB/s", "time_scale": "2.5", "nodes": "n1", "to": "a:1, b:2", "initiators": "iqn.2026-11.example:b web", "ca": "line 1\nline 2",
+	"rate": "2 MiB/s", "time_scale": "2.5", "nodes": "n1", "to": "a:1, b:2", "initiators": "iqn.2026-11.example:b web", "ca": certificate(),
+}
+
+func certificate() string {
+	public, private, _ := ed25519.GenerateKey(nil)
+	der, _ := x509.CreateCertificate(rand.Reader, &x509.Certificate{}, &x509.Certificate{}, public, private)
+	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 }
 
 // companions are the values without which the command line refuses a field, by name or by form and name.
@@ -72,7 +82,7 @@ func trials(t *testing.T, c *recorder) (all []trial) {
 			}
 			address += url.Values{in.Name: {in.Options[1].Value}}.Encode() + "&"
 		}
-		if f.Button() == "" {
+		if f.Button() == "" || task.Name == "diagnostics" { // it sends no change
 			continue
 		}
 		base := untouched(f)
@@ -113,9 +123,12 @@ func sample(t *testing.T, c *recorder, address string, base url.Values, in form.
 	if in.Control == form.Checkbox {
 		return "yes"
 	}
-	if i := slices.IndexFunc(in.Options, func(o form.Option) bool { return o.Value != "" && o.Value != base.Get(in.Name) }); i >= 0 {
-		return in.Options[i].Value
-	} else if in.Options != nil {
+	for _, o := range slices.Backward(in.Options) {
+		if o.Value != "" && o.Value != base.Get(in.Name) {
+			return o.Value
+		}
+	}
+	if in.Options != nil {
 		return base.Get(in.Name)
 	}
 	for _, value := range []string{"12", "2 GiB", "36 hours", "a=1", `[{}]`} {

@@ -18,7 +18,8 @@ var peopleRows = []row{
 	{name: "change-user", route: "PATCH /v1/users/{name}", label: "Role", title: "Change the role of {user}", button: "Save", command: "petal user set {user}",
 		about: "The role also applies to the user's open logins.", fields: []field{userRoleField}, done: "User {user} has the role {role}."},
 	{name: "set-password", route: "PATCH /v1/users/{name}", label: "Password", title: "Set the password of {user}", button: "Save",
-		command: "petal user passwd {user}", about: "The user's logins end on all nodes.", fields: []field{passwordField}, done: "User {user} has a new password."},
+		command: "petal user passwd {user}", about: "The user's logins end on all nodes.", fields: []field{passwordField},
+		done: "User {user} has a new password."},
 	{name: "remove-user", route: "DELETE /v1/users/{name}", label: "Remove", title: "Remove {user}", command: "petal user remove {user}", confirm: "{user}",
 		about: "The user's logins end on all nodes. Access tokens that the user has created stay valid.", done: "User {user} was removed."},
 
@@ -46,7 +47,8 @@ var peopleRows = []row{
 			{key: "password", label: "Password", help: "If it is empty, the stored one stays. Give it again if the server, TLS or the user changes."}},
 		done: "The mail settings were saved."},
 	{name: "remove-mail", route: "DELETE /v1/notify/mail", label: "Stop sending mail", button: "Remove", command: "petal notify remove mail",
-		next: "notifications", confirm: "yes", about: "The recipients are told of that, and then get no further alerts.", done: "The mail settings were removed."},
+		next: "notifications", confirm: "yes", about: "The recipients are told of that, and then get no further alerts.",
+		done: "The mail settings were removed."},
 }
 
 func mailSettings(f *Form) any {

@@ -225,6 +225,9 @@ func (t *Task) requestFields() (all []field) {
 			all = append(all, bodyFields(sf.Type, "")...)
 		}
 	}
+	if len(all) > 1 && all[0].subject && slices.ContainsFunc(all[1:], func(f field) bool { return f.key == all[0].key }) {
+		all[0].key = "{name}" // the body has a field that is named after the subject's noun
+	}
 	// A disk and one of its snapshots are one subject, written DISK@NAME.
 	if i := slices.IndexFunc(all, func(f field) bool { return f.key == "snapshot" }); i > 0 && all[0].key == "disk" {
 		all[i].subject, all[i].pick, all[i].withDisk = true, "snapshot", true
