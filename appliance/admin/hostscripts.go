@@ -55,7 +55,13 @@ func (a hosts) HostScript(ctx context.Context, name string, portals []string) (a
 	if h.System == api.Windows && state.Discovery().Enabled() {
 		api.Warn(ctx, "discovery needs CHAP, and the script lacks that account: first add the portals on the host with New-IscsiTargetPortal")
 	}
-	return api.HostScript(script), nil
+	out := api.HostScript{FileName: script.FileName, Run: script.Run, Text: script.Text, Secrets: map[string]string{}}
+	for _, t := range in.Targets {
+		if t.Secret != "" {
+			out.Secrets[t.Name] = t.Secret
+		}
+	}
+	return out, nil
 }
 
 func renewAdvice(host string) string {

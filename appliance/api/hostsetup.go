@@ -76,6 +76,8 @@ type HostScript struct {
 	FileName string `json:"file_name"`
 	Run      string `json:"run" doc:"the command that runs the file on the host"`
 	Text     string `json:"text" doc:"contains the host's CHAP secret"`
+
+	Secrets map[string]string `json:"secrets,omitempty" scope:"-" doc:"the CHAP secrets of the text, by target"`
 }
 
 // LoginAttempt is the latest login of an initiator at any node, whether it succeeded or not.

@@ -82,16 +82,16 @@ const sharedAdvice = "--shared attaches it anyway, which destroys an ordinary fi
 
 // account returns the names of the CHAP account that applies to the host. They are empty if there is none, or if it
 // belongs to a group that the token may not see and there are several such accounts.
-func (r rules) account() api.CHAP {
-	var ofGroup, ofHidden []api.CHAP
+func (r rules) account() api.CHAPUser {
+	var ofGroup, ofHidden []api.CHAPUser
 	for _, u := range r.Users {
 		switch members, hidden := r.members([]string{u.For}); {
 		case u.For == r.self:
-			return u.CHAP
+			return u
 		case slices.Contains(members, r.self):
-			ofGroup = append(ofGroup, u.CHAP)
+			ofGroup = append(ofGroup, u)
 		case hidden:
-			ofHidden = append(ofHidden, u.CHAP)
+			ofHidden = append(ofHidden, u)
 		}
 	}
 	switch {
@@ -100,7 +100,18 @@ func (r rules) account() api.CHAP {
 	case len(ofHidden) == 1 && r.CHAP.User == "":
 		return ofHidden[0]
 	}
-	return r.CHAP
+	return api.CHAPUser{CHAP: r.CHAP}
+}
+
+// hostSecret returns the secret that `petal host add` has created for this host. It returns "" if the account is of
+// another kind, or if the token may not read it.
+func (op *operation) hostSecret(ctx context.Context, r rules) string {
+	account := r.account()
+	if account.For == "" || isInitiator(account.For) || account.MutualUser != "" {
+		return ""
+	}
+	script, _ := op.Node.Hosts().Script(ctx, account.For) // without it, the caller looks on this host, or asks the user
+	return script.Secrets[r.Name]
 }
 
 // rulesOf returns the rules of the export through which the host should use a disk: the one in the given target, else

@@ -61,7 +61,7 @@ func (m *Machine) Attach(ctx context.Context, name string, o Options) (_ Status,
 // plan is what Attach has learned before it changes anything.
 type plan struct {
 	online   bool // the API has answered; otherwise only attached is set
-	attached bool // the disk has a multipath device already
+	attached bool // the disk has a device on this host already
 	disk     api.Disk
 	nodes    []api.Node
 	rules    rules // unless the disk has no target
@@ -85,7 +85,7 @@ func (op *operation) plan(ctx context.Context, o Options) (p plan, err error) {
 	}
 	switch away := api.IsKind(err, api.Unreachable) || api.IsKind(err, api.Unavailable) || asking.Err() != nil && ctx.Err() == nil; {
 	case err != nil && away && op.note.reachable():
-		if _, p.attached = op.note.Device(); !p.attached {
+		if p.attached = op.note.Present(); !p.attached {
 			op.warn("using what this host remembers, without checking whether another host uses the disk: %v", err)
 		}
 		return plan{attached: p.attached}, nil
@@ -95,7 +95,7 @@ func (op *operation) plan(ctx context.Context, o Options) (p plan, err error) {
 		return p, err
 	}
 	p.online = true
-	_, p.attached = host.Disk{WWID: p.disk.WWID}.Device()
+	p.attached = host.Disk{Target: p.rules.Name, WWID: p.disk.WWID}.Present()
 	if err := op.settleNames(ctx, p); err != nil {
 		return p, err
 	}
@@ -126,7 +126,7 @@ func errWritable(name string) error {
 func (op *operation) settleNames(ctx context.Context, p plan) error {
 	old := op.note
 	if old.reachable() && (old.WWID != p.disk.WWID || old.Target != p.rules.Name || *old.LUN != p.rules.lun.Number) {
-		if _, attached := old.Device(); attached {
+		if old.Present() {
 			return &api.Error{Kind: api.InUse, Message: "this host has attached an earlier disk or LUN under that name",
 				Advice: "run `petal detach " + op.name + "` first"}
 		}
@@ -156,7 +156,7 @@ func (op *operation) takeOver(ctx context.Context, earlier string) error {
 	if !found {
 		return err
 	}
-	if _, attached := n.Device(); attached || n.Persistent {
+	if n.Present() || n.Persistent {
 		return &api.Error{Kind: api.InUse, Message: "this host has it under its earlier name " + earlier, Advice: "run `petal detach " + earlier + "` first"}
 	}
 	op.note, op.known = n, true
@@ -171,6 +171,9 @@ func (op *operation) carryOut(ctx context.Context, p plan, o Options) error {
 	if p.online {
 		if err := op.admit(ctx, &p, o); err != nil {
 			return err
+		}
+		if o.Account == (host.Account{}) {
+			o.Account.Secret = op.hostSecret(ctx, p.rules)
 		}
 	}
 	account, err := op.account(o.Account)

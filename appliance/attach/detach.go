@@ -51,20 +51,14 @@ func (m *Machine) Detach(ctx context.Context, name string, keep Keep) (_ Status,
 	return op.note.status(name), true, err
 }
 
-// usePatience is how long a user of the device may take to go away. Programs that udev starts open it for a moment.
-const usePatience = time.Second
-
+// checkUnused looks several times, because programs that udev starts open the device for a moment.
 func (op *operation) checkUnused(ctx context.Context) error {
-	for began := time.Now(); ; {
-		dev, attached := op.note.Device()
-		if !attached {
-			return nil
-		}
-		users := dev.Users()
+	for tries := 5; ; tries-- {
+		users := op.note.Users()
 		if len(users) == 0 {
 			return nil
 		}
-		if time.Since(began) > usePatience || pause(ctx, usePatience/4) != nil {
+		if tries == 1 || pause(ctx, 250*time.Millisecond) != nil {
 			return &api.Error{Kind: api.InUse, Message: api.OneLine("it is in use by " + phrase.Some(users)),
 				Advice: "unmount or stop whatever uses " + host.LinkTo(op.name) + ", and try again"}
 		}

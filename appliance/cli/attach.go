@@ -39,7 +39,7 @@ what the host remembers about the disk.
 		&cli.BoolFlag{Name: "read-only", Usage: "fail unless the disks are read-only in the cluster"},
 		&cli.IntFlag{Name: "paths", Usage: "log in at up to `N` portals", DefaultText: fmt.Sprint(attach.DefaultPaths)},
 		&cli.StringFlag{Name: "secret-file", Usage: "read the CHAP secret from `FILE`, or from standard input with -",
-			DefaultText: "the secret that open-iscsi has for the user"},
+			DefaultText: "that of \"petal host add\", else the one that open-iscsi has"},
 		&cli.StringFlag{Name: "mutual-secret-file", Usage: "read the target's secret for mutual CHAP from `FILE`"},
 		&cli.StringFlag{Name: "user", Usage: "CHAP user `NAME`", DefaultText: "the target's account for this host"},
 		&cli.BoolFlag{Name: "list", Usage: "list the disks that this host has attached or remembers"},

@@ -60,6 +60,9 @@ func (h Host) Attach(ctx context.Context, d Disk, portals []string, account Acco
 		if err := h.run("multipath", "-a", d.multipathID()); err != nil {
 			return dev, nil, fmt.Errorf("%w; is multipath-tools or device-mapper-multipath installed?", err)
 		}
+		if len(d.paths()) > 0 { // multipathd acts by itself only when a path appears
+			h.run("multipathd", "add", "map", d.multipathID()) // if this fails, the wait below reports it
+		}
 	}
 	if missed = h.Login(d, portals, account); len(d.sessions()) == 0 {
 		return dev, nil, fmt.Errorf("cannot log in to %s at any portal; check that iscsid runs, and see `petal events` for refused logins: %w",
@@ -213,6 +216,12 @@ func (h Host) Grow(ctx context.Context, d Disk, dev Device, least int64) error {
 		}
 		return dev.changeViews("--set-capacity")
 	})
+}
+
+// Present reports whether the host has a multipath device or a path for the disk.
+func (d Disk) Present() bool {
+	_, found := d.Device()
+	return found || len(d.paths()) > 0
 }
 
 // Paths returns the number of the disk's paths whose sessions are logged in.

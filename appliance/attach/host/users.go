@@ -10,9 +10,19 @@ import (
 	"github.com/moby/sys/mountinfo"
 )
 
-// Users describes what uses the device or one of its partitions: mounts, swap, devices that are built on it, and
+// Users describes what uses the disk or one of its partitions: mounts, swap, devices that are built on it, and
 // processes. It leaves out udev, which opens every device for a moment.
-func (d Device) Users() []string {
+func (d Disk) Users() (users []string) {
+	if dev, found := d.Device(); found {
+		return dev.users()
+	}
+	for _, path := range d.paths() { // somebody may have logged in without multipath
+		users = append(users, Device{path}.users()...)
+	}
+	return users
+}
+
+func (d Device) users() []string {
 	devices, users := []Device{d}, []string(nil)
 	for i := 0; i < len(devices); i++ {
 		for _, holder := range glob(devices[i].dir + "/holders/*") {
