@@ -54,11 +54,13 @@ csi: ## build the static binary bin/petal-csi, the driver for Kubernetes
 install: $(if $(shell command -v go),build) ## install bin/petal, its service and its manual (PREFIX=/usr/local, DESTDIR=)
 	DESTDIR='$(DESTDIR)' PREFIX='$(PREFIX)' packaging/install.sh
 
-deb: ## build the package for Debian-based systems in bin/
-rpm: ## build the package for Red Hat and SUSE systems in bin/
+deb: ## build the packages for Debian-based systems in bin/
+rpm: ## build the packages for Red Hat and SUSE systems in bin/
 deb rpm: bin/package
 	@rm -f bin/petal[-_]*.$@
-	@ARCH=$$(go env GOARCH) VERSION='$(VERSION)' bin/nfpm package --config packaging/nfpm.yaml --packager $@ --target bin/
+	@for config in packaging/nfpm*.yaml; do \
+		ARCH=$$(go env GOARCH) VERSION='$(VERSION)' bin/nfpm package --config $$config --packager $@ --target bin/ || exit; \
+	done
 
 .PHONY: bin/package
 bin/package: build
@@ -115,7 +117,7 @@ bench: build ## compare petal with tgtd and gotgt (BENCHTIME=10s per job; NODES=
 	go run ./appliance/benchtab -petal bin/petal -time $(BENCHTIME) -nodes $(NODES) $(if $(ONLY),-only '$(ONLY)') $(if $(BEFORE),-before '$(BEFORE)')
 
 soak: build ## run long upgrade and fault tests under verified load (SOAKTIME=1h each), then test and trial on a fresh Debian
-	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=$(SOAKTIME) go test -count=1 -timeout 0 -v -run 'TestUpgrade|TestDowngrade|TestNodeDeath|TestWithoutQuorum|TestKillUnderLoad|TestKills$$|TestSlowDisk|TestParity|TestNodesComeAndGo|TestReplaceInPair|TestHome|TestKernelHome|TestLargeMachines|TestAddressesChange|TestTimeScale|TestChains|TestModel$$|TestLimits|TestHostProfiles|OnePath|TestShared|TestManyDisks|TestManyClones|TestPrometheus|TellsOfDeath|TestDashboardPages|TestCSISoak|Figures' ./appliance/integration
+	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=$(SOAKTIME) go test -count=1 -timeout 0 -v -run 'TestUpgrade|TestDowngrade|TestNodeDeath|TestWithoutQuorum|TestKillUnderLoad|TestKills$$|TestSlowDisk|TestParity|TestNodesComeAndGo|TestReplaceInPair|TestHome|TestKernelHome|TestLargeMachines|TestAddressesChange|TestTimeScale|TestChains|TestModel$$|TestLimits|TestHostProfiles|OnePath|TestShared|TestManyDisks|TestManyClones|TestPrometheus|TellsOfDeath|TestDashboardPages|TestCSISoak|TestAttach|TestLibvirt|Figures' ./appliance/integration
 	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=1 go test -count=1 -timeout 0 -v -parallel 5 -run TestOperator ./appliance/integration
 	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run 'TestBackup(SenderKilled|OfReplica|Large)|TestGuards' ./appliance/integration
 	PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run TestSoak ./appliance/operator

@@ -1,9 +1,9 @@
 #!/bin/bash
 # Installs bin/petal and its supporting files below $DESTDIR. The packages are built from
-# the resulting tree, so a file added here is packaged too.
+# the resulting tree, so a file added here is packaged too. CLIENT=1 leaves out the service.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-: "${DESTDIR:=}" "${PREFIX:=/usr/local}" "${PETAL:=bin/petal}"
+: "${DESTDIR:=}" "${PREFIX:=/usr/local}" "${PETAL:=bin/petal}" "${CLIENT:=}"
 PREFIX=${PREFIX/#\~\//$HOME/} # not every shell expands make's PREFIX=~/.local
 doc=$PREFIX/share/doc/petal
 
@@ -20,18 +20,38 @@ for dir in site-functions vendor-completions; do # the second is Debian's
 done
 "$PETAL" completion fish | made 644 "$PREFIX/share/fish/vendor_completions.d/petal.fish"
 
-for unit in petal.service petal-unlock.service; do
-	sed -e "s|/usr/bin/petal|$PREFIX/bin/petal|" -e "s|/usr/share/doc/petal|$doc|" "packaging/$unit" |
-		made 644 "$PREFIX/lib/systemd/system/$unit"
-done
-put 644 packaging/sysusers.conf "$PREFIX/lib/sysusers.d/petal.conf"
-put 644 packaging/tmpfiles.conf "$PREFIX/lib/tmpfiles.d/petal.conf"
-put 644 packaging/firewalld.xml "$PREFIX/lib/firewalld/services/petal.xml"
-if [ -n "$DESTDIR" ] || [ -w /etc ]; then
-	put 644 packaging/ufw "/etc/ufw/applications.d/petal"
-	[ -e "$DESTDIR/etc/petal/petal.toml" ] || put 640 packaging/petal.toml /etc/petal/petal.toml
-else
-	echo "/etc is not writable, so petal.toml and the profile for ufw are left out. \`petal serve --dir DIR\` needs neither." >&2
+# unit NAME [TARGET]: installs a systemd unit, which TARGET always starts
+unit() {
+	local dir=$PREFIX/lib/systemd/system
+	sed -e "s|/usr/bin/petal|$PREFIX/bin/petal|" -e "s|/usr/share/doc/petal|$doc|" "packaging/$1" | made 644 "$dir/$1"
+	[ $# = 1 ] || { install -d "$DESTDIR$dir/$2.wants" && ln -sf "../$1" "$DESTDIR$dir/$2.wants/"; }
+}
+etc=true
+if [ -z "$DESTDIR" ] && [ ! -w /etc ]; then
+	etc=false
+	echo "/etc is not writable, so petal.toml and the settings for ufw and multipath are left out. \`petal serve --dir DIR\` needs none of them." >&2
+fi
+
+# For a host. It gets only the multipath settings that affect no other disks than petal's.
+unit petal-attach.service remote-fs.target
+unit petal-paths.timer timers.target
+unit petal-paths.service
+put 644 packaging/petal.rules "$PREFIX/lib/udev/rules.d/66-petal.rules"
+if $etc && [ ! -e "$DESTDIR/etc/multipath/conf.d/petal-client.conf" ]; then
+	sed -e '1s/petal\.conf/petal-client.conf/' -e '/^defaults {/,/^}/d' packaging/multipath/petal.conf | made 644 /etc/multipath/conf.d/petal-client.conf
+fi
+
+# For a node.
+if [ -z "$CLIENT" ]; then
+	unit petal.service
+	unit petal-unlock.service
+	put 644 packaging/sysusers.conf "$PREFIX/lib/sysusers.d/petal.conf"
+	put 644 packaging/tmpfiles.conf "$PREFIX/lib/tmpfiles.d/petal.conf"
+	put 644 packaging/firewalld.xml "$PREFIX/lib/firewalld/services/petal.xml"
+	if $etc; then
+		put 644 packaging/ufw "/etc/ufw/applications.d/petal"
+		[ -e "$DESTDIR/etc/petal/petal.toml" ] || put 640 packaging/petal.toml /etc/petal/petal.toml
+	fi
 fi
 
 # For Prometheus and Grafana, wherever these run.
@@ -39,7 +59,7 @@ for file in alerts.yml grafana.json; do
 	put 644 "packaging/monitoring/$file" "$PREFIX/share/petal/monitoring/$file"
 done
 
-# Installed only as an example, because it is for hosts and also affects their other disks.
+# For hosts without petal-client. It is only an example, because it also affects their other disks.
 put 644 packaging/multipath/petal.conf "$doc/examples/multipath.conf"
 put 644 packaging/copyright "$doc/copyright"
 gzip -9nc CHANGELOG.md | made 644 "$doc/CHANGELOG.md.gz"

@@ -24,9 +24,10 @@ contents:
   - {src: bin/changelog.gz, dst: /usr/share/doc/petal/changelog.gz, packager: deb}
   - {src: packaging/lintian-overrides, dst: /usr/share/lintian/overrides/petal, packager: deb}
 scripts:
-  postinstall: packaging/postinstall.sh
+  postinstall: bin/postinstall.sh
   preremove: packaging/preremove.sh
   postremove: packaging/postremove.sh
+conflicts: [petal-client] # this package contains all of it
 deb:
   compression: xz
 rpm:
@@ -35,9 +36,12 @@ rpm:
 overrides:
   deb:
     depends: [systemd | systemd-standalone-sysusers, systemd | systemd-standalone-tmpfiles]
+    provides: ["petal-client (= ${VERSION})"]
+    replaces: [petal-client]
     recommends: [cryptsetup-bin] # for petal setup --encrypt
-    suggests: [clevis, clevis-tpm2] # for a key at a Tang server or in the TPM
+    suggests: [clevis, clevis-tpm2, open-iscsi, multipath-tools] # for a key at a Tang server or in the TPM; for petal attach
   rpm:
     depends: [/usr/bin/systemd-sysusers, /usr/bin/systemd-tmpfiles]
+    provides: ["petal-client = ${VERSION}"]
     recommends: [cryptsetup]
     suggests: [clevis, tpm2-tools]

@@ -4,7 +4,8 @@
 # bare.sh.
 set -euo pipefail
 [ -d /bare ] || { echo "run this with \`make trial\`" >&2; exit 1; }
-deb=$(ls "$PWD"/bin/petal_*.deb) rpm=$(ls "$PWD"/bin/petal-*.rpm) trial=$(mktemp -d)
+deb=$(ls "$PWD"/bin/petal_*.deb) rpm=$(ls "$PWD"/bin/petal-[0-9]*.rpm) trial=$(mktemp -d)
+client_deb=$(ls "$PWD"/bin/petal-client_*.deb) client_rpm=$(ls "$PWD"/bin/petal-client-*.rpm)
 export DEBIAN_FRONTEND=noninteractive PETAL_ADMIN=/run/petal/admin.sock
 log=$trial/log
 step() { echo "== $*" >&2; }
@@ -32,16 +33,16 @@ apt update
 apt install lintian rpmlint rpm iproute2 systemd-standalone-sysusers systemd-standalone-tmpfiles
 
 step lintian, rpmlint
-lintian --fail-on error,warning "$deb" >&2
+lintian --fail-on error,warning "$deb" "$client_deb" >&2
 # nfpm's rpm has absolute names, which rpmlint would unpack over this system.
 printf '#!/bin/sh\nexec /usr/bin/cpio --no-absolute-filenames "$@"\n' >/usr/local/bin/cpio
 chmod 755 /usr/local/bin/cpio
-PATH=/usr/local/bin:$PATH rpmlint --config packaging/rpmlint.toml "$rpm" >"$log" 2>&1 || fail rpmlint
+PATH=/usr/local/bin:$PATH rpmlint --config packaging/rpmlint.toml "$rpm" "$client_rpm" >"$log" 2>&1 || fail rpmlint
 said ' 0 errors, 0 warnings'
 
 step README.md: three fresh machines, a mirrored disk at a host
 packaging/guest.sh fetch >/dev/null
-(cd appliance/integration && PETAL_DEB=$deb PETAL_BIN=/usr/bin/petal ../../bin/petal-trial.run -test.v -test.run 'TestReadme$') >"$log" 2>&1 || fail README.md
+(cd appliance/integration && PETAL_DEB=$deb PETAL_CLIENT_DEB=$client_deb PETAL_BIN=/usr/bin/petal ../../bin/petal-trial.run -test.v -test.run 'TestReadme$') >"$log" 2>&1 || fail README.md
 grep -o -e 'SKIPPED.*' -e 'a mirrored disk is .*' "$log" >&2
 
 step install
@@ -83,7 +84,21 @@ said "still in /var/lib/petal"
 kept
 [ ! -e /etc/petal ]
 
+step petal-client, and the change to petal and back
+apt install "$client_deb"
+[ ! -e /etc/petal ] && [ -e /etc/multipath/conf.d/petal-client.conf ]
+apt install "$deb"
+[ -e /etc/petal/petal.toml ]
+apt install "$client_deb"
+apt purge petal
+[ -x /usr/bin/petal ] && [ -e /etc/multipath/conf.d/petal-client.conf ]
+apt purge petal-client
+kept
+
 step rpm
+rpm -i --nodeps "$client_rpm" >"$log" 2>&1
+petal version >"$log"
+rpm -e petal-client >"$log" 2>&1
 rpm -i --nodeps "$rpm" >"$log" 2>&1
 [ "$(stat -c '%U %G %a' /etc/petal/petal.toml)" = "root petal 640" ]
 start

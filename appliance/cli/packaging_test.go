@@ -14,6 +14,8 @@ import (
 
 	"petal/appliance"
 	"petal/appliance/api"
+	"petal/appliance/attach"
+	"petal/appliance/attach/host"
 	"petal/appliance/config"
 	"petal/target/lun"
 )
@@ -151,16 +153,20 @@ func TestInstall(t *testing.T) {
 	_, port, _ := strings.Cut(config.DefaultPortal, ":")
 	for name, want := range map[string]string{
 		"opt/bin/petal": "#!/bin/sh",
-		"opt/share/bash-completion/completions/petal": "completion bash",
-		"opt/lib/systemd/system/petal.service":        "\nExecStart=/opt/bin/petal serve",
-		"opt/lib/sysusers.d/petal.conf":               "u " + unit["User"][0] + " - ",
-		"opt/lib/tmpfiles.d/petal.conf":               "\nd " + config.DefaultDir + " " + unit["StateDirectoryMode"][0] + " " + unit["User"][0],
-		"opt/lib/firewalld/services/petal.xml":        `port="` + port + `"`,
-		"opt/share/petal/monitoring/alerts.yml":       "alert: PetalNodeDown",
-		"opt/share/petal/monitoring/grafana.json":     `"uid": "petal"`,
-		"etc/ufw/applications.d/petal":                "," + port + "," + api.DefaultPort + "/tcp",
-		"opt/share/doc/petal/docs/administration.md":  "petal setup",
-		config.DefaultFile:                            "[[portal]]",
+		"opt/share/bash-completion/completions/petal":                        "completion bash",
+		"opt/lib/systemd/system/petal.service":                               "\nExecStart=/opt/bin/petal serve",
+		"opt/lib/systemd/system/remote-fs.target.wants/petal-attach.service": "\nExecStart=-/opt/bin/petal attach --restore",
+		"opt/lib/udev/rules.d/66-petal.rules":                                host.RunDir + "/",
+		"opt/lib/systemd/system/petal-paths.service":                         "=" + attach.StateDir + "\n",
+		"etc/multipath/conf.d/petal-client.conf":                             "as well.\ndevices {",
+		"opt/lib/sysusers.d/petal.conf":                                      "u " + unit["User"][0] + " - ",
+		"opt/lib/tmpfiles.d/petal.conf":                                      "\nd " + config.DefaultDir + " " + unit["StateDirectoryMode"][0] + " " + unit["User"][0],
+		"opt/lib/firewalld/services/petal.xml":                               `port="` + port + `"`,
+		"opt/share/petal/monitoring/alerts.yml":                              "alert: PetalNodeDown",
+		"opt/share/petal/monitoring/grafana.json":                            `"uid": "petal"`,
+		"etc/ufw/applications.d/petal":                                       "," + port + "," + api.DefaultPort + "/tcp",
+		"opt/share/doc/petal/docs/administration.md":                         "petal setup",
+		config.DefaultFile:                                                   "[[portal]]",
 	} {
 		if !strings.Contains(installed(name), want) {
 			t.Errorf("%s has no %q", name, want)
