@@ -189,7 +189,7 @@ func startDemoOf(t *testing.T, program, dir string, args ...string) *demo {
 		args = append([]string{"--nodes", "1", "--set", longLeases}, args...)
 	}
 	d := &demo{t: t, dir: dir, stderr: &bytes.Buffer{}, ended: make(chan struct{})}
-	if _, err := os.Stat(filepath.Join(dir, "n2")); err != nil { // nodes of a cluster keep their addresses
+	if _, err := os.Stat(filepath.Join(dir, "n2")); err != nil && !slices.Contains(args, "--port") { // nodes of a cluster keep their addresses
 		args = append(args, "--port", strconv.Itoa(freePort(t)))
 	}
 	d.cmd = command(t, program, append([]string{"demo", "--dir", dir}, args...)...)

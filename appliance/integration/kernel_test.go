@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"petal/appliance/api"
 )
 
 // TestKernel uses a real Linux kernel with open-iscsi as the host of one node.
@@ -150,6 +152,7 @@ func TestKernelCluster(t *testing.T) {
 	t.Run("snapshots", func(t *testing.T) { kernelSnapshots(t, d, a, b) })
 	t.Run("multipath", func(t *testing.T) { kernelMultipath(t, d, a) })
 	t.Run("manual", func(t *testing.T) { kernelManual(t, d, a) })
+	t.Run("attach", func(t *testing.T) { kernelAttach(t, d, a, b) })
 }
 
 // kernelManual follows docs/hosts.md on a host where multipathd is already running.
@@ -157,9 +160,13 @@ func kernelManual(t *testing.T, d *demo, g *guest) {
 	need(t, "qemu-img", "qemu-utils")
 	r := newReaderAt(t, d)
 	r.at["the host"] = &g.shell
-	g.must(t, `cd /tmp && cp /etc/multipath/conf.d/petal.conf . && mkdir /run/srv || return
-		systemctl() { [ "$*" = "enable --now multipathd" ] && multipathd reconfigure && await eval '[ $(ls /dev/mapper/3* | wc -l) = 2 ]'; }`)
-	r.read("hosts.md")
+	g.installClient(t, d, 1, api.NewAccess{Name: "installer", Role: api.Viewer})
+	r.words["192.0.2.11,192.0.2.12"] = d.dashboard(1) + "," + d.dashboard(2)
+	g.must(t, `cd /tmp && cp /etc/multipath/conf.d/petal.conf . && mkdir /run/srv && unset PETAL_NODE PETAL_ACCESS_TOKEN &&
+		iscsiadm -m node --logoutall=all && await multipath -F && iscsiadm -m node -o delete && multipath -W || return
+		systemctl() { [ "$*" = "enable --now multipathd" ] && multipathd reconfigure && await eval '[ -b /dev/mapper/3* ]'; }`)
+	_, page := cutSection(t, readPage(t, "hosts.md"), "libvirt") // see TestLibvirt
+	r.follow(page)
 }
 
 // kernelSnapshots snapshots two disks atomically while their file systems are being written. On another host,

@@ -3,11 +3,13 @@ package integration
 import (
 	"bufio"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -184,9 +186,11 @@ func (r *reader) follow(text string) int {
 // report.
 func (r *reader) do(name, lines string) {
 	r.t.Helper()
-	for word, is := range r.words {
-		lines = strings.ReplaceAll(lines, word, is)
+	pairs := []string{"ACCESS_TOKEN", "ACCESS_TOKEN"}                         // part of a variable's name, and no placeholder
+	for _, word := range slices.Backward(slices.Sorted(maps.Keys(r.words))) { // a word precedes its own beginning
+		pairs = append(pairs, word, r.words[word])
 	}
+	lines = strings.NewReplacer(pairs...).Replace(lines)
 	out := r.at[name].must(r.t, "TOKEN="+r.words["TOKEN"]+` failed=
 trap 'case $BASH_COMMAND in *" status"*) ;; *) failed=$BASH_COMMAND ;; esac' ERR
 `+lines+`trap - ERR

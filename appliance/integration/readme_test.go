@@ -9,7 +9,7 @@ import (
 
 // TestReadme runs the commands in README.md on three fresh machines, and logs how long it takes until a host
 // has mounted a mirrored disk. It then kills a node. The machines are copies of the system that the test runs
-// on, which `make trial` creates with the package PETAL_DEB.
+// on, which `make trial` creates with the packages PETAL_DEB and PETAL_CLIENT_DEB.
 func TestReadme(t *testing.T) {
 	deb := os.Getenv("PETAL_DEB")
 	if deb == "" {
@@ -24,16 +24,14 @@ func TestReadme(t *testing.T) {
 			"bash", "-ec", freshSystem, name, deb, fmt.Sprintf("/proc/%d/ns/net", os.Getpid()))
 		r.at[name].must(t, freshPerson)
 	}
-	conf, err := os.ReadFile("../../packaging/multipath/petal.conf")
-	if err != nil {
-		t.Fatal(err)
-	}
-	host.must(t, "ip addr add 192.0.2.21/24 dev eth0; mkdir /run/mnt; cat >/run/multipath.conf <<'END'\n"+string(conf)+"\nEND\n"+freshHost)
+	client := t.TempDir()
+	must(t, runLimit, "dpkg-deb", "--extract", os.Getenv("PETAL_CLIENT_DEB"), client)
+	host.must(t, "ip addr add 192.0.2.21/24 dev eth0; mkdir /run/mnt /run/client; mount -t hostfs -o ro,"+client+" none /run/client"+freshHost)
 	r.at["the host"] = &host.shell
-	r.words["/mnt"] = "/run/mnt" // which a guest does not have
 
 	start := time.Now()
 	r.read("../README.md")
+	host.must(t, "mkfs.ext4 /dev/disk/petal/data && mount /dev/disk/petal/data /run/mnt")
 	t.Logf("a mirrored disk is mounted %.0f s after the first installation began", time.Since(start).Seconds())
 
 	host.must(t, "cd /run/mnt && head -c 64M /dev/urandom >file && sha256sum file >/tmp/sum && sync")
@@ -78,9 +76,11 @@ petal() {
 	command petal setup --yes
 }`
 
-// freshHost sets up a host on which Debian's packages are already installed, and adds the short waits that a
-// person would make between commands.
+// freshHost stands in for the installation of petal-client, on a host that already has Debian's packages.
 const freshHost = `
-apt() { modprobe -a dm-multipath dm-service-time && multipathd; }
-scp() { cp /run/multipath.conf "$2"; }
-mkfs.ext4() { await test -b "$1"; command mkfs.ext4 "$@"; }`
+apt() {
+	mkdir -p /etc/multipath/conf.d /run/udev/rules.d /run/bin && cp /run/client/etc/multipath/conf.d/* /etc/multipath/conf.d/ &&
+		cp /run/client/usr/lib/udev/rules.d/* /run/udev/rules.d/ && udevadm control --reload && ln -s /run/client/usr/bin/petal /run/bin/ &&
+		modprobe -a dm-multipath dm-service-time && multipathd
+}
+PATH=/run/bin:$PATH`

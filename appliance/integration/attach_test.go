@@ -1,0 +1,324 @@
+package integration
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/attach"
+)
+
+// installClient gives a guest the command petal and its udev rule, and points the command at a node of a demo.
+func (g *guest) installClient(t *testing.T, d *demo, node int, access api.NewAccess) {
+	t.Helper()
+	token, err := d.client().CreateAccess(t.Context(), access)
+	if err != nil {
+		t.Fatal(err)
+	}
+	rule, err := os.ReadFile("../../packaging/petal.rules")
+	if err != nil {
+		t.Fatal(err)
+	}
+	g.must(t, fmt.Sprintf(`mkdir -p /run/client /run/udev/rules.d && mount -t hostfs -o ro,%s none /run/client || return
+cat >/run/udev/rules.d/66-petal.rules <<'END'
+%sEND
+udevadm control --reload
+petal() { /run/client/%s "$@"; }
+export PETAL_NODE=%s PETAL_ACCESS_TOKEN=%s`, filepath.Dir(binary), rule, filepath.Base(binary), d.dashboard(node), token.Token))
+}
+
+// attach runs petal attach with the arguments, and returns its result.
+func (g *guest) attach(t *testing.T, args string) (list []attach.Status) {
+	t.Helper()
+	out := g.must(t, "petal attach --json "+args+" 2>/tmp/said || { cat /tmp/said; false; }")
+	if err := json.Unmarshal([]byte(out), &list); err != nil {
+		t.Fatalf("petal attach %s: %v\n%s", args, err, out)
+	}
+	return list
+}
+
+// refuses checks that a command fails with the given exit status, and mentions each of the texts.
+func (g *guest) refuses(t *testing.T, command string, status int, texts ...string) {
+	t.Helper()
+	got, out := g.run(t, command)
+	if got != status || slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(out, text) }) {
+		t.Fatalf("%s: status %d, want %d with %q:\n%s", command, got, status, texts, out)
+	}
+}
+
+// wantNoTrace checks that nothing of any disk is left on a host.
+func (g *guest) wantNoTrace(t *testing.T) {
+	t.Helper()
+	if _, left := g.run(t, `
+		shopt -s nullglob
+		echo /sys/class/iscsi_session/* /sys/block/{sd,dm-}* /{etc,var/lib}/iscsi/nodes[/.]* /dev/disk/peta[l] /var/lib/petal-client/* /run/petal-client/mpath*
+		shopt -u nullglob
+		grep -s ^/ /etc/multipath/wwids`); left != "" {
+		t.Fatalf("left on %s: %s", g.name, left)
+	}
+}
+
+func (d *demo) accessList(disk string) []string {
+	d.t.Helper()
+	target, err := d.client().Target(d.t.Context(), "iqn.2026-11.petal:"+disk)
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	return target.Initiators
+}
+
+func (d *demo) wantUnexported(disk string) {
+	d.t.Helper()
+	if err := d.client().Sync(d.t.Context()); err != nil {
+		d.t.Fatal(err)
+	}
+	if target, err := d.client().Target(d.t.Context(), "iqn.2026-11.petal:"+disk); !api.IsKind(err, api.NotFound) {
+		d.t.Fatalf("disk %s still has a target: %+v, %v", disk, target, err)
+	}
+}
+
+// kernelAttach is the short form of TestAttach. The first guest has petal, and neither has a session.
+func kernelAttach(t *testing.T, d *demo, a, b *guest) {
+	a.must(t, "iscsiadm -m node -o delete && multipath -W") // what the steps without petal have left
+	d.well("disk", "create", "lone", "--size", "16MiB", "--no-export")
+	if got := a.attach(t, "lone"); len(got) != 1 || got[0].Paths != 4 || got[0].Size != 16<<20 || !slices.Equal(d.accessList("lone"), []string{a.name}) {
+		t.Fatalf("attached %+v, and the access list is %v", got, d.accessList("lone"))
+	}
+	a.refuses(t, "petal detach lone 3</dev/disk/petal/lone", 5, "in use by process", "(petal)")
+	a.must(t, "petal detach lone")
+	d.wantUnexported("lone")
+	d.well("disk", "create", "taken", "--size", "16MiB")
+	b.must(t, "iscsiadm -m discovery -t sendtargets -p "+d.portal(2)+" && login taken "+d.portal(2))
+	a.refuses(t, "petal attach taken", 5, "in use by "+b.name)
+	b.must(t, "logout")
+	a.wantNoTrace(t)
+}
+
+// startAttach starts three nodes, and a host with petal. The second node is the one that the host asks.
+func startAttach(t *testing.T) (*demo, *guest) {
+	if os.Getenv("PETAL_SOAK") == "" {
+		t.Skip("SKIPPED: takes minutes; PETAL_SOAK=1 runs it")
+	}
+	root := needGuests(t)
+	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB", "--scale", "5")
+	g := startGuest(t, root, 1)
+	g.startMultipath(t)
+	g.installClient(t, d, 2, api.NewAccess{Name: "host1", Role: api.Operator})
+	return d, g
+}
+
+// TestAttach runs petal attach and petal detach on two hosts with open-iscsi and multipathd.
+func TestAttach(t *testing.T) {
+	d, a := startAttach(t)
+	b := startGuest(t, needGuests(t), 2)
+	b.startMultipath(t)
+	b.installClient(t, d, 2, api.NewAccess{Name: "host2", Role: api.Operator, AccessLimits: api.AccessLimits{Prefix: "p-"}})
+	b.must(t, "rm /run/udev/rules.d/66-petal.rules && udevadm control --reload") // like a host that has only the binary
+	for _, c := range []struct {
+		name string
+		test func(*testing.T, *demo, *guest, *guest)
+	}{
+		{"two hosts", attachTwoHosts}, {"in use", attachInUse}, {"LUNs with CHAP", attachLUNs}, {"host", attachHost},
+		{"names", attachNames}, {"without the API", attachOffline}, {"killed", attachKilled}, {"node down", attachNodeDown},
+	} {
+		if !t.Run(c.name, func(t *testing.T) {
+			c.test(t, d, a, b)
+			a.wantNoTrace(t)
+			b.wantNoTrace(t)
+		}) {
+			return // the next would fail because of what this one has left
+		}
+	}
+}
+
+// fill and holds are scripts that write random data to a disk, and compare the disk with it.
+func fill(disk string) string {
+	return fmt.Sprintf("head -c 1M /dev/urandom >/tmp/%s && dd if=/tmp/%[1]s of=/dev/disk/petal/%[1]s bs=1M oflag=direct status=none", disk)
+}
+
+func holds(disk string) string {
+	return fmt.Sprintf("dd if=/dev/disk/petal/%s bs=1M count=1 iflag=direct status=none | cmp - /tmp/%[1]s", disk)
+}
+
+func attachTwoHosts(t *testing.T, d *demo, a, b *guest) {
+	d.well("disk", "create", "p-two", "--size", "16MiB", "--no-export")
+	a.refuses(t, "petal attach p-two --no-grant", 5, "in no target")
+	a.refuses(t, "petal attach p-two --read-only", 5, "not read-only")
+	a.attach(t, "p-two")
+	a.must(t, "echo first | dd of=/dev/disk/petal/p-two conv=fsync && udevadm info -q symlink /dev/disk/petal/p-two | grep disk/petal/p-two")
+	b.refuses(t, "petal attach p-two", 5, "reserved for "+a.name)
+	b.refuses(t, "petal attach demo", 5)
+	b.must(t, "petal attach p-two --shared && head -c 5 /dev/disk/petal/p-two | grep first")
+	a.must(t, fill("p-two")+" && petal detach p-two")
+	if list := d.accessList("p-two"); !slices.Equal(list, []string{b.name}) {
+		t.Fatalf("after the first host has left, the access list is %v", list)
+	}
+	b.must(t, "petal detach /dev/disk/petal/p-two && petal detach p-two")
+	d.wantUnexported("p-two")
+}
+
+func attachInUse(t *testing.T, d *demo, a, _ *guest) {
+	a.must(t, "petal attach demo && disk=/dev/disk/petal/demo && mkfs.ext4 -q $disk && mkdir -p /run/fs && mount $disk /run/fs")
+	a.refuses(t, "petal detach demo", 5, "the file system at /run/fs")
+	a.must(t, "echo kept >/run/fs/file && exec 7</run/fs/file && umount -l /run/fs")
+	a.refuses(t, "petal detach demo", 5, "lazy unmount")
+	a.must(t, `exec 7<&- && await dmsetup create upper --table "0 8 linear $disk 0"`)
+	a.refuses(t, "petal detach demo", 5, "/dev/mapper/upper")
+	a.must(t, `dmsetup remove --retry upper && printf 'n\np\n1\n\n\nw\n' | busybox fdisk $disk
+		kpartx -a -p -part /dev/mapper/3*[^-]????? && await test -b /dev/mapper/3*-part1 && mkfs.ext4 -qF /dev/mapper/3*-part1 && mount /dev/mapper/3*-part1 /run/fs`)
+	a.refuses(t, "petal detach demo", 5, "the file system at /run/fs")
+	a.must(t, "umount /run/fs && await multipath -F && udevadm settle && exec 7</dev/sda")
+	a.refuses(t, "petal detach demo", 5, "(bash)")
+	a.must(t, "exec 7<&- && petal attach demo && petal detach demo")
+	if list := d.accessList("demo"); len(list) > 0 {
+		t.Errorf("an open disk has got the access list %v", list)
+	}
+}
+
+func attachLUNs(t *testing.T, d *demo, a, _ *guest) {
+	const target = "iqn.2026-11.petal:many"
+	for _, disk := range []string{"l0", "l1", "l2"} {
+		d.well("disk", "create", disk, "--size", "16MiB", "--target", target)
+	}
+	d.well("target", "group", "add", "web", a.name)
+	d.well("target", "acl", target, "--add", "web")
+	account := api.CHAPAccount{User: "web", Secret: "a secret # of = web", MutualUser: "petal", MutualSecret: "a-secret-of-petal"}
+	if _, err := d.client().SetCHAPUser(t.Context(), target, "web", account); err != nil {
+		t.Fatal(err)
+	}
+	a.refuses(t, "petal attach l1", 5, `secret of user "web"`)
+	a.refuses(t, "echo not-the-secret | petal attach l1 --secret-file -", 1, "cannot log in")
+	a.wantNoTrace(t)
+	a.must(t, fmt.Sprintf(`echo '%s' >/tmp/ours; echo %s >/tmp/theirs; mkdir -p /run/spy
+		printf '#!/bin/bash\necho "$@" >>/tmp/arguments; exec /usr/sbin/iscsiadm "$@"' >/run/spy/iscsiadm; chmod +x /run/spy/iscsiadm
+		PATH=/run/spy:$PATH petal attach l1 --secret-file /tmp/ours --mutual-secret-file /tmp/theirs &&
+		grep -e --login /tmp/arguments && ! grep -r secret /tmp/arguments /var/lib/petal-client && grep -x petal /sys/class/iscsi_session/*/username_in &&
+		[ $(echo /sys/block/sd* | wc -w) = 3 ]`, account.Secret, account.MutualSecret))
+	a.must(t, fill("l1")+" && petal attach l0 l2 && "+fill("l2")+" && "+holds("l1")+" && petal detach l1 l0 && "+holds("l2"))
+	a.must(t, "[ $(echo /sys/block/sd* | wc -w) = 3 ] && petal detach l2")
+}
+
+// attachHost attaches a disk of `petal host add`, without the host's script.
+func attachHost(t *testing.T, d *demo, _, b *guest) {
+	d.well("disk", "create", "p-given", "--size", "16MiB")
+	d.well("host", "add", "p-host", "--system", "linux", "--initiator", b.name, "--disk", "p-given")
+	b.must(t, "petal attach p-given --no-grant && "+fill("p-given")+" && petal detach p-given")
+	if list := d.accessList("p-given"); !slices.Equal(list, []string{"p-host"}) {
+		t.Errorf("the access list is now %v", list)
+	}
+}
+
+// attachNames checks that a name never leads to the wrong disk.
+func attachNames(t *testing.T, d *demo, a, _ *guest) {
+	d.well("disk", "create", "old", "--size", "16MiB")
+	a.must(t, "petal attach old && "+fill("old")+" && cp /tmp/old /tmp/new")
+	d.well("disk", "rename", "old", "new")
+	d.well("disk", "create", "old", "--size", "32MiB", "--target", "iqn.2026-11.petal:other", "--read-only")
+	a.refuses(t, "petal attach new", 5, "earlier name old")
+	a.refuses(t, "petal attach old", 5, "an earlier disk")
+	a.must(t, "petal detach old --remember && petal attach new && "+holds("new"))
+	if got := a.attach(t, "old --read-only"); got[0].Size != 32<<20 || !got[0].ReadOnly {
+		t.Errorf("the new disk of the old name is %+v", got)
+	}
+	a.must(t, "petal detach old new")
+}
+
+func attachOffline(t *testing.T, d *demo, a, _ *guest) {
+	away := "PETAL_NODE=" + d.dashboard(9) + " "
+	d.well("disk", "create", "far", "--size", "16MiB", "--no-export")
+	a.refuses(t, away+"petal attach far", 4)
+	a.must(t, "petal attach far && "+fill("far")+" && "+away+"petal detach far --remember")
+	if got := a.attach(t, "--list"); len(got) != 1 || got[0].Attached {
+		t.Errorf("the list is %+v", got)
+	}
+	a.must(t, away+"petal attach far --persistent && "+holds("far")+" && petal detach --shutdown && ! test -e /dev/disk/petal/far")
+	a.must(t, away+"petal attach --restore && "+holds("far"))
+	a.refuses(t, away+"petal detach far", 4, "still has access")
+	a.must(t, "petal attach --restore && ! test -e /dev/disk/petal/far && petal detach far")
+	d.wantUnexported("far")
+}
+
+// attachKilled kills the commands whenever they start a program, and whenever a program ends. After each kill, both
+// the same command and the opposite one must finish the work.
+func attachKilled(t *testing.T, d *demo, a, _ *guest) {
+	d.well("disk", "create", "k", "--size", "16MiB", "--no-export")
+	a.must(t, `mkdir -p /run/killer && cat >/run/killer/iscsiadm <<'END'
+#!/bin/bash
+point() { read -r n </tmp/points; echo $((n - 1)) >/tmp/points; [ $n != 1 ] || kill -9 $PPID; }
+point; /usr/sbin/${0##*/} "$@"; status=$?; point; exit $status
+END
+		chmod +x /run/killer/iscsiadm && ln -f /run/killer/{iscsiadm,multipath} && petal attach k && `+fill("k")+` && petal detach k`)
+	for _, killed := range []string{"attach", "detach"} {
+		for point := 1; ; point++ {
+			if killed == "detach" {
+				a.must(t, "petal attach k")
+			}
+			status, out := a.run(t, fmt.Sprintf("echo %d >/tmp/points; PATH=/run/killer:$PATH petal %s k", point, killed))
+			if point%2 == 0 {
+				a.must(t, "petal attach k && "+holds("k"))
+			}
+			a.must(t, "petal detach k")
+			a.wantNoTrace(t)
+			d.wantUnexported("k")
+			if status == 0 && point > 6 {
+				break
+			} else if status != 137 {
+				t.Fatalf("%s was to be killed at point %d, but has status %d:\n%s", killed, point, status, out)
+			}
+		}
+	}
+	a.must(t, "petal attach k & first=$!; petal attach k && wait $first && [ $(ls /sys/class/iscsi_session | wc -l) = 3 ] && petal detach k")
+}
+
+func attachNodeDown(t *testing.T, d *demo, a, _ *guest) {
+	eventually(t, healLimit, "all three nodes vote", func() bool { return len(d.status().Cluster.Voters) == 3 })
+	d.well("disk", "create", "early", "--size", "16MiB")
+	d.well("disk", "create", "late", "--size", "16MiB", "--no-export")
+	a.must(t, "petal attach early && "+fill("early"))
+	d.play("kill", 3)
+	d.awaitHealth(1, "n3 is missed", func(h api.Health) bool { return h.State == "degraded" && h.Served == 100 })
+	d.well("disk", "resize", "early", "48MiB")
+	if got := a.attach(t, "early late --grow"); got[0].Size != 48<<20 || got[0].Paths != 2 || got[1].Paths != 2 {
+		t.Fatalf("with a node down: %+v", got)
+	}
+	a.must(t, holds("early")+" && grep 'only 2 working paths' /tmp/said && petal detach late && petal attach late")
+	d.play("start", 3)
+	a.must(t, `await eval '! grep -v LOGGED_IN /sys/class/iscsi_session/*/state'`)
+	if got := a.attach(t, "--restore"); len(got) != 2 || got[0].Paths != 3 || got[1].Paths != 3 {
+		t.Fatalf("after the node has returned: %+v", got)
+	}
+	a.must(t, "petal detach early late")
+}
+
+// TestAttachFigures measures petal attach, and the same work done by iscsiadm, udev and multipathd alone.
+func TestAttachFigures(t *testing.T) {
+	d, g := startAttach(t)
+	var disks []string
+	for i := range 20 {
+		disks = append(disks, fmt.Sprint("d", i))
+		d.well("disk", "create", disks[i], "--size", "16MiB")
+	}
+	measure := func(what, script string) {
+		g.must(t, "udevadm settle")
+		began := time.Now()
+		g.must(t, script)
+		t.Logf("%s: %.1f s", what, time.Since(began).Seconds())
+	}
+	measure("first start of petal", "petal version")
+	measure("second start of petal", "petal version")
+	for _, some := range [][]string{disks[:1], disks[:1], disks} {
+		names := strings.Join(some, " ")
+		measure(fmt.Sprint("attach ", len(some)), "petal attach "+names)
+		g.must(t, "petal detach --shutdown") // leaves the records
+		measure(fmt.Sprint("the host's own programs for ", len(some)), fmt.Sprintf(`sed -i 's/scan = manual/scan = auto/' /etc/iscsi/nodes/*/* &&
+			iscsiadm -m node --loginall=all && await eval 'set -- /sys/block/dm-*/slaves/*; [ $# = %d ]' && udevadm settle`, 3*len(some)))
+		measure(fmt.Sprint("detach ", len(some)), "petal detach "+names)
+		g.wantNoTrace(t)
+	}
+}

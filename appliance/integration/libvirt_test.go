@@ -1,0 +1,43 @@
+package integration
+
+import (
+	"os"
+	"strings"
+	"testing"
+)
+
+// cutSection returns a section of a page, and the page without it.
+func cutSection(t *testing.T, page, heading string) (section, rest string) {
+	t.Helper()
+	before, section, found := strings.Cut(page, "\n## "+heading+"\n")
+	if !found {
+		t.Fatalf("the page has no section %q", heading)
+	}
+	section, after, _ := strings.Cut(section, "\n## ")
+	return section, before + "\n## " + after
+}
+
+// TestLibvirt runs the section on libvirt in docs/hosts.md with Debian's libvirtd, in a guest.
+func TestLibvirt(t *testing.T) {
+	if os.Getenv("PETAL_SOAK") == "" {
+		t.Skip("SKIPPED: fetches libvirt; PETAL_SOAK=1 runs it")
+	}
+	needGuests(t)
+	root := strings.TrimSpace(must(t, bootLimit, "env", "MORE=libvirt-daemon libvirt-clients", "../../packaging/guest.sh", "fetch"))
+	d := startDemo(t, t.TempDir(), "--size", "16MiB", "--scale", "5", "--port", "3260") // virsh pool-define-as takes no port
+	g := startGuest(t, root, 1)
+	g.must(t, "cd /tmp && libvirtd --daemon && await virsh -c storage:///system pool-list && export LIBVIRT_DEFAULT_URI=storage:///system")
+	r := newReaderAt(t, d)
+	r.at["the host"], r.words["192.0.2.11"] = &g.shell, "127.0.0.1"
+	section, _ := cutSection(t, readPage(t, "hosts.md"), "libvirt")
+	use, removal, _ := strings.Cut(section, "To remove the pool")
+	r.follow(use)
+
+	g.must(t, `virsh vol-info --pool vms --bytes unit:0:0:1 | grep 'Capacity: *2147483648 bytes' &&
+		echo through-libvirt | dd of=$(virsh vol-path --pool vms unit:0:0:1) conv=fsync`)
+	r.do("petal-1", "petal disk export vm2 - | head -c 15 | grep through-libvirt\n")
+	r.follow(removal)
+	if _, left := g.run(t, "ls /sys/class/iscsi_session"); left != "" {
+		t.Errorf("sessions are left: %s", left)
+	}
+}
