@@ -45,6 +45,15 @@ func TestPeople(t *testing.T) {
 		b.choose("Log in")
 	}
 
+	// Only admins see users or redirect alerts.
+	operator := tokenHolder{t, d.dashboard(1), d.well("access", "create", "operator", "--role", "operator")}
+	for _, request := range []string{`GET /v1/users`, `POST /v1/users {}`, `PATCH /v1/users/a {}`, `DELETE /v1/users/a`, `GET /v1/oidc`, `PATCH /v1/oidc {}`,
+		`DELETE /v1/oidc`, `PUT /v1/notify/webhook {}`, `DELETE /v1/notify/webhook`, `PATCH /v1/notify/mail {}`, `DELETE /v1/notify/mail`} {
+		if _, refusal := operator.send(request, nil); refusal == nil || refusal.Kind != api.Forbidden {
+			t.Errorf("%s: an operator gets %#v", request, refusal)
+		}
+	}
+
 	// The link survives a preview, and works once in the cluster.
 	link, err := url.Parse(strings.TrimSpace(d.at(1, "user", "link").stdout))
 	if err != nil || link.Host != d.dashboard(1) {

@@ -26,6 +26,8 @@ type cluster struct {
 	api.TrashService
 	api.LockService
 	api.BackupService
+	api.UserService // nil, like the next one; people_test.go has the methods that are called
+	api.NotifyService
 	Lists struct {
 		Status       api.Status
 		Nodes        []api.Node
@@ -53,6 +55,9 @@ type cluster struct {
 		Entries      []api.TrashEntry
 		Locks        api.Locks
 		Stores       []api.BackupStore
+		Users        []api.User
+		Provider     api.OIDCProvider
+		Notify       api.NotifySettings
 		Plans        []api.BackupPlan
 	}
 	mu      sync.Mutex

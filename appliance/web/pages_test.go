@@ -47,7 +47,7 @@ func allPages(name string) []string {
 		out = append(out, link(p.path, "name", name), link(p.path, "name", name, "q", name))
 	}
 	for _, t := range forms().Tasks {
-		out = append(out, formLink(t.Name, "disk", name, "snapshot", name+"@"+name, "node", name, "target", name, "lun", 1, "brick", 1, "name", name))
+		out = append(out, formLink(t.Name, "disk", name, "snapshot", name+"@"+name, "node", name, "target", name, "lun", 1, "brick", 1, "user", name, "name", name))
 	}
 	return out
 }
