@@ -81,7 +81,8 @@ appliance/stream
 appliance/image           > appliance/stream
 appliance/backup          > appliance/api, appliance/stream
 appliance/backup/s3test
-appliance/health          > appliance/api, appliance/config, cluster/meta, cluster/meta/metapb, cluster/times, placement
+appliance/drive           > cluster/dmcrypt
+appliance/health          > appliance/drive, appliance/api, appliance/config, cluster/meta, cluster/meta/metapb, cluster/times, placement
 appliance/apierr          > cluster, cluster/meta, cluster/volume, appliance/api
 appliance/people          > cluster/meta, cluster/meta/metapb, appliance/api, appliance/apierr
 appliance/people/providertest
@@ -93,7 +94,7 @@ appliance/hostscript      >
 appliance/keypair         > appliance/config
 appliance/export          > cluster, cluster/meta, cluster/query, cluster/volume, placement, target, target/lun, appliance/config
                           > cluster/loop, target/session
-appliance/doctor          > cluster/meta, cluster/peer, appliance/api, appliance/config, appliance/export, appliance/keypair
+appliance/doctor          > placement, cluster/meta, cluster/peer, appliance/api, appliance/config, appliance/export, appliance/keypair
 appliance/offline         > cluster, cluster/brick, cluster/meta, cluster/slab, cluster/times, journal/vfs, placement, appliance/api
                           > appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging, cluster/credential
 appliance/telemetry       > cluster, cluster/job, cluster/meta, cluster/query, placement, target, target/scsi, appliance/api, appliance/config
@@ -104,19 +105,19 @@ appliance/admin           > cluster, cluster/job, cluster/meta, cluster/meta/met
                           > appliance/people
                           > target/lun, appliance/api, appliance/api/server, appliance/apierr, appliance/config, appliance/export, appliance/health
                           > appliance/doctor, appliance/keypair, appliance/logging, appliance/notify, appliance/stream, appliance/telemetry, appliance/transfer
-                          > appliance/backup, appliance/hostscript
+                          > appliance/backup, appliance/drive, appliance/hostscript
 appliance/web/form        > appliance/api, appliance/api/server, appliance/config
 appliance/web             > appliance/admin, appliance/api, appliance/api/server, appliance/health, appliance/people, appliance/web/form
 appliance                 > cluster, cluster/meta, target, appliance/admin, appliance/api, appliance/api/server, appliance/config
                           > appliance/people
                           > appliance/export, appliance/keypair, appliance/logging, appliance/offline, appliance/telemetry, appliance/transfer
                           > appliance/web, cluster/loop
-appliance/setup           > appliance/api, appliance/config, appliance/offline, cluster/credential
+appliance/setup           > appliance/drive, appliance/api, appliance/config, appliance/offline, cluster/credential
 appliance/demo            > appliance/api, appliance/config, target/initiator
 appliance/attach/host     > target/scsi
 appliance/attach          > appliance/attach/host, appliance/api, appliance/config
 appliance/cli             > appliance/doctor, appliance/setup, appliance/demo, cluster/meta, target/initiator, target/initiator/load, target/iscsi
-                          > appliance, appliance/api, appliance/config, appliance/attach
+                          > appliance, appliance/api, appliance/config, appliance/attach, appliance/drive, placement
                           > appliance/health, appliance/image, appliance/offline, appliance/stream, appliance/transfer, appliance/backup
 appliance/cmd/petal       > appliance/cli
 appliance/benchtab        > target/initiator, target/initiator/load, appliance/api, appliance/config

@@ -59,7 +59,7 @@ func Run(ctx context.Context, conf *config.Config, reload Reload, logTo io.Write
 	background.Go(func() { a.reloads(ctx, reload) })
 	stopWhenDone := func(stop func()) { background.Go(func() { <-ctx.Done(); stop() }) }
 	stopWhenDone(a.monitor.Record())
-	for _, j := range append(a.service.NotifyJobs(), transfer.ReplicationJob(a.node, a.log), transfer.RetentionJob(a.node)) {
+	for _, j := range append(a.service.NotifyJobs(), transfer.ReplicationJob(a.node, a.log), transfer.RetentionJob(a.node), a.service.DriveJob()) {
 		stopWhenDone(a.node.Jobs().Add(j))
 	}
 	for _, j := range transfer.BackupJobs(a.node, a.log, a.monitor.HostLoad) {

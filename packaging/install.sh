@@ -45,6 +45,8 @@ fi
 if [ -z "$CLIENT" ]; then
 	unit petal.service
 	unit petal-unlock.service
+	unit petal-smart.service
+	unit petal-smart.timer
 	put 644 packaging/sysusers.conf "$PREFIX/lib/sysusers.d/petal.conf"
 	put 644 packaging/tmpfiles.conf "$PREFIX/lib/tmpfiles.d/petal.conf"
 	put 644 packaging/firewalld.xml "$PREFIX/lib/firewalld/services/petal.xml"

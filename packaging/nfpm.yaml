@@ -38,10 +38,10 @@ overrides:
     depends: [systemd | systemd-standalone-sysusers, systemd | systemd-standalone-tmpfiles]
     provides: ["petal-client (= ${VERSION})"]
     replaces: [petal-client]
-    recommends: [cryptsetup-bin] # for petal setup --encrypt
+    recommends: [cryptsetup-bin, smartmontools] # for petal setup --encrypt, and for the health of drives
     suggests: [clevis, clevis-tpm2, open-iscsi, multipath-tools] # for a key at a Tang server or in the TPM; for petal attach
   rpm:
     depends: [/usr/bin/systemd-sysusers, /usr/bin/systemd-tmpfiles]
     provides: ["petal-client = ${VERSION}"]
-    recommends: [cryptsetup]
+    recommends: [cryptsetup, smartmontools]
     suggests: [clevis, tpm2-tools]

@@ -9,6 +9,7 @@ esac
 [ "$1" != remove ] || exit 0
 if [ "$1" = purge ]; then # the other files that petal setup wrote, except node-key.json, which encrypted data needs
 	rm -f /etc/petal/petal.toml.* /etc/systemd/system/petal.service.d/setup.conf /etc/systemd/system/petal.service.d/encryption.conf
+	rm -rf /var/lib/petal-smart
 	rmdir /etc/systemd/system/petal.service.d 2>/dev/null || true
 fi
 rmdir /var/lib/petal 2>/dev/null || [ ! -d /var/lib/petal ] || cat <<.

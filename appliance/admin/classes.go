@@ -37,7 +37,8 @@ func (a classes) SetBrickClass(ctx context.Context, node string, brick uint32, t
 	if err := cmp.Or(errNode, errClass); err != nil {
 		return err
 	}
-	if b := member.Brick(brick); b.Class != class && len(s.PartsOn(member.ID, brick)) > len(meta.Misplaced(s, placement.Brick{Server: member.ID, Number: brick})) {
+	b, misplaced := member.Brick(brick), meta.Misplaced(s, placement.Brick{Server: member.ID, Number: brick})
+	if b.Class != class && len(s.PartsOn(member.ID, brick)) > len(misplaced) {
 		if err := a.checkLeavesClass(ctx, s, member, b, class); err != nil {
 			return err
 		}
@@ -142,7 +143,6 @@ func (a *core) classSpaces(ctx context.Context, s *meta.State) []api.ClassSpace 
 				Capacity: capacities(newDiskNodes(s, class, time.Now()), limitByHomes(homeHolders(s, class), space))}
 			for _, v := range meta.NodesWith(s.DataNodes(), class) {
 				x.Nodes, x.Bricks = x.Nodes+1, x.Bricks+len(v.BricksIn(class))
-				x.Used, x.Total = x.Used+space[v.ID].Used, x.Total+space[v.ID].Total
 			}
 			out[i] = x
 		})

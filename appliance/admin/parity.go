@@ -113,7 +113,9 @@ func (a parity) Space(ctx context.Context) (out api.Space, _ error) {
 	defer cancel()
 	s := a.node.State()
 	var wg sync.WaitGroup
-	wg.Go(func() { out.Provision = new(a.monitor.Provision(ctx)) })
+	var all api.Provision
+	var byClass map[string]*api.Provision
+	wg.Go(func() { all, byClass = a.monitor.Provision(ctx) })
 	wg.Go(func() {
 		out.Classes, out.Capacity = a.classSpaces(ctx, s), []api.Capacity{}
 		if at := slices.IndexFunc(out.Classes, func(c api.ClassSpace) bool { return c.Default }); at >= 0 {
@@ -131,6 +133,10 @@ func (a parity) Space(ctx context.Context) (out api.Space, _ error) {
 		out.Trash = &trash
 	}
 	wg.Wait()
+	out.Provision = &all
+	for i := range out.Classes {
+		out.Classes[i].Provision = byClass[out.Classes[i].Class]
+	}
 	return out, err
 }
 

@@ -11,6 +11,7 @@ import (
 	"petal/appliance/api/server"
 	"petal/appliance/apierr"
 	"petal/appliance/config"
+	"petal/appliance/drive"
 	"petal/appliance/export"
 	"petal/appliance/keypair"
 	"petal/appliance/logging"
@@ -111,6 +112,7 @@ var _ interface {
 func New(c Config) *Service {
 	k := &core{node: c.Node, exports: c.Exports, server: c.Exports.Server(), monitor: c.Monitor,
 		log: c.Log, auditLog: logging.Audit(c.Log), process: c.Process, conf: c.Process.Config()}
+	k.watch = &driveWatch{core: k, drives: drive.NewMonitor(drive.ReportFile)}
 	k.notifier = notify.New(notifiedNode{status{k}}, func() time.Duration { return c.Node.Times().Longest().Lease }, c.Log)
 	k.api = &Service{audit{k}, backups{k}, &checkups{core: k}, classes{k}, control{k}, disks{k}, groups{k}, hosts{k}, links{k}, locks{k}, moves{k}, nodes{k},
 		parity{k}, receivers{k}, replications{k}, schedules{k}, scrubs{k}, sessions{k, c.Monitor, c.Monitor}, shares{k}, snapshots{k},
@@ -118,6 +120,7 @@ func New(c Config) *Service {
 	k.receiver = &transfer.Receiver{Node: c.Node, Log: c.Log, Publish: k.publish, Cut: k.cutDisks,
 		WithSnapshot: k.withSnapshot, Layout: k.layout, Home: resolveHome, DeleteDisk: k.api.DeleteDisk,
 		CheckUnused: func(ctx context.Context, d *meta.Disk) (bool, error) { return k.checkDiskUnused(ctx, d, harmOfRemoval) }}
+	query.DriveSpeeds.Answer(c.Node.Queries(), k.watch.answerSpeeds)
 	query.Jobs.Answer(c.Node.Queries(), status{k}.answerJobs)
 	query.Attempts.Answer(c.Node.Queries(), hosts{k}.answerAttempts)
 	query.Conditions.Answer(c.Node.Queries(), status{k}.answerConditions)
@@ -134,6 +137,7 @@ type core struct {
 	server   *target.Server
 	monitor  *telemetry.Monitor
 	notifier *notify.Notifier
+	watch    *driveWatch
 	receiver *transfer.Receiver
 	log      *slog.Logger
 	auditLog *slog.Logger

@@ -38,10 +38,12 @@ func (a status) Status(ctx context.Context) (api.Status, error) {
 	for _, p := range a.server.Portals() {
 		out.Portals = append(out.Portals, describePortal(p, export.GroupOf(p.TPGT)))
 	}
-	for _, b := range n.Bricks {
-		out.Bricks = append(out.Bricks, describeBrick(b))
-	}
 	facts := a.facts(state, agreed, n)
+	for i, b := range n.Bricks {
+		x := describeBrick(b)
+		x.Drives = describeDrives(&facts.Bricks[i], facts.Now)
+		out.Bricks = append(out.Bricks, x)
+	}
 	facts.Stored = a.stored(ctx, 0)
 	problems := health.Problems(state, facts)
 	out.Conditions = append(append([]api.Condition{}, problems...), health.Members(state, facts)...)
@@ -83,17 +85,7 @@ func (a status) facts(s *meta.State, c api.Cluster, own cluster.Status) health.F
 			f.Unoffered = append(f.Unoffered, t.Name)
 		}
 	}
-	for _, b := range own.Bricks {
-		x := health.Brick{Number: b.Number, Path: b.Path, Available: b.Available, Total: b.Total, Kept: b.Kept, StateCopyStale: b.StateCopyStale,
-			Slow: b.Slow, WaitsForSpace: b.WaitsForSpace}
-		if !errors.Is(b.Failed, cluster.ErrOpening) {
-			x.Failed = b.Failed
-		}
-		if !b.DamageOver {
-			x.ChecksumErrors = b.ChecksumErrors
-		}
-		f.Bricks = append(f.Bricks, x)
-	}
+	f.Bricks = a.watch.bricks(s, own)
 	return f
 }
 

@@ -1,6 +1,9 @@
 package api
 
-import "context"
+import (
+	"context"
+	"time"
+)
 
 // BrickReplacement asks a node to replace one of its bricks with another.
 type BrickReplacement struct {
@@ -24,3 +27,24 @@ func (c *Client) ReplaceBrick(ctx context.Context, r BrickReplacement) (out Bric
 	err = c.call(ctx, "POST", "/v1/bricks/replace", r, &out)
 	return out, err
 }
+
+// Drive is a physical drive under a brick.
+type Drive struct {
+	Path    string    `json:"path" doc:"its device, such as /dev/sda"`
+	Model   string    `json:"model,omitempty"`
+	Serial  string    `json:"serial,omitempty"`
+	Health  string    `json:"health" enum:"ok,suspect,failing,unknown"`
+	Reasons []string  `json:"reasons,omitempty" doc:"why its health is not ok"`
+	Checked time.Time `json:"checked,omitzero" required:"false" doc:"when smartctl last examined it"`
+
+	WornPercent    int     `json:"worn_percent,omitempty" doc:"the part of its rated writes that an SSD has used"`
+	ServiceSeconds float64 `json:"service_seconds,omitempty" doc:"the time that it has recently needed for a request; absent if it has had little work"`
+}
+
+// The values of Drive.Health.
+const (
+	DriveOK      = "ok"
+	DriveSuspect = "suspect"
+	DriveFailing = "failing"
+	DriveUnknown = "unknown"
+)

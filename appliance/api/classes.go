@@ -19,15 +19,15 @@ type ClassSpace struct {
 	Default  bool       `json:"default" doc:"a new disk gets this class unless it names another"`
 	Nodes    int        `json:"nodes" doc:"number of nodes that have a brick of the class"`
 	Bricks   int        `json:"bricks"`
-	Used     uint64     `json:"used" doc:"bytes on its bricks, including all copies and shards"`
-	Total    uint64     `json:"total" doc:"bytes on its bricks"`
 	Capacity []Capacity `json:"capacity" doc:"one entry for each scheme that is possible in the class"`
+
+	Provision *Provision `json:"provision,omitempty" doc:"its space and its forecast; absent for a token with a prefix"`
 }
 
 // CapacityIn returns the capacities for new disks with the given class and sealed class, either of which may be empty.
 // A disk with a sealed class keeps nearly all its data there. The result is empty if the class does not exist.
 func (s Space) CapacityIn(class, sealedClass string) []Capacity {
-	name := strings.ToLower(cmp.Or(sealedClass, class))
+	name := strings.ToLower(strings.TrimSpace(cmp.Or(sealedClass, class)))
 	if name == "" || name == DefaultClass && len(s.Classes) == 0 { // petal 0.2 lists no classes
 		return s.Capacity
 	}
@@ -35,6 +35,12 @@ func (s Space) CapacityIn(class, sealedClass string) []Capacity {
 		return s.Classes[at].Capacity
 	}
 	return nil
+}
+
+// HasClasses reports whether the disk has the given class and sealed class. An empty name matches every class.
+func (d Disk) HasClasses(class, sealedClass string) bool {
+	matches := func(asked, has string) bool { return asked == "" || strings.EqualFold(strings.TrimSpace(asked), has) }
+	return matches(class, cmp.Or(d.Class, DefaultClass)) && matches(sealedClass, cmp.Or(d.SealedClass, d.Class, DefaultClass))
 }
 
 // ClassChoice is a request that names a class.

@@ -227,19 +227,20 @@ type Portal struct {
 
 // Brick is a directory on a drive in which the node stores data.
 type Brick struct {
-	Path            string `json:"path"`
-	State           string `json:"state" enum:"ok,failed"`
-	Error           string `json:"error,omitempty" doc:"why it has failed"`
-	Opening         bool   `json:"opening,omitempty" doc:"it is still being opened, and its state is failed until then"`
-	Encrypted       bool   `json:"encrypted,omitempty" doc:"it is open, and all its drives are encrypted with dm-crypt"`
-	Locked          bool   `json:"locked,omitempty" doc:"its drive has not been unlocked, and its state is failed until then"`
-	Direct          bool   `json:"direct" doc:"reads and writes bypass the page cache"`
-	Used            uint64 `json:"used" doc:"bytes"`
-	Available       uint64 `json:"available" doc:"bytes"`
-	Total           uint64 `json:"total" doc:"bytes"`
-	JournalUsed     uint64 `json:"journal_used" doc:"bytes"`
-	JournalCapacity uint64 `json:"journal_capacity" doc:"bytes"`
-	ChecksumErrors  uint64 `json:"checksum_errors" doc:"blocks that failed their checksum when read, since the node started"`
+	Path            string  `json:"path"`
+	State           string  `json:"state" enum:"ok,failed"`
+	Error           string  `json:"error,omitempty" doc:"why it has failed"`
+	Opening         bool    `json:"opening,omitempty" doc:"it is still being opened, and its state is failed until then"`
+	Encrypted       bool    `json:"encrypted,omitempty" doc:"it is open, and all its drives are encrypted with dm-crypt"`
+	Locked          bool    `json:"locked,omitempty" doc:"its drive has not been unlocked, and its state is failed until then"`
+	Direct          bool    `json:"direct" doc:"reads and writes bypass the page cache"`
+	Used            uint64  `json:"used" doc:"bytes"`
+	Available       uint64  `json:"available" doc:"bytes"`
+	Total           uint64  `json:"total" doc:"bytes"`
+	JournalUsed     uint64  `json:"journal_used" doc:"bytes"`
+	JournalCapacity uint64  `json:"journal_capacity" doc:"bytes"`
+	Drives          []Drive `json:"drives,omitempty" doc:"the physical drives under it, if they are known"`
+	ChecksumErrors  uint64  `json:"checksum_errors" doc:"blocks that failed their checksum when read, since the node started"`
 }
 
 // Cache is the read cache.

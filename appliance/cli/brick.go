@@ -16,7 +16,7 @@ import (
 
 var brickCommand = group("brick", "manage bricks, the directories on drives where nodes store data",
 	brickListCommand, brickAddCommand, brickSetCommand, brickReplaceCommand, brickDrainCommand, brickRemoveCommand,
-	brickEraseCommand, brickUnlockCommand, brickCheckCommand)
+	brickEraseCommand, brickUnlockCommand, brickCheckCommand, brickSmartCommand)
 
 type listedBrick struct {
 	Node string `json:"node"`

@@ -33,8 +33,9 @@ the brick without a restart. Data from other bricks then moves to it.
 
 Run the command as root on the node's machine. If PATH is outside ` + config.DefaultDir + `,
 the command also allows the service to write there.`,
-	flags: newBrickFlags(&cli.StringFlag{Name: "class", Usage: "the brick's `CLASS`: a word such as ssd or hdd", DefaultText: api.DefaultClass}),
-	run:   runBrickAdd,
+	flags: newBrickFlags(&cli.StringFlag{Name: "class", Usage: "the brick's `CLASS`: a word such as ssd or hdd",
+		DefaultText: "the cluster's class for such a drive"}),
+	run: runBrickAdd,
 }
 
 // newBrickFlags returns the flags that beginNewBrick reads, and the given ones.
@@ -125,6 +126,9 @@ func (x *newBrick) add() error {
 		x.machine.progress("add the brick " + x.Path + " to " + x.file.name)
 		return nil
 	}
+	if err := x.proposeClass(); err != nil {
+		return err
+	}
 	edited, err := x.list()
 	if err != nil {
 		return err
@@ -134,6 +138,19 @@ func (x *newBrick) add() error {
 			return err
 		}
 		x.node.Reload(context.Background()) // the error is ignored, because the node has loaded this file successfully before
+	}
+	return err
+}
+
+// proposeClass chooses the class of a brick that replaces none, unless --class has named it.
+func (x *newBrick) proposeClass() error {
+	if x.Class != "" || x.replaces != "" {
+		return nil
+	}
+	class, err := setup.ProposeClass(x.c.ctx(), x.node, x.Path, func(n api.Node, b api.NodeBrick) bool { return n.Self && b.Path == x.Path })
+	if err == nil && class != api.DefaultClass {
+		x.Class = class
+		x.c.say("petal: the brick will be in class %s; `petal brick set` changes that", class)
 	}
 	return err
 }

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -32,9 +32,15 @@ func showClasses(w io.Writer, all []api.ClassSpace) {
 		if at := slices.IndexFunc(x.Capacity, func(c api.Capacity) bool { return c.Scheme == placement.Mirror.String() }); at >= 0 {
 			mirrored = size(x.Capacity[at].Available)
 		}
-		rows[i] = []string{x.Class, fmt.Sprint(x.Nodes), fmt.Sprint(x.Bricks), size(x.Total), size(x.Used), mirrored, yesNo(x.Default)}
+		total, used, promised, full := "-", "-", "-", "-"
+		if p := x.Provision; p != nil {
+			if total, used, promised = size(p.Total), size(p.Used), size(p.Promised); p.FullAt != nil {
+				full = p.FullAt.Local().Format(time.DateOnly)
+			}
+		}
+		rows[i] = []string{x.Class, fmt.Sprint(x.Nodes), fmt.Sprint(x.Bricks), total, used, promised, mirrored, full, yesNo(x.Default)}
 	}
-	columns(w, []string{"class", ">nodes", ">bricks", ">size", ">used", ">fits-mirrored", "for-new-disks"}, rows)
+	columns(w, []string{"class", ">nodes", ">bricks", ">size", ">used", ">promised", ">fits-mirrored", "full-around", "for-new-disks"}, rows)
 }
 
 var classRenameCommand = spec{
@@ -93,12 +99,6 @@ func checkClasses(c *call) error {
 		return errNoClasses
 	}
 	return err
-}
-
-// hasClasses reports whether a disk has the requested classes. An empty request matches every class.
-func hasClasses(d api.Disk, class, sealed string) bool {
-	matches := func(asked, has string) bool { return asked == "" || strings.EqualFold(strings.TrimSpace(asked), has) }
-	return matches(class, cmp.Or(d.Class, api.DefaultClass)) && matches(sealed, cmp.Or(d.SealedClass, d.Class, api.DefaultClass))
 }
 
 // classText returns the class of a disk, and its sealed class if it has one.

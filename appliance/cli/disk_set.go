@@ -69,7 +69,7 @@ func runDiskSet(c *call) error {
 		d, err = c.awaitReplacement(d)
 	}
 	if err == nil && d.CopiedTo == "" && (change.Scheme != nil && !hasScheme(d, *change.Scheme) || change.Home != nil && !hasHome(d, *change.Home) ||
-		!hasClasses(d, c.String("class"), c.String("sealed-class"))) {
+		!d.HasClasses(c.String("class"), c.String("sealed-class"))) {
 		return copyCancelled(d)
 	}
 	return show(c, d, err, showDisk)

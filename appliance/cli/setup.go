@@ -14,6 +14,7 @@ import (
 	"petal/appliance/config"
 	"petal/appliance/offline"
 	"petal/appliance/setup"
+	"petal/placement"
 )
 
 // setupTimeout limits a whole setup, including mkfs on large drives.
@@ -58,6 +59,7 @@ node out of a cluster permanently, first use "petal node drain" and "petal node 
 		&cli.BoolFlag{Name: "single", Usage: "set up a standalone node; it can become a cluster later"},
 		&cli.StringSliceFlag{Name: "disk", Usage: "store data on the drive with this `PATH` or serial number (may be repeated)"},
 		&cli.StringFlag{Name: "dir", Usage: "store data in `DIR`, on an existing file system"},
+		&cli.StringFlag{Name: "class", Usage: "`CLASS` of the new bricks, such as ssd or hdd", DefaultText: "by the kind of each drive"},
 		encryptFlag, recoveryKeyFlag,
 		&cli.StringFlag{Name: "hosts", Usage: "`ADDRESS` that hosts connect to"},
 		&cli.StringFlag{Name: "nodes", Usage: "`ADDRESS` that other nodes connect to"},
@@ -110,6 +112,12 @@ func runSetup(c *call) error {
 func (c *call) setupOptions(ctx context.Context) (o *setup.Options, err error) {
 	o = &setup.Options{Name: c.String("name"), ReplaceConfig: c.Bool("replace-config"), Replace: c.String("replace"), AcceptLoss: c.Bool("accept-loss"),
 		Nodes: api.WithPort(c.String("nodes"), setup.PeerPort), Admin: api.WithPort(c.String("dashboard"), api.DefaultPort)}
+	if c.IsSet("class") {
+		class, err := placement.ParseClass(c.String("class"))
+		if o.Class = class.String(); err != nil {
+			return nil, c.misuse("--class: "+err.Error(), "`petal class list` on a node shows the classes of its cluster")
+		}
+	}
 	if h := c.String("hosts"); h != "" {
 		o.Hosts = []string{api.WithPort(h, setup.ISCSIPort)}
 	}

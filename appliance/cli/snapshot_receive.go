@@ -93,7 +93,7 @@ func (c *call) sendTo(ctx context.Context, name string, from io.Reader, req api.
 	if err != nil {
 		return err // do not read d: after an interrupt, the goroutine of the upload may still write to d
 	}
-	if !hasClasses(d, req.Class, req.SealedClass) {
+	if !d.HasClasses(req.Class, req.SealedClass) {
 		c.say("petal: warning: disk %s has kept its class; `petal disk set %[1]s --class` changes it", d.Name)
 	}
 	// An existing disk and a resumed stream keep their home, and a node of petal 0.2 ignores the request for one.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/drive"
 	"petal/cluster/phrase"
 )
 
@@ -89,6 +90,13 @@ func showStatus(w io.Writer, st statusReport) {
 		}
 		lines = append(lines, "brick", fmt.Sprintf("%s: %s, %s used, %s available of %s, journal %s of %s, %d checksum errors",
 			b.Path, state, size(b.Used), size(b.Available), size(b.Total), size(b.JournalUsed), size(b.JournalCapacity), b.ChecksumErrors))
+		for _, d := range b.Drives {
+			health := d.Health
+			if d.Health == api.DriveUnknown {
+				health += " (" + strings.Join(d.Reasons, "; ") + ")"
+			}
+			lines = append(lines, "  drive", fmt.Sprintf("%v: health %s", drive.Drive{Path: d.Path, Model: d.Model, Serial: d.Serial}, health))
+		}
 	}
 	if st.Space != nil {
 		lines = append(lines, provisionFacts(st.Space.Provision)...)

@@ -108,6 +108,8 @@ type Node struct {
 	Named bool          // Name was configured, not taken from the host name
 	Dir   string        // directory for the node's own state; absolute
 	Drain time.Duration // time that commands in flight get to complete when the node stops
+
+	DrainFailing bool // the node moves the data off a failing drive by itself
 }
 
 // Cluster holds the settings of [cluster]. Without Listen the node runs as a single-node cluster.

@@ -34,6 +34,7 @@ var groups = []group{
 		chosenName(),
 		text("dir", func(c *Config) *string { return &c.Node.Dir }, checkPath),
 		duration("drain_timeout", func(c *Config) *time.Duration { return &c.Node.Drain }, 0, longestTimeout),
+		toggle("drain_failing", func(c *Config) *bool { return &c.Node.DrainFailing }),
 	}},
 	{"cluster", nil, []row{
 		text("listen", func(c *Config) *string { return &c.Cluster.Listen }, checkListen),

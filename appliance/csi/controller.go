@@ -190,20 +190,27 @@ func conform(ctx context.Context, petal *api.Client, d api.Disk, size uint64, wa
 	if want.limits != (api.LimitsChange{}) {
 		change.Limits = &want.limits
 	}
-	scheme := d.Scheme
-	if d.CopiedTo != "" && want.scheme != "" {
+	layout := d // the disk whose scheme and classes the volume has, or is about to get
+	if d.CopiedTo != "" && want.choosesLayout() {
 		next, err := petal.Disk(ctx, d.CopiedTo)
 		if err != nil && !isKind(err, api.NotFound) {
 			return d, err
 		}
 		if next.Copy != nil && next.Copy.Replaces {
-			if scheme = next.Scheme; !want.allows(scheme) {
-				return d, status.Errorf(codes.Aborted, "volume %s is still being copied to the scheme %s", d.Name, scheme)
+			if layout = next; !want.describes(next) {
+				return d, status.Errorf(codes.Aborted, "volume %s is still being copied to the scheme %s and the class %s",
+					d.Name, next.Scheme, cmp.Or(next.Class, api.DefaultClass))
 			}
 		}
 	}
-	if !want.allows(scheme) {
+	if !want.allows(layout.Scheme) {
 		change.Scheme = &want.scheme
+	}
+	if !want.describes(layout) && want.drives != "" {
+		change.Class = &want.drives
+	}
+	if !want.describes(layout) && want.sealedDrives != "" {
+		change.SealedClass = &want.sealedDrives
 	}
 	if change == (api.DiskChange{}) {
 		return d, nil
@@ -272,7 +279,7 @@ func (c *controller) GetCapacity(ctx context.Context, r *spec.GetCapacityRequest
 		return out, nil
 	}
 	space, err := ask(ctx, c.cluster, func(petal *api.Client) (api.Space, error) { return petal.Space(ctx) })
-	if out.AvailableCapacity = int64(min(available(space, want.scheme), math.MaxInt64)); out.AvailableCapacity > 0 {
+	if out.AvailableCapacity = int64(min(available(space.CapacityIn(want.drives, want.sealedDrives), want.scheme), math.MaxInt64)); out.AvailableCapacity > 0 {
 		out.MaximumVolumeSize.Value = math.MaxInt64 / sizeStep * sizeStep
 	}
 	return out, err
@@ -280,9 +287,9 @@ func (c *controller) GetCapacity(ctx context.Context, r *spec.GetCapacityRequest
 
 // available returns the number of bytes that fit with a scheme. If the cluster chooses the scheme, available
 // assumes the choice that needs the most space.
-func available(space api.Space, scheme string) uint64 {
+func available(capacities []api.Capacity, scheme string) uint64 {
 	var figures []uint64
-	for _, x := range space.Capacity {
+	for _, x := range capacities {
 		if scheme == "" && (x.Scheme == "stripe" || x.Scheme == "mirror") || scheme != "" && (class{scheme: scheme}).allows(x.Scheme) {
 			figures = append(figures, x.Available)
 		}

@@ -185,6 +185,14 @@ func testClass(t *testing.T, p *petal, c client) {
 		return d.Scheme == "mirror" && d.CopiedTo == ""
 	})
 	c.delete(id, clone)
+
+	c.refuses(codes.NotFound, "no brick has this class")(c.CreateVolume(ctx, newVolume("cold", mib, "", map[string]string{"class": "hdd"})))
+	for class, exists := range map[string]bool{"default": true, "hdd": false} {
+		answer, err := c.GetCapacity(ctx, &spec.GetCapacityRequest{Parameters: map[string]string{"class": class}})
+		if check(t, err); answer.AvailableCapacity > 0 != exists {
+			t.Errorf("%d bytes fit in class %s", answer.AvailableCapacity, class)
+		}
+	}
 }
 
 // withDisk publishes a volume to a host that uses it.

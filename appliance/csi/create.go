@@ -90,7 +90,7 @@ func (c creation) checkSame(d api.Disk) error {
 	switch blank := r.VolumeContentSource == nil; {
 	case blank && d.Clone:
 		differs = "other contents"
-	case !blank && !d.Clone && c.class.scheme == "": // a disk stops being a clone once it is copied to its class's scheme
+	case !blank && !d.Clone && !c.class.choosesLayout(): // a disk stops being a clone once it is converted
 		differs = "other contents"
 	case snapshot != "" && d.From != "" && snapshot != volumeOf(from)+"@"+name:
 		differs = "other contents"
@@ -99,8 +99,8 @@ func (c creation) checkSame(d api.Disk) error {
 		differs = "another size"
 	case c.class.blockSize != 0 && d.BlockSize != c.class.blockSize:
 		differs = "another block size"
-	case blank && !c.class.allows(d.Scheme):
-		differs = "another scheme"
+	case blank && !c.class.describes(d):
+		differs = "another scheme or class"
 	default:
 		return nil
 	}
@@ -123,6 +123,7 @@ func (c creation) make(ctx context.Context) (api.Disk, error) {
 		disk.From, err = c.source(ctx)
 	} else {
 		disk.Scheme, disk.BlockSize = c.class.scheme, c.class.blockSize
+		disk.Class, disk.SealedClass = c.class.drives, c.class.sealedDrives
 		disk.Size, err = sizeFor(c.request.CapacityRange, 0)
 	}
 	if err != nil {

@@ -23,12 +23,13 @@ import (
 
 // class holds the parsed parameters of a storage class.
 type class struct {
-	scheme    string // empty: the cluster's default
-	blockSize int    // 0: the cluster's default
-	limits    api.LimitsChange
-	paths     int          // limit on sessions per host
-	network   netip.Prefix // subnet of the portals that hosts use; zero means any
-	site      string       // site of both the hosts and the petal nodes that they log in to; empty means any
+	scheme               string // empty: the cluster's default
+	drives, sealedDrives string // classes of bricks; empty: the cluster's default
+	blockSize            int    // 0: the cluster's default
+	limits               api.LimitsChange
+	paths                int          // limit on sessions per host
+	network              netip.Prefix // subnet of the portals that hosts use; zero means any
+	site                 string       // site of both the hosts and the petal nodes that they log in to; empty means any
 }
 
 const (
@@ -56,6 +57,8 @@ var parameters = map[string]struct {
 		}
 		return nil
 	}},
+	"class":       {atAnyTime, func(c *class, text string) error { return parseDrives(&c.drives, text) }},
+	"sealedClass": {atAnyTime, func(c *class, text string) error { return parseDrives(&c.sealedDrives, text) }},
 	"blockSize": {atCreation, func(c *class, text string) error {
 		if c.blockSize, _ = strconv.Atoi(text); c.blockSize != 512 && c.blockSize != 4096 {
 			return errors.New("use 512 or 4096")
@@ -89,6 +92,15 @@ var parameters = map[string]struct {
 		}
 		return nil
 	}},
+}
+
+func parseDrives(to *string, text string) error {
+	drives, err := placement.ParseClass(text)
+	if err != nil {
+		return errors.New("use a class from `petal class list`, such as ssd")
+	}
+	*to = drives.String()
+	return nil
 }
 
 func parseLimit(to **uint64, text, example string, parse func(string) (uint64, error)) (err error) {
@@ -156,6 +168,14 @@ func noParameters(values map[string]string) error {
 // allows reports whether a disk with the given scheme satisfies the storage class.
 func (c class) allows(scheme string) bool {
 	return c.scheme == "" || c.scheme == scheme || strings.HasPrefix(scheme, c.scheme+":")
+}
+
+// choosesLayout reports whether the class names a scheme or a class of bricks.
+func (c class) choosesLayout() bool { return c.scheme+c.drives+c.sealedDrives != "" }
+
+// describes reports whether a disk has the scheme and the classes of bricks that c names.
+func (c class) describes(d api.Disk) bool {
+	return c.allows(d.Scheme) && d.HasClasses(c.drives, c.sealedDrives)
 }
 
 const (

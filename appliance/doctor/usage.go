@@ -7,6 +7,7 @@ import (
 	"petal/appliance/api"
 	"petal/cluster/meta"
 	"petal/cluster/phrase"
+	"petal/placement"
 )
 
 // recent is the greatest age of a snapshot or replica that still counts as protection. It allows for a weekly schedule.
@@ -123,22 +124,25 @@ func (r *report) checkProtection(s *meta.State, now time.Time) {
 // checkCommitment reports if the bricks would be too small once hosts have filled all disks. It ignores
 // snapshots, because they can need any amount of space.
 func (r *report) checkCommitment(s *meta.State) {
-	var promised, capacity float64 // bytes; a sum of sizes can exceed 64 bits
+	promised, capacity := map[placement.Class]float64{}, map[placement.Class]float64{} // bytes; a sum of sizes can exceed 64 bits
 	for _, node := range s.DataNodes() {
 		for _, b := range node.AllBricks() {
-			capacity += float64(b.Capacity)
+			capacity[b.Class] += float64(b.Capacity)
 		}
 	}
 	for _, d := range s.Disks() {
-		scheme := s.GMap(s.Family(d.Family).GMap).Scheme
-		factor := float64(scheme.Copies())
-		if k, m := scheme.Shards(); k > 0 {
+		g := s.GMap(s.Family(d.Family).GMap)
+		factor := float64(g.Copies)
+		if k, m := g.Scheme.Shards(); k > 0 {
 			factor = float64(k+m) / float64(k)
 		}
-		promised += factor * float64(d.Size)
+		promised[g.Classes.Shards] += factor * float64(d.Size)
 	}
-	if capacity > 0 && promised > capacity {
-		r.add(overcommitted, advice("watch the line `room` of `petal status`, and make sure that alerts reach you: `petal notify test`"),
-			"if hosts filled all disks, the data would need %.1f times the capacity of the bricks (%s)", promised/capacity, phrase.Size(uint64(capacity)))
+	for _, class := range meta.Classes(s) {
+		if capacity[class] > 0 && promised[class] > capacity[class] {
+			r.add(overcommitted, advice("watch the line `room` of `petal status`, and make sure that alerts reach you: `petal notify test`"),
+				"if hosts filled all disks, the data would need %.1f times the capacity of the bricks%s (%s)",
+				promised[class]/capacity[class], meta.InClass(s, class), phrase.Size(uint64(capacity[class])))
+		}
 	}
 }

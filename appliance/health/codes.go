@@ -36,6 +36,8 @@ var (
 	BrickFailed      = declare("brick-failed", critical, byEvent)
 	BrickMissing     = declare("brick-missing", warning, noAlert) // occurs briefly at every start of a node
 	brickSlow        = declare("brick-slow", warning, recordedByNode)
+	driveFailing     = declare("drive-failing", critical, recordedByNode)
+	driveSuspect     = declare("drive-suspect", warning, recordedByNode)
 	brickFilling     = declare("brick-filling", warning, byEvent)
 	brickFull        = declare("brick-full", critical, recordedByNode)
 	brickChecksums   = declare("brick-checksum-errors", warning, recordedByNode)

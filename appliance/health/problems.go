@@ -53,6 +53,7 @@ type Brick struct {
 	StateCopyStale   bool
 	Slow             bool // its drive takes seconds for a write
 	WaitsForSpace    bool // data stays in its journal until space is freed in its file system
+	Drives           []Drive
 }
 
 // Problems returns the conditions that make the reporting node's status degraded. The other conditions come from
@@ -212,14 +213,18 @@ func (c *checker) checkBricks() {
 			if hint != "" {
 				fixes = slices.Insert(fixes, 0, fix(hint, ""))
 			}
-			c.add(BrickFailed, subject, fmt.Sprintf("brick %s has failed and serves nothing: %v", b.Path, b.Failed), fixes...)
+			c.add(BrickFailed, subject, fmt.Sprintf("brick %s has failed and serves nothing: %v", b.named(), b.Failed), fixes...)
 		} else if b.Slow {
-			c.add(brickSlow, subject, fmt.Sprintf("writes to the drive of brick %s take seconds, which delays I/O to data that the brick still serves", b.Path),
+			c.add(brickSlow, subject,
+				fmt.Sprintf("writes to the drive of brick %s take seconds, which delays I/O to data that the brick still serves", b.named()),
 				fix("check the drive in the kernel's log; if several drives are slow, reduce the load", ""), fasterDrive(c.self.Name, b.Path))
+		}
+		if b.Failed == nil {
+			checkDrives(c, &b, subject)
 		}
 		if b.ChecksumErrors > 0 {
 			c.add(brickChecksums, subject, fmt.Sprintf("brick %s has returned %s with a wrong checksum since the node started",
-				b.Path, phrase.Count(int(b.ChecksumErrors), "block")),
+				b.named(), phrase.Count(int(b.ChecksumErrors), "block")),
 				fix("run a scrub, which repairs the damage and finds what is lost; if the errors return, replace the drive", "petal scrub now"))
 		}
 		if b.WaitsForSpace {

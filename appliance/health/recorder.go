@@ -23,7 +23,7 @@ const (
 
 // worsensTo maps a condition to the worse condition that can replace it. When that happens, the alert for the
 // first condition stays open.
-var worsensTo = map[Code]Code{replicationLate: replicationFailing, backupLate: backupFailing,
+var worsensTo = map[Code]Code{replicationLate: replicationFailing, backupLate: backupFailing, driveSuspect: driveFailing,
 	diskUnavailable: diskPartLost, snapshotUnavailable: snapshotLost}
 
 // Recorder records lasting conditions as troubles in the cluster state, so that they alert. It handles only

@@ -387,6 +387,9 @@ func (g *guarded) changeSchemes() {
 	g.allowed(`POST /v1/disks/wide/seal`)
 	g.refused("cannot be drained", `PUT /v1/nodes/n3/drain {"on": true}`)
 	g.refused("cannot be drained", `PUT /v1/nodes/n3/bricks/0/drain {"on": true}`)
+	g.refused("cannot leave class", `PUT /v1/nodes/n3/bricks/0/class {"class": "hdd"}`)
+	g.allowed(`POST /v1/classes/default/rename {"class": "ssd"}`)
+	g.allowed(`POST /v1/classes/ssd/rename {"class": "default"}`)
 }
 
 // removeHardware gives n1 a second brick, and tries to remove a node and a brick that hold data.

@@ -175,6 +175,8 @@ func summarize(t *testing.T, results []result) {
 			t.Logf("%-24s raised and cleared in %d runs", code, n)
 		case slices.Contains(ProcessCodes, string(code)):
 			t.Logf("%-24s left to TestOperatorScenarios in package integration", code)
+		case strings.HasPrefix(string(code), "drive-"):
+			t.Logf("%-24s needs a drive that reports its health; packages drive and health test it", code)
 		default:
 			t.Errorf("%-24s was not raised and cleared in any run", code)
 		}

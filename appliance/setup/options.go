@@ -22,6 +22,7 @@ type Options struct {
 	Admin string   // ADDRESS:PORT of the dashboard and the API
 	Disks []string // paths or serial numbers of drives for the data
 	Dir   string   // directory for the data, instead of drives
+	Class string   // of the new bricks; if empty, setup proposes one for each
 	Encryption
 
 	ReplaceConfig bool   // replace a petal.toml that was edited by hand

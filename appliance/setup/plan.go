@@ -149,7 +149,7 @@ func planSetup(f *facts, o *Options) (steps []step, err error) {
 	}
 	for _, path := range places {
 		if !slices.ContainsFunc(bricks, func(b config.Brick) bool { return b.Path == path }) {
-			bricks = append(bricks, config.Brick{Path: path})
+			bricks = append(bricks, config.Brick{Path: path, Class: o.Class})
 		}
 	}
 	text := o.toml(f, bricks)

@@ -62,6 +62,7 @@ type Result struct {
 	onSystem []string // bricks on the system drive
 	empty    []string // unused drives
 	clear    []string // bricks of an encrypted node whose drives petal has not encrypted
+	classes  []string // a sentence for each brick that setup has given a class
 	onlyKey  bool     // setup has changed nothing but the node's key
 }
 
@@ -95,7 +96,11 @@ func (m *Machine) Setup(ctx context.Context, o *Options, dialog Dialog) (*Result
 	if err != nil {
 		return nil, err
 	}
-	r.Done = descriptions(steps)
+	if r.Done = descriptions(steps); r.Serving && !onlyKey {
+		if err := r.classify(ctx, dialog.Ask); err != nil {
+			return nil, err
+		}
+	}
 	if devices, err := m.devices(ctx); err == nil { // needed only for a hint
 		r.empty = emptyDrives(devices)
 	}
@@ -225,6 +230,9 @@ func (r *Result) Print(w io.Writer) {
 		return
 	}
 	fmt.Fprintf(w, "\nThe data is in %s.\n", describeBricks(r.Bricks, r.onSystem))
+	if len(r.classes) > 0 {
+		fmt.Fprintf(w, "%s. `petal brick set` changes a class.\n", phrase.And(r.classes))
+	}
 	if len(r.onSystem) > 0 && len(r.empty) > 0 {
 		fmt.Fprintf(w, "These drives are empty and not used: %s. `petal setup --disk PATH` adds one.\n", strings.Join(r.empty, ", "))
 	}

@@ -3,6 +3,7 @@ package telemetry
 import (
 	"context"
 	"math"
+	"slices"
 	"time"
 
 	"petal/appliance/api"
@@ -15,14 +16,26 @@ func (m *Monitor) ownBricks(query.None) []api.BrickSpace {
 	return m.growth.describe(m.Node.Status().Bricks, time.Now())
 }
 
-// Provision compares the sizes of all disks with the space of the bricks of the nodes that answer before ctx ends.
-func (m *Monitor) Provision(ctx context.Context) api.Provision {
-	state := m.Node.State()
-	bricks, silent := gather(ctx, m.Node, &query.Bricks, state.DataNodes(), query.None{}, m.ownBricks)
-	p := provisionOf(state.Disks(), func(d *meta.Disk) placement.Scheme { return state.GMap(state.Family(d.Family).GMap).Scheme },
-		state.DataNodes(), bricks, time.Now())
-	p.Silent = silent
-	return p
+// Provision compares the sizes of all disks with the space of the bricks of the nodes that answer before ctx ends. It
+// does so for the whole cluster, and for each class by name. A disk with a sealed class counts in that class.
+func (m *Monitor) Provision(ctx context.Context) (all api.Provision, byClass map[string]*api.Provision) {
+	state, now := m.Node.State(), time.Now()
+	nodes := state.DataNodes()
+	bricks, silent := gather(ctx, m.Node, &query.Bricks, nodes, query.None{}, m.ownBricks)
+	gmap := func(d *meta.Disk) *placement.GMap { return state.GMap(state.Family(d.Family).GMap) }
+	scheme := func(d *meta.Disk) placement.Scheme { return gmap(d).Scheme }
+	all, byClass = provisionOf(state.Disks(), scheme, nodes, bricks, now), map[string]*api.Provision{}
+	all.Silent = silent
+	for _, class := range meta.Classes(state) {
+		own := map[string][]api.BrickSpace{}
+		for _, v := range nodes {
+			own[v.Name] = slices.DeleteFunc(slices.Clone(bricks[v.Name]), func(b api.BrickSpace) bool { return v.Brick(b.Number).Class != class })
+		}
+		disks := slices.DeleteFunc(state.Disks(), func(d *meta.Disk) bool { return gmap(d).Classes.Shards != class })
+		p := provisionOf(disks, scheme, nodes, own, now)
+		p.Silent, byClass[class.String()] = silent, &p
+	}
+	return all, byClass
 }
 
 // provisionOf compares some disks with some bricks, which are listed by the name of their node.

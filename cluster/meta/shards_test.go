@@ -100,7 +100,7 @@ func TestMoreSchemesThanLinks(t *testing.T) {
 		if c.GetCreateDisk().Links = placement.MaxLinks; i < 8 {
 			s = s.with(t, c)
 		} else {
-			refused(t, s, c, ErrInUse, "a scheme that other disks already have")
+			refused(t, s, c, ErrInUse, "a scheme and a class that other disks already have")
 		}
 	}
 }

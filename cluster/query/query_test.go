@@ -80,6 +80,8 @@ func TestEncodings(t *testing.T) {
 	checkEncoding(t, &DrivesLag, None{}, "ask 105", true, "answer 105 01")
 	checkEncoding(t, &Report, []byte{1, 2}, "ask 180 0102", []byte{3, 4}, "answer 180 0304")
 	checkEncoding(t, &Conditions, None{}, "ask 135", []byte("[]"), "answer 135 5b5d")
+	checkEncoding(t, &DriveSpeeds, None{}, "ask 201", []byte("[]"), "answer 201 5b5d")
+	checkEncoding(t, &ClassSpace, "hdd", "ask 200 686464", CopyProgress{Total: 1}, "answer 200 "+strings.Repeat("00", 64)+"0100000000000000")
 	checkEncoding(t, &Attempts, None{}, "ask 145", []byte("[]"), "answer 145 5b5d")
 	checkEncoding(t, &Checkup, None{}, "ask 140", []byte("[]"), "answer 140 5b5d")
 	checkEncoding(t, &Directory, "/a", "ask 143 2f61", []byte("{}"), "answer 143 7b7d")

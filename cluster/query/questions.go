@@ -45,6 +45,10 @@ var (
 	ClassSpace = Question[string, CopyProgress]{kind: wire.Ask, code: 200, feature: meta.DriveClasses, timeout: twoLeases,
 		argument: raw[string](), answer: extensible[CopyProgress]()}
 
+	// DriveSpeeds asks how long a node's drives take for a request. The answer is a list in JSON.
+	DriveSpeeds = Question[None, []byte]{kind: wire.Ask, code: 201, feature: meta.DriveClasses, inContact: true, timeout: twoLeases,
+		argument: extensible[None](), answer: raw[[]byte]()}
+
 	// ParitySpace asks how much data of a family with parity a node holds. The argument 0 asks about all such
 	// families.
 	ParitySpace = Question[placement.Family, []FamilyUsage]{kind: wire.Ask, code: 4, feature: meta.Questions, timeout: twoLeases,

@@ -95,7 +95,11 @@ func publicPart(v any) any {
 		return api.Node{ID: x.ID, Name: x.Name, Kind: x.Kind, Site: x.Site, State: x.State, Silent: x.Silent, Vote: x.Vote, Self: x.Self,
 			Release: x.Release, Portals: x.Portals, Draining: x.Draining, Maintenance: x.Maintenance, Addresses: []string{}, Bricks: []api.NodeBrick{}}
 	case api.Space:
-		return api.Space{Capacity: x.Capacity, Classes: x.Classes}
+		classes := slices.Clone(x.Classes)
+		for i := range classes {
+			classes[i].Provision = nil
+		}
+		return api.Space{Capacity: x.Capacity, Classes: classes}
 	}
 	return v
 }

@@ -1,0 +1,77 @@
+package health
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"petal/appliance/drive"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// TestClassesInFixes checks that nodes of another class do not count as destinations, and that the fixes name the class.
+func TestClassesInFixes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		class := func(node, class string) *metapb.Command {
+			return meta.Command(&metapb.SetBrickClass{Node: node, Class: class})
+		}
+		disk := create("fast", 1, "mirror")
+		disk.GetCreateDisk().Classes = meta.EncodeClasses(placement.OneClass("ssd"))
+		agree := agreeing(t)
+		s := agree(start(1), join("n2"), start(2), join("n3"), start(3), class("n1", "ssd"), class("n2", "ssd"), class("n3", "hdd"), disk)
+		if why, class := DrainObstacle(s, s.Node(2), time.Now()); class != "ssd" ||
+			why != "disk fast needs 2 nodes of class ssd for the copies, but without n2, only n1 is left" {
+			t.Errorf("%s: %q", class, why)
+		}
+		if why, _ := DrainObstacle(s, s.Node(3), time.Now()); why != "" {
+			t.Errorf("a node without data cannot be drained: %s", why)
+		}
+		if spare, fix := destinationsOf(s, "ssd"); len(spare) != 2 || fix.Node != "n3" || fix.Command != "petal brick add --drive DRIVE --class ssd" {
+			t.Errorf("%d destinations, and the fix %+v", len(spare), fix)
+		}
+
+		s = agree(class("n2", "hdd"))
+		wantWords(t, []string{fmt.Sprint(problemsWith(s, drainBlocked))},
+			"is in class hdd, and its data of class ssd cannot move", "--drive DRIVE --class ssd`", "`petal brick set n2 0 --class ssd`")
+		if p := problemsWith(agree(class("n3", "ssd")), drainBlocked); len(p) > 0 {
+			t.Errorf("with another brick of the class: %v", p)
+		}
+	})
+}
+
+// TestDriveConditions checks which findings make a drive failing, and that the conditions name the drive.
+func TestDriveConditions(t *testing.T) {
+	now := time.Now()
+	defects := drive.Health{Errors: map[string]uint64{"pending sectors": 2}, Rose: now}
+	for _, c := range []struct {
+		health    drive.Health
+		took      time.Duration
+		checksums uint64
+		want      string
+	}{
+		{drive.Health{}, time.Millisecond, 0, "[]"},
+		{drive.Health{}, 0, 1, "[brick-checksum-errors]"},
+		{drive.Health{}, 50 * time.Millisecond, 0, "[drive-suspect]"},
+		{drive.Health{}, 50 * time.Millisecond, 1, "[drive-suspect brick-checksum-errors]"},
+		{defects, 0, 0, "[drive-suspect]"},
+		{defects, 0, 1, "[drive-failing brick-checksum-errors]"},
+		{drive.Health{Failing: []string{"it says so"}}, 0, 0, "[drive-failing]"},
+	} {
+		c.health.Drive = drive.Drive{Path: "/dev/sdb", Model: "Example", Serial: "ZX100"}
+		d := Drive{drive.State{Health: c.health, ServiceTime: c.took}, []time.Duration{time.Millisecond, time.Millisecond}}
+		synctest.Test(t, func(t *testing.T) {
+			facts := Facts{Self: 1, Now: now, Cluster: working, Bricks: []Brick{{Path: "/b", ChecksumErrors: c.checksums, Drives: []Drive{d}}}}
+			var codes []string
+			for _, p := range Own(agreeing(t)(start(1)), facts) {
+				codes = append(codes, p.Code)
+				wantWords(t, []string{p.Message}, "/dev/sdb (Example, serial number ZX100)")
+			}
+			if fmt.Sprint(codes) != c.want {
+				t.Errorf("%+v: %v", c, codes)
+			}
+		})
+	}
+}
