@@ -48,10 +48,10 @@ func (m *Machine) Attach(ctx context.Context, name string, o Options) (_ Status,
 	if err != nil {
 		return Status{}, err
 	}
-	before := op.note
+	remembered, recorded := op.known && op.note.reachable(), op.host.HasRecords(host.Disk{Target: p.rules.Name})
 	if err := op.carryOut(ctx, p, o); err != nil {
 		if !p.attached && ctx.Err() == nil {
-			op.undo(ctx, before)
+			op.undo(ctx, remembered, recorded)
 		}
 		return Status{}, err
 	}
@@ -130,7 +130,7 @@ func (op *operation) settleNames(ctx context.Context, p plan) error {
 			return &api.Error{Kind: api.InUse, Message: "this host has attached an earlier disk or LUN under that name",
 				Advice: "run `petal detach " + op.name + "` first"}
 		}
-		if err := op.forget(ctx); err != nil {
+		if err := op.forget(ctx, op.host.Detach); err != nil {
 			return err
 		}
 		op.note, op.known = note{Persistent: old.Persistent && old.WWID == p.disk.WWID}, false
@@ -280,13 +280,17 @@ func (op *operation) connect(ctx context.Context, account host.Account) (dev hos
 	return dev, n.Link(ctx, op.name, dev)
 }
 
-// undo takes back a failed attempt to attach the disk. A disk that the host knew before keeps its note and its records.
-func (op *operation) undo(ctx context.Context, before note) {
+// undo takes back a failed attempt to attach the disk. It keeps a note and node records that existed before, because
+// the records may hold the only copy of a secret.
+func (op *operation) undo(ctx context.Context, remembered, recorded bool) {
 	var err error
-	if op.known && before.reachable() {
+	switch {
+	case remembered:
 		err = op.disconnect(ctx, op.host.Disconnect)
-	} else {
-		err = op.forget(ctx)
+	case recorded:
+		err = op.forget(ctx, op.host.Disconnect)
+	default:
+		err = op.forget(ctx, op.host.Detach)
 	}
 	if err != nil {
 		op.warn("cannot undo the attempt; run `petal detach %s`: %v", op.name, err)

@@ -46,7 +46,7 @@ func (m *Machine) Detach(ctx context.Context, name string, keep Keep) (_ Status,
 	case KeepNote:
 		err = op.disconnect(ctx, op.host.Detach)
 	default:
-		err = op.forget(ctx)
+		err = op.forget(ctx, op.host.Detach)
 	}
 	return op.note.status(name), true, err
 }
@@ -65,8 +65,11 @@ func (op *operation) checkUnused(ctx context.Context) error {
 	}
 }
 
-// disconnect removes the disk's device with one of the methods of Host, and then its link.
-func (op *operation) disconnect(ctx context.Context, remove func(context.Context, host.Disk) error) error {
+// removal is Host.Detach or Host.Disconnect.
+type removal func(context.Context, host.Disk) error
+
+// disconnect removes the disk's device, and then its link.
+func (op *operation) disconnect(ctx context.Context, remove removal) error {
 	if !op.note.reachable() {
 		return nil
 	}
@@ -80,8 +83,8 @@ func (op *operation) disconnect(ctx context.Context, remove func(context.Context
 }
 
 // forget removes the disk's device, the access that Attach has granted, and finally the note.
-func (op *operation) forget(ctx context.Context) (err error) {
-	if err := op.disconnect(ctx, op.host.Detach); err != nil {
+func (op *operation) forget(ctx context.Context, remove removal) (err error) {
+	if err := op.disconnect(ctx, remove); err != nil {
 		return err
 	}
 	if op.note.Granted != "" {

@@ -88,6 +88,9 @@ func (h Host) records(target string) (found []record) {
 	return found
 }
 
+// HasRecords reports whether open-iscsi has node records for the disk's target.
+func (h Host) HasRecords(d Disk) bool { return d.Target != "" && len(h.records(d.Target)) > 0 }
+
 // StoredAccount looks for the account of a user in the records of the disk's target, then in those of other
 // targets, and then in iscsid.conf.
 func (h Host) StoredAccount(d Disk, user string) (a Account, found bool) {
