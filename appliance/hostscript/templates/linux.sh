@@ -57,9 +57,12 @@ sessions() { cat /sys/class/iscsi_session/session*/targetname 2>/dev/null | grep
 
 # The logins run concurrently, because a portal that does not answer delays a login by two minutes.
 log_in() {
-  have=$(sessions "$1")
-  if [ "$have" -gt 0 ]; then iscsiadm -m node -T "$1" --rescan >/dev/null || true; fi
-  if [ "$have" -lt $(($# - 3)) ]; then iscsiadm -m node -T "$1" --login >/dev/null & fi
+  target=$1
+  shift 3
+  if [ "$(sessions "$target")" -gt 0 ]; then iscsiadm -m node -T "$target" --rescan >/dev/null || true; fi
+  for portal; do # the status 15 means that the session exists
+    { said=$(iscsiadm -m node -T "$target" -p "$portal" --login 2>&1) || [ $? = 15 ] || warn "$said"; } &
+  done
 }
 
 find_map() {
