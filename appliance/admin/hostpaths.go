@@ -59,7 +59,8 @@ func describeHost(s *meta.State, g *meta.InitiatorGroup, sessions map[string][]a
 	for _, initiator := range g.Initiators {
 		for _, x := range sessions[initiator] {
 			if targets[x.Target] {
-				h.Paths = append(h.Paths, api.HostPath{Initiator: initiator, Target: x.Target, Node: x.Node, Portal: x.Portal, Remote: x.Remote, Since: x.Since})
+				h.Paths = append(h.Paths, api.HostPath{Initiator: initiator, Target: x.Target, Node: x.Node,
+					Portal: x.Portal, Remote: x.Remote, Since: x.Since})
 			}
 		}
 	}
@@ -181,7 +182,8 @@ func (a hosts) ownAttempts() (out []api.LoginAttempt) {
 	node := a.monitor.NodeName(a.node.State())
 	for _, x := range a.server.Attempts() {
 		if time.Since(x.Time) < attemptLife {
-			out = append(out, api.LoginAttempt{Initiator: x.Initiator, Address: x.Source.String(), Node: node, Target: x.Target, Refused: x.Refused, Time: x.Time})
+			out = append(out, api.LoginAttempt{Initiator: x.Initiator, Address: x.Source.String(), Node: node,
+				Target: x.Target, Refused: x.Refused, Time: x.Time})
 		}
 	}
 	return out

@@ -37,7 +37,8 @@ func (a hosts) AddHost(ctx context.Context, h api.NewHost) (api.Host, error) {
 
 func (a hosts) ChangeHost(ctx context.Context, name string, c api.HostChange) (api.Host, error) {
 	if i := slices.IndexFunc(c.AddDisks, func(d string) bool { return slices.Contains(c.RemoveDisks, d) }); i >= 0 {
-		return api.Host{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q: the request both adds and removes it", c.AddDisks[i]), Advice: "name it once"}
+		return api.Host{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q: the request both adds and removes it", c.AddDisks[i]),
+			Advice: "name it once"}
 	}
 	if err := a.change(ctx, &metapb.ChangeHost{Name: targetName(name)}, c); err != nil {
 		return api.Host{}, err
@@ -284,9 +285,11 @@ func warnAboutLostDisks(ctx context.Context, before, after *meta.State, host str
 		}
 	}
 	if n := len(unexported); n > 0 {
-		api.Warn(ctx, fmt.Sprintf("%s had no other host, and %s no longer exported; the data stays", phrase.Named("disk", unexported), phrase.Pick(n, "is", "are")))
+		api.Warn(ctx, fmt.Sprintf("%s had no other host, and %s no longer exported; the data stays",
+			phrase.Named("disk", unexported), phrase.Pick(n, "is", "are")))
 	}
 	if len(reachable) > 0 {
-		api.Warn(ctx, fmt.Sprintf("another group or target still admits initiators of host %s to %s; see `petal target list`", host, phrase.Named("disk", reachable)))
+		api.Warn(ctx, fmt.Sprintf("another group or target still admits initiators of host %s to %s; see `petal target list`",
+			host, phrase.Named("disk", reachable)))
 	}
 }

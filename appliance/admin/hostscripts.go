@@ -119,7 +119,8 @@ func (c portalChoice) check(s *meta.State) error {
 	all := export.PortalsOf(s, &meta.Target{})
 	for _, typed := range c.wanted {
 		if !slices.ContainsFunc(all, func(p string) bool { return isPortal(typed, p) }) {
-			return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("portal %q: not found", typed), Advice: "the portals are " + phrase.And(phrase.First(8, all))}
+			return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("portal %q: not found", typed),
+				Advice: "the portals are " + phrase.And(phrase.First(8, all))}
 		}
 	}
 	return nil

@@ -18,7 +18,8 @@ import (
 const wwid = "60000000000000000000000000000001"
 
 // hostile lists texts that would run a command, or end a literal, if they were not quoted correctly.
-var hostile = []string{`a'; echo hit; '`, `$(echo hit)`, "`echo hit`", `"; echo hit; "`, `a\'\`, `\n%s\c`, "\u2018; echo hit; \u2019", "\u201a\u201b\u201c\u201d\u201e",
+var hostile = []string{`a'; echo hit; '`, `$(echo hit)`, "`echo hit`", `"; echo hit; "`, `a\'\`, `\n%s\c`,
+	"\u2018; echo hit; \u2019", "\u201a\u201b\u201c\u201d\u201e",
 	"\u00d1\u0451; echo hit; \u0452", "*", "#> <# {{.Name}}", "-n", "END", "\U0001F4BE", "\u2028 $env:path @(1) '@"}
 
 // hostWith returns a host whose names and secret all contain text.
@@ -65,7 +66,8 @@ func TestSettingsAgree(t *testing.T) {
 
 // TestLongerWait checks that a slower time scale reaches each kind of script.
 func TestLongerWait(t *testing.T) {
-	for system, want := range map[string]string{"linux": "fast_io_fail_tmo     21\n", "esxi": "RecoveryTimeout --value=21\n", "windows": "LinkDownTime -Value 21\n"} {
+	for system, want := range map[string]string{"linux": "fast_io_fail_tmo     21\n", "esxi": "RecoveryTimeout --value=21\n",
+		"windows": "LinkDownTime -Value 21\n"} {
 		h := hostWith(system, "")
 		if h.Wait = 20*time.Second + time.Millisecond; !strings.Contains(mustWrite(t, h), want) {
 			t.Errorf("the script for %s lacks %q", system, want)
@@ -163,7 +165,8 @@ func TestESXi(t *testing.T) {
 			t.Errorf("%v: %s", err, out)
 		}
 	}
-	for file, want := range map[string]string{"rules": "PETAL\n", "targets": "vmhba65 t" + text + " 192.0.2.11:3260\nvmhba65 t" + text + " [2001:db8::12]:3261\n",
+	for file, want := range map[string]string{"rules": "PETAL\n",
+		"targets":  "vmhba65 t" + text + " 192.0.2.11:3260\nvmhba65 t" + text + " [2001:db8::12]:3261\n",
 		"accounts": strings.Repeat("u"+text+"\n"+text+"\n", 4)} {
 		if got := readFile(t, filepath.Join(dir, file)); got != want {
 			t.Errorf("%s after two runs:\n%s\nwant:\n%s", file, got, want)

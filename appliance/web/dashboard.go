@@ -133,6 +133,7 @@ func (d *dashboard) routes() http.Handler {
 	for _, p := range places() {
 		p.register(d, mux)
 	}
+	mux.Handle("GET "+root+"host-script", d.loggedIn(downloadScript))
 	mux.Handle("GET "+root+"do/{form}", d.loggedIn(showForm))
 	mux.Handle("POST "+root+"do/{form}", d.loggedIn(submitForm))
 	mux.Handle("POST "+root+"command/{form}", d.loggedIn(previewCommand))

@@ -50,7 +50,7 @@ func firstStepsOf(v *view) *firstSteps {
 			nodes >= 3, formButton("Add a node", "add-node")},
 		{"A disk", "Hosts use virtual disks, which take space only as they are written.", st.Disks > 0, formButton("Create the first disk", "create-disk")},
 		{"A host", "Petal restricts the disk to the host, and writes the commands that connect it.", hasHost,
-			button{Label: "Connect a host", URL: link("connect-host")}},
+			formButton("Connect a host", "connect-host")},
 		{"A schedule", "Regular snapshots let you undo mistakes.", len(schedules) > 0, formButton("Schedule snapshots", "set-schedule")},
 		{"A backup", "A backup or a replica survives the loss of the whole cluster.", len(plans)+len(read(v, &v.d.lists.replications)) > 0, backup},
 		{"Notifications", "Without them, nobody learns that a drive or a node has failed.",

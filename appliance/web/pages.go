@@ -2,7 +2,6 @@ package web
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"time"
 
@@ -64,39 +63,6 @@ func byName(loads []api.NamedLoad) map[string]api.Load {
 		out[l.Name] = l.Load
 	}
 	return out
-}
-
-// hostRow is an initiator that is logged in.
-type hostRow struct {
-	api.NamedLoad
-	Sessions int
-	Nodes    []string
-}
-
-func hostsPage(v *view) page {
-	loads, hosts := byName(v.activity().Hosts), map[string]hostRow{}
-	for _, s := range sessionTable.matching(sessionTable.rows(v), v.param("q")) {
-		h := hosts[s.Initiator]
-		hosts[s.Initiator] = hostRow{api.NamedLoad{Name: s.Initiator, Load: loads[s.Initiator]}, h.Sessions + 1, appendNew(h.Nodes, s.Node)}
-	}
-	rows := slices.SortedFunc(maps.Values(hosts), func(a, b hostRow) int { return cmp.Compare(a.Name, b.Name) })
-	data := struct {
-		Hosts []hostRow
-		More  int
-		List  listing
-	}{first(rows, rowsOnPage), max(0, len(rows)-rowsOnPage), sessionTable.list(v)}
-	return page{Title: "Hosts", template: "hosts", Section: "Hosts", Data: data}
-}
-
-func hostPage(v *view) page {
-	of := subject{"host", v.param("name")}
-	sessions := slices.DeleteFunc(slices.Clone(read(v, &v.d.lists.sessions)), func(s api.NodeSession) bool { return s.Initiator != of.Name })
-	data := struct {
-		Load     api.Load
-		Sessions []api.NodeSession
-		More     int
-	}{of.loadIn(v.activity()), first(sessions, rowsOnPage), max(0, len(sessions)-rowsOnPage)}
-	return page{Title: "Host " + of.Name, template: "host", Section: "Hosts", Of: of, Data: data}
 }
 
 // brickRow is a brick with its space. Space.Total is 0 if its node has not answered.

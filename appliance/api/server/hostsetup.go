@@ -8,7 +8,7 @@ import (
 
 type byPortals struct {
 	Name   string   `path:"name"`
-	Portal []string `query:"portal,explode" scope:"-" maxItems:"16" doc:"use only these portals, each ADDRESS or ADDRESS:PORT; default: petal chooses up to four"`
+	Portal []string `query:"portal,explode" scope:"-" maxItems:"16" doc:"use only these portals, each ADDRESS or ADDRESS:PORT; default: chosen by petal"`
 }
 
 func hostSetupRoutes(s api.HostSetupService) []route {

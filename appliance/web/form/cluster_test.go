@@ -43,7 +43,9 @@ func newRecorder() *recorder {
 		CHAP: api.CHAP{User: "host"}, Nodes: []string{"n1"}, Subnets: []string{"192.0.2.0/24"}, PortalGroups: []uint16{1}}
 	bricks := []api.NodeBrick{{Number: 0, Path: "/srv/a"}, {Number: 1, Path: "/srv/it's"}}
 	snapshot := api.Snapshot{Disk: "data", Name: "old"}
+	host := api.Host{Name: "web", System: api.ESXi, Initiators: []string{"iqn.2026-11.example:a vm"}, Disks: []api.HostDisk{{Disk: "data"}}}
 	return &recorder{objects: map[string]any{
+		"/v1/hosts": []api.Host{host}, "/v1/hosts/web": host, "/v1/initiators": []api.LoginAttempt{{Initiator: "iqn.2026-11.example:new vm"}},
 		"/v1/disks": []api.Disk{disk, other}, "/v1/disks/data": disk, "/v1/disks/logs": other,
 		"/v1/snapshots": []api.Snapshot{snapshot}, "/v1/disks/data/snapshots/old": snapshot,
 		"/v1/targets": []api.Target{t}, "/v1/targets/" + target: t, "/v1/targets/" + target + "/logins": []api.Login{},

@@ -30,6 +30,8 @@ var nouns = map[string]noun{
 	"snapshot": {list: "/v1/snapshots", value: "{disk}@{name}", page: "disk?name={.disk}"},
 	"target":   {list: "/v1/targets", page: "target?name={target}"},
 	"lun":      {in: "luns", value: "{lun}", label: "{lun}: {disk}", some: "a LUN", before: "LUN "},
+	"host":     {list: "/v1/hosts", page: "host?name={host}", before: "host "},
+	"held":     {in: "disks", value: "{disk}"}, // a disk of the host that is the form's subject
 	"group":    {list: "/v1/groups", page: "groups", before: "group "},
 	"session":  {list: "/v1/sessions", value: "{id}", label: "{initiator} at {target}", page: "sessions", before: "session "},
 	"schedule": {list: "/v1/schedules", page: "schedules", before: "schedule "},
@@ -145,6 +147,8 @@ func (f *Form) offered(x field) (all []Option) {
 		add(x.spell(false), x.spell(true))
 	case x.pick == "member": // of the group that is the form's subject
 		add(field{}.format(f.object["initiators"])...)
+	case x.pick == "newcomer":
+		all = f.newcomers()
 	case x.pick == "login":
 		add(f.loggedIn()...)
 	case x.pick == "initiator":

@@ -60,7 +60,7 @@ type section struct {
 }
 
 func table() []section {
-	return []section{{"Disks", diskRows}, {"Snapshots and locks", snapshotRows}, {"Trash", trashRows}, {"Targets and hosts", targetRows},
+	return []section{{"Disks", diskRows}, {"Snapshots and locks", snapshotRows}, {"Trash", trashRows}, {"Hosts", hostRows}, {"Targets", targetRows},
 		{"Replication", replicationRows}, {"Backups", backupRows}, {"Nodes and drives", nodeRows}, {"Cluster", clusterRows}, {"Access", accessRows},
 		{"Users and notifications", peopleRows}}
 }
