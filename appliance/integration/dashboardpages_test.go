@@ -37,6 +37,7 @@ func (d *demo) furnish() {
 	must(c.SetSchedule(ctx, api.Schedule{Name: "nightly", Disks: []string{"demo", "trial"}, Every: 86400, At: "02:00", Keep: api.Keep{Daily: 7, Weekly: 4}}))
 	must(c.LockSnapshot(ctx, "scratch", "monday", api.Lock{For: 3600}))
 	must(c.SetAutoLock(ctx, "demo", api.Lock{For: 86400}))
+	must(c.Hosts().Add(ctx, api.NewHost{Name: "db2", System: api.Windows, Initiators: []string{db2}, Disks: []string{"scratch"}}))
 	must(c.SetTrash(ctx, api.TrashChange{Keep: 7 * 86400}))
 	must(c.CreateDisk(ctx, api.NewDisk{Name: "old", Size: 1 << 30}))
 	must(nil, c.DeleteDisk(ctx, "old", api.DeleteDisk{}))

@@ -28,7 +28,8 @@ type cluster struct {
 	api.BackupService
 	api.UserService // nil, like the next one; people_test.go has the methods that are called
 	api.NotifyService
-	Lists struct {
+	api.HostSetupService // nil; see hosts_test.go
+	Lists                struct {
 		Status       api.Status
 		Nodes        []api.Node
 		Links        []api.Link
@@ -46,6 +47,8 @@ type cluster struct {
 		Target       api.Target
 		Peers        []api.Condition
 		Groups       []api.Group
+		Hosts        []api.Host
+		Attempts     []api.LoginAttempt
 		Discovery    api.CHAP
 		Schedules    []api.Schedule
 		Scrub        api.Scrub

@@ -47,7 +47,8 @@ func allPages(name string) []string {
 		out = append(out, link(p.path, "name", name), link(p.path, "name", name, "q", name))
 	}
 	for _, t := range forms().Tasks {
-		out = append(out, formLink(t.Name, "disk", name, "snapshot", name+"@"+name, "node", name, "target", name, "lun", 1, "brick", 1, "user", name, "name", name))
+		out = append(out, formLink(t.Name, "disk", name, "snapshot", name+"@"+name, "node", name, "target", name, "lun", 1, "brick", 1, "user", name,
+			"host", name, "name", name))
 	}
 	return out
 }
@@ -56,7 +57,7 @@ func allPages(name string) []string {
 func TestNamesStayText(t *testing.T) {
 	s := newSite(t).as(api.Admin)
 	fill(reflect.ValueOf(&s.Lists).Elem())
-	for _, target := range append(allPages(hostile), link("login", "next", hostile)) {
+	for _, target := range append(allPages(hostile), link("host", "name", "iqn."+hostile), link("login", "next", hostile)) {
 		w := s.as(api.Admin).get(target)
 		_, body, _ := strings.Cut(w.Body.String(), "<body")
 		if w.Code != 200 || strings.Contains(body, "<script") || strings.Contains(body, `1"'`) || strings.Contains(body, "ZgotmplZ") ||
