@@ -58,7 +58,7 @@ deb: ## build the packages for Debian-based systems in bin/
 rpm: ## build the packages for Red Hat and SUSE systems in bin/
 deb rpm: bin/package
 	@rm -f bin/petal[-_]*.$@
-	@for config in packaging/nfpm*.yaml; do \
+	@for config in packaging/nfpm*.yaml $(if $(filter deb,$@),packaging/proxmox/nfpm.yaml); do \
 		ARCH=$$(go env GOARCH) VERSION='$(VERSION)' bin/nfpm package --config $$config --packager $@ --target bin/ || exit; \
 	done
 
@@ -120,6 +120,7 @@ soak: build ## run long upgrade and fault tests under verified load (SOAKTIME=1h
 	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=$(SOAKTIME) go test -count=1 -timeout 0 -v -run 'TestUpgrade|TestDowngrade|TestNodeDeath|TestWithoutQuorum|TestKillUnderLoad|TestKills$$|TestSlowDisk|TestParity|TestNodesComeAndGo|TestReplaceInPair|TestHome|TestKernelHome|TestLargeMachines|TestAddressesChange|TestTimeScale|TestChains|TestModel$$|TestLimits|TestHostProfiles|OnePath|TestShared|TestManyDisks|TestManyClones|TestPrometheus|TellsOfDeath|TestDashboardPages|TestCSISoak|TestAttach|TestLibvirt|Figures' ./appliance/integration
 	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=1 go test -count=1 -timeout 0 -v -parallel 5 -run TestOperator ./appliance/integration
 	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run 'TestBackup(SenderKilled|OfReplica|Large)|TestGuards' ./appliance/integration
+	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run TestProxmox ./appliance/integration
 	PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run TestSoak ./appliance/operator
 	$(MAKE) sim SIMTIME=$(SOAKTIME)
 	PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run 'TestLarge|TestEachStep' ./cluster/explore ./cluster/sim

@@ -14,7 +14,7 @@ go list -deps -f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Version}} {{.Dir}
 	done | cat - appliance/web/static/lib/LICENCES | gzip -9n >"$doc/licences.gz"
 cp "$doc/licences.gz" bin/package-client/usr/share/doc/petal/
 # Debian's tools require these changelogs. The real one is CHANGELOG.md.gz.
-for part in "" -client; do
+for part in "" -client -proxmox; do
 	gzip -9n >bin/changelog$part.gz <<.
 petal$part ($VERSION) unstable; urgency=medium
 
