@@ -36,7 +36,7 @@ func (x storedSettings) config() config.Notify {
 		MailUser: x.User, MailSecret: config.Secret(x.Password)}
 }
 
-var errUnreadableSettings = errors.New("the settings cannot be decrypted with this node's key; set them again with `petal notify webhook` or `petal notify mail`")
+var errUnreadableSettings = errors.New("the settings cannot be decrypted with this node's key; set them again with `petal notify`")
 
 func (a receivers) settingsOf(d meta.Destination) (x storedSettings, err error) {
 	text, err := cluster.Settings{Trust: a.node.Trust}.Decrypt(meta.DestinationOwner, d.Settings)
@@ -113,9 +113,11 @@ func changedMail(old storedSettings, c api.MailChange) (storedSettings, error) {
 	return x, nil
 }
 
-// setDestination replaces the destination of a kind. The function change returns the new settings, and says where
-// notifications will go. If the settings stay the same, setDestination changes nothing.
-func (a receivers) setDestination(ctx context.Context, kind string, change func(old storedSettings) (storedSettings, string, error)) (api.NotifySettings, error) {
+// settingsChange returns the settings that replace the old ones, and words for the event that say where notifications will go.
+type settingsChange func(old storedSettings) (storedSettings, string, error)
+
+// setDestination replaces the destination of a kind. If the settings stay the same, it changes nothing.
+func (a receivers) setDestination(ctx context.Context, kind string, change settingsChange) (api.NotifySettings, error) {
 	if err := a.node.Sync(ctx); err != nil {
 		return api.NotifySettings{}, apierr.From(err)
 	}

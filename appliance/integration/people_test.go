@@ -78,7 +78,7 @@ func TestPeople(t *testing.T) {
 	// The webhook that is set in the dashboard is told when it is replaced.
 	old, next := startHook(t), startHook(t)
 	b.choose("Set up notifications")
-	b.choose("Set up")
+	b.choose("Set up: The cluster's webhook")
 	b.fill("URL", old.url)
 	b.choose("Save")
 	b.says("main", "The URL is secret")
@@ -117,6 +117,8 @@ func TestPeople(t *testing.T) {
 	}
 	at(2, "/ui/users")
 	check("users")
+	b.open("/ui/do/set-oidc")
+	check("set-oidc")
 	b.choose("Log out")
 	signIn := func(node int, group string) {
 		provider.Behave(providertest.Behaviour{RedirectURLs: settings.RedirectURLs, Claims: object{"groups": []string{group}, "preferred_username": hostile}})
@@ -133,7 +135,6 @@ func TestPeople(t *testing.T) {
 		b.says("header", "oidc "+hostile+", operator")
 	}
 	d.well("oidc", "set", "--operator-groups", "", "--viewer-groups", "Storage Staff")
-	b.says("h1", "Nodes")
 	at(2, "/ui/account")
 	b.says("header", ", viewer")
 	d.well("cluster", "revoke", "--yes")

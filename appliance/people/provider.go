@@ -196,8 +196,12 @@ func (c *connection) explainToken(err error) error {
 	}
 	const advice = "correct the clock of this node or of the provider, for example with NTP"
 	if last.skew.Abs() > maxSkew {
-		return &api.Error{Kind: api.Unauthorized, Advice: advice, Message: fmt.Sprintf("the provider's answer is not valid, and this node's clock is %s %s the provider's",
-			phrase.Duration(last.skew.Abs().Round(time.Minute)), map[bool]string{true: "ahead of", false: "behind"}[last.skew > 0])}
+		direction := "behind"
+		if last.skew > 0 {
+			direction = "ahead of"
+		}
+		return unauthorized(fmt.Sprintf("the provider's answer is not valid, and this node's clock is %s %s the provider's",
+			phrase.Duration(last.skew.Abs().Round(time.Minute)), direction), advice)
 	}
 	if expired, ok := errors.AsType[*oidc.TokenExpiredError](err); ok {
 		return &api.Error{Kind: api.Unauthorized, Advice: advice,

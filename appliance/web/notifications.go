@@ -9,16 +9,23 @@ import (
 func notificationsPage(v *view) page {
 	settings := ask(v, v.client().Notifications().Show)
 	var cards []card
-	for _, kind := range []struct{ name, heading string }{{"webhook", "Webhook"}, {"mail", "Mail"}} {
+	for _, kind := range []struct {
+		name, heading string
+		set, remove   button
+	}{
+		{"webhook", "Webhook", formButton("Change", "set-webhook"), formButton("Remove", "remove-webhook")},
+		{"mail", "Mail", formButton("Change", "set-mail"), formButton("Remove", "remove-mail")},
+	} {
 		f := factsOf(v, kind.heading)
 		all := where(settings.Receivers, func(r api.Receiver) bool { return r.Kind == kind.name })
 		if !slices.ContainsFunc(all, func(r api.Receiver) bool { return r.Source == "cluster" }) {
-			f.add("The cluster's", "none", formButton("Set up", "set-"+kind.name))
+			kind.set.Label = "Set up"
+			f.add("The cluster's "+kind.name, "none", kind.set)
 		}
 		for _, r := range all {
 			switch r.Source {
 			case "cluster":
-				f.show("The cluster's", receiverPieces(r), formButton("Change", "set-"+r.Kind), formButton("Remove", "remove-"+r.Kind))
+				f.show("The cluster's "+r.Kind, receiverPieces(r), kind.set, kind.remove)
 			case "former":
 				f.show("Former", append(receiverPieces(r), hint("It is still to be told of the change.")))
 			default:

@@ -41,7 +41,8 @@ func providerFacts(v *view) *facts {
 	} else {
 		f.show("Provider", plain(p.Issuer), formButton("Change", "set-oidc"), formButton("Remove", "remove-oidc"))
 		f.show("Client", plain(listed(p.ClientID, pick(p.Confidential, "with a secret", "without a secret"))))
-		f.show("Admins", plain(listed(p.AdminGroups...))).show("Operators", plain(listed(p.OperatorGroups...))).show("Viewers", plain(listed(p.ViewerGroups...)))
+		f.show("Admins", plain(listed(p.AdminGroups...))).show("Operators", plain(listed(p.OperatorGroups...)))
+		f.show("Viewers", plain(listed(p.ViewerGroups...)))
 	}
 	if here := people.RedirectURL(v.r.Host); !slices.Contains(p.RedirectURLs, here) {
 		p.RedirectURLs = append(p.RedirectURLs, here)

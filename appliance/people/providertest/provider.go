@@ -138,5 +138,6 @@ func (p *Provider) issueToken(w http.ResponseWriter, r *http.Request) {
 	}
 	claims, _ := json.Marshal(with(map[string]any{"iss": p.URL, "aud": ClientID, "sub": "42", "iat": now, "nbf": now, "exp": now + 300,
 		"nonce": login.Get("nonce"), "preferred_username": "visitor"}, p.behaviour.Claims))
-	answer(w, http.StatusOK, map[string]any{"access_token": "a", "token_type": "Bearer", "id_token": oidctest.SignIDToken(key, "1", oidc.ES256, string(claims))})
+	id := oidctest.SignIDToken(key, "1", oidc.ES256, string(claims))
+	answer(w, http.StatusOK, map[string]any{"access_token": "a", "token_type": "Bearer", "id_token": id})
 }

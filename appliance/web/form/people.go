@@ -26,7 +26,8 @@ var peopleRows = []row{
 	{name: "set-oidc", route: "PATCH /v1/oidc", label: "Set up OpenID Connect", button: "Save", command: "petal oidc set", next: "users",
 		about: "First register petal at the provider as a web application, with the redirect URLs from the page Users.\n" +
 			"A person gets the highest role of any of their groups, and cannot log in without one.",
-		fields: []field{{key: "issuer", label: "Issuer", help: "Such as https://login.example.com/realms/staff."}, {key: "client_id", label: "Client ID"},
+		fields: []field{{key: "issuer", label: "Issuer", required: true, help: "Such as https://login.example.com/realms/staff."},
+			{key: "client_id", label: "Client ID", required: true},
 			{key: "client_secret", label: "Client secret", help: "If it is empty, the stored one stays. Give it again if the issuer or the CA changes."},
 			groupsField("admin"), groupsField("operator"), groupsField("viewer"),
 			{key: "groups_claim", label: "Claim with the groups", rare: true}, {key: "scopes", label: "Scopes", rare: true},
@@ -36,7 +37,7 @@ var peopleRows = []row{
 		confirm: "yes", about: "All logins through the provider end.", done: "The OpenID provider was removed."},
 
 	{name: "set-webhook", route: "PUT /v1/notify/webhook", label: "Set the webhook", button: "Save", command: "petal notify webhook", next: "notifications",
-		about:  "Each alert is posted as JSON, in a form that Slack and Mattermost display. If the cluster has another webhook, that one is told of the change.",
+		about:  "Each alert is posted as JSON, in a form that Slack and Mattermost display. A previous webhook is told of the change.",
 		fields: []field{{key: "secret_url", label: "URL", flag: "url-file", help: "It is a secret, and is never shown again."}}, done: "The webhook was set."},
 	{name: "remove-webhook", route: "DELETE /v1/notify/webhook", label: "Remove the webhook", button: "Remove", command: "petal notify remove webhook",
 		next: "notifications", confirm: "yes", about: "The webhook is told of that, and then gets no further alerts.", done: "The webhook was removed."},
