@@ -156,7 +156,8 @@ func revokeTokens(n *State) {
 	n.tokens, n.access = map[string]Token{}, table[string, Access, byText]{}
 	n.people.revoke()
 	n.event("access.revoked", About{},
-		"all access tokens and join tokens were revoked, all users and the OpenID provider were removed, and the cluster has a new certificate authority and a new encryption key")
+		"all access tokens and join tokens were revoked, all users and the OpenID provider were removed, "+
+			"and the cluster has a new certificate authority and a new encryption key")
 }
 
 // encode returns nil if there are no keys, as in the states of older releases.
