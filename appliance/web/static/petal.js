@@ -30,6 +30,9 @@ live.addEventListener("change", ({ target }) => {
   countSelected();
 });
 live.addEventListener("input", ({ target }) => target.type === "search" && htmx.trigger(live, "search"));
+addEventListener("htmx:configRequest", ({ detail }) => {
+  for (const search of live.querySelectorAll("input[type=search]")) detail.parameters[search.name] = search.value;
+});
 addEventListener("htmx:afterSwap", countSelected);
 
 // The stream
