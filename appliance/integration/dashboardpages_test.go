@@ -256,7 +256,44 @@ func TestDashboardPages(t *testing.T) {
 	if t.Logf("found %d pages and forms, and inspected %d", len(pages), inspected); len(says) > 0 {
 		t.Errorf("no link leads to %v", says)
 	}
+	d.useSelections(in.browser)
 	in.inspectStates(d)
+}
+
+// useSelections sorts, searches and selects rows with the keyboard, first while the page is refreshed and then without scripts.
+func (d *demo) useSelections(b *browser) {
+	t, ctx, c := d.t, d.t.Context(), d.clientOf(1)
+	tick := func(rows ...string) {
+		for _, row := range rows {
+			b.tabTo("Select " + row)
+			b.press(" ")
+		}
+	}
+	b.look(1280, "light")
+	b.open("/ui/disks")
+	b.choose("Size")
+	b.says("tbody tr", "scratch")
+	tick("scratch", "demo")
+	if _, err := c.CreateDisk(ctx, api.NewDisk{Name: "largest", Size: 2 << 30}); err != nil {
+		t.Fatal(err)
+	}
+	b.says("tbody tr", "largest")
+	b.until("[...document.querySelectorAll('tbody :checked')].map((e) => e.value).join() == 'scratch,demo' && document.activeElement.value == 'demo'")
+	b.choose("Snapshot")
+	b.send("", "Take the snapshot", "demo@both", "Name", "both")
+
+	b.devTools("Emulation.setScriptExecutionDisabled", object{"value": true}, nil)
+	defer b.devTools("Emulation.setScriptExecutionDisabled", object{"value": false}, nil)
+	b.open("/ui/snapshots")
+	b.fill("Search the snapshots", "@both"+enterKey)
+	b.says(".pager", "1 to 2 of 2")
+	b.until("!window.htmx")
+	tick("scratch@both", "demo@both")
+	b.choose("Delete")
+	b.send("", "Delete", "2 done", "To confirm, type 2 snapshots", "2 snapshots")
+	if left, err := c.FindSnapshots(ctx, api.SnapshotSearch{Name: "both"}); err != nil || len(left) > 0 {
+		t.Fatalf("after deleting the selection: %+v, %v", left, err)
+	}
 }
 
 // inspectStates inspects what no link leads to.
