@@ -160,6 +160,8 @@ var iscsiName = regexp.MustCompile(`^(iqn|eui|naa)\.`)
 func hostPage(v *view) page {
 	if iscsiName.MatchString(v.param("name")) {
 		return initiatorPage(v)
+	} else if v.param("name") == "" {
+		return refused("Not found", notFound("host", ""))
 	}
 	h, err := v.client().Hosts().Show(v.r.Context(), v.param("name"))
 	if err != nil {

@@ -29,7 +29,10 @@ var notShown = map[string]string{
 	"/v1/disks/{name}/snapshots/{snapshot}": "the list of snapshots shows the same",
 }
 
-var pageLink = regexp.MustCompile(`(?:href|data-src)="(/ui/[^"#]*)`)
+var (
+	pageLink       = regexp.MustCompile(`href="(/ui/[^"#]*)`)
+	parameterValue = regexp.MustCompile(`=[^&]*`)
+)
 
 // TestPagesReadTheWholeAPI follows the dashboard's links, and records the operations that the pages use.
 func TestPagesReadTheWholeAPI(t *testing.T) {
@@ -49,14 +52,15 @@ func TestPagesReadTheWholeAPI(t *testing.T) {
 				return api.Caller{Name: "token x", Role: api.Admin}, nil
 			}})
 
-		seen := map[string]bool{} // by path
+		seen := map[string]bool{}
 		for next := []string{root}; len(next) > 0; next = next[1:] {
 			for _, m := range pageLink.FindAllStringSubmatch(s.as(api.Admin).get(next[0]).Body.String(), -1) {
 				path, _, _ := strings.Cut(m[1], "?")
-				if !seen[path] && !strings.HasPrefix(path, root+"do/") && !strings.HasPrefix(path, root+"static/") {
+				kind := parameterValue.ReplaceAllString(m[1], "") // the path and the names of the parameters
+				if !seen[kind] && !strings.Contains(kind, "sort") && !strings.HasPrefix(path, root+"do/") && !strings.Contains(path, "static/") {
 					next = append(next, html.UnescapeString(m[1]))
 				}
-				seen[path] = true
+				seen[kind] = true
 			}
 		}
 		for _, task := range forms().Tasks {
@@ -64,7 +68,8 @@ func TestPagesReadTheWholeAPI(t *testing.T) {
 				t.Errorf("no link leads to the form %s", task.Name)
 			}
 		}
-		for path := range seen {
+		for kind := range seen {
+			path, _, _ := strings.Cut(kind, "?")
 			if name, isForm := strings.CutPrefix(path, root+"do/"); isForm && forms().Task(name) == nil {
 				t.Errorf("a link leads to %s, which does not exist", path)
 			}

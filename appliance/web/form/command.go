@@ -11,6 +11,9 @@ import (
 	"petal/cluster/phrase"
 )
 
+// maxCommand limits the length of a command line that a form shows, in bytes.
+const maxCommand = 4096
+
 // Commands returns the command lines that do what the form would do, one for each object. They are quoted for a
 // POSIX shell. A missing argument is shown as its name in capitals, and a secret as the name of a file that holds it.
 func (f *Form) Commands() (lines []string) {
@@ -18,9 +21,14 @@ func (f *Form) Commands() (lines []string) {
 		return nil
 	}
 	for one, err := range f.each {
-		if err == nil {
-			lines = append(lines, api.Excerpt(one.commandLine(), maxEcho))
+		if err != nil {
+			continue
 		}
+		line := one.commandLine()
+		if len(line) > maxCommand { // a command that is cut short would do something else
+			line = "# The command is too long to show."
+		}
+		lines = append(lines, api.Excerpt(line, maxCommand)) // hides a token that was pasted in place of a name
 	}
 	return lines
 }

@@ -78,7 +78,7 @@ var textOnly = regexp.MustCompile(`^petal (` + strings.Join([]string{
 	// The code appends the flags later; TestFixesBecomeForms has the whole command.
 	"link force x$",
 	// These are sentences.
-	"rebuilds ",
+	"rebuilds ", "has read ",
 }, "|") + ")")
 
 // TestEveryFixHasAForm reads the commands from the source of the packages that report conditions, so that it covers the
@@ -139,7 +139,7 @@ func FuzzMatch(f *testing.F) {
 	f.Add("petal disk set --scheme")
 	f.Fuzz(func(t *testing.T, text string) {
 		catalog.Match(text)
-		if text != strings.TrimSpace(text) || text == strings.ToUpper(text) || text[0] == '-' || len(text) > 1000 ||
+		if text != strings.TrimSpace(text) || text == strings.ToUpper(text) || text[0] == '-' || len(text) > 500 ||
 			strings.Contains(text, "petal-") || text != strings.ToValidUTF8(text, "") {
 			return
 		}

@@ -227,7 +227,9 @@ func (f *Form) split(x field, typed []string) []string {
 	var known []Option
 	return x.split(typed, func(name string) bool {
 		if known == nil {
-			known = append(f.offered(x), Option{})
+			if known = append(f.offered(x), Option{}); x.open { // as on the command line, a group is never a part of an initiator's name
+				known = append(known, f.offered(field{pick: "group"})...)
+			}
 		}
 		return slices.ContainsFunc(known, func(o Option) bool { return strings.EqualFold(o.Value, name) })
 	})
