@@ -16,8 +16,8 @@ type apiVersions []string
 
 func (a apiVersions) Has(version string) bool { return slices.Contains(a, version) }
 
-// controllerArgs renders the chart's Deployment as Helm does, and returns the arguments of each container.
-func controllerArgs(t *testing.T, settings string, cluster apiVersions) map[string][]string {
+// containerArgs renders the chart's Deployment or DaemonSet as Helm does, and returns the arguments of each container.
+func containerArgs(t *testing.T, file, settings string, cluster apiVersions) map[string][]string {
 	const chart = "../../packaging/kubernetes/chart/"
 	defaults, err := os.ReadFile(chart + "values.yaml")
 	check(t, err)
@@ -31,12 +31,12 @@ func controllerArgs(t *testing.T, settings string, cluster apiVersions) map[stri
 		return text.String(), err
 	}
 	all.Funcs(sprig.TxtFuncMap()).Funcs(template.FuncMap{"include": render, "required": func(_ string, v any) any { return v }})
-	_, err = all.ParseFiles(chart+"templates/_helpers.tpl", chart+"templates/controller.yaml")
+	_, err = all.ParseFiles(chart+"templates/_helpers.tpl", chart+"templates/"+file)
 	check(t, err)
-	text, err := render("controller.yaml", map[string]any{
+	text, err := render(file, map[string]any{
 		"Values": values, "Release": map[string]any{"Namespace": "petal"}, "Capabilities": map[string]any{"APIVersions": cluster}})
 	check(t, err)
-	var deployment struct {
+	var workload struct {
 		Spec struct {
 			Template struct {
 				Spec struct {
@@ -48,9 +48,9 @@ func controllerArgs(t *testing.T, settings string, cluster apiVersions) map[stri
 			}
 		}
 	}
-	check(t, yaml.Unmarshal([]byte(text), &deployment))
+	check(t, yaml.Unmarshal([]byte(text), &workload))
 	args := map[string][]string{}
-	for _, c := range deployment.Spec.Template.Spec.Containers {
+	for _, c := range workload.Spec.Template.Spec.Containers {
 		args[c.Name] = c.Args
 	}
 	return args
@@ -71,9 +71,25 @@ func TestChartGroupSnapshots(t *testing.T) {
 		{"no definitions for groups", "snapshots: true", apiVersions{single}, false},
 		{"turned off", "snapshots: true, groupSnapshots: false", apiVersions{single, group}, false},
 	} {
-		args := controllerArgs(t, c.settings, c.cluster)["snapshotter"]
+		args := containerArgs(t, "controller.yaml", c.settings, c.cluster)["snapshotter"]
 		if len(args) == 0 || slices.Contains(args, "--feature-gates=CSIVolumeGroupSnapshot=true") != c.want {
 			t.Errorf("%s: the snapshotter has the arguments %q", c.name, args)
+		}
+	}
+}
+
+// TestChartTimeouts checks that every sidecar gives the driver a minute to answer. With its default of one second,
+// the registrar exits on a machine that is busy starting pods.
+func TestChartTimeouts(t *testing.T) {
+	for file, want := range map[string]int{"controller.yaml": 5, "node.yaml": 2} {
+		containers := containerArgs(t, file, "snapshots: true", nil)
+		if len(containers) != want {
+			t.Errorf("%s has %d containers instead of %d", file, len(containers), want)
+		}
+		for name, args := range containers {
+			if name != "driver" && !slices.Contains(args, "--timeout=60s") {
+				t.Errorf("the %s has the arguments %q", name, args)
+			}
 		}
 	}
 }

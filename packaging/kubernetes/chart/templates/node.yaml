@@ -48,6 +48,7 @@ spec:
           image: {{ .sidecars.registrar | quote }}
           args:
             - --csi-address=/csi/csi.sock
+            - --timeout=60s # with the default of 1 s, the registrar exits on a machine that is busy starting pods
             - --kubelet-registration-path={{ .kubeletDir }}/plugins/csi.petal/csi.sock
           volumeMounts:
             - {name: plugin, mountPath: /csi}
