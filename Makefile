@@ -121,6 +121,8 @@ soak: build ## run long upgrade and fault tests under verified load (SOAKTIME=1h
 	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=1 go test -count=1 -timeout 0 -v -parallel 5 -run TestOperator ./appliance/integration
 	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run 'TestBackup(SenderKilled|OfReplica|Large)|TestGuards' ./appliance/integration
 	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run TestProxmox ./appliance/integration
+	-packaging/kubelet.sh fetch # if it fails, TestKubelet is skipped
+	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run TestKubelet ./appliance/integration
 	PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run TestSoak ./appliance/operator
 	$(MAKE) sim SIMTIME=$(SOAKTIME)
 	PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run 'TestLarge|TestEachStep' ./cluster/explore ./cluster/sim

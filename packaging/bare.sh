@@ -17,7 +17,7 @@ mkdir -p "$root/usr/local/go" "$root/root/go/pkg/mod" "$root/bare" # trial.sh ch
 git clone -q . "$root/petal"
 install -D -t "$root/petal/bin" $(compgen -G 'bin/petal[-_]*.???') 2>/dev/null || true
 
-git ls-files '*go.mod' | while read -r module; do go -C "$(dirname "$module")" mod download; done
+git ls-files '*go.mod' ':!packaging/kubernetes' | while read -r module; do go -C "$(dirname "$module")" mod download; done
 
 # The mounts and processes live in namespaces that end with this command.
 go=$(go env GOROOT) modules=$(go env GOMODCACHE)

@@ -45,8 +45,8 @@ kubeletDir: /var/lib/kubelet
 
 sidecars:
   provisioner: registry.k8s.io/sig-storage/csi-provisioner:v6.3.0
-  attacher: registry.k8s.io/sig-storage/csi-attacher:v4.10.0
-  resizer: registry.k8s.io/sig-storage/csi-resizer:v2.0.0
+  attacher: registry.k8s.io/sig-storage/csi-attacher:v4.12.0
+  resizer: registry.k8s.io/sig-storage/csi-resizer:v2.2.0
   snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.6.0
   snapshotMetadata: registry.k8s.io/sig-storage/csi-snapshot-metadata:v1.0.0
-  registrar: registry.k8s.io/sig-storage/csi-node-driver-registrar:v2.15.0
+  registrar: registry.k8s.io/sig-storage/csi-node-driver-registrar:v2.18.1
