@@ -162,7 +162,8 @@ func (in *inspector) inspect(name string) {
 func (in *inspector) layoutFaults() (found []string) {
 	in.eval(`const root = document.documentElement;
 		return [...root.scrollWidth > root.clientWidth ? ["wider than the window"] : [], ...window.hit ? ["a name has run as a script"] : [],
-			...[...document.querySelectorAll(".card")].filter((e) => e.scrollWidth > e.clientWidth).map((e) => "wider than its card: " + e.innerText.slice(0, 80))]`,
+			...[...document.querySelectorAll(".card")].filter((e) => e.scrollWidth > e.clientWidth)
+				.map((e) => "wider than its card: " + e.innerText.slice(0, 80))]`,
 		&found)
 	return found
 }

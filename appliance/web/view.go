@@ -108,12 +108,6 @@ type frame struct {
 // May reports whether the login has the rights of role.
 func (f frame) May(role api.Role) bool { return f.role.May(role) }
 
-// With returns a copy of the frame with different Data, for templates that need both the frame and a value.
-func (f frame) With(data any) frame {
-	f.Data = data
-	return f
-}
-
 // isRefresh reports whether htmx is refreshing a page that is already displayed.
 func isRefresh(r *http.Request) bool { return r.Header.Get("HX-Request") != "" }
 
