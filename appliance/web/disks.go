@@ -77,13 +77,12 @@ var snapshotTable = table[api.Snapshot]{
 			return []piece{{Text: s.String(), Link: diskLink(s.Disk)}, pieceIf(s.Deleting, badge(neutral, "being deleted")),
 				pieceIf(s.Health != api.DiskHealthy, badge(toneOf(s.Health), s.Health)),
 				pieceIf(s.LockedUntil != nil, badge(neutral, "locked until "+when(orZero(s.LockedUntil)))),
-				pieceIf(s.Expires != nil, hint("expires at "+when(orZero(s.Expires))))}
+				pieceIf(s.Expires != nil, hint("expires at "+when(orZero(s.Expires)))), hint(listed(labelsOf(s.Labels)...))}
 		}),
 		timeColumn("Taken", func(s api.Snapshot) time.Time { return s.Created }).called("created"),
 		sizeColumn("Size", func(s api.Snapshot) uint64 { return s.Size }).hidden(),
 		sizeColumn("Own space", func(s api.Snapshot) uint64 { return s.Own }).called("own"),
-		namesColumn("Labels", func(s api.Snapshot) []string { return labelsOf(s.Labels) }).
-			showing(func(s api.Snapshot) []piece { return labelTags(s.Labels) }),
+		namesColumn("Labels", func(s api.Snapshot) []string { return labelsOf(s.Labels) }).hidden(),
 		namesColumn("Clones", func(s api.Snapshot) []string { return s.Clones }).linked("disk"),
 	},
 	each: func(s api.Snapshot) []button {
