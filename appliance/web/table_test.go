@@ -87,7 +87,7 @@ func TestButtonsFollowTheRole(t *testing.T) {
 // TestButtonsNameForms checks the names of forms in the source, because a page leaves out a button whose form does not exist.
 func TestButtonsNameForms(t *testing.T) {
 	sources, _ := filepath.Glob("*.go")
-	named, count := regexp.MustCompile(`(?:formButton\("[^"]*", |\bto\("[^"]*", |\bchange\()"([a-z-]+)"`), 0
+	named, count := regexp.MustCompile(`(?:formButton\("[^"]*", |\bto\("[^"]*", |\bchange\()"([a-z-]+)"[,)]`), 0
 	for _, path := range sources {
 		text, _ := os.ReadFile(path)
 		for _, m := range named.FindAllStringSubmatch(string(text), -1) {

@@ -45,5 +45,6 @@ func trashPage(v *view) page {
 			add("Deleted early", textIf(t.GaveWay > 0, phrase.Count(t.GaveWay, "entry")+", because a brick was short of space"))
 	}
 	return cardsPage("Trash", "The trash keeps deleted disks, and the contents of disks before a rollback or a shrink. "+
-		"Entries that are not locked give way when space runs short.", []card{trashTable.list(v), settings}, formButton("Empty the trash", "empty-trash"))
+		"Entries that are not locked give way when space runs short.",
+		[]card{trashTable.list(v).titled("Entries", formButton("Empty the trash", "empty-trash")), settings})
 }
