@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petal/cluster/brick"
 	"petal/cluster/meta"
 	"petal/placement"
 )
@@ -23,6 +24,7 @@ type configuredBrick struct {
 	tried    bool    // an attempt to open the brick has begun
 	id       meta.ID // the brick found at Path; zero until its superblock has been read
 	failed   error   // reason why the brick could not be opened
+	unmoved  error   // reason why the journal is not at JournalPath
 
 	closing   bool             // the brick was removed from the cluster state and from storage.bricks
 	successor *configuredBrick // brick to open at the same path after this one has closed
@@ -180,7 +182,7 @@ func (l *brickList) removeClosed(c *configuredBrick) (successor []*configuredBri
 func (l *brickList) status(s *storage) (out []BrickStatus) {
 	for _, c := range l.all() {
 		l.mu.Lock()
-		x := BrickStatus{Path: c.Path, Direct: c.env.FS.Direct(), Failed: cmp.Or(c.failed, ErrOpening)}
+		x := BrickStatus{Path: c.Path, Direct: c.env.FS.Direct(), Failed: cmp.Or(c.failed, ErrOpening), JournalUnmoved: c.unmoved}
 		leaving := l.isLeaving(c)
 		l.mu.Unlock()
 		if leaving {
@@ -193,7 +195,7 @@ func (l *brickList) status(s *storage) (out []BrickStatus) {
 				x.Number, x.Failed, x.ChecksumErrors, x.WaitsForSpace = b.number, l.outOfService(b), stats.BadBlocks, stats.WaitsForSpace
 				x.Used, x.Available, x.Total = b.Space()
 				x.StateCopyStale, x.Slow, x.Encrypted = b.StateCopyStale(), b.probe.speed.isSlow(), c.env.isEncrypted()
-				x.JournalUsed, x.JournalCapacity = uint64(journal), uint64(capacity)
+				x.JournalUsed, x.JournalCapacity, x.JournalDir = uint64(journal), uint64(capacity), brick.JournalDir(b.Brick)
 				x.DamageOver = scrubbedSince(l.State(), b.Damage())
 				x.Kept = x.Total - min(x.Total, b.space(l.State()).Total)
 			}

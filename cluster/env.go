@@ -42,6 +42,8 @@ type BrickEnv struct {
 	FS    vfs.FS
 	MapFS pebblefs.FS // nil means the real file system, at Path/map
 	Path  string
+	// OpenPath is brick.Options.OpenPath.
+	OpenPath func(path string) (vfs.FS, error)
 	// Works, if set, reports whether the drive of a Manual node currently accepts work.
 	Works func() bool
 	// Encrypted reports whether the directory lies on encrypted drives; nil means that it does not. Only the first

@@ -283,6 +283,7 @@ const openingLate = 5 * time.Second
 func (x *openingBrick) openAndRecordStart(o brick.Options) (*brick.Brick, *brick.Recovery, error) {
 	log := x.n.opt.Log
 	late := x.n.env.Clock.AfterFunc(openingLate, func() { log.Info("a brick is taking a long time to open", "path", o.Path) })
+	x.placeJournal(o)
 	b, rec, err := brick.Open(o)
 	late.Stop()
 	if err != nil {

@@ -101,6 +101,10 @@ type BrickOptions struct {
 
 	AcceptLoss bool // like Options.AcceptLoss, for this brick only
 
+	// JournalPath is an existing directory on another device, to which the journal moves when the brick is opened. If it
+	// is empty, the journal is in the brick's directory.
+	JournalPath string
+
 	// Class is the name of the brick's class. It is applied once, and again whenever it changes. If it is empty, the
 	// brick keeps the class that the cluster state records.
 	Class string

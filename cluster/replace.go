@@ -126,7 +126,7 @@ func (r *Replacement) Save(opt Options, env Env, a JoinAnswer) error {
 func closedBrickOptions(opt *Options, env Env, i int) brick.Options {
 	e, b := env.Bricks[i], opt.Bricks[i]
 	o := brick.Options{FS: e.FS, MapFS: e.MapFS, Path: e.Path, JournalBytes: b.Journal, SegmentBytes: b.Segment, CapacityBytes: b.Capacity,
-		Manual: env.Manual}
+		OpenPath: e.OpenPath, Manual: env.Manual}
 	if opt.brick != nil {
 		opt.brick(&o)
 	}

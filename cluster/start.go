@@ -83,7 +83,7 @@ func (n *Node) requestIncarnation(cmd *metapb.Start, bricks []*openingBrick) {
 func (n *Node) brickOptions(b *configuredBrick, number uint32) brick.Options {
 	e := b.env
 	o := brick.Options{
-		FS: e.FS, MapFS: e.MapFS, Path: e.Path, Pool: n.pool, Cache: n.cache.Part(number),
+		FS: e.FS, MapFS: e.MapFS, Path: e.Path, OpenPath: e.OpenPath, Pool: n.pool, Cache: n.cache.Part(number),
 		JournalBytes: b.Journal, SegmentBytes: b.Segment, CapacityBytes: b.Capacity, MapCacheBytes: n.opt.mapCacheBytes(len(n.bricks.all())),
 		AcceptLoss: b.AcceptLoss, HoldPrepared: true, Manual: n.env.Manual, Log: n.opt.Log.With("brick", b.Path),
 		DoneFor: func() time.Duration { return 4 * n.times.Longest().Lease },

@@ -33,6 +33,8 @@ type BrickStatus struct {
 	Used, Available, Total       uint64
 	Kept                         uint64 // part of Total that is reserved for writes in flight
 	JournalUsed, JournalCapacity uint64
+	JournalDir                   string // empty if the journal is in the brick's directory
+	JournalUnmoved               error  // why the journal is not where the configuration wants it
 	ChecksumErrors               uint64 // blocks read that failed their checksum, since the start
 	DamageOver                   bool   // all blocks that failed their checksum were deleted, or a later scrub found them intact
 	WaitsForSpace                bool   // data stays in the journal until space is freed in the file system

@@ -57,7 +57,7 @@ func (w *driveWatch) items() []job.Item {
 	for _, b := range w.bricks(s, w.node.Status()) {
 		known := node.Brick(b.Number)
 		_, begun := w.drained.Load(known.ID)
-		failing := slices.ContainsFunc(b.Drives, func(d health.Drive) bool { failing, _ := b.Verdict(d, w.node.Now()); return failing })
+		failing := slices.ContainsFunc(b.Drives, func(d health.Drive) bool { failing, _ := b.Verdict(d, w.node.Now()); return failing && !d.Journal })
 		if failing && !begun && b.Failed == nil && known.Path == b.Path && !known.Draining && !node.Draining {
 			items = append(items, job.Item{Subject: fmt.Sprint("drain ", b.Number), Name: "the drain of the failing brick " + b.Path + " of node " + node.Name,
 				Run: func(t *job.Task) error { return w.drain(t.Context(), node, known) }})
@@ -85,6 +85,9 @@ func (w *driveWatch) update(ctx context.Context) {
 	for _, b := range w.node.Status().Bricks {
 		if b.Failed == nil {
 			working = append(working, b.Path)
+			if b.JournalDir != "" {
+				working = append(working, b.JournalDir)
+			}
 		} else {
 			failed = append(failed, b.Path)
 		}
@@ -128,7 +131,8 @@ func (w *driveWatch) answerSpeeds(query.None) []byte {
 func (w *driveWatch) bricks(s *meta.State, own cluster.Status) (all []health.Brick) {
 	for _, b := range own.Bricks {
 		x := health.Brick{Number: b.Number, Path: b.Path, Available: b.Available, Total: b.Total, Kept: b.Kept, StateCopyStale: b.StateCopyStale,
-			Slow: b.Slow, WaitsForSpace: b.WaitsForSpace, Drives: w.under(s, b.Path)}
+			Slow: b.Slow, WaitsForSpace: b.WaitsForSpace, JournalUnmoved: b.JournalUnmoved,
+			Drives: append(w.under(s, b.Path, b.Path), w.under(s, b.Path, b.JournalDir)...)}
 		if !errors.Is(b.Failed, cluster.ErrOpening) {
 			x.Failed = b.Failed
 		}
@@ -140,8 +144,8 @@ func (w *driveWatch) bricks(s *meta.State, own cluster.Status) (all []health.Bri
 	return all
 }
 
-// under returns the drives under a brick of this node, each with its peers.
-func (w *driveWatch) under(s *meta.State, path string) (drives []health.Drive) {
+// under returns the drives under the directory or the journal of this node's brick at path. Only the former have peers.
+func (w *driveWatch) under(s *meta.State, path, dir string) (drives []health.Drive) {
 	var b meta.Brick
 	if node := s.Node(w.node.Self()); node != nil {
 		b, _ = node.BrickAt(path)
@@ -150,10 +154,10 @@ func (w *driveWatch) under(s *meta.State, path string) (drives []health.Drive) {
 	if others := w.others.Load(); others != nil {
 		all = append(all, *others...)
 	}
-	for _, state := range w.drives.States()[path] {
-		d := health.Drive{State: state}
+	for _, state := range w.drives.States()[dir] {
+		d := health.Drive{State: state, Journal: dir != path}
 		for _, x := range all {
-			if x.Class == b.Class && x.Rotates == d.Rotates && x.path != d.Path {
+			if !d.Journal && x.Class == b.Class && x.Rotates == d.Rotates && x.path != d.Path {
 				d.Peers = append(d.Peers, x.ServiceTime)
 			}
 		}

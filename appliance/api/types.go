@@ -239,6 +239,7 @@ type Brick struct {
 	Total           uint64  `json:"total" doc:"bytes"`
 	JournalUsed     uint64  `json:"journal_used" doc:"bytes"`
 	JournalCapacity uint64  `json:"journal_capacity" doc:"bytes"`
+	JournalDir      string  `json:"journal_dir,omitempty" doc:"the directory of its journal, if that is on another device"`
 	Drives          []Drive `json:"drives,omitempty" doc:"the physical drives under it, if they are known"`
 	ChecksumErrors  uint64  `json:"checksum_errors" doc:"blocks that failed their checksum when read, since the node started"`
 }

@@ -44,6 +44,7 @@ func newBrickFlags(more ...cli.Flag) []cli.Flag {
 		&cli.StringFlag{Name: "drive", Usage: "the empty `DRIVE` for the new brick: a path such as /dev/sdb, or a serial number"},
 		encryptFlag, dryRunFlag,
 		&cli.StringFlag{Name: "journal", Usage: "`SIZE` of the brick's journal", DefaultText: "1GiB"},
+		&cli.StringFlag{Name: "journal-path", Usage: "keep the journal in `DIR`, an existing directory on a faster drive"},
 		&cli.StringFlag{Name: "capacity", Usage: "maximum `SIZE` of the brick, including its journal", DefaultText: "the whole file system"},
 		&cli.BoolFlag{Name: "force", Usage: "add the brick even if it shares a file system with another brick, or if no drive is mounted there"},
 	)...)
@@ -90,6 +91,11 @@ func beginNewBrick(c *call, dir string) (x *newBrick, err error) {
 			return nil, c.misuse("--encrypt needs --drive, because it cannot encrypt a directory", "name an empty drive with --drive")
 		}
 		if x.Path, err = filepath.Abs(dir); err != nil {
+			return nil, err
+		}
+	}
+	if dir := c.String("journal-path"); dir != "" {
+		if x.JournalPath, err = filepath.Abs(dir); err != nil {
 			return nil, err
 		}
 	}

@@ -66,6 +66,9 @@ func runBrickReplace(c *call) error {
 	if listed >= 0 && x.Journal == 0 && x.conf.Bricks[listed].Journal != config.DefaultJournal {
 		x.Journal = x.conf.Bricks[listed].Journal
 	}
+	if listed >= 0 && !c.IsSet("journal-path") { // an empty value keeps the journal in the new brick
+		x.JournalPath = x.conf.Bricks[listed].JournalPath
+	}
 	if st, err := x.node.Status(c.ctx()); err == nil { // without the class, data of the class default could move to the new brick
 		b, _ := findBrick(c.ctx(), x.node, st.Node, old)
 		x.Class = b.Class

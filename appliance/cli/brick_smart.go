@@ -35,7 +35,9 @@ func runBrickSmart(c *call) error {
 	}
 	var dirs []string
 	for _, b := range conf.Bricks {
-		dirs = append(dirs, b.Path)
+		if dirs = append(dirs, b.Path); b.JournalPath != "" {
+			dirs = append(dirs, b.JournalPath)
+		}
 	}
 	file := c.String("report")
 	monitor := drive.NewMonitor(file) // it does not wait for a file system that hangs

@@ -90,6 +90,9 @@ func showStatus(w io.Writer, st statusReport) {
 		}
 		lines = append(lines, "brick", fmt.Sprintf("%s: %s, %s used, %s available of %s, journal %s of %s, %d checksum errors",
 			b.Path, state, size(b.Used), size(b.Available), size(b.Total), size(b.JournalUsed), size(b.JournalCapacity), b.ChecksumErrors))
+		if b.JournalDir != "" {
+			lines = append(lines, "  journal", b.JournalDir)
+		}
 		for _, d := range b.Drives {
 			health := d.Health
 			if d.Health == api.DriveUnknown {

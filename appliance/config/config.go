@@ -150,10 +150,11 @@ type Time struct {
 
 // Brick is petal's directory on one drive.
 type Brick struct {
-	Path     string // absolute; nothing else may use it
-	Journal  int64  // bytes
-	Capacity int64  // limit in bytes, including the journal; 0 means the size of the file system
-	Class    string // name of its class; if empty, the brick keeps the class that the cluster has recorded
+	Path        string // absolute; nothing else may use it
+	Journal     int64  // bytes
+	Capacity    int64  // limit in bytes, including a journal in Path; 0 means the size of the file system
+	JournalPath string // absolute; a directory on another device that holds the journal; empty for the brick's own
+	Class       string // name of its class; if empty, the brick keeps the class that the cluster has recorded
 }
 
 // Portal is an address at which initiators log in.

@@ -16,7 +16,7 @@ func (r *reader) crossCheck(c *Config) {
 	r.checkPaths(c)
 	r.checkMail(c.Notify)
 	for i, b := range c.Bricks {
-		if b.Capacity != 0 && b.Capacity <= b.Journal {
+		if b.Capacity != 0 && b.Capacity <= b.Journal && b.JournalPath == "" {
 			r.fail(fmt.Sprintf("brick[%d].capacity", i), FormatSize(uint64(b.Capacity)),
 				bad("make the capacity larger or the journal smaller", "must be larger than the journal (%s)", FormatSize(uint64(b.Journal))))
 		}
@@ -77,6 +77,12 @@ func (r *reader) checkPaths(c *Config) {
 			if o := filepath.Clean(other.Path); within(path, o) || within(o, path) {
 				r.fail(key, b.Path, bad("give each brick a separate directory on a separate drive", "brick[%d].path is %s", j, describeConflict(o, path)))
 				break
+			}
+		}
+		for j, other := range c.Bricks {
+			if b.JournalPath != "" && within(filepath.Clean(b.JournalPath), filepath.Clean(other.Path)) {
+				r.fail(fmt.Sprintf("brick[%d].journal_path", i), b.JournalPath, bad("use a directory outside all bricks, on a fast drive or a partition of one",
+					"it is inside brick[%d], and would be erased together with that brick", j))
 			}
 		}
 		below, inside := strings.CutPrefix(path, dir+"/")

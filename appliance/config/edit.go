@@ -71,6 +71,9 @@ func BrickLines(b Brick) []string {
 	if b.Journal != 0 {
 		lines = append(lines, "journal = "+sizeValue(b.Journal))
 	}
+	if b.JournalPath != "" {
+		lines = append(lines, fmt.Sprintf("journal_path = %q", b.JournalPath))
+	}
 	if b.Class != "" {
 		lines = append(lines, fmt.Sprintf("class = %q", b.Class))
 	}

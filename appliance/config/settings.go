@@ -58,6 +58,7 @@ var groups = []group{
 	{"brick", addBrick, []row{
 		text("path", func(c *Config) *string { return &last(c.Bricks).Path }, checkPath),
 		size("journal", func(c *Config) *int64 { return &last(c.Bricks).Journal }, MinJournal, MaxJournal),
+		text("journal_path", func(c *Config) *string { return &last(c.Bricks).JournalPath }, checkPath),
 		size("capacity", func(c *Config) *int64 { return &last(c.Bricks).Capacity }, MinJournal, 1<<62),
 		text("class", func(c *Config) *string { return &last(c.Bricks).Class }, checkClass),
 	}},

@@ -61,7 +61,7 @@ func TestDriveConditions(t *testing.T) {
 		{drive.Health{Failing: []string{"it says so"}}, 0, 0, "[drive-failing]"},
 	} {
 		c.health.Drive = drive.Drive{Path: "/dev/sdb", Model: "Example", Serial: "ZX100"}
-		d := Drive{drive.State{Health: c.health, ServiceTime: c.took}, []time.Duration{time.Millisecond, time.Millisecond}}
+		d := Drive{State: drive.State{Health: c.health, ServiceTime: c.took}, Peers: []time.Duration{time.Millisecond, time.Millisecond}}
 		synctest.Test(t, func(t *testing.T) {
 			facts := Facts{Self: 1, Now: now, Cluster: working, Bricks: []Brick{{Path: "/b", ChecksumErrors: c.checksums, Drives: []Drive{d}}}}
 			var codes []string

@@ -2,6 +2,7 @@ package health
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,7 +14,8 @@ import (
 // Drive is a drive under a brick of the reporting node.
 type Drive struct {
 	drive.State
-	Peers []time.Duration // the service times of the other drives of its class and kind, at all nodes
+	Peers   []time.Duration // the service times of the other drives of its class and kind, at all nodes
+	Journal bool            // it holds only the brick's journal
 }
 
 // Verdict returns the reasons to distrust a drive under the brick, if there are any. The drive is failing if it says so
@@ -45,7 +47,7 @@ func (b *Brick) named() string {
 
 // checkDrives reports the drives of a working brick that are failing or suspect. A brick has at most one such condition.
 func checkDrives(c *checker, b *Brick, subject api.Subject) {
-	code, findings := driveSuspect, []string{}
+	code, findings, onlyJournal := driveSuspect, []string{}, true
 	for _, d := range b.Drives {
 		failing, reasons := b.Verdict(d, c.Now)
 		verdict := "may be about to fail"
@@ -53,6 +55,7 @@ func checkDrives(c *checker, b *Brick, subject api.Subject) {
 			code, verdict = driveFailing, "is failing"
 		}
 		if len(reasons) > 0 {
+			onlyJournal = onlyJournal && d.Journal
 			findings = append(findings, fmt.Sprintf("drive %v of brick %s %s: %s", d.Drive, b.Path, verdict, phrase.And(reasons)))
 		}
 	}
@@ -62,7 +65,9 @@ func checkDrives(c *checker, b *Brick, subject api.Subject) {
 	replace := largerDrive(c.self.Name, b.Path)
 	replace.Description = "replace the drive; hosts keep working while its data moves"
 	fixes := []api.Fix{replace}
-	if len(b.Drives) > 1 {
+	if onlyJournal {
+		fixes = []api.Fix{fix("set journal_path in petal.toml to a directory on another drive, or remove it, and restart the node", "")}
+	} else if len(slices.DeleteFunc(slices.Clone(b.Drives), func(d Drive) bool { return d.Journal })) > 1 {
 		fixes = []api.Fix{fix("replace the drive within its RAID or volume group", ""), fasterDrive(c.self.Name, b.Path)}
 	}
 	if code == driveSuspect {

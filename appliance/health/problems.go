@@ -51,8 +51,9 @@ type Brick struct {
 	Kept             uint64 // the part of Total that is reserved for writes in flight
 	ChecksumErrors   uint64 // damaged blocks that were read and are not known to be repaired
 	StateCopyStale   bool
-	Slow             bool // its drive takes seconds for a write
-	WaitsForSpace    bool // data stays in its journal until space is freed in its file system
+	Slow             bool  // its drive takes seconds for a write
+	WaitsForSpace    bool  // data stays in its journal until space is freed in its file system
+	JournalUnmoved   error // why its journal is not where the configuration wants it
 	Drives           []Drive
 }
 
@@ -221,6 +222,10 @@ func (c *checker) checkBricks() {
 		}
 		if b.Failed == nil {
 			checkDrives(c, &b, subject)
+		}
+		if b.Failed == nil && b.JournalUnmoved != nil {
+			c.add(configIgnored, subject, b.JournalUnmoved.Error(),
+				restartNode(c.self.Name, "after you have corrected journal_path, or made room on that drive"))
 		}
 		if b.ChecksumErrors > 0 {
 			c.add(brickChecksums, subject, fmt.Sprintf("brick %s has returned %s with a wrong checksum since the node started",

@@ -51,7 +51,11 @@ func CheckMachine(conf *config.Config) (warnings config.Errors, err error) {
 		if !check(key, b.Path) {
 			continue
 		}
-		if free, ok := freeForBrick(b.Path); ok && free < uint64(b.Journal) {
+		if b.JournalPath != "" { // only a warning, because the node starts with its other bricks
+			if problem, advice := checkJournalPath(b, owner, known); problem != "" {
+				warnings = append(warnings, conf.Source.Blame(fmt.Sprintf("brick[%d].journal_path", i), b.JournalPath, problem, advice))
+			}
+		} else if free, ok := freeForBrick(b.Path); ok && free < uint64(b.Journal) {
 			errs = append(errs, conf.Source.Blame(key, b.Path,
 				fmt.Sprintf("only %s is free there, but the journal needs %s", phrase.Size(free), phrase.Size(b.Journal)),
 				"free space on that file system, or give the brick a smaller journal (brick.journal)"))

@@ -48,6 +48,11 @@ func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 		return refuse(fmt.Sprintf("only %s is free there", phrase.Size(free)), "free some space, or choose a smaller --journal")
 	}
 	owner, known := ownerOf(conf.Node.Dir)
+	if b.JournalPath != "" {
+		if why, advice := checkJournalPath(b, owner, known); why != "" {
+			return refuse("the journal cannot be in "+b.JournalPath+": "+why, advice)
+		}
+	}
 	nearest, _, _ := nearestExisting(b.Path)
 	if known && os.Geteuid() == 0 && owner.Uid != 0 && len(names) == 0 && !mayWrite(nearest, owner) {
 		if err := createOwned(b.Path, owner); err != nil {
@@ -58,6 +63,17 @@ func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 		return refuse(why, advice)
 	}
 	return nil
+}
+
+// checkJournalPath explains why a brick's journal cannot be at its JournalPath. The results are empty if it can.
+func checkJournalPath(b config.Brick, owner *syscall.Stat_t, known bool) (problem, advice string) {
+	if at := unmounted(b.JournalPath, readText("/etc/fstab"), readText("/proc/self/mountinfo")); at != "" {
+		return fmt.Sprintf("/etc/fstab lists a drive for %s, but it is not mounted", at), fmt.Sprintf("run `mount %s`", at)
+	}
+	if info, err := os.Stat(b.JournalPath); errors.Is(err, fs.ErrNotExist) || err == nil && !info.IsDir() {
+		return "there is no such directory", "mount the drive, create the directory, and give it to the user that runs the node"
+	}
+	return checkAccess(b.JournalPath, owner, known)
 }
 
 func createOwned(dir string, owner *syscall.Stat_t) error {

@@ -95,11 +95,11 @@ func PlanRecovery(ctx context.Context, conf *config.Config, keep, replace []stri
 }
 
 // stateOwner returns a path whose owner is the node's user. That is the directory of the cluster state or, if
-// it is missing, the journal of the first brick.
+// it is missing, the data directory of the first brick.
 func stateOwner(conf *config.Config) string {
 	state := filepath.Join(conf.Node.Dir, "meta")
 	if _, err := os.Stat(state); err != nil && len(conf.Bricks) > 0 {
-		return filepath.Join(conf.Bricks[0].Path, "journal")
+		return filepath.Join(conf.Bricks[0].Path, "data")
 	}
 	return state
 }

@@ -99,6 +99,9 @@ func (s sandbox) check(conf *config.Config) (errs config.Errors) {
 	dirs := [][2]string{{"node.dir", conf.Node.Dir}, {"admin.socket", filepath.Dir(conf.Admin.Socket)}}
 	for i, b := range conf.Bricks {
 		dirs = append(dirs, [2]string{fmt.Sprintf("brick[%d].path", i), b.Path})
+		if b.JournalPath != "" {
+			dirs = append(dirs, [2]string{fmt.Sprintf("brick[%d].journal_path", i), b.JournalPath})
+		}
 	}
 	for _, dir := range dirs {
 		if why := s.obstacle(dir[1], true); why != "" {
@@ -159,8 +162,10 @@ func dropInText(dirs []string) string {
 func planDropIn(bricks []config.Brick) []step {
 	var outside []string
 	for _, b := range bricks {
-		if !within(resolved(b.Path), []string{resolved(config.DefaultDir)}) {
-			outside = append(outside, b.Path)
+		for _, dir := range []string{b.Path, b.JournalPath} {
+			if dir != "" && !within(resolved(dir), []string{resolved(config.DefaultDir)}) && !slices.Contains(outside, dir) {
+				outside = append(outside, dir)
+			}
 		}
 	}
 	if len(outside) == 0 {
@@ -179,6 +184,9 @@ func (m *Machine) PrepareBrick(ctx context.Context, conf *config.Config, b confi
 	s := m.sandbox(ctx)
 	if s["MainPID"] != strconv.Itoa(pid) {
 		return offline.PrepareBrick(conf, b, force)
+	}
+	if why := s.obstacle(b.JournalPath, true); b.JournalPath != "" && why != "" {
+		return config.WithHint(fmt.Errorf("the journal cannot be in %s: %s", b.JournalPath, why), "mount its drive below "+config.DefaultDir)
 	}
 	if err := checkServiceDir(b.Path); err != nil && s.obstacle(b.Path, true) != "" {
 		return err

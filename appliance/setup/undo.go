@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"petal/appliance/config"
 )
@@ -114,6 +115,11 @@ func eraseDirs(conf *config.Config, places []string, exists func(string) bool) (
 	}
 	var emptied []string // these may be mount points, which cannot be deleted
 	for _, b := range conf.Bricks {
+		if b.JournalPath != "" && exists(b.JournalPath) {
+			steps = append(steps, step{description: "ERASE the journals in " + b.JournalPath,
+				run: []string{"find", b.JournalPath, "-mindepth", "1", "-maxdepth", "1", "-name", "journal-" + strings.Repeat("?", 32) + "-*",
+					"-exec", "rm", "-r", "{}", "+"}})
+		}
 		if exists(filepath.Join(b.Path, "super")) && !slices.Contains(places, b.Path) {
 			erase(b.Path)
 			emptied = append(emptied, b.Path)

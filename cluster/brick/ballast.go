@@ -91,9 +91,15 @@ func (a *allocator) init(o *Options) error {
 	a.fs, a.growStep, a.limit = o.FS, stepExtents, maxExtent
 	a.open.init(o.FS, o.OpenFiles)
 	a.ballast.fs, a.ballast.size = o.FS, ballastSize(int64(total))
+	if o.CapacityBytes > 0 {
+		a.ballast.size = ballastSize(min(o.CapacityBytes, int64(total)))
+	}
+	journalBytes := o.JournalBytes
+	if o.journalAt.Path != "" { // the journal cannot give a segment to the map in an emergency
+		a.ballast.size, journalBytes = 2*a.ballast.size, 0
+	}
 	if c := o.CapacityBytes; c > 0 {
-		a.ballast.size = ballastSize(min(c, int64(total)))
-		a.limit = max(0, min(a.limit, (c-o.JournalBytes-a.ballast.size-superCopies*superStride)/(extentSize+mapShare)))
+		a.limit = max(0, min(a.limit, (c-journalBytes-a.ballast.size-superCopies*superStride)/(extentSize+mapShare)))
 	}
 	return nil
 }
@@ -105,7 +111,7 @@ const mapShare = 256
 // makeRoom ensures that the map can be written on a full file system. If the ballast cannot be allocated,
 // makeRoom deletes an empty journal segment to get the space.
 func (b *Brick) makeRoom(o journal.Options) {
-	if b.alloc.ballast.take() {
+	if b.alloc.ballast.take() || b.o.journalAt.Path != "" {
 		return
 	}
 	if avail, _, err := b.o.FS.Free(); err != nil || avail >= ballastMin {

@@ -28,9 +28,12 @@ type Options struct {
 	Cache *cache.Cache // optional
 	Loop  *loop.Loop   // optional; runs the journal's committer, and completes reads
 
+	// OpenPath opens the directory of a journal on another device (see MoveJournal). nil means the real file system.
+	OpenPath func(path string) (vfs.FS, error)
+
 	JournalBytes  int64 // default 1 GiB
 	SegmentBytes  int64 // default 64 MiB
-	CapacityBytes int64 // size limit, including journal and map; 0 means all of the file system except a reserve of 2%
+	CapacityBytes int64 // size limit, including the map and a journal in FS; 0 means all of the file system except a reserve of 2%
 	MapCacheBytes int64 // size of the map's cache, default 64 MiB; a thousandth of the data's size is enough for the whole map
 	PendingBytes  int64 // memory for data awaiting destage, default 64 MiB; data beyond that is read back from the journal
 	OpenFiles     int   // data files (1 GiB each) to keep open; default 1/8 of the process's limit, at most 16384
@@ -74,6 +77,9 @@ type Options struct {
 	Log    *slog.Logger
 
 	fullScanMax int64 // overrides the constant fullScanMax
+
+	journalAt journalPlace // where the journal is; set by findJournal
+	journalFS vfs.FS       // holds journalAt.Dir
 }
 
 func (o *Options) setDefaults() {
@@ -175,7 +181,9 @@ func (o *Options) mapDir() string { return o.MapFS.PathJoin(o.Path, "map") }
 
 func (b *Brick) journalOptions() journal.Options {
 	o := b.o.journalOptions(b.id.Brick)
-	o.Allocate, o.BeforeWrite = b.alloc.allocateFor, b.updateStateCopy
+	if o.BeforeWrite = b.updateStateCopy; b.o.journalAt.Path == "" {
+		o.Allocate = b.alloc.allocateFor
+	}
 	if b.o.Loop != nil {
 		o.Task = b.o.Loop.NewTask(loop.Store)
 	}
@@ -188,7 +196,11 @@ func (b *Brick) journalOptions() journal.Options {
 }
 
 func (o *Options) journalOptions(uuid [16]byte) journal.Options {
-	return journal.Options{FS: o.FS, Dir: "journal", UUID: uuid, Segment: o.SegmentBytes, Capacity: o.JournalBytes, Manual: o.Manual}
+	jo := journal.Options{FS: o.FS, Dir: ownJournal.Dir, UUID: uuid, Segment: o.SegmentBytes, Capacity: o.JournalBytes, Manual: o.Manual}
+	if o.journalAt.Path != "" {
+		jo.FS, jo.Dir = o.journalFS, o.journalAt.Dir
+	}
+	return jo
 }
 
 func (b *Brick) now() int64 { return b.o.Now().UnixNano() }

@@ -85,6 +85,9 @@ func (c *checker) run() (err error) {
 	if err := c.super(); err != nil {
 		return err
 	}
+	if err := o.findJournal(); err != nil {
+		return err
+	}
 	b := &Brick{o: *o, usage: usage{}, missingBlocks: map[LinkID]int64{}, markedChunks: map[memberKey]int64{}}
 	b.o.FS = readOnly{o.FS}
 	b.progress.init()
@@ -139,7 +142,7 @@ func (c *checker) journal() error {
 		return err
 	}
 	o := c.o.journalOptions(c.sum.Identity.Brick)
-	o.FS, o.Manual, o.Known = readOnly{c.o.FS}, true, applied
+	o.FS, o.Manual, o.Known = readOnly{o.FS}, true, applied
 	j, rec, err := journal.Open(o)
 	if err != nil {
 		c.report(Problem{Thing: "journal", Why: err.Error()})

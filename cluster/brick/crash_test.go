@@ -166,7 +166,11 @@ func TestCrashAtEveryCall(t *testing.T) {
 			stride = 9
 		}
 		for at := 1 + int(seed); ; at += stride {
-			more, err := crashLives(seed, acts, at, &sum)
+			g := newRig(seed, nil)
+			if err := g.start(); err != nil {
+				t.Fatal(err)
+			}
+			more, err := g.crashLives(acts, at, &sum)
 			if err != nil {
 				t.Fatalf("seed %d, crash at call %d: %v", seed, at, err)
 			}
@@ -206,11 +210,7 @@ func (g *rig) crashAtCall(at int) {
 
 // crashLives runs a brick that loses power at the given device call, and again in each of the next two runs.
 // It reports whether the first run reached that call.
-func crashLives(seed uint64, acts, at int, sum *crashSum) (more bool, err error) {
-	g := newRig(seed, nil)
-	if err := g.start(); err != nil {
-		return false, err
-	}
+func (g *rig) crashLives(acts, at int, sum *crashSum) (more bool, err error) {
 	g.crashAtCall(0)
 	for life := range 3 {
 		g.crashAtCall(at)

@@ -130,6 +130,9 @@ func (o *Options) clearParts() error {
 	if err := o.MapFS.RemoveAll(o.mapDir()); err != nil {
 		return err
 	}
+	if err := o.deleteExternalJournal(); err != nil {
+		return err
+	}
 	for _, dir := range []string{"data", "journal"} {
 		names, err := o.FS.List(dir)
 		if err != nil {
@@ -141,7 +144,7 @@ func (o *Options) clearParts() error {
 			}
 		}
 	}
-	for _, name := range append(stateNames[:], superName+".new") {
+	for _, name := range append(stateNames[:], superName+".new", placeFile+".new") {
 		if err := o.FS.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}

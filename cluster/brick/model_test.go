@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math/bits"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -166,6 +167,8 @@ type rig struct {
 	calls   int
 	crashed *crash
 
+	devices map[string]*vfs.Memory // further devices for the journal, by path
+
 	seed     uint64
 	recovery *Recovery
 
@@ -174,11 +177,12 @@ type rig struct {
 
 // crash is the state that survives a power failure.
 type crash struct {
-	mem    *vfs.Memory
-	peb    *pebblefs.MemFS
-	acked  map[placement.Key]int
-	issued map[placement.Key]int
-	erased map[placement.Epoch]bool
+	mem     *vfs.Memory
+	peb     *pebblefs.MemFS
+	devices map[string]*vfs.Memory
+	acked   map[placement.Key]int
+	issued  map[placement.Key]int
+	erased  map[placement.Epoch]bool
 }
 
 type crashNow struct{}
@@ -203,6 +207,7 @@ func (g *rig) options(change func(*Options)) {
 		return nil
 	}))
 	g.mem.OnOp(func(vfs.Op) { g.call(true) })
+	g.useDevices()
 	if g.seed%2 == 1 { // else space is always tight
 		g.o.CapacityBytes = 256 << 20
 	}
@@ -254,6 +259,10 @@ func (g *rig) powerOff() {
 	rng := rand.New(rand.NewPCG(uint64(g.calls), 7))
 	c.mem = g.mem.Crash(rng.Uint64())
 	c.peb = g.peb.CrashClone(pebblefs.CrashCloneCfg{UnsyncedDataPercent: []int{0, 50, 100}[rng.IntN(3)], RNG: rng})
+	c.devices = map[string]*vfs.Memory{}
+	for _, path := range slices.Sorted(maps.Keys(g.devices)) {
+		c.devices[path] = g.devices[path].Crash(rng.Uint64())
+	}
 	g.model.mu.Lock()
 	for k, m := range g.model.chunks {
 		c.issued[k] = len(m.records)
@@ -502,6 +511,7 @@ func (g *rig) reopen(change func(*Options)) error {
 	}
 	g.crashMu.Lock() // the old map's goroutines may not have ended yet
 	g.mem, g.peb, g.crashed, g.crashAt, g.calls, g.open = c.mem, c.peb, nil, 0, 0, nil
+	g.devices = c.devices
 	g.crashMu.Unlock()
 	if err := g.o.Pool.Discard(); err != nil { // the dead brick's
 		return err

@@ -148,6 +148,9 @@ func (b *Brick) open(rec *Recovery) (err error) {
 	if err := b.openSuper(rec); err != nil {
 		return err
 	}
+	if err := b.o.findJournal(); err != nil {
+		return err
+	}
 	if err := b.openData(); err != nil {
 		return err
 	}

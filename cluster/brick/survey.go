@@ -30,7 +30,10 @@ func Survey(o Options, found func(placement.Key)) (err error) {
 		return fmt.Errorf("brick: %w", err)
 	}
 	defer lock.Close()
-	o.FS = readOnly{o.FS}
+	if err := o.findJournal(); err != nil {
+		return err
+	}
+	o.FS, o.journalFS = readOnly{o.FS}, readOnly{o.journalFS}
 	b := &Brick{o: o, id: super.Identity}
 	b.progress.init()
 	if b.pmap, err = o.openMap(o.MapFS, true); err != nil {
