@@ -160,13 +160,14 @@ func TestInstall(t *testing.T) {
 		"opt/lib/systemd/system/petal-paths.service":                         "=" + attach.StateDir + "\n",
 		"etc/multipath/conf.d/petal-client.conf":                             "as well.\ndevices {",
 		"opt/lib/sysusers.d/petal.conf":                                      "u " + unit["User"][0] + " - ",
-		"opt/lib/tmpfiles.d/petal.conf":                                      "\nd " + config.DefaultDir + " " + unit["StateDirectoryMode"][0] + " " + unit["User"][0],
-		"opt/lib/firewalld/services/petal.xml":                               `port="` + port + `"`,
-		"opt/share/petal/monitoring/alerts.yml":                              "alert: PetalNodeDown",
-		"opt/share/petal/monitoring/grafana.json":                            `"uid": "petal"`,
-		"etc/ufw/applications.d/petal":                                       "," + port + "," + api.DefaultPort + "/tcp",
-		"opt/share/doc/petal/docs/administration.md":                         "petal setup",
-		config.DefaultFile:                                                   "[[portal]]",
+		"opt/lib/tmpfiles.d/petal.conf": "\nd " + config.DefaultDir + " " + unit["StateDirectoryMode"][0] + " " +
+			unit["User"][0],
+		"opt/lib/firewalld/services/petal.xml":       `port="` + port + `"`,
+		"opt/share/petal/monitoring/alerts.yml":      "alert: PetalNodeDown",
+		"opt/share/petal/monitoring/grafana.json":    `"uid": "petal"`,
+		"etc/ufw/applications.d/petal":               "," + port + "," + api.DefaultPort + "/tcp",
+		"opt/share/doc/petal/docs/administration.md": "petal setup",
+		config.DefaultFile:                           "[[portal]]",
 	} {
 		if !strings.Contains(installed(name), want) {
 			t.Errorf("%s has no %q", name, want)
