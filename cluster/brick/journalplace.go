@@ -16,13 +16,14 @@ import (
 // A brick's journal is in its directory "journal", or in a directory on another device. The file journal.json says
 // where. Every brick is created with its own journal, and MoveJournal moves it in these steps:
 //
-//  1. Copy the segments to a directory with a new name, and sync them.
-//  2. Replace journal.json, which then names the new and the former directory. This is the commit point.
-//  3. Delete the former directory, and take it out of journal.json.
+//  1. Count the move in journal.json, and record the new directory there as one to delete.
+//  2. Copy the segments to the new directory, and sync them.
+//  3. Replace journal.json, which then names the new and the former directory. This is the commit point.
+//  4. Delete the former directory, and take it out of journal.json.
 //
-// A crash before step 2 leaves an incomplete copy, which the next attempt overwrites. The name of a directory on another
-// device holds the brick's ID and the number of the move. Several bricks can therefore share a device, and neither an
-// incomplete copy nor the leftover of an earlier move has the name that journal.json records.
+// A crash before step 3 leaves a copy, which the next call deletes. The name of a directory on another device holds the
+// brick's ID and the number of the move, and step 1 ensures that no number is used twice. Several bricks can therefore
+// share a device, and an outdated copy is never mistaken for the journal at a new mount point.
 const (
 	placeFile   = "journal.json"
 	placeFormat = 1
@@ -42,7 +43,7 @@ type journalPlaces struct {
 	Format int           `json:"format"`
 	Moves  uint64        `json:"moves"`
 	Now    journalPlace  `json:"now"`
-	Former *journalPlace `json:"former,omitempty"` // it has not been deleted yet
+	Former *journalPlace `json:"former,omitempty"` // a former journal or an unfinished copy that has not been deleted yet
 }
 
 func readPlaces(fsys vfs.FS) (journalPlaces, error) {
@@ -181,18 +182,22 @@ func MoveJournal(o Options, path string) error {
 	if err != nil {
 		return err
 	}
-	if err := copyDir(from, p.Now.Dir, to, next.Dir); err != nil {
-		deleteDir(to, next.Dir) // free the space; the next attempt would do so too
+	p.Moves, p.Former = p.Moves+1, &next
+	if err := writePlaces(o.FS, p); err != nil {
 		return err
 	}
-	p.Moves, p.Now, p.Former = p.Moves+1, next, new(p.Now)
+	if err := copyDir(from, p.Now.Dir, to, next.Dir); err != nil {
+		o.deleteFormer(&p) // free the space; the next call would do so too
+		return err
+	}
+	p.Now, p.Former = next, new(p.Now)
 	if err := writePlaces(o.FS, p); err != nil {
 		return err
 	}
 	return o.deleteFormer(&p)
 }
 
-// deleteFormer performs step 3 of a move, if that is still to be done. A former directory on a drive that is gone is forgotten.
+// deleteFormer deletes the directory that a move has left behind, if there is one. A directory on a drive that is gone is forgotten.
 func (o *Options) deleteFormer(p *journalPlaces) error {
 	if p.Former == nil {
 		return nil

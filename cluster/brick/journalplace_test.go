@@ -123,6 +123,9 @@ func TestJournalMissing(t *testing.T) {
 		t.Errorf("a move to a device that is too small: %v", err)
 	}
 	check("after a move has failed")
+	if p, err := readPlaces(g.o.FS); err != nil || p.Moves != 2 || p.Former != nil {
+		t.Errorf("the next move would reuse the name of the failed copy: %+v, %v", p, err)
+	}
 
 	g.devices["/a"], g.devices["/b"] = g.devices["/b"], g.devices["/a"]
 	if _, _, err := Open(g.o); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "it should be in /a/journal-") {
