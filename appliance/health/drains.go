@@ -87,10 +87,22 @@ func classesOn(s *meta.State, node *meta.Node, bricks ...uint32) (all []placemen
 	return slices.Compact(all)
 }
 
+func brickNumbers(node *meta.Node) (all []uint32) {
+	for _, b := range node.AllBricks() {
+		all = append(all, b.Number)
+	}
+	return all
+}
+
 // BrickDrainObstacle returns why the data of a brick has nowhere to go, or "" if it can move. It also returns the class
-// that lacks bricks.
+// that lacks bricks. An empty brick has an obstacle too if the node's other data of its class depends on it, or if it is
+// the node's only brick.
 func BrickDrainObstacle(s *meta.State, node *meta.Node, brick uint32, now time.Time) (why string, class placement.Class) {
-	for _, class := range classesOn(s, node, brick) {
+	classes, all := classesOn(s, node, brick), brickNumbers(node)
+	if own := node.Brick(brick).Class; len(classes) == 0 && (len(all) == 1 || slices.Contains(classesOn(s, node, all...), own)) {
+		classes = append(classes, own)
+	}
+	for _, class := range classes {
 		if why := ClassObstacle(s, node, brick, class, now); why != "" {
 			return why, class
 		}
@@ -119,11 +131,7 @@ func DestinationsWithout(s *meta.State, but *meta.Node, class placement.Class, n
 // DrainObstacle returns why the other nodes are too few to take a node's data, or "" if there are enough. It also returns
 // the class that lacks nodes.
 func DrainObstacle(s *meta.State, node *meta.Node, now time.Time) (why string, class placement.Class) {
-	var bricks []uint32
-	for _, b := range node.AllBricks() {
-		bricks = append(bricks, b.Number)
-	}
-	classes := classesOn(s, node, bricks...)
+	classes := classesOn(s, node, brickNumbers(node)...)
 	if len(classes) == 0 && !slices.ContainsFunc(s.Destinations(now), func(v *meta.Node) bool { return v.ID != node.ID }) {
 		return "no other node could take its data", meta.DefaultClass(s)
 	}
