@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -69,9 +70,17 @@ func runBrickReplace(c *call) error {
 	if listed >= 0 && !c.IsSet("journal-path") { // an empty value keeps the journal in the new brick
 		x.JournalPath = x.conf.Bricks[listed].JournalPath
 	}
-	if st, err := x.node.Status(c.ctx()); err == nil { // without the class, data of the class default could move to the new brick
-		b, _ := findBrick(c.ctx(), x.node, st.Node, old)
-		x.Class = b.Class
+	// The new brick must open in the class of the old one. Otherwise data of the class default could move to it.
+	var class string
+	if st, err := x.node.Status(c.ctx()); err == nil {
+		if b, err := findBrick(c.ctx(), x.node, st.Node, old); err == nil {
+			x.Class, class = b.Class, cmp.Or(b.Class, api.DefaultClass)
+		}
+	}
+	if listed >= 0 && r.New == old {
+		if err := x.checkKeptTable(x.conf.Bricks[listed], class); err != nil {
+			return err
+		}
 	}
 	if x.replaces = old; r.New == old {
 		err = x.prepareInPlace()
@@ -93,6 +102,21 @@ func runBrickReplace(c *call) error {
 	}
 	return c.line(map[string]string{"replaced": old, "added": x.Path}, err,
 		"replaced brick %s by a new brick at %s; `petal cluster status` shows whether data is still being copied", old, x.Path)
+}
+
+// checkKeptTable returns an error if the old brick's table in petal.toml, which a replacement at the same path leaves
+// unchanged, contradicts the new brick. The class is the name of the old brick's class, or "" if that is unknown.
+func (x *newBrick) checkKeptTable(table config.Brick, class string) error {
+	const again = "in the brick's [[brick]] table, and run the command again"
+	switch {
+	case filepath.Clean(table.JournalPath) != filepath.Clean(x.JournalPath):
+		return config.WithHint(fmt.Errorf("--journal-path differs from %s, which a replacement at the same path does not edit", x.file.name),
+			"set or remove journal_path "+again)
+	case table.Class != "" && class != "" && !strings.EqualFold(strings.TrimSpace(table.Class), class):
+		return config.WithHint(fmt.Errorf("brick %s is in class %s, but %s would put the new brick into class %s", x.Path, class, x.file.name, table.Class),
+			fmt.Sprintf("set class = %q %s", class, again))
+	}
+	return nil
 }
 
 // prepareInPlace checks that an empty drive is mounted at the path of the brick that it replaces.
