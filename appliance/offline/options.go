@@ -36,14 +36,14 @@ func NodeOptions(conf *config.Config, log *slog.Logger) cluster.Options {
 
 // BrickOptions converts the configuration of a brick, and logs a warning if its file system is not durable.
 func BrickOptions(b config.Brick, log *slog.Logger) cluster.BrickOptions {
+	if b.JournalPath != "" {
+		b.JournalPath = filepath.Clean(b.JournalPath)
+	}
 	checked := make(chan struct{})
-	go func() { defer close(checked); warnVolatile(b.Path, log) }()
+	go func() { defer close(checked); warnVolatile(b, log) }()
 	select {
 	case <-checked:
 	case <-time.After(time.Second): // stop waiting, so that a drive that hangs does not block a start or a reload
-	}
-	if b.JournalPath != "" {
-		b.JournalPath = filepath.Clean(b.JournalPath)
 	}
 	return cluster.BrickOptions{Path: b.Path, Journal: b.Journal, JournalPath: b.JournalPath, Capacity: b.Capacity, Class: b.Class}
 }
@@ -72,17 +72,24 @@ func ExplainOpen(err error) error {
 	return err
 }
 
-// warnVolatile logs a warning if a brick's directory, which need not exist yet, is in memory.
-func warnVolatile(dir string, log *slog.Logger) {
+// warnVolatile logs a warning if a brick or its journal is in memory.
+func warnVolatile(b config.Brick, log *slog.Logger) {
+	if inMemory(b.Path) {
+		log.Warn("the brick is in memory: a restart of the machine loses all its data", "brick", b.Path)
+	} else if b.JournalPath != "" && inMemory(b.JournalPath) {
+		log.Warn("the brick's journal is in memory: a restart of the machine loses the whole brick", "brick", b.Path, "path", b.JournalPath)
+	}
+}
+
+// inMemory reports whether a directory, which need not exist yet, is on a file system in memory.
+func inMemory(dir string) bool {
 	var st unix.Statfs_t
 	for at := dir; unix.Statfs(at, &st) != nil; at = filepath.Dir(at) {
 		if at == filepath.Dir(at) {
-			return
+			return false
 		}
 	}
-	if st.Type == unix.TMPFS_MAGIC || st.Type == unix.RAMFS_MAGIC {
-		log.Warn("the brick is in memory: a restart of the machine loses all its data", "brick", dir)
-	}
+	return st.Type == unix.TMPFS_MAGIC || st.Type == unix.RAMFS_MAGIC
 }
 
 // Times returns the intervals of a configuration, with defaults filled in and the scale applied.

@@ -119,6 +119,9 @@ func eraseDirs(conf *config.Config, places []string, exists func(string) bool) (
 			steps = append(steps, step{description: "ERASE the journals in " + b.JournalPath,
 				run: []string{"find", b.JournalPath, "-mindepth", "1", "-maxdepth", "1", "-name", "journal-" + strings.Repeat("?", 32) + "-*",
 					"-exec", "rm", "-r", "{}", "+"}})
+			for dir := filepath.Clean(b.JournalPath); strings.HasPrefix(dir, config.DefaultDir+"/"); dir = filepath.Dir(dir) {
+				emptied = append(emptied, dir)
+			}
 		}
 		if exists(filepath.Join(b.Path, "super")) && !slices.Contains(places, b.Path) {
 			erase(b.Path)
