@@ -52,13 +52,13 @@ func FuzzNames(f *testing.F) {
 func TestBadParameters(t *testing.T) {
 	c := client{t: t}
 	for _, x := range [][3]string{
-		{"replicas", "3", "use bandwidth, blockSize, burst, iops, network, paths, scheme, site"},
+		{"replicas", "3", "use bandwidth, blockSize, burst, class, iops, network, paths, scheme, sealedClass, site"},
 		{"scheme", "raid5", "use stripe"}, {"blockSize", "1024", "512 or 4096"}, {"iops", "-1", "a number"}, {"bandwidth", "fast", "200MiB"},
 		{"burst", "1.5s", "whole seconds"}, {"paths", "0", "1 to 16"}, {"network", "192.0.2.1", "a subnet"}, {"site", "", "use a site"},
 	} {
 		c.refuses(codes.InvalidArgument, x[2])(parseClass(map[string]string{x[0]: x[1], "csi.storage.k8s.io/pv/name": "x"}, nil))
 	}
-	c.refuses(codes.InvalidArgument, "use bandwidth, burst, iops, scheme")(parseClass(nil, map[string]string{"blockSize": "512"}))
+	c.refuses(codes.InvalidArgument, "use bandwidth, burst, class, iops, scheme, sealedClass")(parseClass(nil, map[string]string{"blockSize": "512"}))
 	c.refuses(codes.InvalidArgument, "ext4 or xfs")(parseUse(capability("btrfs", oneNode)))
 	c.refuses(codes.InvalidArgument, "not supported")(parseUse(capability("raw", spec.VolumeCapability_AccessMode_MULTI_NODE_SINGLE_WRITER)))
 }
