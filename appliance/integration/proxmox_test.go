@@ -117,8 +117,12 @@ func TestProxmoxPlugin(t *testing.T) {
 		like($plugin->get_identity($scfg, 'fast'), qr{^[0-9a-f-]{36}/pve-fast\.$});
 
 		add_storage('safe', %given, 'petal-scheme' => 'mirror3', 'petal-class' => 'default');
-		my $info = storage_info();
-		ok($info->{safe}{active} && 0 < $info->{safe}{total} && $info->{safe}{total} < $info->{fast}{total});
+		my $sizes_fit;
+		for my $try (1 .. 30) { # the status gives up after 1.9 s, which a busy machine may exceed
+			my ($safe, $fast) = map { $_->{active} ? $_->{total} : 0 } storage_info()->@{qw(safe fast)};
+			last if $sizes_fit = 0 < $safe && $safe < $fast;
+		}
+		ok($sizes_fit);
 		is(vdisk_alloc('safe', 100, 'raw', undef, 1024), 'safe:vm-100-disk-0');
 		is(Petal::Storage->new($cfg->{ids}{safe}, token_file => "$dir/priv/safe.petal")->find_disk('pve-safe.vm-100-disk-0')->{scheme}, 'mirror3');
 
