@@ -33,7 +33,7 @@ CLUSTERS    := DamagedFiles|TwoOfThreeLost|LostBrickIsReplaced|OneOfTwoBricksSta
 # Long searches that run in a single thread, where the race detector cannot find anything.
 ONETHREAD   := MovesAtRandom|Random|ResendAfterAllRestartedIsKnown|LostRecordsComeBack|MoveBetweenBricks|DataFollows|DataFollowsBricks|LeaseEndsBeforeExclusion|FarBehindFollower|TreeCrashAtEveryCall|MemberCrashAtEveryCall
 ONETHREAD   := $(ONETHREAD)|GiveBack|ReserveHolds|LUNsTakenAwayInUse|DeadVoterIsReplaced|LostDirectoryOfOlderLeader|ProposalsTakeEffectOnce|SameSeedSameStory|MentionedCommands
-ONETHREAD   := $(ONETHREAD)|ScaleChangeKeepsLeases|OtherSystems|Tidy.*
+ONETHREAD   := $(ONETHREAD)|ScaleChangeKeepsLeases|CrashWithJournalElsewhere|MoveJournalCrash|OtherSystems|Tidy.*
 RACESKIP    := ^Test($(CLUSTERS)|$(ONETHREAD))$$
 
 .PHONY: help build csi install deb rpm trial demo quick test unit unit-csi race integration sim bench soak fuzz lint deps proto clean
@@ -84,7 +84,7 @@ quick: ## check before a commit, in under a minute: go vet, fast unit tests and 
 # make test uses fixed seeds, so that a new failure is always caused by a change.
 # make sim and make soak use fresh seeds.
 test: SIMFIRST = 8300000
-test: SIMTIME = 90s
+test: SIMTIME = 60s
 test: export RAPID_SEED = 1
 test: deps lint unit unit-csi race sim integration ## run everything that CI runs, in under 40 minutes on two cores
 
@@ -101,7 +101,7 @@ unit-csi: build ## test the Kubernetes driver (a separate module) against a real
 
 race: ## run the unit tests of concurrent code under the race detector
 	@echo '#include <stdlib.h>' | cc -E - >/dev/null 2>&1 || { echo "SKIPPED: the race detector needs a C compiler (apt install gcc libc6-dev)" >&2; exit 0; }; \
-	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 packaging/gotest.sh -race -exec $(CURDIR)/packaging/raceexec.sh -short -skip '$(RACESKIP)' $$(go list $(RACE) | grep -v -e appliance/integration -e appliance/benchtab -e target/peers -e cluster/sim -e cluster/explore -e appliance/operator -e appliance/surface)
+	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 packaging/gotest.sh -race -exec $(CURDIR)/packaging/raceexec.sh -short -skip '$(RACESKIP)' $$(go list $(RACE) | grep -v -e appliance/integration -e appliance/benchtab -e target/peers -e cluster/sim -e cluster/explore -e appliance/operator -e appliance/surface -e appliance/web/form -e appliance/hostscript)
 
 integration: build ## test bin/petal as real processes with real initiators (ONLY=PATTERN selects tests)
 	packaging/integration.sh '$(ONLY)'

@@ -55,7 +55,7 @@ type HostPath struct {
 type NewHost struct {
 	Name       string   `json:"name" scope:"group" doc:"a group of this name becomes a host if it has the initiators"`
 	System     string   `json:"system" enum:"linux,windows,esxi,proxmox"`
-	Initiators []string `json:"initiators,omitempty" scope:"-" maxItems:"1024" doc:"one for each machine"`
+	Initiators []string `json:"initiators,omitempty" scope:"host" maxItems:"1024" doc:"one for each machine"`
 	Disks      []string `json:"disks,omitempty" scope:"exports" maxItems:"256" doc:"disks for the host; one that is open to all is closed to other initiators"`
 	Force      bool     `json:"force,omitempty" doc:"close an open disk even if other initiators use it"`
 }

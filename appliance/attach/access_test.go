@@ -82,7 +82,8 @@ func TestPortals(t *testing.T) {
 // FuzzNote checks that a note that is accepted has everything that attaching needs.
 func FuzzNote(f *testing.F) {
 	const disk = `"target":"iqn.2026-11.petal:a","wwid":"60000000000000000000000000000001","portals":["192.0.2.1:3260"]`
-	for _, seed := range []string{`{` + disk + `,"lun":0,"paths":4}`, `{` + disk + `,"paths":4}`, `{"granted":"access list"}`, `{"target":"../x","lun":0,"paths":1}`} {
+	for _, seed := range []string{`{` + disk + `,"lun":0,"paths":4}`, `{` + disk + `,"paths":4}`,
+		`{"granted":"access list"}`, `{"target":"../x","lun":0,"paths":1}`} {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {

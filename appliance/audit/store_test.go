@@ -138,7 +138,8 @@ func TestNoRoom(t *testing.T) {
 	}
 	s.Add(change(1, "waits too"))
 	found := s.Search(api.AuditQuery{Search: "waits", Limit: 9}, "n1")
-	if files, _ := os.ReadDir(dir); s.Sync() != full || len(files) > 0 || len(found.Records) != 2 || !strings.HasPrefix(fmt.Sprint(found.Problems), "[2 records") {
+	if files, _ := os.ReadDir(dir); s.Sync() != full || len(files) > 0 || len(found.Records) != 2 ||
+		!strings.HasPrefix(fmt.Sprint(found.Problems), "[2 records") {
 		t.Errorf("%v, files %v, %+v", s.Sync(), files, found)
 	}
 	full = nil

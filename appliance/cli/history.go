@@ -43,7 +43,8 @@ func runHistory(c *call) error {
 }
 
 func showHistory(w io.Writer, h api.History) {
-	headers := []string{"time", ">read iops", ">write iops", ">read/s", ">write/s", ">read latency", ">write latency", ">used", ">total", ">promised", "missing"}
+	headers := []string{"time", ">read iops", ">write iops", ">read/s", ">write/s", ">read latency", ">write latency",
+		">used", ">total", ">promised", "missing"}
 	if h.Disk != "" {
 		headers[8] = ">size"
 	}

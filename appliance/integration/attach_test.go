@@ -171,7 +171,8 @@ func attachInUse(t *testing.T, d *demo, a, _ *guest) {
 	a.must(t, `exec 7<&- && await dmsetup create upper --table "0 8 linear $disk 0"`)
 	a.refuses(t, "petal detach demo", 5, "/dev/mapper/upper")
 	a.must(t, `dmsetup remove --retry upper && printf 'n\np\n1\n\n\nw\n' | busybox fdisk $disk
-		kpartx -a -p -part /dev/mapper/3*[^-]????? && await test -b /dev/mapper/3*-part1 && mkfs.ext4 -qF /dev/mapper/3*-part1 && mount /dev/mapper/3*-part1 /run/fs`)
+		kpartx -a -p -part /dev/mapper/3*[^-]????? && await test -b /dev/mapper/3*-part1 && mkfs.ext4 -qF /dev/mapper/3*-part1 &&
+		mount /dev/mapper/3*-part1 /run/fs`)
 	a.refuses(t, "petal detach demo", 5, "the file system at /run/fs")
 	a.must(t, "umount /run/fs && await multipath -F && udevadm settle && exec 7</dev/sda")
 	a.refuses(t, "petal detach demo", 5, "(bash)")

@@ -71,7 +71,8 @@ func (m *Monitor) History(ctx context.Context, q api.HistoryQuery) (api.History,
 		question.Key = diskKey(d.ID)
 	case q.Node != "":
 		if members = slices.DeleteFunc(slices.Clone(state.Nodes()), func(v *meta.Node) bool { return v.Name != q.Node }); len(members) == 0 {
-			return api.History{}, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("there is no node %q", q.Node), Advice: "`petal node list` shows the nodes"}
+			return api.History{}, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("there is no node %q", q.Node),
+				Advice: "`petal node list` shows the nodes"}
 		}
 	}
 	answers, silent := gather(ctx, m.Node, &query.History, members, question, m.ownHistory)

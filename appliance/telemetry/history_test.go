@@ -100,7 +100,8 @@ func TestForecastAfterRestart(t *testing.T) {
 
 func TestProvision(t *testing.T) {
 	mirror, _ := placement.ParseScheme("mirror")
-	disks := []*meta.Disk{{Name: "m", Size: 1000}, {Name: "p", Size: 400}, {Size: 1, Trash: &meta.TrashEntry{}}, {Size: 1, Copy: &meta.DiskCopy{Replaces: true}}}
+	disks := []*meta.Disk{{Name: "m", Size: 1000}, {Name: "p", Size: 400}, {Size: 1, Trash: &meta.TrashEntry{}},
+		{Size: 1, Copy: &meta.DiskCopy{Replaces: true}}}
 	scheme := func(d *meta.Disk) placement.Scheme {
 		return map[string]placement.Scheme{"m": mirror, "p": placement.Parity(4, 2)}[d.Name]
 	}
