@@ -57,12 +57,14 @@ func runOIDCSet(c *call) (err error) {
 			return err
 		}
 	}
-	if c.IsSet("ca-file") {
+	if c.String("ca-file") != "" {
 		text, err := smallFile(c, "ca-file")
 		if err != nil {
 			return err
 		}
-		change.CA = append([]string{}, linesOf(text)...)
+		change.CA = linesOf(text)
+	} else if c.IsSet("ca-file") {
+		change.CA = []string{} // unlike nil, this clears the CA
 	}
 	p, err := c.node().OIDC().Set(c.ctx(), change)
 	return show(c, p, err, showProvider)
