@@ -98,6 +98,7 @@ const (
 	Hosts              Feature = 4 // a group can be a host, and a node answers which initiators have tried to log in
 	DiskHomes          Feature = 4 // one node can head all links of a disk
 	JobLists           Feature = 4 // a node answers which background jobs it runs
+	Records            Feature = 4 // a node answers with its history, its audit records and the growth of its bricks
 )
 
 // In reports whether a release has the feature.

@@ -87,11 +87,11 @@ var (
 
 	// History asks for a node's past load and space, Audit for its audit records, and Bricks for the space and growth of
 	// its bricks. Their arguments and answers are JSON, as package telemetry defines it. The first two read files.
-	History = Question[[]byte, []byte]{kind: wire.Ask, code: 182, feature: meta.JobLists, inContact: true, timeout: readingFiles,
+	History = Question[[]byte, []byte]{kind: wire.Ask, code: 182, feature: meta.Records, inContact: true, timeout: readingFiles,
 		argument: raw[[]byte](), answer: raw[[]byte]()}
-	Audit = Question[[]byte, []byte]{kind: wire.Ask, code: 183, feature: meta.JobLists, inContact: true, timeout: readingFiles,
+	Audit = Question[[]byte, []byte]{kind: wire.Ask, code: 183, feature: meta.Records, inContact: true, timeout: readingFiles,
 		argument: raw[[]byte](), answer: raw[[]byte]()}
-	Bricks = Question[[]byte, []byte]{kind: wire.Ask, code: 184, feature: meta.JobLists, inContact: true, timeout: twoLeases,
+	Bricks = Question[[]byte, []byte]{kind: wire.Ask, code: 184, feature: meta.Records, inContact: true, timeout: twoLeases,
 		argument: raw[[]byte](), answer: raw[[]byte]()}
 
 	// Conditions asks a node for the conditions that only it can detect. The answer is a list of
