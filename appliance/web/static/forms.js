@@ -1,5 +1,5 @@
-// Conveniences for forms: the command line follows what is typed, text can be copied, and a new node's progress is shown.
-// Every form works without this script.
+// Conveniences for forms: the command line follows what is typed, text can be copied, all rows of a list can be selected,
+// and a new node's progress is shown. Every form works without this script.
 "use strict";
 
 (() => {
@@ -15,6 +15,23 @@
       getSelection().selectAllChildren(text);
     }
   });
+
+  // countSelected updates each list's count of selected rows, and its box that selects all of them.
+  const countSelected = () => {
+    for (const all of document.querySelectorAll("[data-all]")) {
+      const boxes = all.form.querySelectorAll("tbody .pick input").length;
+      const ticked = all.form.querySelectorAll("tbody .pick input:checked").length;
+      all.checked = ticked === boxes;
+      all.indeterminate = ticked > 0 && ticked < boxes;
+      const count = all.form.querySelector("output");
+      if (count.value !== `${ticked} selected:`) count.value = `${ticked} selected:`;
+    }
+  };
+  document.addEventListener("change", ({ target }) => {
+    if (target.matches("[data-all]")) for (const box of target.form.querySelectorAll("tbody .pick input")) box.checked = target.checked;
+    countSelected();
+  });
+  addEventListener("htmx:afterSwap", countSelected);
 
   const form = document.querySelector("form[data-preview]");
   const command = document.querySelector("#command code");

@@ -1,4 +1,4 @@
-// Keeps a page up to date: listens to the node's stream, counts selected rows, and shows a warning when
+// Keeps a page up to date: listens to the node's stream, repeats a search as it is typed, and shows a warning when
 // the node stops responding. stream.go describes the events.
 "use strict";
 
@@ -11,29 +11,10 @@ Object.assign(Idiomorph.defaults.callbacks, {
   beforeAttributeUpdated: (name) => name !== "open",
 });
 
-// Lists
-
-// countSelected updates each list's count of selected rows, and its box that selects all of them.
-function countSelected() {
-  for (const all of live.querySelectorAll("[data-all]")) {
-    const boxes = all.form.querySelectorAll("tbody .pick input").length;
-    const ticked = all.form.querySelectorAll("tbody .pick input:checked").length;
-    all.checked = ticked === boxes;
-    all.indeterminate = ticked > 0 && ticked < boxes;
-    const count = all.form.querySelector("output");
-    if (count.value !== `${ticked} selected:`) count.value = `${ticked} selected:`;
-  }
-}
-
-live.addEventListener("change", ({ target }) => {
-  if (target.matches("[data-all]")) for (const box of target.form.querySelectorAll("tbody .pick input")) box.checked = target.checked;
-  countSelected();
-});
 live.addEventListener("input", ({ target }) => target.type === "search" && htmx.trigger(live, "search"));
 addEventListener("htmx:configRequest", ({ detail }) => {
   for (const search of live.querySelectorAll("input[type=search]")) detail.parameters[search.name] = search.value;
 });
-addEventListener("htmx:afterSwap", countSelected);
 
 // The stream
 
