@@ -106,16 +106,20 @@ func mergeHistory(answers map[string]historyAnswer, members []*meta.Node, step t
 	sums := map[int64]*intervalSum{}
 	for name, a := range answers {
 		for _, x := range a.Intervals {
-			v, exists := x.Values[key]
-			if !exists || x.Seconds <= 0 {
+			if x.Seconds <= 0 {
 				continue
 			}
 			if sums[x.Start] == nil {
 				sums[x.Start] = &intervalSum{nodes: map[string]bool{}}
 			}
 			sum := sums[x.Start]
+			sum.nodes[name] = true // even without the series: the nodes sample at different times, so one may not have seen a new disk yet
+			v, exists := x.Values[key]
+			if !exists {
+				continue
+			}
 			sum.AddCounts(v, 1)
-			sum.nodes[name], sum.seconds = true, max(sum.seconds, x.Seconds)
+			sum.seconds = max(sum.seconds, x.Seconds)
 			if x.Last > sum.latest {
 				sum.latest, sum.promised = x.Last, x.Values[promisedKey].Size
 			}
@@ -129,6 +133,9 @@ func mergeHistory(answers map[string]historyAnswer, members []*meta.Node, step t
 	points := []api.HistoryPoint{}
 	for _, start := range slices.Sorted(maps.Keys(sums)) {
 		sum := sums[start]
+		if sum.seconds == 0 { // no node has the series
+			continue
+		}
 		p := api.HistoryPoint{Time: time.Unix(start, 0), Seconds: sum.seconds, Read: meanOf(sum.Read, sum.seconds), Write: meanOf(sum.Write, sum.seconds),
 			Errors: sum.Errors / sum.seconds}
 		if sum.Size > 0 {

@@ -72,6 +72,10 @@ func TestMergeHistory(t *testing.T) {
 	if got := mergeHistory(answers, members, time.Minute, firstDisk+1, false); len(got) > 0 {
 		t.Errorf("a disk that did not exist: %+v", got)
 	}
+	delete(answers["n1"].Intervals[0].Values, firstDisk)
+	if got := mergeHistory(answers, members, time.Minute, firstDisk, false); len(got[0].Missing) > 0 {
+		t.Errorf("a disk that was created after the last sample of n1 lacks %v", got[0].Missing)
+	}
 }
 
 // TestForecastAfterRestart joins the samples in the file of petal 0.2 with those in the history.
