@@ -63,11 +63,14 @@ type AuditRecord struct {
 	Outcome string            `json:"outcome" doc:"done, started, or the reason for the refusal"`
 }
 
+// unsetValues are how the audit log writes an empty string, list or map, and the zero time.
+var unsetValues = []string{"", "[]", "map[]", "0001-01-01T00:00:00Z"}
+
 // DetailText returns the details as KEY=VALUE, sorted by key. It leaves out the values that mean "not set".
 func (r AuditRecord) DetailText() string {
 	var pairs []string
 	for _, key := range slices.Sorted(maps.Keys(r.Details)) {
-		if value := r.Details[key]; value != "" && value != "[]" {
+		if value := r.Details[key]; !slices.Contains(unsetValues, value) {
 			pairs = append(pairs, key+"="+value)
 		}
 	}

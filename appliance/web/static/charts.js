@@ -159,7 +159,7 @@ function showHistory(card) {
     if (intervals.some((p) => p.missing)) sentences.push("The incomplete intervals are shaded");
     if (data.points?.length === 0) sentences.push("Nothing is recorded for this period");
     charts.forEach((show) => show(intervals, data.step_seconds));
-    const text = sentences.map((s) => s + ".").join(" ");
+    const text = sentences.map((s) => s.replace(/\.?$/, ".")).join(" ");
     if (notes.textContent !== text) notes.textContent = text; // a screen reader announces each change
     card.dataset.shown = range;
   }
