@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/cluster/phrase"
 )
 
 // history returns the history that the parameters range, disk and node select.
@@ -43,21 +44,24 @@ func historyTable(h api.History) table[api.HistoryPoint] {
 		return c.showing(func(p point) []piece { return []piece{pieceIf(p.Space != nil, known.show(p)[0])} })
 	}
 	columns := []column[point]{
-		timeColumn("Time", func(p point) time.Time { return p.Time }),
+		timeColumn("Time", func(p point) time.Time { return p.Time }).
+			adding(func(p point) []piece {
+				return []piece{pieceIf(len(p.Missing) > 0, hint("without "+phrase.Some(p.Missing)))}
+			}),
 		numberColumn("Read IOPS", func(p point) float64 { return p.Read.IOPS }, iops),
 		numberColumn("Write IOPS", func(p point) float64 { return p.Write.IOPS }, iops),
 		numberColumn("Read", func(p point) float64 { return p.Read.Bytes }, byteRate).called("read_bytes_per_second"),
 		numberColumn("Written", func(p point) float64 { return p.Write.Bytes }, byteRate).called("written_bytes_per_second"),
-		numberColumn("Read latency", func(p point) float64 { return p.Read.Latency }, latency).called("read_seconds"),
-		numberColumn("Write latency", func(p point) float64 { return p.Write.Latency }, latency).called("write_seconds"),
+		numberColumn("Read latency", func(p point) float64 { return p.Read.Latency }, latency).called("read_seconds").minor(),
+		numberColumn("Write latency", func(p point) float64 { return p.Write.Latency }, latency).called("write_seconds").minor(),
 		space("Used", func(s api.HistorySpace) uint64 { return s.Used }),
-		space("Total", func(s api.HistorySpace) uint64 { return s.Total }),
+		space("Total", func(s api.HistorySpace) uint64 { return s.Total }).minor(),
 	}
 	if h.Disk+h.Node == "" {
-		columns = append(columns, space("Promised", func(s api.HistorySpace) uint64 { return s.Promised }))
+		columns = append(columns, space("Promised", func(s api.HistorySpace) uint64 { return s.Promised }).minor())
 	}
 	return table[point]{name: "intervals", empty: "Nothing is recorded for this period.",
-		columns: append(columns, namesColumn("Missing", func(p point) []string { return p.Missing }))}
+		columns: append(columns, namesColumn("Missing", func(p point) []string { return p.Missing }).hidden())}
 }
 
 // historyPage shows the figures of the charts as text.

@@ -52,6 +52,7 @@ func TestHistoryShowsWhatIsMissing(t *testing.T) {
 	const note = "n2 has no record of 1 of the 2 intervals"
 	s.expect(s.get("/ui/history.json?range=day"), 200, note)
 	s.expect(s.get("/ui/history?range=day"), 200, note)
+	s.expect(s.get("/ui/history?range=day"), 200, "without n2")
 	s.expect(s.get("/ui/history.csv"), 200, "Z,7,0,0,0,0,0,0,2,3,")
 	s.expect(s.get("/ui/history.csv"), 200, "Z,0,0,0,0,0,0,,,,n2")
 	s.expect(s.get("/ui/history.json?disk=missing"), 404, `"notes":["There is no disk`)
