@@ -102,7 +102,10 @@ function intervalsOf(data) {
 function summary(kind, values) {
   const known = values.filter((y) => y !== null);
   if (!known.length) return "none";
-  if (kind.level) return `${kind.write(known.at(-1))}, from ${kind.write(known[0])}`;
+  if (kind.level) {
+    const [first, last] = [known[0], known.at(-1)].map(kind.write);
+    return first === last ? last : `from ${first} to ${last}`;
+  }
   const highest = `highest ${kind.write(Math.max(...known))}`;
   return kind.noZero ? `lowest ${kind.write(Math.min(...known))}, ${highest}` : `mean ${kind.write(known.reduce((a, b) => a + b) / known.length)}, ${highest}`;
 }
