@@ -162,14 +162,25 @@ func (op *operation) checkAlone(ctx context.Context, r rules) error {
 }
 
 // export gives a disk that has no target its own, which admits only this host.
-func (op *operation) export(ctx context.Context, d api.Disk, o Options) (api.Disk, error) {
-	if _, err := op.Node.ShareDisk(ctx, d.Name, []string{op.self}); err != nil {
-		return d, err
+func (op *operation) export(ctx context.Context, d api.Disk, o Options) error {
+	_, err := op.Node.ShareDisk(ctx, d.Name, []string{op.self})
+	if err == nil && d.WriteBack && !o.Shared { // ShareDisk has made it write-through
+		_, err = op.Node.ChangeDisk(ctx, d.Name, api.DiskChange{WriteBack: new(true)})
 	}
-	if d.WriteBack && !o.Shared { // ShareDisk has made it write-through
-		return op.Node.ChangeDisk(ctx, d.Name, api.DiskChange{WriteBack: new(true)})
+	return err
+}
+
+// rivalMargin is how much longer than this host another one may take to read a list and to write it back.
+const rivalMargin = 200 * time.Millisecond
+
+// awaitRivals is called after a change of a list that was read at the given time. The API replaces a list as a whole, so
+// another host that has read the same list is about to overwrite the change. awaitRivals gives it the time to do so,
+// and the caller then checks the list again.
+func (op *operation) awaitRivals(ctx context.Context, read time.Time) error {
+	if err := pause(ctx, time.Since(read)+rivalMargin); err != nil {
+		return err
 	}
-	return op.Node.Disk(ctx, d.Name)
+	return op.Node.Sync(ctx)
 }
 
 // setList replaces the access list or the mask with a list that edit derives from it.
@@ -185,6 +196,7 @@ func (op *operation) setList(ctx context.Context, r rules, g grant, edit func([]
 // revoke takes back the access that the note records. An empty list would admit everybody. If the host is the last
 // name, revoke therefore deletes the target, or leaves the name if the target has other disks or settings.
 func (op *operation) revoke(ctx context.Context, n note) error {
+	began := time.Now()
 	r, found, err := op.grantedRules(ctx, n)
 	list := r.Initiators
 	if n.Granted == inMask {
@@ -193,10 +205,20 @@ func (op *operation) revoke(ctx context.Context, n note) error {
 	switch {
 	case !found || !slices.Contains(list, op.self):
 		return err
+	case n.Granted == inList && len(r.LUNs) > 1 && (len(n.Connected()) > 0 || op.sharesTarget(r.Name)):
+		op.warn("this host stays in the access list of target %s, because it uses other disks of that target", r.Name)
+		return nil
 	case len(list) > 1:
-		return op.setList(ctx, r, n.Granted, func(list []string) []string {
+		err := op.setList(ctx, r, n.Granted, func(list []string) []string {
 			return slices.DeleteFunc(list, func(name string) bool { return name == op.self })
 		})
+		if err == nil {
+			err = op.awaitRivals(ctx, began)
+		}
+		if err != nil {
+			return err
+		}
+		return op.revoke(ctx, n)
 	case n.Granted == inMask || len(r.LUNs) > 1 || r.CHAP.User != "" || len(r.Users)+len(r.Subnets)+len(r.Nodes)+len(r.PortalGroups) > 0:
 		op.warn("this host stays in the %s of target %s, because an empty list would admit every host", n.Granted, r.Name)
 		return nil

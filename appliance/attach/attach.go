@@ -66,12 +66,14 @@ type plan struct {
 	nodes    []api.Node
 	rules    rules // unless the disk has no target
 	grant    grant
+	began    time.Time // before the rules were read
 }
 
 // exclusive reports whether Attach must make sure that no other host uses the disk.
 func (p plan) exclusive(o Options) bool { return !o.Shared && !p.attached && !p.disk.ReadOnly }
 
 func (op *operation) plan(ctx context.Context, o Options) (p plan, err error) {
+	p.began = time.Now()
 	asking, cancel := context.WithCancel(ctx)
 	if op.note.reachable() {
 		defer time.AfterFunc(apiPatience, cancel).Stop()
@@ -130,7 +132,7 @@ func (op *operation) settleNames(ctx context.Context, p plan) error {
 			return &api.Error{Kind: api.InUse, Message: "this host has attached an earlier disk or LUN under that name",
 				Advice: "run `petal detach " + op.name + "` first"}
 		}
-		if err := op.forget(ctx, op.host.Detach); err != nil {
+		if err := op.forget(ctx, op.spareSecret); err != nil {
 			return err
 		}
 		op.note, op.known = note{Persistent: old.Persistent && old.WWID == p.disk.WWID}, false
@@ -167,14 +169,12 @@ func (op *operation) takeOver(ctx context.Context, earlier string) error {
 }
 
 func (op *operation) carryOut(ctx context.Context, p plan, o Options) error {
-	op.note.Paths = cmp.Or(o.Paths, op.note.Paths, DefaultPaths)
-	if p.online {
-		if err := op.admit(ctx, &p, o); err != nil {
-			return err
-		}
-		if o.Account == (host.Account{}) {
-			o.Account.Secret = op.hostSecret(ctx, p.rules)
-		}
+	p, err := op.admit(ctx, p, o)
+	if err != nil {
+		return err
+	}
+	if p.online && o.Account == (host.Account{}) {
+		o.Account.Secret = op.hostSecret(ctx, p.rules)
 	}
 	account, err := op.account(o.Account)
 	if err != nil {
@@ -200,32 +200,51 @@ func (op *operation) carryOut(ctx context.Context, p plan, o Options) error {
 	return op.save()
 }
 
-// admit brings the note up to date, and grants the access that the plan asks for.
-func (op *operation) admit(ctx context.Context, p *plan, o Options) (err error) {
-	n := &op.note
-	n.WWID, n.Granted = p.disk.WWID, cmp.Or(p.grant, n.Granted)
-	if p.rules.Name == "" {
-		if err := op.save(); err != nil {
-			return err
+// admit brings the note up to date, and grants the access that the plan asks for. Another host may change the same list
+// at the same time, so admit plans again after each change. It returns the first plan that needs no grant.
+func (op *operation) admit(ctx context.Context, p plan, o Options) (_ plan, err error) {
+	for exported := false; ; {
+		if op.note.Paths = cmp.Or(o.Paths, op.note.Paths, DefaultPaths); !p.online {
+			return p, nil
 		}
-		if p.disk, err = op.export(ctx, p.disk, o); err != nil {
-			return err
+		if exported && len(p.rules.lun.Initiators) > 0 { // the disk's default target has other disks
+			op.note.Granted = inMask
 		}
-		if p.rules, err = op.rulesOf(ctx, p.disk, ""); err != nil {
-			return err
+		if err := op.remember(p); err != nil || p.grant == "" {
+			return p, err
 		}
-		p.grant = ""
+		if p.rules.Name != "" {
+			err = op.setList(ctx, p.rules, p.grant, func(list []string) []string { return append(slices.Clone(list), op.self) })
+		} else if err = op.export(ctx, p.disk, o); api.IsKind(err, api.Exists) && !exported {
+			err = nil // another host has just created the target
+		}
+		exported = exported || p.rules.Name == ""
+		if err == nil {
+			err = op.awaitRivals(ctx, p.began)
+		}
+		if err == nil {
+			p, err = op.plan(ctx, o)
+		}
+		if err != nil {
+			return p, err
+		}
 	}
-	disk := host.Disk{Target: p.rules.Name, WWID: n.WWID, LUN: &p.rules.lun.Number, Portals: rankPortals(p.nodes, p.rules.Target, p.disk)}
+}
+
+// remember saves the note with what a plan has learned, and with the grant that it is about to make.
+func (op *operation) remember(p plan) error {
+	n := &op.note
+	if p.rules.Name == "" {
+		n.Disk, n.Granted = host.Disk{WWID: p.disk.WWID}, p.grant
+		return op.save()
+	}
+	disk := host.Disk{Target: p.rules.Name, WWID: p.disk.WWID, LUN: &p.rules.lun.Number, Portals: rankPortals(p.nodes, p.rules.Target, p.disk)}
 	if err := disk.Check(); err != nil {
 		return config.WithHint(err, "see `petal target show "+disk.Target+"` and `petal node list`")
 	}
 	account := p.rules.account()
-	n.Disk, n.User, n.MutualUser = disk, account.User, account.MutualUser
-	if err := op.save(); err != nil || p.grant == "" {
-		return err
-	}
-	return op.setList(ctx, p.rules, p.grant, func(list []string) []string { return append(slices.Clone(list), op.self) })
+	n.Disk, n.User, n.MutualUser, n.Granted = disk, account.User, account.MutualUser, cmp.Or(p.grant, n.Granted)
+	return op.save()
 }
 
 // account completes the account that the user has given. It returns the zero Account if the target needs none.
@@ -288,9 +307,9 @@ func (op *operation) undo(ctx context.Context, remembered, recorded bool) {
 	case remembered:
 		err = op.disconnect(ctx, op.host.Disconnect)
 	case recorded:
-		err = op.forget(ctx, op.host.Disconnect)
+		err = op.forget(ctx, op.host.Release)
 	default:
-		err = op.forget(ctx, op.host.Detach)
+		err = op.forget(ctx, op.spareSecret)
 	}
 	if err != nil {
 		op.warn("cannot undo the attempt; run `petal detach %s`: %v", op.name, err)

@@ -3,6 +3,7 @@ package attach
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"petal/appliance/api"
@@ -16,7 +17,7 @@ type Keep int
 
 const (
 	KeepNothing Keep = iota
-	KeepNote         // the note and the access, so that Attach works without the API; the disk is no longer persistent
+	KeepNote         // the note, the access and the CHAP secret, so that Attach works without the API; the disk is no longer persistent
 	KeepAll          // also the records of open-iscsi and the persistence, for the next boot
 )
 
@@ -40,13 +41,15 @@ func (m *Machine) Detach(ctx context.Context, name string, keep Keep) (_ Status,
 			return Status{}, true, err
 		}
 	}
-	switch keep {
-	case KeepAll:
+	switch {
+	case keep == KeepAll:
 		err = op.disconnect(ctx, op.host.Disconnect)
-	case KeepNote:
-		err = op.disconnect(ctx, op.host.Detach)
+	case keep == KeepNothing:
+		err = op.forget(ctx, op.spareSecret)
+	case op.host.HasSecret(op.note.Disk):
+		err = op.disconnect(ctx, op.host.Release)
 	default:
-		err = op.forget(ctx, op.host.Detach)
+		err = op.disconnect(ctx, op.host.Detach)
 	}
 	return op.note.status(name), true, err
 }
@@ -65,8 +68,25 @@ func (op *operation) checkUnused(ctx context.Context) error {
 	}
 }
 
-// removal is Host.Detach or Host.Disconnect.
+// removal is Host.Detach, Host.Release, Host.Disconnect or spareSecret.
 type removal func(context.Context, host.Disk) error
+
+// spareSecret is Host.Detach, but it keeps node records whose CHAP secret another disk needs for its next login.
+func (op *operation) spareSecret(ctx context.Context, d host.Disk) error {
+	if op.host.HasSecret(d) && op.sharesTarget(d.Target) {
+		return op.host.Release(ctx, d)
+	}
+	return op.host.Detach(ctx, d)
+}
+
+// sharesTarget reports whether the host has attached or remembers another disk of a target.
+func (op *operation) sharesTarget(target string) bool {
+	names, _ := op.notes.names()
+	return slices.ContainsFunc(names, func(other string) bool {
+		n, _, _ := op.notes.read(other)
+		return other != op.name && n.Target == target
+	})
+}
 
 // disconnect removes the disk's device, and then its link.
 func (op *operation) disconnect(ctx context.Context, remove removal) error {

@@ -53,7 +53,7 @@ var detachCommand = spec{
 	description: `Removes the device, its paths, sessions and records, and the access that "petal attach" granted.
 It refuses a device that is in use, and names the users. A disk that is not attached is no error.`,
 	flags: nodeFlags(
-		&cli.BoolFlag{Name: "remember", Usage: "keep the access and the disk's address, so that it can be attached without the API"},
+		&cli.BoolFlag{Name: "remember", Usage: "keep the access, the CHAP secret and the disk's address, for an attach without the API"},
 		&cli.BoolFlag{Name: "shutdown", Usage: "detach all disks, but keep the persistent ones for the next boot"},
 		attachTimeout()),
 	run: runDetach,

@@ -130,15 +130,18 @@ func deleteDevice(dir string) error {
 	return nil
 }
 
-// Detach is like Disconnect, but also removes the disk from the files of multipath and open-iscsi.
+// Detach is like Release, but also deletes the node records of the disk's target, unless sessions remain.
 func (h Host) Detach(ctx context.Context, d Disk) error {
-	if err := h.Disconnect(ctx, d); err != nil {
+	if err := h.Release(ctx, d); err != nil || len(d.sessions()) > 0 {
 		return err
 	}
-	if len(d.sessions()) == 0 {
-		if err := h.deleteRecords(d); err != nil {
-			return err
-		}
+	return h.deleteRecords(d)
+}
+
+// Release is like Disconnect, but also removes the disk from multipath's list of WWIDs.
+func (h Host) Release(ctx context.Context, d Disk) error {
+	if err := h.Disconnect(ctx, d); err != nil {
+		return err
 	}
 	return except(h.run("multipath", "-w", d.multipathID()), 1) // 1: the WWID was not registered
 }

@@ -91,6 +91,11 @@ func (h Host) records(target string) (found []record) {
 // HasRecords reports whether open-iscsi has node records for the disk's target.
 func (h Host) HasRecords(d Disk) bool { return d.Target != "" && len(h.records(d.Target)) > 0 }
 
+// HasSecret reports whether a node record of the disk's target contains a CHAP secret.
+func (h Host) HasSecret(d Disk) bool {
+	return d.Target != "" && slices.ContainsFunc(h.records(d.Target), func(r record) bool { return r.account().Secret != "" })
+}
+
 // StoredAccount looks for the account of a user in the records of the disk's target, then in those of other
 // targets, and then in iscsid.conf.
 func (h Host) StoredAccount(d Disk, user string) (a Account, found bool) {

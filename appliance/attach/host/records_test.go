@@ -35,6 +35,9 @@ node.conn[0].port = 3260
 	if a, _ := h.StoredAccount(Disk{Target: "iqn.2026-11.petal:b"}, "web"); a != (Account{User: "web", Secret: "a = b # c"}) {
 		t.Errorf("the stored account is %+v", a)
 	}
+	if !h.HasSecret(d) || h.HasSecret(Disk{Target: "iqn.2026-11.petal:b"}) {
+		t.Error("the secret is not found at exactly its own target")
+	}
 	if _, err := h.writeRecords(d, nil, Account{User: "web\nnode.startup = automatic", Secret: "x"}, true); err == nil {
 		t.Error("a user name with a line break is accepted")
 	}
