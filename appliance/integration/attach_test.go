@@ -57,7 +57,7 @@ func (g *guest) wantNoTrace(t *testing.T) {
 	t.Helper()
 	if _, left := g.run(t, `
 		shopt -s nullglob
-		echo /sys/class/iscsi_session/* /sys/block/{sd,dm-}* /{etc,var/lib}/iscsi/nodes[/.]* /dev/disk/peta[l] /var/lib/petal-client/* /run/petal-client/mpath*
+		echo /sys/class/iscsi_session/* /sys/block/{sd,dm-}* /{etc,var/lib}/iscsi/nodes{/,.}* /dev/disk/peta[l] /var/lib/petal-client/* /run/petal-client/mpath*
 		shopt -u nullglob
 		grep -s ^/ /etc/multipath/wwids`); left != "" {
 		t.Fatalf("left on %s: %s", g.name, left)
@@ -85,7 +85,7 @@ func (d *demo) wantUnexported(disk string) {
 
 // kernelAttach is the short form of TestAttach. The first guest has petal, and neither has a session.
 func kernelAttach(t *testing.T, d *demo, a, b *guest) {
-	a.must(t, "iscsiadm -m node -o delete && multipath -W") // what the steps without petal have left
+	a.must(t, "udevadm settle && await multipath -F && multipath -W && rm -rf /etc/iscsi/{nodes,send_targets}/*") // left by the steps without petal
 	d.well("disk", "create", "lone", "--size", "16MiB", "--no-export")
 	if got := a.attach(t, "lone"); len(got) != 1 || got[0].Paths != 4 || got[0].Size != 16<<20 || !slices.Equal(d.accessList("lone"), []string{a.name}) {
 		t.Fatalf("attached %+v, and the access list is %v", got, d.accessList("lone"))
@@ -100,14 +100,14 @@ func kernelAttach(t *testing.T, d *demo, a, b *guest) {
 	a.wantNoTrace(t)
 }
 
-// startAttach starts three nodes, and a host with petal. The second node is the one that the host asks.
-func startAttach(t *testing.T) (*demo, *guest) {
+// startAttach starts three nodes, and a host with petal. The second node is the one that the host asks. The options are those of startGuest.
+func startAttach(t *testing.T, options ...string) (*demo, *guest) {
 	if os.Getenv("PETAL_SOAK") == "" {
 		t.Skip("SKIPPED: takes minutes; PETAL_SOAK=1 runs it")
 	}
 	root := needGuests(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB", "--scale", "5")
-	g := startGuest(t, root, 1)
+	g := startGuest(t, root, 1, options...)
 	g.startMultipath(t)
 	g.installClient(t, d, 2, api.NewAccess{Name: "host1", Role: api.Operator})
 	return d, g
@@ -205,11 +205,13 @@ func attachLUNs(t *testing.T, d *demo, a, _ *guest) {
 	a.must(t, "[ $(echo /sys/block/sd* | wc -w) = 3 ] && petal detach l2")
 }
 
-// attachHost attaches a disk of `petal host add`, without the host's script.
+// attachHost attaches disks of `petal host add`, without the host's script. A remembered disk keeps its secret.
 func attachHost(t *testing.T, d *demo, _, b *guest) {
 	d.well("disk", "create", "p-given", "--size", "16MiB")
-	d.well("host", "add", "p-host", "--system", "linux", "--initiator", b.name, "--disk", "p-given")
-	b.must(t, "petal attach p-given --no-grant && "+fill("p-given")+" && petal detach p-given")
+	d.well("disk", "create", "p-more", "--size", "16MiB", "--target", "iqn.2026-11.petal:p-given")
+	d.well("host", "add", "p-host", "--system", "linux", "--initiator", b.name, "--disk", "p-given,p-more")
+	b.must(t, "petal attach p-given p-more --no-grant && "+fill("p-given")+" && petal detach p-given --remember && petal detach p-more")
+	b.must(t, "PETAL_NODE="+d.dashboard(9)+" petal attach p-given && "+holds("p-given")+" && petal detach p-given")
 	if list := d.accessList("p-given"); !slices.Equal(list, []string{"p-host"}) {
 		t.Errorf("the access list is now %v", list)
 	}
@@ -299,7 +301,7 @@ func attachNodeDown(t *testing.T, d *demo, a, _ *guest) {
 
 // TestAttachFigures measures petal attach, and the same work done by iscsiadm, udev and multipathd alone.
 func TestAttachFigures(t *testing.T) {
-	d, g := startAttach(t)
+	d, g := startAttach(t, "mem=1G")
 	var disks []string
 	for i := range 20 {
 		disks = append(disks, fmt.Sprint("d", i))
@@ -309,17 +311,21 @@ func TestAttachFigures(t *testing.T) {
 		g.must(t, "udevadm settle")
 		began := time.Now()
 		g.must(t, script)
-		t.Logf("%s: %.1f s", what, time.Since(began).Seconds())
+		took := time.Since(began)
+		load, _ := os.ReadFile("/proc/loadavg")
+		t.Logf("%s: %.1f s, at a load of %.4s", what, took.Seconds(), load)
 	}
 	measure("first start of petal", "petal version")
 	measure("second start of petal", "petal version")
 	for _, some := range [][]string{disks[:1], disks[:1], disks} {
 		names := strings.Join(some, " ")
-		measure(fmt.Sprint("attach ", len(some)), "petal attach "+names)
-		g.must(t, "petal detach --shutdown") // leaves the records
-		measure(fmt.Sprint("the host's own programs for ", len(some)), fmt.Sprintf(`sed -i 's/scan = manual/scan = auto/' /etc/iscsi/nodes/*/* &&
-			iscsiadm -m node --loginall=all && await eval 'set -- /sys/block/dm-*/slaves/*; [ $# = %d ]' && udevadm settle`, 3*len(some)))
-		measure(fmt.Sprint("detach ", len(some)), "petal detach "+names)
+		complete := fmt.Sprintf(`paths=(/sys/block/dm-*/slaves/*) links=(/dev/disk/by-id/dm-uuid-mpath-3*)
+			[ ${#paths[@]} = %d -a ${#links[@]} = %d -a -b $links ]`, 3*len(some), len(some))
+		measure(fmt.Sprint("attach ", len(some)), "petal attach --timeout 4m "+names+" && await eval '"+complete+"'")
+		g.must(t, `petal detach --shutdown --timeout 4m && # leaves the records
+			find /etc/iscsi/nodes -type f -exec sed -i 's/scan = manual/scan = auto/' {} +`)
+		measure(fmt.Sprint("the host's own programs for ", len(some)), "iscsiadm -m node --loginall=all && await eval '"+complete+"'")
+		measure(fmt.Sprint("detach ", len(some)), "petal detach --timeout 4m "+names)
 		g.wantNoTrace(t)
 	}
 }

@@ -163,7 +163,7 @@ func kernelManual(t *testing.T, d *demo, g *guest) {
 	g.installClient(t, d, 1, api.NewAccess{Name: "installer", Role: api.Viewer})
 	r.words["192.0.2.11,192.0.2.12"] = d.dashboard(1) + "," + d.dashboard(2)
 	g.must(t, `cd /tmp && cp /etc/multipath/conf.d/petal.conf . && mkdir /run/srv && unset PETAL_NODE PETAL_ACCESS_TOKEN &&
-		iscsiadm -m node --logoutall=all && await multipath -F && iscsiadm -m node -o delete && multipath -W || return
+		await multipath -F && logout && await multipath -F && iscsiadm -m node -o delete && multipath -W || return
 		systemctl() { [ "$*" = "enable --now multipathd" ] && multipathd reconfigure && await eval '[ -b /dev/mapper/3* ]'; }`)
 	_, page := cutSection(t, readPage(t, "hosts.md"), "libvirt") // see TestLibvirt
 	r.follow(page)

@@ -17,6 +17,20 @@ func cutSection(t *testing.T, page, heading string) (section, rest string) {
 	return section, before + "\n## " + after
 }
 
+// libvirtSetup starts libvirtd with only its drivers for storage and secrets, because a guest has no hypervisor.
+// Without one, each driver has its own URI.
+const libvirtSetup = `
+cd /tmp && mkdir drivers && ln -s /usr/lib/*/libvirt/connection-driver/libvirt_driver_{storage,secret}.so drivers/ &&
+	ln -sfn /proc/self/fd/0 /dev/stdin || return
+LIBVIRT_DRIVER_DIR=/tmp/drivers libvirtd >libvirtd.log 2>&1 &
+daemon=$!
+virsh() {
+	local driver=storage
+	[[ $1 != secret-* ]] || driver=secret
+	command virsh -c $driver:///system "$@"
+}
+await eval '[ -S /run/libvirt/libvirt-sock ] || ! kill -0 $daemon' && virsh pool-list`
+
 // TestLibvirt runs the section on libvirt in docs/hosts.md with Debian's libvirtd, in a guest.
 func TestLibvirt(t *testing.T) {
 	if os.Getenv("PETAL_SOAK") == "" {
@@ -26,7 +40,13 @@ func TestLibvirt(t *testing.T) {
 	root := strings.TrimSpace(must(t, bootLimit, "env", "MORE=libvirt-daemon libvirt-clients", "../../packaging/guest.sh", "fetch"))
 	d := startDemo(t, t.TempDir(), "--size", "16MiB", "--scale", "5", "--port", "3260") // virsh pool-define-as takes no port
 	g := startGuest(t, root, 1)
-	g.must(t, "cd /tmp && libvirtd --daemon && await virsh -c storage:///system pool-list && export LIBVIRT_DEFAULT_URI=storage:///system")
+	t.Cleanup(func() {
+		if t.Failed() {
+			_, log := g.run(t, "cat /tmp/libvirtd.log")
+			t.Log(log)
+		}
+	})
+	g.must(t, libvirtSetup)
 	r := newReaderAt(t, d)
 	r.at["the host"], r.words["192.0.2.11"] = &g.shell, "127.0.0.1"
 	section, _ := cutSection(t, readPage(t, "hosts.md"), "libvirt")
