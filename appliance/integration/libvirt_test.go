@@ -21,7 +21,7 @@ func cutSection(t *testing.T, page, heading string) (section, rest string) {
 // Without one, each driver has its own URI.
 const libvirtSetup = `
 cd /tmp && mkdir drivers && ln -s /usr/lib/*/libvirt/connection-driver/libvirt_driver_{storage,secret}.so drivers/ &&
-	ln -sfn /proc/self/fd/0 /dev/stdin || return
+	ln -sfn /proc/self/fd/0 /dev/stdin && rm -rf /var/run && ln -s /run /var/run || return
 LIBVIRT_DRIVER_DIR=/tmp/drivers libvirtd >libvirtd.log 2>&1 &
 daemon=$!
 virsh() {
