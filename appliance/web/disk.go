@@ -56,7 +56,7 @@ func detailsOf(v *view, d api.Disk) *facts {
 	f.add("Home", pick(d.Home == "", "none: all nodes share the work", d.Home)+textIf(d.Home != d.ActingHome, " ("+d.ActingHome+" has taken over)"),
 		change("convert-disk")).
 		add("Offloaded copies", textIf(d.OffloadByMap, "become references to a snapshot")).
-		show("Labels", labelTags(d.Labels), change("change-disk")).
+		show("Labels", labelTags(d.Labels), change("label-disk")).
 		add("WWID", "`"+d.WWID+"`").
 		add("Created", listed(when(d.Created), textIf(d.From != "", "as a clone of "+d.From))).
 		add("Replica", textIf(d.Replica, listed("of a disk in another cluster", textIf(d.Sender != "", "updated with the token "+d.Sender))),

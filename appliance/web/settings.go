@@ -11,18 +11,18 @@ import (
 
 func settingsPage(v *view) page {
 	st := read(v, &v.d.lists.status)
-	c, change := st.Cluster, formButton("Change", "change-cluster")
+	c := st.Cluster
 	cluster := factsOf(v, "Cluster").add("Name", c.Name).add("ID", c.ID).
 		add("Nodes", fmt.Sprintf("%d of %d up", c.Up, c.Nodes)+textIf(c.Alone, "; no other node can join, because `cluster.listen` is not set")).
 		add("Voters", listed(c.Voters...)).add("Protocol release", fmt.Sprint(c.Release))
 	if t := c.TimeScale; t != nil {
 		cluster.add("Time scale", listed(fmt.Sprint(t.Scale), textIf(t.Next != 0, fmt.Sprint("changing to ", t.Next)),
-			textIf(t.Former != 0, fmt.Sprint("changing from ", t.Former))), change).
+			textIf(t.Former != 0, fmt.Sprint("changing from ", t.Former))), formButton("Change", "change-cluster")).
 			add("Host timeout", fmt.Sprintf("after losing a path, a host must wait %g seconds before it retries on another", t.HostTimeout))
 	}
 	encryption := factsOf(v, "Encryption").
 		show("Drives", encryptionOf(read(v, &v.d.lists.nodes))).
-		add("Required", pick(c.Encrypted, "yes: every brick must be encrypted", "no"), change).
+		add("Required", pick(c.Encrypted, "yes: every brick must be encrypted", "no"), formButton("Change", "require-encryption")).
 		add("Between nodes", textIf(!c.Alone, pick(c.Plain, "none at this node, because `cluster.plain` is set", "TLS")))
 	node := factsOf(v, "This node, "+st.Node).add("Version", st.Version).add("Started", when(st.Started)).
 		add("Configuration", cmp.Or(st.Config, "no file"), formButton("Reload", "reload")).

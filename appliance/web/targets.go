@@ -120,12 +120,11 @@ func targetPage(v *view) page {
 	for _, l := range t.LUNs {
 		luns = append(luns, lunRow{l, t, groups.audienceOf(t, l.Initiators)})
 	}
-	restrict := formButton("Change", "limit-target", "target", t.Name)
 	access := factsOf(v, "Access").
 		show("Who can log in", groups.audienceOf(t, nil).pieces()).
 		show("Access list", plain(cmp.Or(listed(t.Initiators...), "none")), formButton("Change", "set-acl", "target", t.Name)).
-		add("Subnets", cmp.Or(listed(t.Subnets...), "any"), restrict).
-		add("Offered by", cmp.Or(phrase.And(t.Nodes), "all nodes"), restrict).
+		add("Subnets", cmp.Or(listed(t.Subnets...), "any"), formButton("Change", "limit-subnets", "target", t.Name)).
+		add("Offered by", cmp.Or(phrase.And(t.Nodes), "all nodes"), formButton("Change", "limit-target", "target", t.Name)).
 		add("Portals", portalsOf(t, read(v, &v.d.lists.nodes)))
 	lunList := lunTable.of(v, luns).titled("Disks", formButton("Map a disk", "map-disk", "target", t.Name))
 	lunList.Fixed = url.Values{"target": {t.Name}}
@@ -143,7 +142,8 @@ var groupTable = table[api.Group]{
 		namesColumn("Used by", func(g api.Group) []string { return g.Targets }).linked("target"),
 	},
 	each: func(g api.Group) []button {
-		return []button{formButton("Change", "change-group", "group", g.Name), formButton("Delete", "delete-group", "group", g.Name)}
+		return []button{formButton("Add initiators", "change-group", "group", g.Name), formButton("Remove initiators", "shrink-group", "group", g.Name),
+			formButton("Delete", "delete-group", "group", g.Name)}
 	},
 	several: []button{formButton("Delete", "delete-group")},
 }
