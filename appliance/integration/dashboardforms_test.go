@@ -99,7 +99,7 @@ func (d *demo) lifeOfDisk(b *browser) {
 // replaceNodeBySpare adds the node n4, kills n3, and takes it out of the cluster by following the buttons of the alarm.
 func (d *demo) replaceNodeBySpare(b *browser) {
 	b.choose("Nodes")
-	b.send("Add a node", "Show the command for the new machine", "petal setup --token <(echo petal-")
+	b.send("Add a node", "Show the command for the new machine", "petal setup --token -")
 	b.says("#stages", "Waiting for the command")
 	d.join(4)
 	b.says("#stages", "has joined the cluster as n4")

@@ -77,6 +77,9 @@ func (f *Form) open() error {
 			f.About = append(f.About, f.expand(strings.TrimSpace(paragraph)))
 		}
 	}
+	if f.posted == nil {
+		f.explainLink()
+	}
 	if slices.ContainsFunc(t.inputs, func(x field) bool { return x.confirms && f.values[x.name] != nil }) {
 		f.Confirm = f.subject()
 	}
@@ -183,6 +186,20 @@ func (f *Form) prefill() {
 	}
 }
 
+// explainLink names the fields in which the URL has changed a present value. Anybody can write a link, and the user
+// would otherwise take its values for the cluster's.
+func (f *Form) explainLink() {
+	var labels []string
+	for _, x := range f.Task.inputs {
+		if f.changes(x) {
+			labels = append(labels, `"`+x.label+`"`)
+		}
+	}
+	if labels != nil {
+		f.About = append(f.About, "The link that you followed has changed "+phrase.And(labels)+" in this form. Check that before you continue.")
+	}
+}
+
 // present returns the values that the form changes, or nil if it creates something or they are unknown.
 func (f *Form) present() tree {
 	t := f.Task
@@ -238,11 +255,17 @@ func (f *Form) split(x field, typed []string) []string {
 // value returns the first entry of a subject or an input.
 func (f *Form) value(name string) string { return url.Values(f.values).Get(name) }
 
+// changes reports whether the previous value of an input is known, and differs from the one in the form.
+func (f *Form) changes(x field) bool {
+	before, known := f.was[x.name]
+	return known && !slices.Equal(slices.Sorted(slices.Values(f.values[x.name])), slices.Sorted(slices.Values(before)))
+}
+
 // sends reports whether the request contains an input.
 func (f *Form) sends(x field) bool {
 	now := f.values[x.name]
-	if before, known := f.was[x.name]; known && f.Task.patches() {
-		return !slices.Equal(slices.Sorted(slices.Values(now)), slices.Sorted(slices.Values(before))) && (len(now) > 0 || x.pointer)
+	if _, known := f.was[x.name]; known && f.Task.patches() {
+		return f.changes(x) && (len(now) > 0 || x.pointer)
 	}
 	return len(now) > 0 || x.always || x.pointer && x.zero != "" && slices.ContainsFunc(f.posted[x.name], func(typed string) bool {
 		return strings.TrimSpace(typed) != "" // the user has spelled out the value 0

@@ -42,6 +42,9 @@ func TestWhatPeopleType(t *testing.T) {
 		{"set-schedule?name=nightly&disk=data", nil, `PUT /v1/schedules {"at":"02:00","disks":["logs","data"],"every_seconds":86400,` +
 			`"keep":{"daily":5,"hourly":0,"last":0,"monthly":0,"weekly":0},"name":"nightly"}`},
 		{"set-chap?" + onTarget, []string{"user", ""}, "needs a confirmation"},
+		{"set-acl?" + onTarget, []string{"initiators", ""}, "needs a confirmation"},
+		{"mask-lun?lun=3&" + onTarget, []string{"initiators", ""}, "needs a confirmation"},
+		{"change-backup-store?store=s3", []string{"was.recipients", "age1a", "limit_bytes_per_second", "2M"}, "can be replaced, but not removed"},
 		{"change-group", []string{"group", "..", "add", "iqn.a"}, `PATCH /v1/groups/.. {"add":["iqn.a"]}`},
 	} {
 		r := newRecorder()
@@ -64,6 +67,21 @@ func TestOthersChangesSurvive(t *testing.T) {
 	r.open(t, "change-scrub", values).Submit()
 	if sent := r.sent(); sent != `PATCH /v1/scrub {"between":"22:00-06:00"}` {
 		t.Error(sent)
+	}
+}
+
+// TestLinksHideNoChange checks that a form points out the present values that its URL changes, and folds none of them away.
+func TestLinksHideNoChange(t *testing.T) {
+	for address, changed := range map[string]string{
+		"set-schedule?name=nightly": "", "set-schedule?name=nightly&at=": "At the time of day", "set-schedule?name=new&disk=data": "",
+		"set-oidc": "", "set-oidc?admin_groups=Everyone": "Groups of admins", "change-disk?disk=data&sender=": "Token that may update this replica",
+	} {
+		f := newRecorder().open(t, address, nil)
+		_, said, _ := strings.Cut(strings.Join(f.About, " "), "has changed ")
+		folded := slices.ContainsFunc(f.Inputs(), func(in form.Input) bool { return in.Label == changed && in.Rare })
+		if (said == "") != (changed == "") || !strings.Contains(said, changed) || folded {
+			t.Errorf("%s says %q; folded: %v", address, said, folded)
+		}
 	}
 }
 
@@ -136,11 +154,12 @@ func TestJoining(t *testing.T) {
 	r := newRecorder()
 	r.accepts, r.objects["POST /v1/tokens"] = true, api.Token{Token: "petal-Ax"}
 	for address, want := range map[string][2]string{
-		"add-node":             {"petal setup --token <(echo petal-Ax)", "progress?after=2"},
-		"replace-node?node=n1": {"petal setup --token <(echo petal-Ax) --replace n1", "progress?returning=n1"},
-		"replace-node?node=n2": {"PETAL_TOKEN=petal-Ax petal witness --replace n2", "progress?returning=n2"},
+		"add-node":             {"petal setup --token -", "progress?after=2"},
+		"replace-node?node=n1": {"petal setup --token - --replace n1", "progress?returning=n1"},
+		"replace-node?node=n2": {"petal witness --token - --replace n2", "progress?returning=n2"},
 	} {
-		if results, err := r.submit(t, address); err != nil || results[0].Facts[0].Text != want[0] || results[0].Follow != want[1] {
+		results, err := r.submit(t, address)
+		if err != nil || results[0].Facts[0].Text != want[0] || results[0].Facts[1].Text != "petal-Ax" || results[0].Follow != want[1] {
 			t.Errorf("%s: %+v, %v", address, results, err)
 		}
 	}

@@ -61,7 +61,7 @@ func (f *Form) input(x field) Input {
 	entries := f.values[x.name]
 	in := Input{Name: x.name, Label: x.label, Help: f.expand(x.help), Control: Line, Required: x.required, Open: x.open, Confirms: x.confirms}
 	before, known := f.was[x.name]
-	in.Rare = x.rare && (!f.sends(x) || len(entries) == 0 || f.value(x.name) == x.initial || known && slices.Equal(entries, before))
+	in.Rare = x.rare && !f.changes(x) && (known || len(entries) == 0 || f.value(x.name) == x.initial)
 	if known && f.Task.patches() {
 		for _, entry := range append([]string{""}, before...) {
 			in.Hidden = append(in.Hidden, Option{Label: wasPrefix + x.name, Value: api.Excerpt(entry, maxEcho)})

@@ -30,7 +30,7 @@ var (
 
 var nodeRows = []row{
 	{name: "add-node", route: "POST /v1/tokens", label: "Add a node", button: "Show the command for the new machine", command: "petal cluster token",
-		about: "Install petal on the new machine. You then get one command to run there, which asks for its drives and addresses. " +
+		about: "Install petal on the new machine. You then get one command to run there, which asks for a token, its drives and its addresses. " +
 			"The node receives its share of the data while hosts keep working.",
 		fields: tokenFields, explain: explainLocks, done: "The cluster is ready for a new node.", report: reporting(showJoin), next: "nodes"},
 	{name: "replace-node", route: "POST /v1/tokens", label: "Replace", title: "Replace {node}", button: "Show the command for the new machine",
@@ -139,23 +139,17 @@ func explainMaintenance(f *Form) {
 	}
 }
 
-// joinCommand returns the command with which a machine joins. token is the join token, or empty if the command is to
-// ask for it.
-func (f *Form) joinCommand(token string) string {
-	replace := ""
+// joinCommand returns the command with which a machine joins. It reads the token from the terminal, which works under
+// sudo, and keeps the token out of the shell's history.
+func (f *Form) joinCommand() string {
+	command := "petal setup --token -"
+	if f.object["kind"] == "witness" {
+		command = "petal witness --token -"
+	}
 	if node := f.value("node"); node != "" {
-		replace = " --replace " + phrase.ShellWord(node)
+		command += " --replace " + phrase.ShellWord(node)
 	}
-	switch witness := f.object["kind"] == "witness"; {
-	case witness && token == "":
-		return "petal witness --token -" + replace
-	case witness:
-		return "PETAL_TOKEN=" + phrase.ShellWord(token) + " petal witness" + replace
-	case token == "":
-		return "petal setup --token -" + replace
-	}
-	// echo is built into the shell, so the token appears in no process's arguments, and setup can still ask questions.
-	return "petal setup --token <(echo " + phrase.ShellWord(token) + ")" + replace
+	return command
 }
 
 // joinProgress returns the path of the page that follows a machine as it joins.
@@ -173,8 +167,12 @@ func (f *Form) joinProgress() string {
 }
 
 func showJoin(f *Form, t api.Token, r *Result) {
-	r.Facts = []Fact{{"Run this on the new machine, in a root shell (sudo -i)", f.joinCommand(t.Token), true},
-		{"The token in it is a secret. It expires at", t.Expires.Local().Format(time.DateTime), false}}
+	paste := "Paste this token when it asks"
+	if f.object["kind"] == "witness" {
+		paste = "Paste this token, and press Enter and Ctrl-D"
+	}
+	r.Facts = []Fact{{"Run this on the new machine, as root or with sudo", f.joinCommand(), true}, {paste, t.Token, true},
+		{"The token is a secret. It expires at", t.Expires.Local().Format(time.DateTime), false}}
 	r.Follow = f.joinProgress()
 }
 
@@ -186,7 +184,7 @@ func explainLocks(f *Form) {
 	f.note(err)
 	if len(locks.Disks) > 0 || slices.ContainsFunc(schedules, func(s api.Schedule) bool { return s.Lock > 0 }) {
 		f.About = append(f.About, "This cluster uses locks. A new node is fully trusted and could destroy locked snapshots, so only root on a node can "+
-			"admit one, and this page cannot. Run `petal cluster token` as root on any node. Then run `"+f.joinCommand("")+
+			"admit one, and this page cannot. Run `petal cluster token` as root on any node. Then run `"+f.joinCommand()+
 			"` as root on the new machine, and enter the token.")
 		f.Related = append(f.Related, Link{"Follow the new machine", f.joinProgress()})
 	}

@@ -107,6 +107,8 @@ func (f *Form) request() (path string, body any, err error) {
 		case x.required && len(entries) == 0:
 			return "", nil, invalid(x.label+": a value is required.", "")
 		case x.subject:
+		case t.patches() && !x.pointer && len(entries) == 0 && len(f.was[x.name]) > 0: // the API would take it as "unchanged"
+			return "", nil, invalid(x.label+": the value can be replaced, but not removed.", "Enter a value, or cancel the form.")
 		case !f.sends(x):
 			continue
 		default:

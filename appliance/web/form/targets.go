@@ -115,10 +115,16 @@ var targetRows = []row{
 }
 
 // guardLogins asks for a confirmation if the submitted list of initiators shuts out a host that is logged in to a
-// target, and that the previous list admits.
+// target, and that the previous list admits. It also does so if the subject's list is emptied, which admits every host.
 func (f *Form) guardLogins(target string, before []string) {
 	after := f.values["initiators"]
-	if f.posted == nil || len(after) == 0 {
+	if f.posted == nil {
+		return
+	}
+	if len(after) == 0 {
+		if !isZero(f.object["initiators"]) {
+			f.danger("yes", "The list is empty, so it no longer keeps any host out.")
+		}
 		return
 	}
 	logins, err := f.client.Logins(f.ctx, target)
