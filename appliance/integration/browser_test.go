@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // browser is a headless Chromium, driven through chromedriver with the WebDriver protocol.
@@ -38,7 +39,7 @@ func startBrowser(t *testing.T, address string, logs object) *browser {
 	t.Cleanup(func() { syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL); cmd.Wait() })
 	b := &browser{t: t, session: fmt.Sprintf("http://127.0.0.1:%d", port), origin: "https://" + address, driver: cmd.Process.Pid}
 	eventually(t, runLimit, "chromedriver answers", func() bool { return b.try("GET", "/status", nil, nil) == nil })
-	args := []string{"--headless", "--disable-gpu", "--disable-quic", "--no-first-run",
+	args := []string{"--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-smooth-scrolling", "--force-prefers-reduced-motion",
 		"--disable-background-networking", "--disable-component-update", "--disable-sync",
 		"--disable-dev-shm-usage", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*", "--user-data-dir=" + profile,
 		"--explicitly-allowed-ports=" + address[strings.LastIndex(address, ":")+1:]} // Chromium blocks some of the ports that tests choose
@@ -116,9 +117,14 @@ func (b *browser) until(expression string, args ...any) {
 			b.t.Logf("the page says:\n%s", text)
 		}
 	}()
+	pace := time.NewTicker(100 * time.Millisecond) // each question takes CPU time from the page
+	defer pace.Stop()
 	eventually(b.t, healLimit, fmt.Sprint(expression, args), func() bool {
 		b.try("POST", "/execute/sync", object{"script": "return document.readyState == 'complete' && Boolean(" + expression + ")",
 			"args": append([]any{}, args...)}, &done)
+		if !done {
+			<-pace.C
+		}
 		return done
 	})
 }
@@ -146,14 +152,17 @@ func (b *browser) press(keys string) {
 	b.call("POST", "/actions", object{"actions": []object{{"type": "key", "id": "keyboard", "actions": strokes}}}, nil)
 }
 
-// tabTo presses Tab until the focus is on the element with the given accessible name.
+// tabTo presses Tab until the focus is on the element with the given accessible name. Chromium draws the page after
+// each key, so without PETAL_SOAK the focus starts at the preceding element.
 func (b *browser) tabTo(name string) {
 	b.t.Helper()
-	for range 10 {
+	for try := range 10 {
 		var presses int // an estimate
 		b.eval(`const all = [...document.querySelectorAll("a, button, input, select, textarea, summary")].filter((e) => e.checkVisibility());
 			const to = all.findIndex((e) => (e.ariaLabel ?? (e.labels?.[0] ?? e).textContent.trim()) == arguments[0]);
-			return to < 0 ? -1 : (to - all.indexOf(document.activeElement) + all.length) % all.length`, &presses, name)
+			if (arguments[1] && all[to] != document.activeElement) all[to - 1]?.focus();
+			return to < 0 ? -1 : (to - all.indexOf(document.activeElement) + all.length) % all.length`,
+			&presses, name, try == 0 && os.Getenv("PETAL_SOAK") == "")
 		if presses == 0 {
 			return
 		}

@@ -2,6 +2,7 @@ package integration
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -69,15 +70,10 @@ func (d *demo) lifeOfDisk(b *browser) {
 	b.says("#command", "petal disk create web --size 1GiB")
 	b.send("", "Create", "Disk web was created")
 	b.shoot("form-created")
-	b.send("Take snapshots on a schedule", "Save", "Schedule web was saved", "Every", "1d")
-	b.send("Resize", "Resize", "is now 2 GiB", "New size", "2g")
-	b.send("Snapshot", "Take the snapshot", "Taken: web@before", "Name", "before")
-	b.send("Map", "Map", "is mapped to", "Target", "iqn.2026-11.petal:demo", "LUN", "7")
-	schedules, _ := c.Schedules(ctx)
-	if disk, err := c.Disk(ctx, "web"); err != nil || disk.Size != 2<<30 || len(schedules) != 1 || schedules[0].Every != 86400 ||
-		!slices.Contains(disk.Exports, api.Export{Target: "iqn.2026-11.petal:demo", LUN: 7}) {
-		t.Fatalf("%+v, %+v, %v", disk, schedules, err)
+	if os.Getenv("PETAL_SOAK") != "" {
+		d.changeDiskByForms(b)
 	}
+	b.send("Snapshot", "Take the snapshot", "Taken: web@before", "Name", "before")
 	b.open("/ui/do/clone-snapshot?snapshot=web@before")
 	b.send("", "Clone", "Disk web2 is a clone of web@before", "Name", "web2")
 	b.hasNoComplaints("forms that succeed")
@@ -94,6 +90,19 @@ func (d *demo) lifeOfDisk(b *browser) {
 	}
 	b.choose("Trash")
 	b.send("Restore "+entries[0].Name, "Restore", "web2 was restored")
+}
+
+// changeDiskByForms schedules, resizes and maps the disk web, starting at the page that reports its creation.
+func (d *demo) changeDiskByForms(b *browser) {
+	t, ctx, c := d.t, d.t.Context(), d.clientOf(2)
+	b.send("Take snapshots on a schedule", "Save", "Schedule web was saved", "Every", "1d")
+	b.send("Resize", "Resize", "is now 2 GiB", "New size", "2g")
+	b.send("Map", "Map", "is mapped to", "Target", "iqn.2026-11.petal:demo", "LUN", "7")
+	schedules, _ := c.Schedules(ctx)
+	if disk, err := c.Disk(ctx, "web"); err != nil || disk.Size != 2<<30 || len(schedules) != 1 || schedules[0].Every != 86400 ||
+		!slices.Contains(disk.Exports, api.Export{Target: "iqn.2026-11.petal:demo", LUN: 7}) {
+		t.Fatalf("%+v, %+v, %v", disk, schedules, err)
+	}
 }
 
 // replaceNodeBySpare adds the node n4, kills n3, and takes it out of the cluster by following the buttons of the alarm.

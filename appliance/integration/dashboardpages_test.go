@@ -56,22 +56,27 @@ func (d *demo) furnish() {
 type foundPage struct {
 	Address, From string
 	Status        int
-	Heading       string
-	Markup        bool   // a name has become an element
-	Shape         string // the kinds of elements in the page's form, if it is one of those under /ui/do/
+	Heading, Text string
+	Faults        []string
 }
 
+// layoutFaults is an expression that lists what is wrong with the current document in the present window.
+const layoutFaults = `[
+	...document.documentElement.scrollWidth > document.documentElement.clientWidth ? ["wider than the window"] : [],
+	...window.hit || document.querySelector("img[src=x], body script") ? ["a name has become an element"] : [],
+	...[...document.querySelectorAll(".card")].filter((e) => e.scrollWidth > e.clientWidth).map((e) => "wider than its card: " + e.innerText.slice(0, 80))]`
+
 // crawl follows all links and all buttons of selections, and fetches each path at most twice: with and without
-// parameters, because a form without them first asks for its subject.
+// parameters, because a form without them first asks for its subject. It measures each page in place of the current
+// one, which costs a small fraction of opening it.
 const crawl = `return (async () => {
 	const queue = [{address: "/ui/"}], seen = new Set(["/ui/"]);
 	for (const page of queue) {
 		let answer;
 		while ((answer = await fetch(page.address)).status == 429) await new Promise((go) => setTimeout(go, 1000 * answer.headers.get("Retry-After")));
 		const doc = new DOMParser().parseFromString(await answer.text(), "text/html");
-		const parts = page.address.startsWith("/ui/do/") ? [...doc.querySelectorAll("main .form *")] : [];
-		Object.assign(page, {status: answer.status, heading: doc.querySelector("h1")?.textContent, markup: !!doc.querySelector("img[src=x], body script"),
-			shape: [...new Set(parts.map((e) => [e.localName, e.type, e.className].join("/")))].join("\n")});
+		Object.assign(page, {status: answer.status, heading: doc.querySelector("h1")?.textContent,
+			text: doc.querySelector("main")?.textContent.replace(/\s+/g, " ")});
 		for (const e of doc.querySelectorAll("a[href]:not([download]), [formaction]:not([formmethod=post])")) {
 			const to = new URL(e.getAttribute("href") ?? e.getAttribute("formaction"), location.origin + page.address);
 			const key = to.pathname + (to.search && "?");
@@ -79,11 +84,16 @@ const crawl = `return (async () => {
 			seen.add(key);
 			queue.push({address: to.pathname + to.search, from: page.address});
 		}
+		const current = document.body;
+		doc.querySelectorAll("details").forEach((e) => e.open = true);
+		document.body = doc.body;
+		page.faults = ` + layoutFaults + `;
+		document.body = current;
 	}
 	return queue;
 })()`
 
-// name returns a file name for a picture of the page.
+// name returns the page's name in PETAL_PAGES and in pictures, such as do-create-disk. A + stands for the parameters.
 func (p foundPage) name() string {
 	path, _, parameters := strings.Cut(strings.TrimPrefix(p.Address, "/ui/"), "?")
 	if parameters {
@@ -105,7 +115,7 @@ type inspector struct {
 	*browser
 	axe      string // the source of axe-core
 	thorough bool
-	turn     int // selects the look of the next sample
+	turn     int // selects the next look
 }
 
 // axeSource returns the source of axe-core, or skips the test.
@@ -129,13 +139,30 @@ func (b *browser) audit(axe, name string) {
 	b.hasNoComplaints(name)
 }
 
-// inspect checks the current page. A thorough inspector uses all looks. Otherwise the pages take turns with the looks,
-// because axe is expensive, and each page is only measured at the other width.
+// part runs a subtest, so that a page which never shows what is expected does not hide the faults of the others.
+func (in *inspector) part(name string, f func()) {
+	whole := in.t
+	defer func() { in.t = whole }()
+	whole.Run(name, func(t *testing.T) {
+		in.t = t
+		f()
+	})
+}
+
+// pause waits until a live page has been refreshed, and then stops its refreshes, which would disturb the checks.
+func (in *inspector) pause() {
+	in.t.Helper()
+	in.until(`!window.htmx || document.body.matches(".paused") || !document.body.matches(".lost, .stale") &&
+		performance.getEntriesByType("resource").some((r) => r.initiatorType == "xmlhttprequest") && document.getElementById("pause").click()`)
+}
+
+// inspect checks the current page. A thorough inspector uses all looks. Otherwise the pages take turns with the looks.
 func (in *inspector) inspect(name string) {
 	in.t.Helper()
+	in.pause()
 	looks := allLooks
 	if !in.thorough {
-		looks = []look{allLooks[(in.turn+1)%len(allLooks)], allLooks[in.turn%len(allLooks)]}
+		looks = []look{allLooks[in.turn%len(allLooks)]}
 		in.turn++
 	}
 	for i, l := range looks {
@@ -144,11 +171,8 @@ func (in *inspector) inspect(name string) {
 		in.until("[...document.querySelectorAll('.uplot')].every((e) => e.firstChild.clientWidth == e.parentNode.clientWidth)")
 		in.shoot(name)
 		in.eval(`window.folded = [...document.querySelectorAll("details:not([open])")]; folded.forEach((e) => e.open = true)`, nil)
-		found := in.layoutFaults()
-		if in.thorough || i == 1 {
-			found = append(found, in.violations()...)
-		}
-		if in.thorough && i < 2 || i == 1 {
+		found := append(in.layoutFaults(), in.violations()...)
+		if i < 2 { // the colours don't affect the keyboard
 			found = append(found, in.keyboardFaults()...)
 		}
 		in.eval(`folded.forEach((e) => e.open = false); document.activeElement.blur(); scrollTo(0, 0)`, nil)
@@ -160,11 +184,7 @@ func (in *inspector) inspect(name string) {
 }
 
 func (in *inspector) layoutFaults() (found []string) {
-	in.eval(`const root = document.documentElement;
-		return [...root.scrollWidth > root.clientWidth ? ["wider than the window"] : [], ...window.hit ? ["a name has run as a script"] : [],
-			...[...document.querySelectorAll(".card")].filter((e) => e.scrollWidth > e.clientWidth)
-				.map((e) => "wider than its card: " + e.innerText.slice(0, 80))]`,
-		&found)
+	in.eval("return "+layoutFaults, &found)
 	return found
 }
 
@@ -208,10 +228,9 @@ func (in *inspector) keyboardFaults() (found []string) {
 	return found
 }
 
-// TestDashboardPages finds all pages and forms by following links, and checks them in Chromium. By default it inspects
-// each page in one look, and of the forms those that have a kind of element that no earlier form had. With PETAL_SOAK
-// it inspects everything in all looks. PETAL_SHOTS=DIR leaves pictures there, and PETAL_PAGES=TEXT limits the
-// inspection to the pages whose address contains one of the words of TEXT.
+// TestDashboardPages finds all pages and forms by following links, and checks their text and their width on a phone.
+// It then inspects a few of them in Chromium, each in one look. With PETAL_SOAK it inspects all of them in all looks.
+// PETAL_PAGES=NAMES selects the pages to inspect, and PETAL_SHOTS=DIR leaves pictures there.
 func TestDashboardPages(t *testing.T) {
 	axe := axeSource(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "256MiB", "--scale", "5")
@@ -223,7 +242,10 @@ func TestDashboardPages(t *testing.T) {
 
 	var pages []foundPage
 	in.open("/ui/login") // it is not refreshed, so only the crawl counts against the limit of requests
-	in.inspect("login")
+	if in.thorough {
+		in.part("login", func() { in.inspect("login") })
+	}
+	in.look(390, "light")
 	in.eval(crawl, &pages)
 	in.complaints() // of the requests that exceeded that limit
 	says := map[string]string{"/ui/": "3 of 3 up", "/ui/disks": "team=web", "/ui/disk": "20 IOPS", "/ui/snapshots": "scratch@monday",
@@ -231,50 +253,54 @@ func TestDashboardPages(t *testing.T) {
 		"/ui/targets": "Only iqn.1991-05.com.microsoft:db1.example.com, with CHAP", "/ui/groups": "databases", "/ui/schedules": "7 daily, 4 weekly",
 		"/ui/replications": "trial-copy", "/ui/backups": "offsite", "/ui/locks": "still learning", "/ui/trash": "old~", "/ui/tokens": "sender",
 		"/ui/settings": "0 of 3 bricks encrypted", "/ui/events": "scratch", "/ui/do/create-disk": "Size"}
-	elements, inspected, only := map[string]bool{}, 0, strings.Fields(os.Getenv("PETAL_PAGES"))
+	chosen := strings.Fields(os.Getenv("PETAL_PAGES"))
+	if len(chosen) == 0 && !in.thorough {
+		chosen = []string{"disk+", "do-create-disk"}
+	}
+	all, inspected := len(chosen) == 0, 0
 	for _, p := range pages {
-		if p.Status != 200 || p.Heading == "" || p.Markup {
-			t.Errorf("a link leads to %+v", p)
-			continue
+		if p.Status != 200 || p.Heading == "" || len(p.Faults) > 0 {
+			t.Errorf("%s, linked from %s: status %d, %.200q; at 390 pixels: %q", p.Address, p.From, p.Status, p.Text, p.Faults)
 		}
 		address, _ := url.Parse(p.Address)
-		text, known := says[address.Path], len(elements)
+		text := says[address.Path]
 		delete(says, address.Path)
-		for element := range strings.Lines(p.Shape + "\n") {
-			elements[element] = true
-		}
-		wanted := in.thorough || p.Shape == "" || len(elements) > known
-		if len(only) > 0 {
-			wanted = slices.ContainsFunc(only, func(word string) bool { return strings.Contains(p.Address, word) })
-		}
-		if wanted {
-			in.open(p.Address)
-			in.says("main", text)
-			in.inspect(p.name())
+		// If the text is missing, a node may have been slow to answer. A refresh then adds it.
+		if p.Status == 200 && (all || slices.Contains(chosen, p.name()) || !strings.Contains(p.Text, text)) {
+			in.part(p.name(), func() {
+				in.look(1280, "light")
+				in.open(p.Address)
+				in.says("main", text)
+				in.inspect(p.name())
+			})
 			inspected++
 		}
+		chosen = slices.DeleteFunc(chosen, func(name string) bool { return name == p.name() })
 	}
-	if t.Logf("found %d pages and forms, and inspected %d", len(pages), inspected); len(says) > 0 {
-		t.Errorf("no link leads to %v", says)
+	if t.Logf("found %d pages and forms, and inspected %d", len(pages), inspected); len(says)+len(chosen) > 0 {
+		t.Errorf("no link leads to %v, %v", says, chosen)
 	}
-	d.useSelections(in.browser)
+	in.part("selection", func() { in.selectWhileRefreshed(d.clientOf(1)) })
+	in.part("no-script", func() { in.selectWithoutScripts(d.clientOf(1)) })
 	in.inspectStates(d)
 }
 
-// useSelections sorts, searches and selects rows with the keyboard, first while the page is refreshed and then without scripts.
-func (d *demo) useSelections(b *browser) {
-	t, ctx, c := d.t, d.t.Context(), d.clientOf(1)
-	tick := func(rows ...string) {
-		for _, row := range rows {
-			b.tabTo("Select " + row)
-			b.press(" ")
-		}
+func (b *browser) tick(rows ...string) {
+	b.t.Helper()
+	for _, row := range rows {
+		b.tabTo("Select " + row)
+		b.press(" ")
 	}
+}
+
+// selectWhileRefreshed sorts and selects disks with the keyboard, and takes their snapshots named both.
+func (b *browser) selectWhileRefreshed(c *api.Client) {
+	t, ctx := b.t, b.t.Context()
 	b.look(1280, "light")
 	b.open("/ui/disks")
 	b.choose("Size")
 	b.says("tbody tr", "scratch")
-	tick("scratch", "demo")
+	b.tick("scratch", "demo")
 	if _, err := c.CreateDisk(ctx, api.NewDisk{Name: "largest", Size: 2 << 30}); err != nil {
 		t.Fatal(err)
 	}
@@ -282,48 +308,57 @@ func (d *demo) useSelections(b *browser) {
 	b.until("[...document.querySelectorAll('tbody :checked')].map((e) => e.value).join() == 'scratch,demo' && document.activeElement.value == 'demo'")
 	b.choose("Snapshot")
 	b.send("", "Take the snapshot", "demo@both", "Name", "both")
+	b.hasNoComplaints("the selection")
+}
 
+// selectWithoutScripts searches for the snapshots named both, and deletes them.
+func (b *browser) selectWithoutScripts(c *api.Client) {
 	b.devTools("Emulation.setScriptExecutionDisabled", object{"value": true}, nil)
 	defer b.devTools("Emulation.setScriptExecutionDisabled", object{"value": false}, nil)
 	b.open("/ui/snapshots")
 	b.fill("Search the snapshots", "@both"+enterKey)
 	b.says(".pager", "1 to 2 of 2")
 	b.until("!window.htmx")
-	tick("scratch@both", "demo@both")
+	b.tick("scratch@both", "demo@both")
 	b.choose("Delete")
 	b.send("", "Delete", "2 done", "To confirm, type 2 snapshots", "2 snapshots")
-	if left, err := c.FindSnapshots(ctx, api.SnapshotSearch{Name: "both"}); err != nil || len(left) > 0 {
-		t.Fatalf("after deleting the selection: %+v, %v", left, err)
-	}
+	eventually(b.t, healLimit, "the selected snapshots are gone", func() bool {
+		left, err := c.FindSnapshots(b.t.Context(), api.SnapshotSearch{Name: "both"})
+		return err == nil && len(left) == 0
+	})
 }
 
 // inspectStates inspects what no link leads to.
 func (in *inspector) inspectStates(d *demo) {
-	in.look(1280, "light")
-	in.open("/ui/disks")
-	in.tabTo("Select demo")
-	in.press(" ")
-	in.says(".selection", "1 selected")
-	in.inspect("selection")
+	in.part("menu", func() {
+		in.look(1280, "light")
+		in.open("/ui/disks")
+		in.tick("demo")
+		in.says(".selection", "1 selected")
+		in.inspect("selection")
 
-	in.look(390, "light")
-	in.tabTo("Menu")
-	in.press(enterKey)
-	in.says("#menu", "Targets")
-	in.shoot("menu")
-	if found := in.violations(); len(found) > 0 {
-		in.t.Errorf("the menu: %q", found)
+		in.look(390, "light")
+		in.tabTo("Menu")
+		in.press(enterKey)
+		in.says("#menu", "Targets")
+		in.audit(in.axe, "menu")
+	})
+	alarmed := []string{""}
+	if in.thorough {
+		alarmed = append(alarmed, "doctor")
+		in.part("findings", func() {
+			in.choose("Doctor") // in the open menu
+			in.send("Run the checks", "Run the checks", "n1, n2, n3")
+			in.inspect("findings")
+		})
 	}
-	in.choose("Doctor")
-	in.choose("Run the checks")
-	in.choose("Run the checks")
-	in.says("main", "n1, n2, n3")
-	in.inspect("findings")
-
 	d.play("kill", 3)
-	for _, page := range []string{"", "doctor"} {
-		in.open("/ui/" + page)
-		in.says("#alarm", "Partly or completely unavailable: scratch")
-		in.inspect("alarm-" + cmp.Or(page, "overview"))
+	for _, page := range alarmed {
+		name := "alarm-" + cmp.Or(page, "overview")
+		in.part(name, func() {
+			in.open("/ui/" + page)
+			in.says("#alarm", "Partly or completely unavailable: scratch")
+			in.inspect(name)
+		})
 	}
 }
