@@ -260,7 +260,7 @@ func TestDashboardPages(t *testing.T) {
 	all, inspected := len(chosen) == 0, 0
 	for _, p := range pages {
 		if p.Status != 200 || p.Heading == "" || len(p.Faults) > 0 {
-			t.Errorf("%s, linked from %s: status %d, %.200q; at 390 pixels: %q", p.Address, p.From, p.Status, p.Text, p.Faults)
+			t.Errorf("%s, linked from %s: status %d, heading %q; at 390 pixels: %q", p.Address, p.From, p.Status, p.Heading, p.Faults)
 		}
 		address, _ := url.Parse(p.Address)
 		text := says[address.Path]
