@@ -82,7 +82,7 @@ func (a hosts) change(ctx context.Context, cmd *metapb.ChangeHost, c api.HostCha
 	if err := a.commit(ctx, err, "host changed", "host", cmd.Name, "removed", cmd.Delete); err != nil {
 		return err
 	}
-	a.warnAboutChange(ctx, before, cmd)
+	a.warnAboutChange(ctx, before, cmd, c.AddDisks)
 	return nil
 }
 
@@ -211,8 +211,9 @@ func someNames(names []string) string {
 	return phrase.Some(quoted)
 }
 
-// warnAboutChange reports the effects of a command that its request does not name.
-func (a hosts) warnAboutChange(ctx context.Context, before *meta.State, cmd *metapb.ChangeHost) {
+// warnAboutChange reports the effects of a command that its request does not name. given lists the disks that the
+// request adds.
+func (a hosts) warnAboutChange(ctx context.Context, before *meta.State, cmd *metapb.ChangeHost, given []string) {
 	after := a.node.State()
 	warnAboutLostDisks(ctx, before, after, cmd.Name)
 	host := meta.HostNamed(after, cmd.Name)
@@ -230,9 +231,31 @@ func (a hosts) warnAboutChange(ctx context.Context, before *meta.State, cmd *met
 			"log it out when you can, remove its stored logins on Windows, and run `petal host script %[1]s`", host.Name))
 	}
 	for _, x := range meta.LUNsOfHost(after, host.Name) {
-		d := after.DiskByID(x.Disk)
-		if !cmd.NewSecret && slices.ContainsFunc(cmd.Give, func(g *metapb.ChangeHost_Gift) bool { return g.Disk == d.Name }) {
+		if d := after.DiskByID(x.Disk); slices.Contains(given, d.Name) {
 			a.warnAboutGift(ctx, before, host, d, x)
+		}
+	}
+	a.warnAboutOldSessions(ctx, before, after, host)
+}
+
+// warnAboutOldSessions reports the machines that are logged in to a target at which they now need the host's account.
+// Their sessions continue, so the loss of access would otherwise show only at the next restart of a node.
+func (a hosts) warnAboutOldSessions(ctx context.Context, before, after *meta.State, host *meta.InitiatorGroup) {
+	sessions, _ := a.sessionsByInitiator(ctx) // the response also lists the sessions, and reports the error
+	members := before.Initiators(host.Name)
+	for _, t := range after.TargetsNaming(host.Name) {
+		old := before.Target(t.Name)
+		if old == nil || !t.Account(host.Name).Enabled() {
+			continue
+		}
+		names := slices.DeleteFunc(slices.Clone(host.Initiators), func(name string) bool {
+			unchanged := t.Account(name).Enabled() || old.Account(host.Name).Enabled() && slices.Contains(members, name)
+			return unchanged || !slices.ContainsFunc(sessions[name], func(s api.NodeSession) bool { return s.Target == t.Name })
+		})
+		if len(names) > 0 {
+			api.Warn(ctx, fmt.Sprintf("%s %s logged in to %s without the host's CHAP account, and will lose access with the next lost connection: "+
+				"unmount the disks, log out, remove the stored logins on Windows, and run the host's script",
+				someNames(names), phrase.Pick(len(names), "is", "are"), t.Name))
 		}
 	}
 }

@@ -99,8 +99,9 @@ func TestConnectHost(t *testing.T) {
 		t.Errorf("the host is %+v: %v", h, err)
 	}
 	wantPathWarnings(d, g, m.browser)
-	wantScriptRepeatable(d, g, m.browser)
+	wantScriptRepeatable(d, g)
 	wantScriptGuarded(d)
+	wantHostPageUsable(m.browser, axeSource(t))
 }
 
 // wantPathWarnings reduces the guest's paths, and expects a warning on the page that is open and in `petal host show`.
@@ -122,7 +123,7 @@ func wantPathWarnings(d *demo, g *guest, b *browser) {
 }
 
 // wantScriptRepeatable runs a later script, with a second disk and a name that would be a command if it were not quoted.
-func wantScriptRepeatable(d *demo, g *guest, b *browser) {
+func wantScriptRepeatable(d *demo, g *guest) {
 	t, name := d.t, "iqn.2026-11.example:$(touch /tmp/hit)`touch /tmp/hit`'; touch /tmp/hit; '"+hostile
 	_, err := d.client().CreateDisk(t.Context(), api.NewDisk{Name: "logs", Size: 1 << 20, Target: "iqn.2026-11.petal:data"})
 	if err == nil {
@@ -141,18 +142,19 @@ func wantScriptRepeatable(d *demo, g *guest, b *browser) {
 	if status, out := g.runScript(t, foreign); status != 1 || !strings.Contains(out, "does not belong") {
 		t.Errorf("the script of another machine ends with status %d:\n%s", status, out)
 	}
-
-	o := run(t, runLimit, "../../packaging/axe.sh")
-	axe, err := os.ReadFile(strings.TrimSpace(o.stdout))
-	if err != nil {
-		t.Log("SKIPPED: the check of the host's page with axe-core: ", o.stderr)
-		return
+	renewed := strings.ReplaceAll(script.Text, script.Secrets["iqn.2026-11.petal:data"], "AnotherSecret123")
+	if status, out := g.runScript(t, renewed); status != 1 || !strings.Contains(out, "lacks the current CHAP secret") {
+		t.Errorf("a script with a new secret ends with status %d:\n%s", status, out)
 	}
+}
+
+// wantHostPageUsable checks the page of a host that has a script, paths and a warning.
+func wantHostPageUsable(b *browser, axe string) {
 	b.open("/ui/host?name=web&script=1")
 	b.says("#problems", "has no path to disks data and logs")
-	b.audit(string(axe), "host-wide")
+	b.audit(axe, "host-wide")
 	b.look(390, "dark")
-	b.audit(string(axe), "host-narrow")
+	b.audit(axe, "host-narrow")
 }
 
 // wantScriptGuarded checks which tokens can see the host and its secret.

@@ -44,7 +44,7 @@ configure_target() {
   for portal; do
     iscsiadm -m node -T "$target" -p "$portal" >/dev/null 2>&1 || iscsiadm -m node -T "$target" -p "$portal" -o new >/dev/null
   done
-  set -- -n node.session.auth.authmethod -v None
+  set -- # without an account of the host, keep the one that the administrator may have set
   if [ -n "$user" ]; then
     set -- -n node.session.auth.authmethod -v CHAP -n node.session.auth.username -v "$user" -n node.session.auth.password -v "$secret"
   fi
@@ -54,6 +54,18 @@ configure_target() {
 }
 
 sessions() { cat /sys/class/iscsi_session/session*/targetname 2>/dev/null | grep -cxF -e "$1" || true; }
+
+# iscsid reconnects a session with the secret of its first login, even if the node record has changed.
+check_secret() {
+  for session in /sys/class/iscsi_session/session*; do
+    if [ -n "$2" ] && [ -e "$session" ] && [ "$(cat "$session/targetname")" = "$1" ] && [ "$(cat "$session/password")" != "$3" ]; then
+      warn "a session with $1 lacks the current CHAP secret, and will not survive a lost connection." \
+        "Unmount its disks, log out with 'iscsiadm -m node -T $1 --logout', and run this script again."
+      status=1
+      return
+    fi
+  done
+}
 
 # The logins run concurrently, because a portal that does not answer delays a login by two minutes.
 log_in() {
@@ -106,5 +118,6 @@ say "Run this script on every machine of the Proxmox cluster. To use an empty di
 say "  pvcreate DEVICE && vgcreate petal DEVICE && pvesm add lvm petal --vgname petal --shared 1 --content images"
 {{- end}}
 each_disk name_device
+each_target check_secret
 exit $status
 )

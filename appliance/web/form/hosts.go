@@ -55,7 +55,7 @@ var hostRows = []row{
 		about: "The system determines the host's script.", fields: []field{systemField}, done: "Host {host} was changed."},
 	{name: "renew-host-chap", route: changeHost, label: "New secret", title: "Replace the CHAP secret of {host}", button: "Replace",
 		command: "petal host set {host} --renew-chap", fixed: map[string]string{"renew_chap": "yes"}, confirm: "{host}",
-		about: "Sessions continue, but the host cannot log in again, even after a lost connection, until it has the new secret.",
+		about: "Sessions continue, but the host cannot log in again, even after a lost connection, until it has logged out and run its new script.",
 		done:  "Host {host} has a new secret.", next: withScript},
 	{name: "remove-host", route: "DELETE /v1/hosts/{name}", label: "Remove", title: "Remove {host}", command: "petal host remove {host}", confirm: "{host}",
 		about:  "The host loses all its disks, which keep their data. A disk that no other host may use is no longer exported.",
