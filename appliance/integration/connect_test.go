@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -41,10 +42,15 @@ func (m *mouse) follow(name string) {
 	m.until("!window.old")
 }
 
-// runScript copies a script to the guest, and runs it in a shell without bash's extensions.
+// runScript copies a script to the guest, and runs it in a shell without bash's extensions. It sends small pieces,
+// because the guest's console can stop reading for good once its buffer of 4 KiB has been full.
 func (g *guest) runScript(t *testing.T, text string) (status int, output string) {
 	t.Helper()
-	return g.run(t, "cat >/tmp/script.sh <<'END OF FILE'\n"+text+"END OF FILE\nbusybox sh /tmp/script.sh")
+	g.must(t, ": >/tmp/script.sh")
+	for lines := range slices.Chunk(slices.Collect(strings.Lines(text)), 20) {
+		g.must(t, "cat >>/tmp/script.sh <<'END OF FILE'\n"+strings.Join(lines, "")+"END OF FILE")
+	}
+	return g.run(t, "busybox sh /tmp/script.sh")
 }
 
 // TestConnectHost does what a new administrator does with an empty cluster, in the browser alone: create a disk with a
