@@ -161,7 +161,8 @@ func (b *browser) tabTo(name string) {
 		b.eval(`const all = [...document.querySelectorAll("a, button, input, select, textarea, summary")].filter((e) => e.checkVisibility());
 			const to = all.findIndex((e) => (e.ariaLabel ?? (e.labels?.[0] ?? e).textContent.trim()) == arguments[0]);
 			if (arguments[1] && all[to] != document.activeElement) all[to - 1]?.focus();
-			return to < 0 ? -1 : (to - all.indexOf(document.activeElement) + all.length) % all.length`,
+			const at = all.indexOf(document.activeElement);
+			return to < 0 ? -1 : at < 0 ? to + 1 : (to - at + all.length) % all.length`,
 			&presses, name, try == 0 && os.Getenv("PETAL_SOAK") == "")
 		if presses == 0 {
 			return
