@@ -81,11 +81,11 @@ func (f *Form) open() error {
 		f.explainLink()
 	}
 	if slices.ContainsFunc(t.inputs, func(x field) bool { return x.confirms && f.values[x.name] != nil }) {
-		f.Confirm = f.subject()
+		f.Confirm = f.Subject()
 	}
 	if f.rows != nil {
 		if f.About = append(f.About, "This applies to "+phrase.And(f.rows)+"."); f.Confirm != "" || t.confirm != "" || t.guard != nil {
-			f.Confirm = f.subject()
+			f.Confirm = f.Subject()
 		}
 		return nil
 	}
@@ -125,8 +125,9 @@ func (f *Form) findSubjects() error {
 	return nil
 }
 
-// subject names the object of the form, or counts the objects. If there is none, it returns a word to confirm with.
-func (f *Form) subject() string {
+// Subject names the object of the form, or counts the objects. If there is none, it returns a word to confirm with.
+// The user must type it if an input with Confirms is ticked.
+func (f *Form) Subject() string {
 	if len(f.Task.subjects) == 0 {
 		return "yes"
 	}
@@ -145,17 +146,11 @@ func (f *Form) each(yield func(*Form, error) bool) {
 	for _, name := range f.rows {
 		one := &Form{Task: f.Task, ctx: f.ctx, client: f.client, query: maps.Clone(f.query), posted: f.posted, fetched: f.fetched}
 		one.query.Set(f.Task.subjects[len(f.Task.subjects)-1].name, name)
-		err := one.findSubjectsOf(f)
-		if !yield(one, err) {
+		one.values, one.was = maps.Clone(f.values), f.was
+		if !yield(one, one.findSubjects()) {
 			return
 		}
 	}
-}
-
-// findSubjectsOf finds the subjects of one row of a form, and takes the other values from that form.
-func (f *Form) findSubjectsOf(all *Form) error {
-	f.values, f.was = maps.Clone(all.values), all.was
-	return f.findSubjects()
 }
 
 // prefill takes the values from the URL, from the cluster, or from the table.
@@ -295,7 +290,7 @@ func (f *Form) lookup(placeholder string) string {
 		case name == "fate":
 			return f.fate()
 		case !known && f.rows != nil:
-			return f.subject()
+			return f.Subject()
 		}
 		return phrase.And(entries)
 	}

@@ -54,9 +54,6 @@ func (f *Form) Inputs() (all []Input) {
 	return all
 }
 
-// Subject returns what the user must type if an input with Confirms is ticked.
-func (f *Form) Subject() string { return f.subject() }
-
 func (f *Form) input(x field) Input {
 	entries := f.values[x.name]
 	in := Input{Name: x.name, Label: x.label, Help: f.expand(x.help), Control: Line, Required: x.required, Open: x.open, Confirms: x.confirms}

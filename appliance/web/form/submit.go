@@ -51,7 +51,7 @@ func (f *Form) Submit() (results []Result, err error) {
 			"To continue, type it exactly.")
 	}
 	for one, err := range f.each {
-		r := Result{Subject: one.subject()}
+		r := Result{Subject: one.Subject()}
 		if err == nil {
 			err = one.send(&r)
 		}
