@@ -72,10 +72,14 @@ func planBrickReplacement(n *Node, r BrickReplacement) (cmds []*metapb.Command, 
 	// A brick accesses its files by their paths. Its directory must therefore not be reused while the brick
 	// is open or opening, even if its drive hangs.
 	working := open.Brick != nil && open.Failed() == nil || open.Brick == nil && n.bricks.whyNotOpen(&old) == nil
+	// The node's status shows a new brick as working before the cluster has confirmed it.
+	awaitsConfirm := func(b openBrick) bool { return b.conf.Path == r.New && b.Failed() == nil && node.Absent(b.number) }
 	switch {
 	case r.New == r.Old && working:
 		return nil, false, &meta.Error{Kind: meta.ErrInUse, Thing: thing, Why: "the node is still using that directory",
 			Advice: "name a new drive with --drive, or another directory with --with"}
+	case !r.Check && slices.ContainsFunc(st.bricks, awaitsConfirm):
+		return nil, false, nil
 	case open.Brick != nil && n.bricks.outOfService(open) == nil:
 		if r.Check {
 			return nil, false, nil

@@ -231,3 +231,25 @@ func driveHangsAtStart(t *testing.T, hanging int) {
 	c.whole(0)
 	l.check("the drive responds")
 }
+
+// TestReplaceAwaitsNewBrick checks that a replacement waits for a new brick that is open but not confirmed yet.
+func TestReplaceAwaitsNewBrick(t *testing.T) { virtual(t, replaceAwaitsNewBrick) }
+
+func replaceAwaitsNewBrick(t *testing.T) {
+	c := newMemCluster(t, 3, 1)
+	s, d := c.nodes[2], newMemDisk()
+	var drive stall
+	d.disk.OnOp(drive.wait)
+	answer := drive.begin()
+	c.add(2, "/new", d)
+	eventually(t, s.Node, func(state *meta.State) bool { return len(state.Node(s.id).AllBricks()) == 2 })
+	c.kill(0) // without a majority, the brick opens and is not confirmed
+	c.kill(1)
+	answer()
+	for len(s.storage.Load().bricks) < 2 {
+		<-time.After(time.Millisecond)
+	}
+	if cmds, last, err := planBrickReplacement(s.Node, BrickReplacement{Old: "/brick", New: "/new"}); len(cmds) > 0 || last || err != nil {
+		t.Errorf("the step has the commands %v, is the last: %v, and fails with %v", cmds, last, err)
+	}
+}
