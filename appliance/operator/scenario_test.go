@@ -175,7 +175,7 @@ var soakScenarios = []scenario{
 func replaceWithSmallDrive(s *Script, w *simWorld, node string) {
 	m := w.machines[w.SupplyMachine(node)]
 	m.Drives = nil
-	w.newDrive(m, 71<<20)
+	w.newDrive(m, 68<<20)
 	s.Clear("node-down", "petal setup")
 }
 
