@@ -66,7 +66,7 @@ type share struct {
 
 // share returns what the courier has to send. A receiver of petal.toml leaves those events to a Destination that go to
 // the same address. It counts them as sent only when the Destination has delivered them, and takes over again when the
-// Destination is gone, so no change through the API can keep an alert from it.
+// Destination is gone. A change through the API can therefore delay an alert, but cannot discard it.
 func (c *courier) share(v View) share {
 	s := share{last: v.LastEvent}
 	if c.stored {
