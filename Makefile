@@ -127,6 +127,7 @@ soak: build ## run long upgrade and fault tests under verified load (SOAKTIME=1h
 	$(MAKE) sim SIMTIME=$(SOAKTIME)
 	PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run 'TestLarge|TestEachStep' ./cluster/explore ./cluster/sim
 	PETAL_SOAK=1 go test -count=1 -timeout 0 -run 'TestTree|TestMoveCrash' ./cluster ./cluster/brick
+	PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run TestHardDiskFigures ./cluster
 	PETAL_SOAK=1 go test -count=1 -run TestFormats ./appliance/image
 	PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run TestSeaweedFS ./appliance/backup # needs weed, the server of SeaweedFS
 	packaging/bare.sh
