@@ -99,14 +99,10 @@ var scenarios = []scenario{
 	}},
 	{"drain without room", 3, "mirror3", nil, func(s *Script, w *simWorld) {
 		// The command refuses such a drain, but nodes can be lost after one has begun.
-		s.Do(func() error {
-			_, err := wait(w, func(done func(*meta.State, error)) {
-				w.machines["n1"].Node().ProposeAsync(meta.Command(&metapb.Drain{Name: "n3"}), done)
-			})
-			return err
-		})
+		s.Do(func() error { return w.submitDrain("n3") })
 		s.Await("drain-blocked")
 	}},
+	{"class without room", 3, "mirror3", nil, misplacedData},
 	{"no room for the state", 3, "mirror", nil, func(s *Script, w *simWorld) {
 		for group := range 12 { // each adds 40 KB to the cluster state
 			names := ""
@@ -150,6 +146,8 @@ var scenarios = []scenario{
 
 // soakScenarios run only if PETAL_SOAK is set.
 var soakScenarios = []scenario{
+	{"class of shards without room", 4, "parity:2+1", nil, drainOfTier},
+	{"class with a lost node", 4, "mirror", nil, lostNodeOfClass},
 	{"degraded snapshots", 3, "mirror3", nil, func(s *Script, w *simWorld) {
 		leaveSnapshotsBehind(s, w)
 		s.Inject(NodeLost, "n3")

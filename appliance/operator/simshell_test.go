@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/placement"
 )
 
 // Run implements Site. It interprets the commands that touch a machine, with the functions of package cluster that
@@ -23,6 +25,8 @@ func (w *simWorld) Run(node string, words ...string) Result {
 	}
 	var err error
 	switch line := Line(words); {
+	case line.Has("--class") && (line.Is("petal brick replace") || !isClass(line.Flag("--class"))):
+		return Result{Status: Misuse, Err: "--class is not valid here"}
 	case line.Is("systemctl start petal"):
 		err = w.start(m)
 	case line.Is("systemctl stop petal"):
@@ -55,7 +59,7 @@ func (w *simWorld) Run(node string, words ...string) Result {
 		r := w.petal(m, words)
 		if m.running() && !slices.ContainsFunc(m.Node().State().Node(m.Node().Self()).AllBricks(), func(b meta.Brick) bool { return b.Path == words[4] }) {
 			m.paths = slices.DeleteFunc(slices.Clone(m.paths), func(p string) bool { return p == words[4] })
-			m.Node().AddBricksIn(brickOptions(m.paths), m.BrickEnv)
+			m.Node().AddBricksIn(w.brickOptions(m.paths), m.BrickEnv)
 		}
 		return r
 	case line.Is("petal") && !line.Is("petal serve") && !line.Is("petal witness") && !line.Is("petal brick add"):
@@ -67,6 +71,27 @@ func (w *simWorld) Run(node string, words ...string) Result {
 		return Result{Status: 1, Err: fmt.Sprintf("%v (%s)", err, meta.HintOf(err))}
 	}
 	return Result{}
+}
+
+func isClass(name string) bool {
+	_, err := placement.ParseClass(name)
+	return err == nil
+}
+
+// setClass configures new bricks with the class that a command names. The real commands propose a class if there is none.
+// This does not, so that a fix which needs a class must name it.
+func (w *simWorld) setClass(line Line, paths ...string) {
+	for _, path := range paths {
+		w.classes[path] = line.Flag("--class")
+	}
+}
+
+// submitDrain starts the drain of a node without the checks of the command.
+func (w *simWorld) submitDrain(node string) error {
+	_, err := wait(w, func(done func(*meta.State, error)) {
+		w.machines["n1"].Node().ProposeAsync(meta.Command(&metapb.Drain{Name: node}), done)
+	})
+	return err
 }
 
 // wait advances the simulation until an operation has completed.
@@ -87,8 +112,17 @@ func (w *simWorld) createDisk(m *simMachine, line Line) error {
 	if node := m.Node().State().NodeByName(line.Flag("--home")); node != nil {
 		home = uint32(node.ID)
 	}
+	var classes *metapb.Classes
+	if class := line.Flag("--class"); class != "" {
+		copies, errCopies := placement.ParseClass(class)
+		shards, errShards := placement.ParseClass(cmp.Or(line.Flag("--sealed-class"), class))
+		if err := cmp.Or(errCopies, errShards); err != nil {
+			return err
+		}
+		classes = meta.EncodeClasses(placement.Classes{Copies: copies, Shards: shards})
+	}
 	cmd := meta.Command(&metapb.CreateDisk{Id: id[:], Name: name, Size: size, BlockSize: BlockSize, Scheme: line.Flag("--scheme"),
-		Links: 16, Home: home, AutoLun: true, Target: "iqn.2026-11.petal:" + name})
+		Links: 16, Home: home, Classes: classes, AutoLun: true, Target: "iqn.2026-11.petal:" + name})
 	_, err = wait(w, func(done func(*meta.State, error)) { m.Node().ProposeAsync(cmd, done) })
 	return err
 }
@@ -99,7 +133,8 @@ func (w *simWorld) setup(m *simMachine, line Line) error {
 		return errors.New("the node that has created the token does not answer")
 	}
 	opt := w.options(m)
-	opt.Bricks, opt.AcceptLoss = brickOptions(m.mounted()), line.Has("--accept-loss")
+	w.setClass(line, m.mounted()...)
+	opt.Bricks, opt.AcceptLoss = w.brickOptions(m.mounted()), line.Has("--accept-loss")
 	env := m.Env(opt)
 	request := cluster.JoinRequest{Name: m.name, Addresses: []string{m.address}, Release: meta.Release, Times: 1000}
 	if name := line.Flag("--replace"); name != "" {
@@ -148,7 +183,7 @@ func (w *simWorld) changeBricks(m *simMachine, line Line) error {
 	node, path, before := m.Node(), line.Flag("--drive"), m.paths
 	reload := func(paths []string) {
 		m.paths = paths
-		node.AddBricksIn(brickOptions(paths), m.BrickEnv)
+		node.AddBricksIn(w.brickOptions(paths), m.BrickEnv)
 	}
 	poll := func(step func() (bool, error)) error {
 		for end := w.Now() + commandLimit; w.Now() < end && m.running(); w.Sleep(200 * time.Millisecond) {
@@ -158,6 +193,7 @@ func (w *simWorld) changeBricks(m *simMachine, line Line) error {
 		}
 		return errors.New("interrupted")
 	}
+	w.setClass(line, path)
 	reload(append(slices.Clip(before), path))
 	err := poll(func() (bool, error) {
 		bricks := node.Status().Bricks

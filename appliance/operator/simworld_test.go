@@ -46,6 +46,7 @@ type simWorld struct {
 	plan     Plan
 	names    []string
 	machines map[string]*simMachine // by the name of the node; a destroyed machine has no sim.Machine
+	classes  map[string]string      // that petal.toml names for the bricks, by their path
 	serial   int                    // makes addresses and paths unique
 
 	// Building the routes of the API takes long, so all nodes share them. service is a copy of the admin.Service of the
@@ -83,7 +84,7 @@ func (w *simWorld) FillLimit() int { return 96 << 20 }
 func newSimWorld(p Plan, log func(string, ...any), verbose bool) *simWorld {
 	time.Sleep(time.Until(time.Date(2026, 11, 21, 0, 0, 0, 0, time.UTC)))
 	w := &simWorld{lab: sim.NewLab(p.Seed, time.Now()), began: time.Now(), rng: rand.New(rand.NewPCG(p.Seed, 2)), log: log, verbose: verbose,
-		plan: p, machines: map[string]*simMachine{}, service: new(admin.Service)}
+		plan: p, machines: map[string]*simMachine{}, classes: map[string]string{}, service: new(admin.Service)}
 	w.routes = server.Handler(w.service, "sim", http.NotFoundHandler())
 	return w
 }
@@ -197,9 +198,9 @@ func (l logWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func brickOptions(paths []string) (list []cluster.BrickOptions) {
+func (w *simWorld) brickOptions(paths []string) (list []cluster.BrickOptions) {
 	for _, path := range paths {
-		list = append(list, cluster.BrickOptions{Path: path, Journal: journalBytes, Segment: journalBytes / 8})
+		list = append(list, cluster.BrickOptions{Path: path, Class: w.classes[path], Journal: journalBytes, Segment: journalBytes / 8})
 	}
 	return list
 }
@@ -215,7 +216,7 @@ func simTimes() times.Times {
 func (w *simWorld) options(m *simMachine) cluster.Options {
 	return cluster.Options{Name: m.name, ClusterName: "sim", CacheBytes: 256 << 10, MemoryBytes: 32 << 20, Advertise: m.address, Peers: m.peers,
 		Portals: export.Announce([]config.Portal{{Listen: "192.0.2." + m.name[1:] + ":3260", Group: config.DefaultPortalGroup}}),
-		Bricks:  brickOptions(m.paths), Times: simTimes(), Log: w.logger(m)}
+		Bricks:  w.brickOptions(m.paths), Times: simTimes(), Log: w.logger(m)}
 }
 
 // start does what appliance.Run does, without listeners.
