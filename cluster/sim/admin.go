@@ -94,7 +94,7 @@ func (s *Sim) churn(rng *rand.Rand) {
 	}
 	s.command(m, meta.Command(&metapb.CreateDisk{
 		Id: id[:], Name: otherName, Size: diskChunks * placement.ChunkSize, BlockSize: placement.BlockSize, Scheme: s.scheme.String(), Links: s.links(),
-		Home: s.home,
+		Home: s.home, Classes: s.classes.forNewDisk(id),
 	}))
 }
 

@@ -182,6 +182,7 @@ func (s *Sim) audit() {
 			}
 		}
 	}
+	s.classes.audit(st, bricks)
 	s.compareEpochs(bricks, st.Family(disk.Family))
 	s.compareCovered(bricks, disk)
 	if s.scheme.Seals() || s.upkeep.endsWithScrub() {

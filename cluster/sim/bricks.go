@@ -11,12 +11,14 @@ import (
 	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/placement"
 )
 
 // store is a machine's brick: a drive, and the file system of its map.
 type store struct {
 	*disk
 	path     string
+	class    placement.Class // in the node's configuration
 	maps     *pebblefs.MemFS
 	mapFault *mapFault // fault injected into the map of the current process
 	blank    bool      // it is an empty replacement, so the next process starts with AcceptLoss
@@ -29,6 +31,7 @@ type store struct {
 
 func newStore(m *machine, path string, rng *rand.Rand) *store {
 	b := &store{disk: newDisk(path, m.s.cfg.BrickBytes, rng), path: path, maps: pebblefs.NewCrashableMem(), mapFault: &mapFault{}}
+	b.class = m.s.classes.anyClass()
 	b.onCrash = func() { m.powerOff("in the middle of a write") }
 	return b
 }
@@ -53,10 +56,11 @@ func (m *machine) anyBrick() *store {
 	return m.bricks()[m.s.faults.bricks.IntN(1+len(m.more))]
 }
 
-// addBrick adds a brick to a stopped machine.
-func (m *machine) addBrick() {
+// addBrick adds a brick to a machine, which uses it from its next start.
+func (m *machine) addBrick() *store {
 	m.added++
 	m.more = append(m.more, newStore(m, fmt.Sprint("brick", m.added), m.s.e.rng(fmt.Sprint("brick disk ", m.id, ".", m.added))))
+	return m.more[len(m.more)-1]
 }
 
 // env returns the brick as a process sees it.

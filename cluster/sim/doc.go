@@ -12,6 +12,7 @@
 // At the end of a run, the simulator checks that:
 //   - every command has completed, and the history of each block is linearizable;
 //   - each link is where the planner wants it, its copies are equal, and no other brick has its data;
+//   - no copy or shard is on a brick of the wrong class;
 //   - bricks without injected corruption hold what was written (brick.Check);
 //   - every shard that a seal names is correct and in its place, no other shard exists, and all eligible data
 //     is sealed.
@@ -36,6 +37,7 @@
 //	nodes join and are removed                membership.go  Members
 //	drains, rebalancing, long outages         moves.go       Drain, Balance, Lost, Members
 //	faults of one brick among several         bricks.go      Bricks, LoseBrick
+//	bricks and the disk change their class    classes.go     Config.Classes
 //	faults during sealing; scrubs             parity.go      Scrubs
 //	hosts reserve, preempt and release        fencing.go     Hosts
 //	heartbeats are aborted and resent         heartbeat.go   Hosts

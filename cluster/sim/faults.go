@@ -150,9 +150,9 @@ func (n *nemesis) protect() {
 }
 
 // moves reports whether links change their members in this run. They also do if a node gains or loses a brick, because
-// that changes its share of the data.
+// that changes its share of the data, and if a brick changes its class.
 func (n *nemesis) moves() bool {
-	return slices.ContainsFunc(n.kinds, func(k Faults) bool { return k&(moving|Bricks) != 0 })
+	return n.s.classes.on() || slices.ContainsFunc(n.kinds, func(k Faults) bool { return k&(moving|Bricks) != 0 })
 }
 
 // run injects faults up to the time until.

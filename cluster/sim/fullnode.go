@@ -53,7 +53,7 @@ func (s *Sim) options(m *machine) cluster.Options {
 		ColdAfter: s.cfg.ColdAfter,
 	}
 	for _, b := range m.bricks() {
-		o.Bricks = append(o.Bricks, cluster.BrickOptions{Path: b.path, AcceptLoss: b.blank,
+		o.Bricks = append(o.Bricks, cluster.BrickOptions{Path: b.path, AcceptLoss: b.blank, Class: string(b.class),
 			Journal: s.cfg.JournalBytes, Segment: s.cfg.JournalBytes / 8, Capacity: s.cfg.BrickBytes / 2})
 	}
 	return o

@@ -99,6 +99,8 @@ var mutations = []mutation{
 	{"lost-while-a-place-is-away", "Parity", "cluster/shard/gather.go", "x.Sure = x.asked == x.answered", "x.Sure = true"},
 	{"scrub-ignores-writes", "Scrub", "cluster/keeper/scrub.go", ":= x.watched(f, look)\n	if err == nil &&", ":= look()\n	if false &&"},
 	{"scrub-leaves-parity-out", "Scrub", "cluster/keeper/scrubshards.go", "			if c.Bad != 0 {", "			if c.Bad != 0 && i < x.K {"},
+	{"created-in-any-class", "Classes", "cluster/meta/bricks.go", "	bricks := v.BricksIn(class)\n", "	bricks := v.AllBricks()\n"},
+	{"planned-in-any-class", "Classes", "placement/class.go", "return r.Class != class", "return r.Class != class && false"},
 }
 
 // jobFaults interrupt copies, merges and schedules.
@@ -153,6 +155,9 @@ func TestMutations(t *testing.T) {
 			cmd := exec.Command(bin, "-test.run="+test, "-test.timeout=0", "-simtime="+mutationTime.String())
 			if m.rule == "Parity" || m.rule == "Scrub" {
 				cmd.Args = append(cmd.Args, "-parity")
+			}
+			if m.rule == "Classes" {
+				cmd.Args = append(cmd.Args, "-classes")
 			}
 			if m.rule == "Hosts" { // without Revoke, whose guarantee the clients check
 				cmd.Args = append(cmd.Args, "-faults="+hostFaults.String())

@@ -48,7 +48,7 @@ func (s *Sim) startMappers() {
 	m, id := s.machines[0], [16]byte{6}
 	s.propose(m, meta.Command(&metapb.CreateDisk{
 		Id: id[:], Name: secondName, Size: diskChunks * placement.ChunkSize, BlockSize: uint32(s.work.unit), Scheme: s.scheme.String(), Links: s.links(),
-		Home: s.home,
+		Home: s.home, Classes: s.classes.forNewDisk(id),
 	}))
 	for _, name := range []string{diskName, secondName} {
 		s.propose(m, meta.Command(&metapb.UpdateDisk{Name: name, ByMap: new(true)}))

@@ -47,6 +47,9 @@ func (s *Sim) run(phases ...func()) (r *Report) {
 	if s.home != 0 {
 		s.tracef("the home of the disks is %d", s.home)
 	}
+	if s.classes.on() {
+		s.tracef("the classes of the disks are %v", s.classes.first)
+	}
 	for _, phase := range phases {
 		if phase(); s.failed() {
 			break
@@ -86,6 +89,7 @@ func newSim(cfg Config) *Sim {
 	s.upkeep = newUpkeep(s)
 	s.upkeep.choose(cfg)
 	s.home = chooseHome(s)
+	s.classes = newClasses(s, cfg)
 	if s.cfg.Faults&Lost != 0 && cfg.Faulty == 0 {
 		s.cfg.Faulty = s.scaled(replaceAfter + 2*lostMore)
 	}
@@ -108,6 +112,7 @@ func newSim(cfg Config) *Sim {
 	for _, m := range s.machines {
 		s.faults.atBegin(m)
 	}
+	s.classes.equip()
 	s.guests = &membership{s: s}
 	return s
 }
@@ -265,14 +270,14 @@ func (s *Sim) form() {
 		}
 		s.e.after(between(m.rng, 0, 300*time.Millisecond), nil, nil, m.start)
 	}
-	if !s.until(formWithin, s.allStarted) {
+	if !s.until(formWithin, func() bool { return s.allStarted() && s.classes.known() }) {
 		s.failf("the cluster does not form within %v", formWithin)
 		return
 	}
 	id := [16]byte{1}
 	s.propose(first, meta.Command(&metapb.CreateDisk{
 		Id: id[:], Name: diskName, Size: diskChunks * placement.ChunkSize, BlockSize: uint32(s.work.unit), Scheme: s.scheme.String(), Links: s.links(),
-		Home: s.home,
+		Home: s.home, Classes: s.classes.forNewDisk(id),
 	}))
 	if !s.until(formWithin, s.allServe) {
 		s.failf("the links do not open within %v:\n%s", formWithin, s.status())
@@ -328,6 +333,9 @@ func (s *Sim) runWorkload() {
 	if s.cfg.Faults&Scrubs != 0 {
 		s.upkeep.scrubAlways()
 	}
+	if s.classes.on() {
+		s.classes.changeAlways()
+	}
 	if s.cfg.Faults&Hosts != 0 {
 		s.startHosts(end)
 	}
@@ -361,7 +369,7 @@ func (s *Sim) idle() bool {
 // heal waits until all links have their planned members, in sync and complete.
 func (s *Sim) heal() {
 	s.guests.letDataMove()
-	if !s.until(healWithin, s.whole) && !s.failed() {
+	if !s.until(healWithin, func() bool { return s.classes.supply() && s.whole() }) && !s.failed() {
 		s.failf("the copies are not whole long after the faults:\n%s", s.status())
 	}
 	s.e.run(s.e.now + 3*time.Second) // let members learn of the last commits, and destage

@@ -27,6 +27,7 @@ type Config struct {
 	Scale  float64 // factor for all intervals
 
 	Rescale bool // change the time scale during the faults, whatever the seed
+	Classes bool // the bricks are in two classes, whatever the seed
 
 	ColdAfter time.Duration // interval between freezes, which make parity data due for sealing
 
@@ -58,6 +59,7 @@ type Counts struct {
 	Takeovers, Repeated, Releases, Barred, Heartbeats, Aborts, Recovered int
 	Sealed, Resealed, Rebuilt, Collected, Scrubbed                       int // chunks
 	Repaired, DegradedReads, Rescaled                                    int
+	BrickClasses, DiskClasses, Supplied                                  int // changes of class, and drives added to a class
 	Sent, Delivered, Lost                                                uint64
 }
 
@@ -82,6 +84,7 @@ type Sim struct {
 	faults   *nemesis
 	guests   *membership
 	upkeep   *upkeep
+	classes  *classes
 	report   Report
 
 	hostsBusy int // hosts' commands in flight
@@ -225,6 +228,9 @@ func (c *Counts) add(o *Counts) {
 	c.Scrubbed += o.Scrubbed
 	c.Repaired += o.Repaired
 	c.DegradedReads += o.DegradedReads
+	c.BrickClasses += o.BrickClasses
+	c.DiskClasses += o.DiskClasses
+	c.Supplied += o.Supplied
 	c.Sent += o.Sent
 	c.Delivered += o.Delivered
 	c.Lost += o.Lost

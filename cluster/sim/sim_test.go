@@ -22,6 +22,7 @@ var (
 	timeFlag   = flag.Duration("simtime", 0, "real time to spend on fresh seeds; 0: three runs of known ones")
 	schemeFlag = flag.String("scheme", "", "scheme of the disk with -seed; default: by the seed")
 	parityFlag = flag.Bool("parity", false, "every disk has parity")
+	classFlag  = flag.Bool("classes", false, "every cluster has two classes")
 	faultFlag  = flag.String("faults", "", "names of the faults, with commas; default: by the seed")
 	workerFlag = flag.Int("simworkers", 2, "how many fresh seeds to run at a time")
 	firstFlag  = flag.Uint64("first", 0, "first of the fresh seeds; 0: by the calendar")
@@ -32,7 +33,7 @@ func TestSeed(t *testing.T) {
 	if *seedFlag == 0 {
 		return // no seed was given
 	}
-	cfg := Config{Seed: *seedFlag, Faults: chosen(t), Parity: *parityFlag}
+	cfg := Config{Seed: *seedFlag, Faults: chosen(t), Parity: *parityFlag, Classes: *classFlag}
 	if *schemeFlag != "" {
 		scheme, err := placement.ParseScheme(*schemeFlag)
 		if err != nil {
@@ -98,7 +99,7 @@ func TestFreshSeeds(t *testing.T) {
 				seed := first + uint64(runs)
 				runs++
 				mu.Unlock()
-				r := Run(Config{Seed: seed, Faults: kinds, Parity: *parityFlag})
+				r := Run(Config{Seed: seed, Faults: kinds, Parity: *parityFlag, Classes: *classFlag})
 				mu.Lock()
 				if len(r.Failures) > 0 {
 					logRun(t, r)

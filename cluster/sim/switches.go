@@ -35,18 +35,21 @@ func (s *Sim) switchDisk(m *machine, rng *rand.Rand) {
 	s.tracef("copy: through %d, %v, %d links", m.id, scheme, links)
 	s.command(m, meta.Command(&metapb.CreateDisk{
 		Id: id[:], Name: copyName, FromDisk: diskName, Copy: true, Replaces: true, Scheme: scheme.String(), Links: links, Home: home,
-		WithSnapshots: id[1]%2 == 0 && m.proc.state().Supports(meta.Conversions),
+		WithSnapshots: id[1]%2 == 0 && m.proc.state().Supports(meta.Conversions), Classes: s.classes.forCopy(id, scheme),
 	}))
 }
 
-// observe is called with every state that a node applies. It tracks the progress of disk copies and of the
-// schedule, and ignores states that are not newer than all it has seen.
+// observe is called with every state that a node applies. It checks the classes, tracks the progress of disk copies and
+// of the schedule, and ignores states that are not newer than all it has seen.
 func (s *Sim) observe(now *meta.State) {
 	before := s.observed
-	if now.Disk(diskName) == nil || before != nil && now.Index() <= before.Index() {
+	if before != nil && now.Index() <= before.Index() {
 		return
 	}
-	if s.observed = now; before != nil {
+	if s.observed = now; before == nil || now.Disk(diskName) == nil {
+		return
+	}
+	if s.classes.observe(before, now); before.Disk(diskName) != nil {
 		s.observeCopy(before, now)
 		s.observeSchedule(before, now)
 	}
