@@ -19,6 +19,7 @@ import (
 //	modelcluster_test.go   the two clusters, and the commands that are sent to them
 //	modelhost_test.go      operations of hosts
 //	modeldisks_test.go     operations on disks and snapshots
+//	modelclasses_test.go   operations on classes
 //	modellocks_test.go     operations on locks
 //	modeltransfer_test.go  operations that move contents out of a cluster and into one
 //	modeltrash_test.go     operations on the trash
@@ -60,6 +61,11 @@ var modelOps = []modelOp{
 	{"disk flatten", 3, opFlatten},
 	{"disk set --scheme", 2, opSetScheme},
 	{"disk seal", 2, opSeal},
+
+	{"disk create --class", 1, opCreateInClass},
+	{"disk create --sealed-class", 1, opCreateTiered},
+	{"disk set --class", 1, opSetClass},
+	{"class rename", 1, opRenameClass},
 
 	{"snapshot create", 10, opSnapshot},
 	{"snapshot create of two disks", 2, opSnapshotTwo},
@@ -181,6 +187,8 @@ type modelRun struct {
 	disks []*shadowDisk
 	pairs []*shadowPair
 	vault *vault // nil until the first backup
+
+	secondClass string // the present name of the class of the second bricks
 	modelFaults
 	interruptions atomic.Int64 // counts when sessions lose their connections or get them back
 
@@ -214,7 +222,7 @@ func TestModel(t *testing.T) {
 
 func runModel(t *testing.T, seed uint64, soak bool) {
 	m := &modelRun{t: t, rng: rand.New(rand.NewPCG(seed, seed)), soak: soak, dir: t.TempDir(), performed: map[string]int{}, began: time.Now()}
-	m.room, m.artifacts = math.MaxInt, t.ArtifactDir()
+	m.room, m.artifacts, m.secondClass = math.MaxInt, t.ArtifactDir(), "hdd"
 	defer func() {
 		m.killAll()
 		if t.Failed() {

@@ -50,6 +50,7 @@ func (m *modelRun) check() {
 	for _, site := range m.sites() {
 		m.checkLists(site)
 	}
+	m.checkClasses()
 	for _, d := range m.disks {
 		if m.usable(d) && !d.replica {
 			m.verify(d)
@@ -190,7 +191,9 @@ func (m *modelRun) awaitUsed(most uint64) {
 			}
 			used := uint64(0)
 			for _, n := range site.nodes {
-				used += n.status(m.t).Bricks[0].Used
+				for _, b := range n.status(m.t).Bricks {
+					used += b.Used
+				}
 			}
 			if used > most {
 				err = errors.Join(err, fmt.Errorf("the bricks hold %d bytes", used))

@@ -59,6 +59,9 @@ func (m *modelRun) addNode(site *modelSite) {
 	n := &modelNode{node: &node{dir: t.TempDir(), log: &syncBuffer{}}, name: m.newName(site.name)}
 	n.portals[0], n.admin = fmt.Sprint("127.0.0.1:", freePort(t)), fmt.Sprint("127.0.0.1:", freePort(t))
 	config := fmt.Sprintf(modelConfig, n.name, n.dir, n.portals[0], filepath.Join(n.dir, "admin.sock"), n.admin, freePort(t), n.brick())
+	if site == m.home {
+		config += fmt.Sprintf(modelSecondBrick, n.secondBrick(), m.secondClass)
+	}
 	m.must(os.WriteFile(n.file(), []byte(config), 0o600))
 	if len(site.nodes) == 0 {
 		must(t, runLimit, binary, "cluster", "init", "--config", n.file())
@@ -68,7 +71,9 @@ func (m *modelRun) addNode(site *modelSite) {
 	}
 	t.Cleanup(func() { m.keepLog(n) })
 	n.start(t)
-	site.nodes = append(site.nodes, n)
+	if site.nodes = append(site.nodes, n); site == m.home {
+		m.awaitSecondBrick(n)
+	}
 	m.awaitNodes(site)
 }
 

@@ -14,7 +14,7 @@ import (
 // modelGuard are the flags with which only the test's initiator may use a new disk.
 var modelGuard = []string{"--to", initiator.DefaultName}
 
-func (m *modelRun) createDisk(site *modelSite, scheme string) *shadowDisk {
+func (m *modelRun) createDisk(site *modelSite, scheme string, flags ...string) *shadowDisk {
 	block := m.pickBlockSize()
 	d := m.addDisk(site, m.newName("d"), scheme, block, make([]byte, m.between(modelMinSize, modelMaxSize, block)))
 	args := []string{"disk", "create", d.name, "--size", fmt.Sprint(len(d.data), "B"), "--block-size", fmt.Sprint(block), "--scheme", scheme,
@@ -22,7 +22,7 @@ func (m *modelRun) createDisk(site *modelSite, scheme string) *shadowDisk {
 	if d.guarded = m.oneIn(2); d.guarded {
 		args = append(args, modelGuard...)
 	}
-	m.do(site, args...)
+	m.do(site, append(args, flags...)...)
 	return d
 }
 
@@ -160,7 +160,7 @@ func (m *modelRun) copyDisk(flags ...string) (from, to *shadowDisk) {
 		return nil, nil
 	}
 	to = m.addDisk(from.site, m.newName("d"), m.pickScheme(from.site, ""), from.block, contents.data)
-	to.guarded, to.lost = from.guarded, slices.Clone(contents.lost)
+	to.guarded, to.lost, to.classes = from.guarded, slices.Clone(contents.lost), from.classes.with(to.scheme)
 	m.do(from.site, append([]string{"disk", "copy", name, to.name, "--scheme", to.scheme}, flags...)...)
 	return from, to
 }
@@ -198,7 +198,7 @@ func (m *modelRun) renew(d *shadowDisk, scheme string, args ...string) bool {
 		return false
 	}
 	m.do(d.site, append(args, "--no-wait")...)
-	d.copied, d.becomes, d.clone = true, scheme, false
+	d.copied, d.becomes, d.clone, d.classes = true, scheme, false, d.classes.with(scheme)
 	if scheme == "stripe" {
 		d.setScheme(scheme)
 	}
@@ -314,6 +314,7 @@ func opDeleteSnapshot(m *modelRun) bool {
 func (m *modelRun) clone(x *shadowSnapshot, command string, flags ...string) *shadowDisk {
 	d := m.addDisk(x.disk.site, m.newName("d"), x.scheme, x.disk.block, x.data)
 	d.lost, d.clone, d.guarded = slices.Clone(x.lost), true, x.disk.guarded || len(flags) > 0
+	d.classes = x.disk.classes
 	m.do(d.site, append([]string{"snapshot", command, x.String(), d.name}, flags...)...)
 	return d
 }

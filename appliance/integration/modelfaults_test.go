@@ -137,7 +137,7 @@ func removeDrainedNode(m *modelRun) {
 		return err
 	})
 	n.kill()
-	m.must(os.RemoveAll(n.brick()))
+	m.must(errors.Join(os.RemoveAll(n.brick()), os.RemoveAll(n.secondBrick())))
 	m.drained, m.dead, m.moving = nil, nil, false
 }
 
@@ -194,7 +194,7 @@ func rotBlocks(m *modelRun) {
 
 // flipBits flips a bit in each place of a stopped node's data files that holds one of the blocks, and returns those found.
 func (m *modelRun) flipBits(n *modelNode, blocks [][]byte) map[string]bool {
-	files, err := filepath.Glob(filepath.Join(n.brick(), "data", "*"))
+	files, err := filepath.Glob(filepath.Join(n.brick()+"*", "data", "*"))
 	m.must(err)
 	found, piece := map[string]bool{}, make([]byte, 1<<20)
 	for _, path := range files {

@@ -55,7 +55,8 @@ type shadowDisk struct {
 	shadow
 	site      *modelSite
 	name      string
-	block     int // logical block length
+	block     int           // logical block length
+	classes   shadowClasses // after the conversion, if one is running
 	snapshots []*shadowSnapshot
 	sessions  map[*node]*initiator.Disk
 
