@@ -18,7 +18,7 @@ func (m *modelRun) createDisk(site *modelSite, scheme string, flags ...string) *
 	block := m.pickBlockSize()
 	d := m.addDisk(site, m.newName("d"), scheme, block, make([]byte, m.between(modelMinSize, modelMaxSize, block)))
 	args := []string{"disk", "create", d.name, "--size", fmt.Sprint(len(d.data), "B"), "--block-size", fmt.Sprint(block), "--scheme", scheme,
-		"--home", m.pickHome(scheme)}
+		"--home", m.pickHome(d, scheme)}
 	if d.guarded = m.oneIn(2); d.guarded {
 		args = append(args, modelGuard...)
 	}
@@ -27,8 +27,9 @@ func (m *modelRun) createDisk(site *modelSite, scheme string, flags ...string) *
 }
 
 // pickHome returns the value of --home for a new disk or a conversion. About half of the mirrors get a home.
-func (m *modelRun) pickHome(scheme string) string {
+func (m *modelRun) pickHome(d *shadowDisk, scheme string) string {
 	if strings.HasPrefix(scheme, "mirror") && len(m.disks)%2 == 0 {
+		d.homed = true
 		return api.AutoHome
 	}
 	return api.NoHome
@@ -160,7 +161,8 @@ func (m *modelRun) copyDisk(flags ...string) (from, to *shadowDisk) {
 		return nil, nil
 	}
 	to = m.addDisk(from.site, m.newName("d"), m.pickScheme(from.site, ""), from.block, contents.data)
-	to.guarded, to.lost, to.classes = from.guarded, slices.Clone(contents.lost), from.classes.with(to.scheme)
+	to.guarded, to.lost = from.guarded, slices.Clone(contents.lost)
+	to.classes, to.homed = from.classes.with(to.scheme), from.homed
 	m.do(from.site, append([]string{"disk", "copy", name, to.name, "--scheme", to.scheme}, flags...)...)
 	return from, to
 }
@@ -216,7 +218,7 @@ func opSetScheme(m *modelRun) bool {
 		return false
 	}
 	scheme := m.pickScheme(d.site, d.scheme)
-	return m.renew(d, scheme, "disk", "set", d.name, "--scheme", scheme, "--home", m.pickHome(scheme))
+	return m.renew(d, scheme, "disk", "set", d.name, "--scheme", scheme, "--home", m.pickHome(d, scheme))
 }
 
 func (d *shadowDisk) hasParity() bool {
@@ -314,7 +316,7 @@ func opDeleteSnapshot(m *modelRun) bool {
 func (m *modelRun) clone(x *shadowSnapshot, command string, flags ...string) *shadowDisk {
 	d := m.addDisk(x.disk.site, m.newName("d"), x.scheme, x.disk.block, x.data)
 	d.lost, d.clone, d.guarded = slices.Clone(x.lost), true, x.disk.guarded || len(flags) > 0
-	d.classes = x.disk.classes
+	d.classes, d.homed = x.disk.classes, x.disk.homed
 	m.do(d.site, append([]string{"snapshot", command, x.String(), d.name}, flags...)...)
 	return d
 }

@@ -264,7 +264,7 @@ type modelCopy struct {
 	from, to             *shadowDisk
 	fromOffset, toOffset int
 	length               int
-	source, destination  offloader // the sessions, both at one node
+	source, destination  offloader // the sessions, both opened at one node
 }
 
 // pickCopy returns a copy of least to most bytes between suitable disks, or within one. It is nil if there is none.
@@ -299,10 +299,20 @@ func (m *modelRun) pickCopy(least, most int, suitable func(from, to *shadowDisk)
 
 func anyDisks(_, _ *shadowDisk) bool { return true }
 
+// offload performs a copy. The sessions of two disks with different homes may be at different nodes, and the copy is
+// then refused. Like a host, offload writes the data itself in that case.
 func (m *modelRun) offload(c *modelCopy, command func(*modelCopy) error) {
 	m.t.Helper()
 	data := bytes.Clone(c.from.data[c.fromOffset : c.fromOffset+c.length])
-	m.change(c.to, c.toOffset, data, func(context.Context) error { return command(c) })
+	m.change(c.to, c.toOffset, data, func(ctx context.Context) error {
+		err := command(c)
+		code := senseOf(err).Code
+		if c.from != c.to && (c.from.homed || c.to.homed) && (code == scsi.CodeTokenUnusable || code == scsi.CodeCopyTargetNotReachable) {
+			m.logf("    is refused, and the host writes the data")
+			return c.destination.Write(ctx, c.to.lba(c.toOffset), data)
+		}
+		return err
+	})
 }
 
 func (c *modelCopy) extended() error {

@@ -64,6 +64,7 @@ type shadowDisk struct {
 	readOnly bool
 	clone    bool
 	replica  bool
+	homed    bool // it has or had a home, so its sessions may have been redirected to another node
 	byMap    bool // it is set to copy by map
 	lent     bool // it may have snapshots that copies by map refer to
 
