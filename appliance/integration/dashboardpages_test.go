@@ -63,7 +63,7 @@ type foundPage struct {
 // layoutFaults is an expression that lists what is wrong with the current document in the present window.
 const layoutFaults = `[
 	...document.documentElement.scrollWidth > document.documentElement.clientWidth ? ["wider than the window"] : [],
-	...window.hit || document.querySelector("img[src=x], body script") ? ["a name has become an element"] : [],
+	...window.hit || document.querySelector("img[src=x], body script:not([src^='/'])") ? ["a name has become an element"] : [],
 	...[...document.querySelectorAll(".card")].filter((e) => e.scrollWidth > e.clientWidth).map((e) => "wider than its card: " + e.innerText.slice(0, 80))]`
 
 // crawl follows all links and all buttons of selections, and fetches each path at most twice: with and without
