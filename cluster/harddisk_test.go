@@ -143,7 +143,7 @@ func parityFigures(f *figures) {
 		})
 		return figureBytes * 3 / 2
 	})
-	f.measure("sequential read of sealed data", floors{7, 7}, f.hdds, func() int { stream(false).once(f.t, v); return figureBytes })
+	f.measure("sequential read of sealed data", floors{20, 20}, f.hdds, func() int { stream(false).once(f.t, v); return figureBytes })
 	f.measure("scrub of shards", floors{20, 20}, f.hdds, f.scrub)
 	f.measure("rebuild of shards", floors{18, 35}, f.hdds[mixedNodes-1:], func() int {
 		return f.rebuild(disk.Family.DataShards(), disk.Family.ParityShards())

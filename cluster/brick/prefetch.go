@@ -10,16 +10,21 @@ import (
 // busyReads is a number of concurrent reads that keeps most drives busy. It limits the reads that no host waits for.
 const busyReads = 32
 
-// Prefetch describes consecutive chunks to be read into the cache.
+// Prefetch describes consecutive or evenly spaced chunks to be read into the cache.
 type Prefetch struct {
 	Family  placement.Family
 	Lineage []placement.Epoch // as in ReadOp
 	First   placement.Chunk
 	Count   int // 1 .. RunChunks
+	Skip    int // number of chunks that are left out after each one
 
 	// Awaited is set if a Read of each chunk follows immediately. The prefetch then only saves requests, so it is
 	// not skipped when the readers are busy, and it leaves the chunks that are not entirely in the data files to those reads.
 	Awaited bool
+
+	// Sealed, if not nil, receives the seals of the chunks that are mostly in one stripe, if there are several such chunks.
+	// It is called before the later Reads of these chunks complete, and must not block.
+	Sealed func([]placement.Seal)
 }
 
 // Prefetch reads chunks into the cache, unless they are already cached or the readers are busy. Chunks in adjacent
@@ -30,16 +35,16 @@ func (b *Brick) Prefetch(p Prefetch) {
 		return
 	}
 	for p.Count > 0 && b.o.Cache.Has(placement.Key{Family: p.Family, Node: p.Lineage[0], Chunk: p.First}) == placement.Full {
-		p.First, p.Count = p.First+1, p.Count-1
+		p.First, p.Count = p.First+placement.Chunk(1+p.Skip), p.Count-1
 	}
 	switch {
 	case p.Count > 1:
 		r := rowReads.Get().(*rowRead)
-		r.entry.b, r.entry.row, r.count, r.awaited = b, r, p.Count, p.Awaited
+		r.entry.b, r.entry.row, r.count, r.awaited, r.sealed = b, r, p.Count, p.Awaited, p.Sealed
 		r.lineage = append(r.lineage[:0], p.Lineage...)
 		for i := range r.count {
 			op := &r.chunks[i]
-			op.Family, op.Lineage, op.Chunk, op.Count = p.Family, r.lineage, p.First+placement.Chunk(i), placement.BlocksPerChunk
+			op.Family, op.Lineage, op.Chunk, op.Count = p.Family, r.lineage, p.First+placement.Chunk(i*(1+p.Skip)), placement.BlocksPerChunk
 		}
 		b.reads.push(&r.entry)
 	case p.Count == 1 && !p.Awaited:
@@ -69,6 +74,7 @@ type rowRead struct {
 	lineage []placement.Epoch
 	count   int
 	awaited bool
+	sealed  func([]placement.Seal)
 	chunks  [RunChunks]ReadOp
 	fills   [RunChunks]*cache.Fill // nil for a chunk that is cached, is being read by another reader, or is finished
 }
@@ -95,13 +101,21 @@ func beginFills(op *ReadOp) {
 // drive, so that other readers can read them concurrently.
 func (r *rowRead) run(b *Brick) {
 	whole := make([]*ReadOp, 0, RunChunks)
+	var others [RunChunks]*cache.Fill
 	for i, fill := range r.fills[:r.count] {
-		switch op := &r.chunks[i]; {
+		op := &r.chunks[i]
+		op.Seals.Mask = 0
+		switch {
 		case fill == nil:
 		case b.Failed() == nil && findWhole(b, op) && !op.cachedAtAncestor(b.o.Cache):
 			whole = append(whole, op)
 		default:
-			r.fills[i] = nil
+			others[i], r.fills[i] = fill, nil
+		}
+	}
+	r.reportSeals()
+	for i, fill := range others[:r.count] {
+		if op := &r.chunks[i]; fill != nil {
 			if fill.End(); !r.awaited {
 				prefetchChunk(b, op.Family, op.Lineage, op.Chunk)
 			}
@@ -116,8 +130,26 @@ func (r *rowRead) run(b *Brick) {
 			fill.End()
 		}
 	}
-	r.entry.b = nil
+	r.entry.b, r.sealed = nil, nil
 	rowReads.Put(r)
+}
+
+// reportSeals calls Prefetch.Sealed.
+func (r *rowRead) reportSeals() {
+	if r.sealed == nil {
+		return
+	}
+	seals := make([]placement.Seal, 0, r.count)
+	for i := range r.count {
+		for seal, m := range r.chunks[i].Seals.All() {
+			if seal != placement.LostSeal && m.Len() > placement.BlocksPerChunk/2 {
+				seals = append(seals, seal)
+			}
+		}
+	}
+	if len(seals) > 1 {
+		r.sealed(seals)
+	}
 }
 
 // cachedAtAncestor reports whether the oldest blocks of the chunk were found in an older epoch, and are cached there

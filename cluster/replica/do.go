@@ -131,7 +131,7 @@ func (s *Server) route(t *task) {
 	}
 	if op.Kind == Read {
 		if op.Ahead > 0 && t.l.readGate.Load() != nil {
-			t.d.prefetch(op.Key, 1+op.Ahead, true)
+			prefetchRun(t)
 		}
 		t.reader.start(op.first(), op.count(), (*task).replyRead)
 		return

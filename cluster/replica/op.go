@@ -61,7 +61,8 @@ type Op struct {
 	From, To uint32
 	// Ahead is the number of whole chunks, below RunChunks, that directly follow this whole chunk in the same command
 	// and are sent to the same node. It is only a hint. A Write with Ahead places these chunks next to its own. A
-	// Read with Ahead prefetches them, so only the first Read of a run sets it.
+	// Read with Ahead prefetches them, so only the first Read of a run sets it. On a parity disk with k data shards,
+	// only every k-th of these chunks is read from the same node.
 	Ahead int
 	// VVer is the version of the disk that the coordinator saw when it created the op (R1).
 	VVer uint64

@@ -40,12 +40,37 @@ func (s *Server) Prefetch(key placement.Key, n int) {
 	}
 }
 
-// prefetch asks each brick to prefetch its part of n chunks. It omits the chunks with a reference or in a gap, which are
-// not read through the cache.
+// prefetchRun prefetches the chunks that the task's Read announces. On a parity disk, these chunks have the same
+// place, and its holder prefetches the shards of those that are sealed.
+func prefetchRun(t *task) {
+	d, key, n := t.d, t.op.Key, 1+t.op.Ahead
+	k, _ := d.gmap.Scheme.Shards()
+	if k == 0 {
+		d.prefetch(key, n, true)
+		return
+	}
+	n = 1 + aheadOnBrick(t)
+	for i := 0; i < n; i += k {
+		if !d.cacheable(key.Family, key.Chunk+placement.Chunk(i)) {
+			n = i
+		}
+	}
+	shards, id := t.s.c.Shards, t.l.id
+	t.l.store.Prefetch(brick.Prefetch{Family: key.Family, Lineage: d.lineage, First: key.Chunk, Count: (n + k - 1) / k, Skip: k - 1, Awaited: true,
+		Sealed: func(seals []placement.Seal) { shards.Prefetch(id, key, seals) }})
+}
+
+// cacheable reports whether a chunk is read through the cache. That excludes the chunks with a reference or in a gap.
+func (d *diskView) cacheable(f placement.Family, c placement.Chunk) bool {
+	reference, _ := d.referenceAt(c)
+	_, inGap := d.gapAt(f, c)
+	return reference == nil && !inGap
+}
+
+// prefetch asks each brick to prefetch its part of n chunks. It omits the chunks that are not cacheable.
 func (d *diskView) prefetch(key placement.Key, n int, awaited bool) {
 	storeOf := func(c placement.Chunk) *store {
-		reference, _ := d.referenceAt(c)
-		if _, inGap := d.gapAt(key.Family, c); inGap || reference != nil {
+		if !d.cacheable(key.Family, c) {
 			return nil
 		}
 		return d.storeOf(key.Family, c)

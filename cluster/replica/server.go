@@ -63,9 +63,10 @@ type Transport interface {
 	Send(to placement.NodeID, m *wire.Message) bool
 }
 
-// Shards reads sealed blocks. *shard.Service implements it and documents the method.
+// Shards reads sealed blocks. *shard.Service implements it and documents the methods.
 type Shards interface {
 	Read(link placement.LinkID, key placement.Key, seals *placement.Seals, done func(got *shard.Blocks, sure bool))
+	Prefetch(link placement.LinkID, key placement.Key, seals []placement.Seal)
 }
 
 // Config configures a Server. Self, Incarnation, Pool, Clock, Times and Propose are required.

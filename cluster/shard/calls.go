@@ -22,6 +22,7 @@ const (
 
 	codePutLabels = 7 // store the labels in the body for the place of Key
 	codeLabels    = 8 // list the labels after Key; the reply is a Label list
+	codePrefetch  = 9 // begin to read the shards of a run into the cache
 )
 
 // ListMax is the maximum number of chunks that List returns or Drop accepts.

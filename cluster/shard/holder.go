@@ -115,7 +115,7 @@ func (r *request) allowed(m *wire.Message) bool {
 	switch {
 	case r.b == nil || f == nil || f.Dropped || f.GMap != r.link.GMap || shards && !r.h.has(s, r.place):
 		return false
-	case m.Kind == wire.Call && (m.Code == codeRead || m.Code == codeReadRun):
+	case m.Kind == wire.Call && (m.Code == codeRead || m.Code == codeReadRun || m.Code == codePrefetch):
 		return true
 	}
 	return s.Link(r.link).Ver == m.Ver && (!shards || s.Shards(r.link).Ver == m.VVer)
@@ -149,6 +149,8 @@ func (h *holder) call(from placement.NodeID, m *wire.Message) {
 		r.read()
 	case m.Code == codeReadRun && n <= brick.RunChunks:
 		r.readRun(r.sendRun)
+	case m.Code == codePrefetch && n <= brick.RunChunks && key.Family.IsShards():
+		r.prefetch()
 	case m.Code == codeCheck && n <= brick.RunChunks:
 		r.check()
 	case m.Code == codeList:

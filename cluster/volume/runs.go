@@ -33,19 +33,22 @@ func markWriteRuns(st *volumeState, ops []*chunkOp) {
 	}
 }
 
-// startReadRun starts the ops of a run, and sends them all to one copy. The chunks of a parity disk are an exception,
-// because their shards are on different nodes.
+// startReadRun starts the ops of a run, and sends them all to one copy. The chunks of a parity disk are divided
+// by their places first, because these are on different nodes.
 func startReadRun(st *volumeState, run []*chunkOp) {
 	c, r := run[0].v.c, st.linkOf(run[0].span.chunk)
-	var to placement.NodeID
-	if len(run) > 1 && len(r.data) == 0 {
-		if run[0].Ahead = len(run) - 1; !r.singleCopy() {
-			to = c.choose(run[0], r)
-			c.copies.followers.Add(uint64(len(run) - 1))
+	step := max(1, len(r.data))
+	for first := range min(step, len(run)) {
+		var to placement.NodeID
+		if ahead := len(run) - 1 - first; ahead >= step {
+			if run[first].Ahead = ahead; !r.singleCopy() {
+				to = c.choose(run[first], r)
+				c.copies.followers.Add(uint64(ahead / step))
+			}
 		}
-	}
-	for _, p := range run {
-		p.hint = to
-		p.startUnlocked(st, false)
+		for i := first; i < len(run); i += step {
+			run[i].hint = to
+			run[i].startUnlocked(st, false)
+		}
 	}
 }

@@ -1,0 +1,44 @@
+package shard
+
+import (
+	"petal/cluster/brick"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+// Prefetch announces that the data shards of up to brick.RunChunks stripes are about to be read, from the place that
+// holds the chunk of key. The holder then reads adjacent shards with one request, and the Reads find them in its cache.
+// Prefetch is only a hint. A holder that runs petal 0.2 refuses it, and reads each shard separately.
+func (s *Service) Prefetch(link placement.LinkID, key placement.Key, seals []placement.Seal) {
+	l := s.Link(s.c.State(), link)
+	if l.Shards == nil {
+		return
+	}
+	i := int(key.Chunk % placement.Chunk(l.K))
+	marks := make([]wire.Mark, len(seals))
+	for n, seal := range seals {
+		marks[n] = wire.Mark{Key: l.Key(key.Family, seal, i), Mask: placement.Full}
+	}
+	if at := l.Shards.Places[i].At; at.Server != 0 && l.state.Serves(at) {
+		l.call(at, codePrefetch, placement.Key{}, marks, &call{done: func(wire.Status, []byte) {}})
+	}
+}
+
+// prefetch handles Service.Prefetch. Only shards that were sealed one after the other can be adjacent on the drive.
+func (r *request) prefetch() {
+	// The reads that follow are counted as queued, so this check also bounds the prefetches behind a hung drive.
+	blocks := len(r.marks) * placement.BlocksPerChunk
+	if !r.enter(blocks) {
+		return
+	}
+	defer r.leave(blocks)
+	for rest := r.marks; len(rest) > 0; {
+		first, n := rest[0].Key, 1
+		for n < len(rest) && rest[n].Key.Node == first.Node && rest[n].Key.Chunk == first.Chunk+placement.Chunk(n) {
+			n++
+		}
+		r.b.Prefetch(brick.Prefetch{Family: first.Family, Lineage: []placement.Epoch{first.Node}, First: first.Chunk, Count: n, Awaited: true})
+		rest = rest[n:]
+	}
+	r.end(nil)
+}
