@@ -66,6 +66,9 @@ const layoutFaults = `[
 	...window.hit || document.querySelector("img[src=x], body script:not([src^='/'])") ? ["a name has become an element"] : [],
 	...[...document.querySelectorAll(".card")].filter((e) => e.scrollWidth > e.clientWidth).map((e) => "wider than its card: " + e.innerText.slice(0, 80))]`
 
+// chartsFit is an expression that is true once all charts have adapted to the size of the window.
+const chartsFit = "[...document.querySelectorAll('.uplot')].every((e) => e.firstChild.clientWidth == e.parentNode.clientWidth)"
+
 // crawl follows all links and all buttons of selections, and fetches each path at most twice: with and without
 // parameters, because a form without them first asks for its subject. It measures each page in place of the current
 // one, which costs a small fraction of opening it.
@@ -168,8 +171,9 @@ func (in *inspector) inspect(name string) {
 	for i, l := range looks {
 		name := fmt.Sprintf("%s-%d-%s", name, l.width, l.colours)
 		in.look(l.width, l.colours)
-		in.until("[...document.querySelectorAll('.uplot')].every((e) => e.firstChild.clientWidth == e.parentNode.clientWidth)")
+		in.until(chartsFit)
 		in.shoot(name)
+		in.until(chartsFit) // taking the picture resizes the window
 		in.eval(`window.folded = [...document.querySelectorAll("details:not([open])")]; folded.forEach((e) => e.open = true)`, nil)
 		found := append(in.layoutFaults(), in.violations()...)
 		if i < 2 { // the colours don't affect the keyboard
