@@ -234,7 +234,8 @@ func smallWriteFigures(f *figures) {
 	f.ratio("mean of 4k writes to hard disks", mean(took), mean(base), 1.5, 1.5)
 	f.ratio("p99 of 4k writes to hard disks", p99(took), p99(base), 1.5, 1.5)
 
-	load.mayTimeOut = true
-	took = load.run(f.t, slow, during(time.Minute))
-	f.t.Logf("in the next minute there were %d writes; the longest took %v", len(took), took[len(took)-1])
+	for _, load.depth = range []int{1, 32} { // no write may time out
+		took = load.run(f.t, slow, during(time.Minute))
+		f.t.Logf("in the next minute there were %d writes at depth %d; the longest took %v", len(took), load.depth, took[len(took)-1])
+	}
 }

@@ -17,6 +17,7 @@ type committer struct {
 	header     []byte   // buffer for header blocks
 	vec        [][]byte // I/O vector of the current write
 
+	ration ration
 	writer groupWriter
 	start  func() // calls startGroup and stores its results below; it is created once to avoid an allocation per group
 	group  written
@@ -38,19 +39,21 @@ const (
 	idle    outcome = iota // nothing to write
 	wrote                  // wrote a group, or called Done of records that failed
 	starved                // records are waiting for a segment
+	paused                 // records are waiting for the end of a pause (ration.go)
 )
 
 // run is the committer's task. It returns after Close, once it has written everything that it can.
 func (j *Journal) run() {
+	defer j.commit.ration.stop()
 	for {
 		did := j.commitOne(false)
 		if did == wrote {
 			continue
 		}
 		j.mu.Lock()
-		if did == idle && j.head != nil && (j.want >= j.head.LSN || j.failed != nil) {
+		if did == idle && j.head != nil && (j.want >= j.head.LSN || j.failed != nil) || did == paused && j.closing {
 			j.mu.Unlock()
-			continue // records were appended meanwhile
+			continue // records were appended meanwhile, or Close has ended the pause
 		}
 		if j.closing && (did == idle || !j.expectsSegment()) {
 			j.mu.Unlock()
@@ -82,6 +85,9 @@ func (j *Journal) commitOne(all bool) outcome {
 	c := &j.commit
 	if c.head == nil {
 		return idle
+	}
+	if c.ration.pausing(j) {
+		return paused
 	}
 	if c.start == nil {
 		c.start = func() { c.group, c.err = startGroup(j) }
@@ -234,6 +240,7 @@ func (j *Journal) groupDone(g written) {
 	j.mu.Lock()
 	c.active.end += g.size
 	c.active.last = last
+	c.ration.charge(j, g.size)
 	j.mu.Unlock()
 	j.waiting.Add(-g.waited)
 	j.durable.Store(uint64(last))

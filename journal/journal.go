@@ -138,6 +138,10 @@ type Options struct {
 
 	// LazyInterval is how long Lazy records may wait, default 100 ms.
 	LazyInterval time.Duration
+	// LastSegmentPace, if set, is the time for which each block that is written to the last available segment delays
+	// the next group, up to half a second. An owner that needs long to trim a segment can thus slow its writers down,
+	// instead of stopping them when the journal is full. It is ignored with Manual.
+	LastSegmentPace time.Duration
 	// Allocate, if set, replaces File.Allocate for reserving the space of a new segment. If it fails for lack
 	// of space (see vfs.Full), the journal keeps its current size until a later attempt succeeds.
 	Allocate func(f vfs.File, bytes int64) error

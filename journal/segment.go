@@ -146,8 +146,11 @@ func (j *Journal) expectsSegment() bool {
 	if j.failed != nil {
 		return false
 	}
+	if j.preparing || len(j.free) > 0 || len(j.ready) > 0 {
+		return true
+	}
 	_, unused := j.unused()
-	return j.preparing || len(j.free) > 0 || len(j.ready) > 0 || unused && !j.noSpace
+	return unused && !j.noSpace
 }
 
 // makeReady zero-fills s if necessary and writes its header. This invalidates the segment's previous contents

@@ -187,6 +187,7 @@ func (b *Brick) journalOptions() journal.Options {
 	if b.o.Loop != nil {
 		o.Task = b.o.Loop.NewTask(loop.Store)
 	}
+	o.LastSegmentPace = scatteredBlockTime
 	o.Pressure = func(used, capacity int64) {
 		if used >= capacity/2 {
 			b.kickDestage()

@@ -71,6 +71,10 @@ const (
 	writeFilesMax = 256 // files written concurrently
 )
 
+// batchLimit returns the bytes at which a batch is full. A batch must be smaller than a segment of the journal, because
+// no segment is freed before the batch ends (see scatteredBlockTime).
+func batchLimit(o *Options) int { return int(min(batchBytes, max(o.SegmentBytes/4, 1<<20))) }
+
 // flushMap makes the map durable. It then frees the resting extents and trims the journal, because recovery
 // does not need them any more.
 func (b *Brick) flushMap() error {
@@ -174,7 +178,7 @@ func (b *Brick) chooseChunks(upTo int64) (control *pendingRecord) {
 	if clear(d.chosen); d.chosen == nil {
 		d.chosen = map[placement.Key]bool{}
 	}
-	records, bytes := 0, 0
+	records, bytes, limit := 0, 0, batchLimit(&b.o)
 	// Destage no record that follows an unfinished extent-write in the journal. If a crash tears the
 	// extent-write, recovery may have to undo those records too.
 	before := journal.LSN(b.order.settled.Load()) + 1
@@ -186,7 +190,7 @@ func (b *Brick) chooseChunks(upTo int64) (control *pendingRecord) {
 			control = p
 			return false
 		}
-		if p.created > upTo || records >= batchRecords || bytes >= batchBytes {
+		if p.created > upTo || records >= batchRecords || bytes >= limit {
 			return false
 		}
 		records++
@@ -209,7 +213,7 @@ func (b *Brick) chooseChunks(upTo int64) (control *pendingRecord) {
 func (d *destager) collect(b *Brick, before journal.LSN) {
 	n, bytes := 0, 0
 	for i, p := range d.batch {
-		if bytes >= 2*batchBytes {
+		if bytes >= 2*batchLimit(&b.o) {
 			break
 		}
 		s := b.pending.shard(p.key)

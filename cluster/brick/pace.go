@@ -21,6 +21,11 @@ const (
 	mapFlushInterval = 30 * time.Second // maximum time between flushes, if there is anything to flush
 
 	giveBackInterval = 30 * time.Second
+
+	// scatteredBlockTime is the time that a hard disk needs at most to destage a block. The journal's space returns only
+	// in whole segments, each of which can take such a drive minutes. The last segment is therefore filled at this pace,
+	// so that it lasts until the oldest is free, and hosts' commands do not time out.
+	scatteredBlockTime = 10 * time.Millisecond
 )
 
 func (b *Brick) kickDestage() {
