@@ -36,6 +36,9 @@ func ParseClass(name string) (Class, error) {
 // String returns the name of the class, which is never empty.
 func (c Class) String() string { return cmp.Or(string(c), defaultClassName) }
 
+// HardDisks reports whether the name of the class begins with "hdd". Petal then assumes that its drives seek slowly.
+func (c Class) HardDisks() bool { return strings.HasPrefix(string(c), "hdd") }
+
 // Classes says on which bricks a GMap keeps its data. Without parity, both fields are equal.
 type Classes struct {
 	Copies Class

@@ -135,6 +135,7 @@ type Brick struct {
 	discards   discards
 	moves      moveGate
 	order      order
+	sweep      sweep
 	recordPool recordPool
 	progress   progressTable
 

@@ -22,6 +22,9 @@ type Prefetch struct {
 	// not skipped when the readers are busy, and it leaves the chunks that are not entirely in the data files to those reads.
 	Awaited bool
 
+	// HardDisk is set if the drive seeks slowly. Such prefetches are then read in the order of their extents (sweep.go).
+	HardDisk bool
+
 	// Sealed, if not nil, receives the seals of the chunks that are mostly in one stripe, if there are several such chunks.
 	// It is called before the later Reads of these chunks complete, and must not block.
 	Sealed func([]placement.Seal)
@@ -40,7 +43,7 @@ func (b *Brick) Prefetch(p Prefetch) {
 	switch {
 	case p.Count > 1:
 		r := rowReads.Get().(*rowRead)
-		r.entry.b, r.entry.row, r.count, r.awaited, r.sealed = b, r, p.Count, p.Awaited, p.Sealed
+		r.entry.b, r.entry.row, r.count, r.awaited, r.hardDisk, r.sealed = b, r, p.Count, p.Awaited, p.HardDisk, p.Sealed
 		r.lineage = append(r.lineage[:0], p.Lineage...)
 		for i := range r.count {
 			op := &r.chunks[i]
@@ -70,13 +73,14 @@ func prefetchChunk(b *Brick, f placement.Family, lineage []placement.Epoch, c pl
 
 // rowRead is a prefetch of several chunks by one reader.
 type rowRead struct {
-	entry   ReadOp // represents the prefetch in the readers' queue
-	lineage []placement.Epoch
-	count   int
-	awaited bool
-	sealed  func([]placement.Seal)
-	chunks  [RunChunks]ReadOp
-	fills   [RunChunks]*cache.Fill // nil for a chunk that is cached, is being read by another reader, or is finished
+	entry    ReadOp // represents the prefetch in the readers' queue
+	lineage  []placement.Epoch
+	count    int
+	awaited  bool
+	hardDisk bool
+	sealed   func([]placement.Seal)
+	chunks   [RunChunks]ReadOp
+	fills    [RunChunks]*cache.Fill // nil for a chunk that is cached, is being read by another reader, or is finished
 }
 
 var rowReads = sync.Pool{New: func() any { return new(rowRead) }}
@@ -121,7 +125,14 @@ func (r *rowRead) run(b *Brick) {
 			}
 		}
 	}
-	readWhole(b, whole)
+	if r.hardDisk && len(whole) > 0 {
+		at := whole[0].place[0].slot
+		b.sweep.enter(at)
+		readWhole(b, whole)
+		b.sweep.leave(at)
+	} else {
+		readWhole(b, whole)
+	}
 	for i, fill := range r.fills[:r.count] {
 		if op := &r.chunks[i]; fill != nil {
 			op.fill(fill)

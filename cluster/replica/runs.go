@@ -81,7 +81,8 @@ func (d *diskView) prefetch(key placement.Key, n int, awaited bool) {
 			c++
 		}
 		if to != nil && !to.withheld.Load() {
-			to.Prefetch(brick.Prefetch{Family: key.Family, Lineage: d.lineage, First: first, Count: int(c - first), Awaited: awaited})
+			to.Prefetch(brick.Prefetch{Family: key.Family, Lineage: d.lineage, First: first, Count: int(c - first), Awaited: awaited,
+				HardDisk: d.gmap.Classes.Copies.HardDisks()})
 		}
 	}
 }

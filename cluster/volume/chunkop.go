@@ -55,6 +55,7 @@ type chunkOp struct {
 	sent          time.Duration    // start of a read's last attempt; 0 if not measured
 	hint          placement.NodeID // node that the last reply redirected to, or 0
 	avoid         placement.NodeID // for a read: the node that failed to serve the last attempt
+	streamFrom    placement.NodeID // for a sequential read on hard disks: the node that should serve it (stream.go)
 	slot          int              // index of the op in its command
 	attemptHalves atomic.Int32     // for a local attempt: sendLocal and Done each add 1 when they finish
 	atReplica     bool             // this node's replica is using the embedded Op
@@ -104,7 +105,7 @@ func (p *chunkOp) free() {
 	p.Again, p.Lazy, p.Local, p.Age, p.Ahead = false, false, false, 0, 0
 	p.held, p.inDoubt, p.wasInDoubt, p.cancelling, p.relocated, p.orphan, p.atReplica = false, false, false, false, false, false, false
 	p.place, p.cancelErr = unlisted, nil
-	p.hedge, p.second, p.mayFetch = nil, false, false
+	p.hedge, p.second, p.mayFetch, p.streamFrom = nil, false, false, 0
 	p.node, p.hint, p.avoid, p.began, p.tries, p.due, p.sent = 0, 0, 0, 0, 0, 0, 0
 	chunkOpPool.Put(p)
 }

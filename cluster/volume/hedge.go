@@ -88,7 +88,7 @@ func (c *Coordinator) hedgeLate() {
 // The lock of p's shard is held.
 func (c *Coordinator) secondOp(p *chunkOp, now time.Duration) *chunkOp {
 	r := p.route()
-	if p.sent == 0 || p.hedge != nil || p.cancelling || r.InSync.Len() < 2 {
+	if p.sent == 0 || p.hedge != nil || p.cancelling || r.InSync.Len() < 2 || p.streamFrom != 0 && now-p.sent < lateInStream {
 		return nil
 	}
 	var to placement.NodeID

@@ -42,14 +42,15 @@ func (v *Volume) Read(off uint64, n int, done func(vec [][]byte, loan any, err e
 	}
 	op := readOps.Get().(*readOp)
 	op.v, op.off, op.n, op.done = v, off, n, done
-	op.start(st)
-	v.prefetch(st, off, n)
+	stream := v.last.continuedBy(st.routes, off, n)
+	op.start(st, stream)
+	v.prefetch(st, off, n, stream)
 	op.partDone()
 }
 
 // start starts the ops. The caller must call partDone once afterwards. The ops read whole blocks, so that
-// checksums protect the data end to end.
-func (op *readOp) start(st *volumeState) {
+// checksums protect the data end to end. stream is nil unless the read is sequential, and on hard disks.
+func (op *readOp) start(st *volumeState, stream streamRing) {
 	const bs = placement.BlockSize
 	for at, left := op.off, uint64(op.n); left > 0; {
 		s := spanAt(at, left)
@@ -57,7 +58,9 @@ func (op *readOp) start(st *volumeState) {
 		left -= uint64(s.bytes())
 		s.from, s.to = s.from/bs*bs, (s.to+bs-1)/bs*bs
 		p := op.v.newChunkOp(op, replica.Read, s)
-		p.slot = len(op.ops)
+		if p.slot = len(op.ops); stream != nil {
+			p.streamFrom = stream.reader(st.linkOf(s.chunk), s.chunk)
+		}
 		op.ops = append(op.ops, p)
 		op.errs = append(op.errs, nil)
 	}
@@ -69,8 +72,9 @@ func (op *readOp) start(st *volumeState) {
 	}
 }
 
-// prefetch reads ahead if off continues a sequential stream. It uses only this node's bricks.
-func (v *Volume) prefetch(st *volumeState, off uint64, n int) {
+// prefetch reads ahead if off continues a sequential stream. It uses only this node's bricks, and omits the
+// chunks that the stream, if it is not nil, will read from other nodes.
+func (v *Volume) prefetch(st *volumeState, off uint64, n int, stream streamRing) {
 	h := v.c.localNode.Load()
 	from, to := v.ahead.observe(off, n, st.size)
 	if from >= to || h == nil {
@@ -78,7 +82,7 @@ func (v *Volume) prefetch(st *volumeState, off uint64, n int) {
 	}
 	for c := from; c < to; c++ {
 		first := c
-		for c < to && st.linkOf(c).inSyncAt(v.c.self) {
+		for c < to && st.linkOf(c).inSyncAt(v.c.self) && (stream == nil || stream.reader(st.linkOf(c), c) == v.c.self) {
 			c++
 		}
 		if c > first {

@@ -15,6 +15,7 @@ import (
 //
 // That estimate overrates the queue of a drive that serves many reads concurrently, and a read from another node
 // costs more CPU time. This node's copy is therefore used regardless of its queue for as long as it is prompt.
+// Sequential reads on hard disks ignore the estimate too (stream.go).
 //
 // When a node fails, the nodes that shared chunks with it must serve those chunks alone, and their queues
 // grow. Reads of their other chunks then go to other copies, so the extra load spreads over the cluster.
@@ -226,7 +227,7 @@ func (c *Coordinator) choose(p *chunkOp, r *route) placement.NodeID {
 	if r.InSync.Len() == 1 {
 		return r.nodes[r.InSync.First()]
 	}
-	probe := n%probeEvery == 0
+	probe := n%probeEvery == 0 && p.streamFrom == 0
 	now := time.Duration(0)
 	best, least := placement.NodeID(0), int64(0)
 	holder := r.holder(p.span.chunk)
@@ -245,6 +246,9 @@ func (c *Coordinator) choose(p *chunkOp, r *route) placement.NodeID {
 			}
 		} else if s.prompt(c) {
 			e = 0
+		}
+		if id == p.streamFrom {
+			e = -1
 		}
 		if until := s.avoidUntil.Load(); until != 0 {
 			if now == 0 {
@@ -267,19 +271,24 @@ func (c *Coordinator) choose(p *chunkOp, r *route) placement.NodeID {
 		p.avoid = 0
 		return r.head()
 	}
-	c.avoidSlow(r, best)
+	if p.streamFrom != 0 {
+		c.avoidSlow(r, best, lateInStream)
+	} else {
+		c.avoidSlow(r, best, slowMin)
+	}
 	return best
 }
 
-// avoidSlow temporarily stops sending reads to copies that are far slower than the best.
-func (c *Coordinator) avoidSlow(r *route, best placement.NodeID) {
+// avoidSlow temporarily stops sending reads to copies that are far slower than the best, and take longer than the time
+// that is tolerated.
+func (c *Coordinator) avoidSlow(r *route, best placement.NodeID, tolerated time.Duration) {
 	fastest := c.copies.of(best)
 	for i, id := range r.nodes {
 		s := c.copies.of(id)
 		if id == best || s == nil || !r.InSync.Has(placement.Member(i)) || s.avoidUntil.Load() != 0 {
 			continue
 		}
-		if took := s.service.Load(); took > slowFactor*fastest.p99.Load() && took > int64(slowMin) {
+		if took := s.service.Load(); took > slowFactor*fastest.p99.Load() && took > int64(tolerated) {
 			s.avoidUntil.Store(int64(c.clock.Now() + avoidTime))
 		}
 	}

@@ -15,6 +15,8 @@ type routes struct {
 	sole  placement.NodeID // the node that has the only copy of every link, or 0
 
 	slots map[placement.NodeID]int // number of link members on each node
+
+	stream streamRing // nil unless the gmap is a mirror on hard disks
 }
 
 // route describes the members of one link.
@@ -94,6 +96,7 @@ func routesOf(g *placement.GMap, links []route) *routes {
 			r.sole = 0
 		}
 	}
+	r.stream = newStreamRing(g, r.slots)
 	return r
 }
 
@@ -132,7 +135,7 @@ func (r *routes) adjacent(f placement.Family, c, last placement.Chunk) ([]headLi
 }
 
 func (r *routes) equal(o *routes) bool {
-	return slices.EqualFunc(r.links, o.links, func(a, b route) bool {
+	return slices.Equal(r.stream, o.stream) && slices.EqualFunc(r.links, o.links, func(a, b route) bool {
 		return a.link == b.link && a.Config == b.Config && slices.Equal(a.nodes, b.nodes) && slices.Equal(a.data, b.data)
 	})
 }

@@ -42,6 +42,7 @@ type Volume struct {
 	state atomic.Pointer[volumeState]
 	locks blocklock.Table
 	ahead readahead
+	last  lastLargeRead
 
 	lazy     atomic.Bool // some write may have been acknowledged before it was durable
 	commands commandCount
