@@ -88,7 +88,7 @@ func (b *Brick) appendExtent(r *Record, s *pendingShard, destages uint64, missin
 	if s.destages != destages || !s.chunks[r.Key].allMissing(missing) {
 		return false
 	}
-	x, ok := b.alloc.take(false)
+	x, ok := b.alloc.takeFor(r.Key, r.Ahead, false)
 	if !ok {
 		return false
 	}

@@ -123,9 +123,9 @@ func (b *Brick) Missing(link LinkID, from Mark, dst []Mark) ([]Mark, error) {
 // missingIn implements Missing for one bucket. The stale index only lists the chunks that may have missing
 // blocks, so missingIn looks each of them up.
 func (b *Brick) missingIn(link LinkID, bucket placement.Bucket, after placement.Key, pending []Mark, dst []Mark) ([]Mark, error) {
-	candidates := make([]Mark, 0, 256)
-	for {
-		candidates, err := b.mergeStale(candidates[:0], bucket, missingPrefix(link, bucket), 0, after, pending)
+	for n := cap(dst) - len(dst); len(dst) < cap(dst); n *= 2 {
+		n = min(n, 256)
+		candidates, err := b.mergeStale(make([]Mark, 0, n), bucket, missingPrefix(link, bucket), 0, after, pending)
 		if err != nil {
 			return dst, err
 		}
@@ -137,20 +137,20 @@ func (b *Brick) missingIn(link LinkID, bucket placement.Bucket, after placement.
 			if m == 0 {
 				continue
 			}
-			if len(dst) == cap(dst) {
+			if dst = append(dst, Mark{bucket, c.Key, m}); len(dst) == cap(dst) {
 				return dst, nil
 			}
-			dst = append(dst, Mark{bucket, c.Key, m})
 		}
 		if len(candidates) < cap(candidates) {
 			return dst, nil
 		}
 		after = candidates[len(candidates)-1].Key
-		n, _ := slices.BinarySearchFunc(pending, after, func(m Mark, k placement.Key) int { return placement.CompareKeys(m.Key, k) })
-		for pending = pending[n:]; len(pending) > 0 && pending[0].Key == after; {
+		at, _ := slices.BinarySearchFunc(pending, after, func(m Mark, k placement.Key) int { return placement.CompareKeys(m.Key, k) })
+		for pending = pending[at:]; len(pending) > 0 && pending[0].Key == after; {
 			pending = pending[1:]
 		}
 	}
+	return dst, nil
 }
 
 // missingAt returns the missing blocks of a chunk in one epoch.

@@ -44,11 +44,12 @@ type ReadOp struct {
 
 	b        *Brick
 	prefetch bool
-	noWait   bool     // find must not wait for the drive
-	retried  bool     // an asynchronous attempt has failed, so a reader must do the work
-	record   *Record  // set by ReadPrepared
-	several  []ReadOp // set by ReadRun
-	row      *rowRead // set by Prefetch
+	noWait   bool      // find must not wait for the drive
+	retried  bool      // an asynchronous attempt has failed, so a reader must do the work
+	record   *Record   // set by ReadPrepared
+	several  []ReadOp  // set by ReadRun
+	together []*ReadOp // set by ReadTogether
+	row      *rowRead  // set by Prefetch
 	place    places
 }
 
@@ -155,6 +156,10 @@ func (op *ReadOp) again(*cache.Waiter) { op.attempt() }
 func (b *Brick) runRead(op *ReadOp) {
 	if op.row != nil {
 		op.row.run(b)
+		return
+	}
+	if op.together != nil {
+		serveTogether(b, op.together)
 		return
 	}
 	if op.several != nil {

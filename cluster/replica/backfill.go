@@ -16,22 +16,24 @@ import (
 // once. It proposes Filled when no block is missing, or when no member has any of the blocks that are still
 // missing.
 //
+// The links of a node copy in step: the one with the lowest address goes next (see turnOf). Drives therefore read and
+// write in the order of the addresses, and a rebuilt brick is as fast to read as one that a host has filled sequentially.
+//
 // A member can have missing blocks even if the cluster state does not list it as filling. That happens when
 // the link opens and this member lacks records that the other members have forgotten. They then send it a
 // list of blocks to copy instead (R10, R11).
 type backfill struct {
 	l             *linkMember
-	next          brick.Mark // the next listing starts after this mark
-	list          []brick.Mark
+	pass          *missingPass // nil between passes
+	list          []brick.Mark // listed in this pass, and not requested yet
 	inFlight      int
 	listing       bool
-	queued        bool          // waiting in the node's copy queue
-	since         time.Duration // when copying began; the link that began first is served first, and other links can rejoin meanwhile
-	sleeping      bool          // a timer will call wake
-	full          bool          // the brick has no space for the copies
-	copied        uint64        // blocks copied since the last rejoin
-	left          uint64        // blocks left to copy, as of the last listing; notListed before the first
-	moves         uint64        // number of moves (records of a merge) that this member has committed
+	queued        bool   // waiting in the node's copy queue
+	sleeping      bool   // a timer will call wake
+	full          bool   // the brick has no space for the copies
+	copied        uint64 // blocks copied since the last rejoin
+	left          uint64 // blocks left to copy, as of the last listing; notListed before the first
+	moves         uint64 // number of moves (records of a merge) that this member has committed
 	rate          rateMeter
 	unanswered    int           // number of chunks in this pass for which some member did not answer
 	absent        uint64        // number of blocks in this pass that no member in sync has
@@ -45,10 +47,9 @@ type backfill struct {
 }
 
 const (
-	backfillWindow = 8   // chunks in flight
-	backfillBatch  = 256 // marks listed at a time
-	backfillRetry  = 500 * time.Millisecond
-	backfillIdle   = 30 * time.Second // maximum delay between two passes that copy nothing
+	backfillBatch = 256 // marks listed at a time
+	backfillRetry = 500 * time.Millisecond
+	backfillIdle  = 30 * time.Second // maximum delay between two passes that copy nothing
 	// backfillLostAfter is the value of backfill.backoff at which unavailable blocks are considered lost. The
 	// backoff doubles after each pass, so by then all members have been reporting for about backfillLostAfter that
 	// they cannot read the blocks. Giving up sooner is unsafe: a drive that is only briefly unreachable also fails
@@ -66,16 +67,13 @@ func (p *backfill) init(l *linkMember) { p.l, p.left = l, notListed }
 func (p *backfill) wake() {
 	l := p.l
 	if l.closed || l.m.State() != link.Open || !l.filling.Has(l.self) && l.store.MissingCount(l.id) == 0 {
-		p.list, p.next, p.full, p.since, p.left = nil, brick.Mark{}, false, 0, notListed
+		p.list, p.pass, p.full, p.left = nil, nil, false, notListed
 		return
-	}
-	if p.since == 0 {
-		p.since = l.s.now()
 	}
 	if now := l.s.now(); now < p.pausedUntil && !p.sleeping {
 		p.sleep(min(backfillRetry, p.pausedUntil-now))
 	}
-	for p.inFlight < backfillWindow && !p.sleeping && !p.queued {
+	for !p.sleeping && !p.queued {
 		if len(p.list) == 0 {
 			p.listMissing()
 			return
@@ -87,19 +85,33 @@ func (p *backfill) wake() {
 			}
 			return // wake is called again when a peer connects
 		}
-		if !l.s.copyIn.room(l.s.copyLimit(), p.since, p.slotFree) {
+		if !l.s.copyIn.room(p.limit(), turnOf(p.list[0]), p.slotFree) {
 			p.queued = true
-			l.afterUnlock = append(l.afterUnlock, l.s.copyIn.next(l.s.copyLimit())...)
+			p.passTurn()
 			return
 		}
-		if wait := l.s.fill.take(l.s.now(), chunkBytes(p.list[0].Mask)); wait > 0 {
-			p.sleep(min(wait, backfillRetry)) // wake early, because the rate may be changed
-			return
-		}
-		m := p.list[0]
-		p.list = p.list[1:]
-		p.copyChunk(m, sources, sources|l.m.Config().InSync.Without(l.self) == sources)
+		p.copyRun(sources)
 	}
+}
+
+// limit returns the number of chunks that may be copied to this node concurrently.
+func (p *backfill) limit() int { return p.l.s.copyWindow.size(p.l.s.now(), p.l.s.HostsActive()) }
+
+// copyRun requests the first run of the list, or a part of it if hosts or the rate limit require that. The mutex is held.
+func (p *backfill) copyRun(sources placement.Members) {
+	l, run := p.l, leadingRun(p.list)
+	n := min(run, l.s.fill.burstChunks())
+	if l.s.HostsActive() {
+		n = 1
+	}
+	if wait := l.s.fill.take(l.s.now(), n*chunkBytes(p.list[0].Mask)); wait > 0 {
+		p.sleep(min(wait, backfillRetry)) // wake early, because the rate may be changed
+		return
+	}
+	for i, m := range p.list[:n] {
+		p.copyChunk(m, &fetch{ahead: n - 1 - i, row: run - 1 - i}, sources, sources|l.m.Config().InSync.Without(l.self) == sources)
+	}
+	p.list = p.list[n:]
 }
 
 // slotFree is called when another chunk may be copied to this node.
@@ -108,8 +120,13 @@ func (p *backfill) slotFree() {
 	l.runLocked(func() {
 		p.queued = false
 		p.wake()
-		l.afterUnlock = append(l.afterUnlock, l.s.copyIn.next(l.s.copyLimit())...)
+		p.passTurn()
 	})
+}
+
+// passTurn wakes the next link if a slot is free. The mutex is held.
+func (p *backfill) passTurn() {
+	p.l.afterUnlock = append(p.l.afterUnlock, func() { p.l.s.copyIn.next(p.limit()) })
 }
 
 // begin and end count the chunks in flight. The mutex is held.
@@ -120,52 +137,57 @@ func (p *backfill) begin() {
 
 func (p *backfill) end() {
 	p.inFlight--
-	s := p.l.s
-	p.l.afterUnlock = append(p.l.afterUnlock, s.copyIn.leave(s.copyLimit())...)
+	p.l.s.copyIn.leave()
+	p.passTurn()
 }
 
-// listMissing lists the next batch of missing blocks.
+// listMissing lists the next batch of missing blocks, or ends the pass.
 func (p *backfill) listMissing() {
-	if p.listing || p.inFlight > 0 {
-		return // list again when the previous batch is finished
+	l, pass, first := p.l, p.pass, p.pass == nil
+	over := !first && !p.listing && len(pass.heads) == 0
+	switch {
+	case p.listing || (first || over) && p.inFlight > 0:
+		return // passes do not overlap
+	case over:
+		p.pass = nil
+		p.endPass()
+		return
+	case first:
+		pass = new(missingPass)
 	}
 	p.listing = true
-	l, from := p.l, p.next
 	l.afterUnlock = append(l.afterUnlock, func() {
-		list, err := l.store.Missing(l.id, from, make([]brick.Mark, 0, backfillBatch))
+		list, err := pass.list(l.store, l.id)
 		stored := uint64(max(0, l.store.MissingCount(l.id)))
 		l.lock()
-		p.listing, p.list = false, list
+		p.listing, p.list, p.pass = false, list, nil
 		if err == nil {
-			p.countLeft(from, stored)
+			p.countLeft(first, stored)
 		}
 		switch {
 		case err != nil:
 			p.sleep(backfillRetry)
 		case len(list) > 0:
-			p.next = list[len(list)-1]
+			p.pass = pass
 			p.wake()
-		case from != (brick.Mark{}): // start another pass
-			p.next = brick.Mark{}
-			p.endPass()
-		default:
+		default: // only the first listing of a pass can be empty
 			p.allCopied()
 		}
 		l.unlockAndRun()
 	})
 }
 
-// countLeft updates the number of blocks left to copy. p.list holds a new listing, which starts after the
-// mark "from". The argument "stored" is the brick's count of missing blocks. That count can be too high,
+// countLeft updates the number of blocks left to copy. p.list holds a new listing, which may be the first of its
+// pass. The argument "stored" is the brick's count of missing blocks. That count can be too high,
 // because it includes a copied block until the block is destaged. Therefore, if one listing contains all missing
 // blocks, countLeft counts the blocks in the listing instead. The mutex is held.
-func (p *backfill) countLeft(from brick.Mark, stored uint64) {
+func (p *backfill) countLeft(first bool, stored uint64) {
 	listed := uint64(0)
 	for _, m := range p.list {
 		listed += uint64(m.Mask.Len())
 	}
 	switch {
-	case from != (brick.Mark{}): // blocks copied since the first listing are already subtracted
+	case !first: // blocks copied since the first listing are already subtracted
 		p.left = max(p.left, listed)
 	case len(p.list) < backfillBatch:
 		p.left = listed
@@ -265,8 +287,8 @@ func (p *backfill) sleep(d time.Duration) {
 }
 
 // copyChunk copies the missing blocks of one chunk. It asks the sources in turn for the blocks that are still
-// missing; allAnswered is true if no source has failed to answer so far. The mutex is held.
-func (p *backfill) copyChunk(m brick.Mark, sources placement.Members, allAnswered bool) {
+// missing; allAnswered is true if no source has failed to answer so far. Only the hints of f are set. The mutex is held.
+func (p *backfill) copyChunk(m brick.Mark, f *fetch, sources placement.Members, allAnswered bool) {
 	p.begin()
 	l := p.l
 	head := l.m.Config().Head
@@ -275,8 +297,11 @@ func (p *backfill) copyChunk(m brick.Mark, sources placement.Members, allAnswere
 		from = head // the head is the least likely to be missing the blocks too
 	}
 	ver, moves := l.ver, p.moves
-	done := func(f *fetch) { p.receive(m, f, ver, moves, sources.Without(from), allAnswered && f.status == wire.OK) }
-	l.sendFetch(&fetch{l: l, to: from, key: m.Key, mask: m.Mask, raw: true, done: done})
+	f.l, f.to, f.key, f.mask, f.raw, f.began = l, from, m.Key, m.Mask, true, l.s.now()
+	f.done = l.store.arrivals.expect(p.limit()/2, func(f *fetch) {
+		p.receive(m, f, ver, moves, sources.Without(from), allAnswered && f.status == wire.OK)
+	})
+	l.sendFetch(f)
 }
 
 // receive appends the blocks that a source has sent and asks the remaining sources for the rest. It ignores
@@ -288,6 +313,9 @@ func (p *backfill) receive(m brick.Mark, f *fetch, ver, moves uint64, left place
 	l.lock()
 	defer l.unlockAndRun()
 	p.end()
+	if f.status != wire.OK && l.s.now() >= f.until {
+		p.measure(f)
+	}
 	current := ver == l.ver && l.m.State() == link.Open && !l.closed && moves == p.moves && !slices.ContainsFunc(l.tasks, (*task).isMove)
 	switch {
 	case current && f.status == wire.OK:
@@ -303,7 +331,7 @@ func (p *backfill) receive(m brick.Mark, f *fetch, ver, moves uint64, left place
 		switch {
 		case m.Mask == 0:
 		case left != 0:
-			p.copyChunk(m, left, allAnswered)
+			p.copyChunk(m, &fetch{}, left, allAnswered)
 		default:
 			if allAnswered {
 				p.absent += uint64(m.Mask.Len())
@@ -312,11 +340,17 @@ func (p *backfill) receive(m brick.Mark, f *fetch, ver, moves uint64, left place
 			}
 		}
 	case current && f.status != wire.NotReady && left != 0:
-		p.copyChunk(m, left, allAnswered)
+		p.copyChunk(m, &fetch{}, left, allAnswered)
 	default:
 		p.unanswered++
 	}
 	p.wake()
+}
+
+// measure adapts the node's window to the time that a chunk has taken.
+func (p *backfill) measure(f *fetch) {
+	s := p.l.s
+	s.copyWindow.adapt(s.now(), s.now()-f.began < s.c.Times.Current().Admission/3)
 }
 
 // fill appends blocks of one kind. The mutex is held.
@@ -328,7 +362,7 @@ func (p *backfill) fill(m brick.Mark, kind brick.Kind, mask placement.Mask, f *f
 	r := &brick.Record{Kind: kind, Key: m.Key, Mask: mask, Link: l.id, Bucket: m.Bucket}
 	if kind == brick.Write {
 		r.Buf = f.refs.Join(l.s.c.Pool, 0, mask.Len()*placement.BlockSize)
-		r.Sum = f.sum
+		r.Sum, r.Ahead, r.Lazy = f.sum, f.row, f.lazy && mask == placement.Full
 	} else if kind == brick.Seal {
 		r.Seals = new(f.seals)
 	}
@@ -337,6 +371,7 @@ func (p *backfill) fill(m brick.Mark, kind brick.Kind, mask placement.Mask, f *f
 		if r.Buf != nil {
 			r.Buf.Release()
 		}
+		p.measure(f)
 		l.runLocked(func() {
 			p.end()
 			if err == nil {

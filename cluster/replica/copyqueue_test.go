@@ -111,17 +111,16 @@ func TestCopyQueuePassesTurnOn(t *testing.T) {
 	for range copiesBusy {
 		s.copyIn.enter()
 	}
-	idle, turn := &s.member(link10).backfill, false
+	idle, served := &s.member(link10).backfill, false
 	for range 2 * copiesBusy {
-		s.copyIn.room(copiesBusy, 0, idle.slotFree)
+		s.copyIn.room(copiesBusy, turn{}, idle.slotFree)
 	}
-	s.copyIn.room(copiesBusy, 0, func() { turn = true })
+	s.copyIn.room(copiesBusy, turn{}, func() { served = true })
 	for range copiesBusy {
-		for _, f := range s.copyIn.leave(copiesBusy) {
-			f()
-		}
+		s.copyIn.leave()
+		s.copyIn.next(copiesBusy)
 	}
-	if !turn {
+	if !served {
 		t.Error("nobody is copied to, and one waits for its turn")
 	}
 }

@@ -42,6 +42,7 @@ type Server struct {
 	earlyMarks     earlyMarksQueue
 	lastHostIO     atomic.Int64  // time of the latest host I/O on this node
 	copyIn         copyQueue     // limits the chunks that are copied to this node
+	copyWindow     copyWindow    // the limit of copyIn
 	copyOut        copyQueue     // limits the chunks that are read for copies to other nodes
 	damaged        atomic.Uint64 // number of messages with checksum errors
 	repaired       atomic.Uint64 // number of repaired blocks

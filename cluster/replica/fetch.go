@@ -24,6 +24,12 @@ type fetch struct {
 	until time.Duration
 	done  func(*fetch)
 
+	// These fields are used only by backfill.
+	ahead int           // number of fetches that follow at once, and that the source should read together with this one
+	row   int           // see brick.Record.Ahead
+	lazy  bool          // more chunks follow, so the record of this one may wait for their write to the journal
+	began time.Duration // time of the request
+
 	// The remaining fields hold the reply. If a requested block is in none of the sets data, zeros, seals and
 	// bad, it was never written.
 	status wire.Status
@@ -36,7 +42,7 @@ type fetch struct {
 }
 
 // codeRaw in the Code of a Fetch message stands for fetch.raw. The VVer field of that message carries
-// fetch.floor.
+// fetch.floor. The Code also holds fetch.ahead (see AheadCode).
 const codeRaw = 1
 
 // fetch asks a member for blocks. f.done is called once, without the mutex, and f.refs is released when it
@@ -60,7 +66,7 @@ func (l *linkMember) sendFetch(f *fetch) {
 	m := &l.msg
 	*m = wire.Message{Kind: wire.Fetch, Link: l.id, Ver: l.ver, VVer: uint64(f.floor), Key: f.key, Mask: f.mask, Index: f.tag, Data: m.Data[:0]}
 	if f.raw {
-		m.Code = codeRaw
+		m.Code = codeRaw | AheadCode(f.ahead)
 	}
 	if !l.sendTo(f.to, m) {
 		l.endFetch(f, wire.NoLease)
@@ -154,12 +160,13 @@ type fetchReply struct {
 
 	copies bool // the fetch is for a background copy or a repair, and reads a single epoch
 	floor  placement.Epoch
+	asked  time.Duration // time at which the fetch arrived
 }
 
 // answerFetch handles another member's fetch. It refuses if a record for the blocks is in doubt here, because
 // that record may already be committed, and the older data would then be outdated (R4).
 func (l *linkMember) answerFetch(from placement.Member, m *wire.Message) {
-	x := &fetchReply{l: l, to: from, copies: m.Code&codeRaw != 0, floor: placement.Epoch(m.VVer)}
+	x := &fetchReply{l: l, to: from, copies: m.Code&codeRaw != 0, floor: placement.Epoch(m.VVer), asked: l.s.now()}
 	x.m = wire.Message{Kind: wire.Fetched, Link: l.id, Ver: m.Ver, Key: m.Key, Index: m.Index}
 	lineage, known := []placement.Epoch{m.Key.Node}, true
 	if !x.copies {
@@ -176,6 +183,7 @@ func (l *linkMember) answerFetch(from placement.Member, m *wire.Message) {
 	l.unlockAndRun()
 	if !ok || l.store.Conflict(m.Key.Family, lineage, m.Key.Chunk, m.Mask) {
 		x.fail(wire.NotReady)
+		l.fetchRun.add(l, nil, m)
 		return
 	}
 	x.m.Mask = m.Mask
@@ -183,20 +191,59 @@ func (l *linkMember) answerFetch(from placement.Member, m *wire.Message) {
 	x.rd.First = firstBlock(m.Mask)
 	x.rd.Count = lastBlock(m.Mask) - x.rd.First + 1
 	x.rd.Done = func(*brick.ReadOp) { x.read() }
-	x.begin()
+	if x.copies {
+		l.fetchRun.add(l, x, m)
+		return
+	}
+	l.s.meter.begin()
+	l.store.Read(&x.rd)
 }
 
-// begin starts the read. Reads for background copies wait in copyOut.
-func (x *fetchReply) begin() {
-	s := x.l.s
-	if x.copies {
-		if !s.copyOut.room(s.copyLimit(), 0, x.begin) {
+// fetchRun collects the fetches of a run, which arrive directly after each other. If the connection breaks within a
+// run, its first fetches stay here until the link's next run, and have then usually expired.
+type fetchRun []*fetchReply
+
+// add adds the reply to m, which is nil if the fetch was refused. It starts the reads if m ends the run.
+func (r *fetchRun) add(l *linkMember, x *fetchReply, m *wire.Message) {
+	l.lock()
+	defer l.unlockAndRun()
+	if x != nil {
+		*r = append(*r, x)
+	}
+	if run := *r; len(run) == RunChunks || len(run) > 0 && aheadOf(m.Code) == 0 {
+		*r = nil
+		l.afterUnlock = append(l.afterUnlock, run.begin)
+	}
+}
+
+// begin starts the reads when copyOut has room, singly while hosts are active. It drops the fetches that their sender has
+// given up, because a backlog of them would make all later ones expire too.
+func (r fetchRun) begin() {
+	l, s := r[0].l, r[0].l.s
+	defer func() { s.copyOut.next(s.copyLimit()) }()
+	for len(r) > 0 {
+		if s.now()-r[0].asked > s.c.Times.Current().Admission {
+			r = r[1:]
+			continue
+		}
+		if !s.copyOut.room(s.copyLimit(), turn{uint64(r[0].asked)}, r.begin) {
 			return
 		}
-		s.copyOut.enter()
+		ops := make([]*brick.ReadOp, len(r))
+		if s.HostsActive() {
+			ops = ops[:1]
+		}
+		for i := range ops {
+			s.copyOut.enter()
+			s.meter.begin()
+			ops[i] = &r[i].rd
+		}
+		if r = r[len(ops):]; len(ops) == 1 {
+			l.store.Read(ops[0])
+		} else {
+			l.store.ReadTogether(ops)
+		}
 	}
-	s.meter.begin()
-	x.l.store.Read(&x.rd)
 }
 
 func (x *fetchReply) fail(st wire.Status) {
@@ -214,9 +261,8 @@ func (x *fetchReply) read() {
 	s := x.l.s
 	s.meter.end()
 	if x.copies {
-		for _, f := range s.copyOut.leave(s.copyLimit()) {
-			f()
-		}
+		s.copyOut.leave()
+		s.copyOut.next(s.copyLimit())
 	}
 	if x.floor != 0 && (x.floor != x.rd.Lineage[len(x.rd.Lineage)-1] || !s.reads(x.m.Key, x.floor)) {
 		x.fail(wire.NotReady)

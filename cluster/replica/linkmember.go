@@ -54,6 +54,7 @@ type linkMember struct {
 	afterUnlock    []func() // to be called by unlockAndRun, without the mutex
 	barriers       []*barrier
 	fetches        []*fetch
+	fetchRun       fetchRun
 	watches        []*Watch
 	losses         losses
 	marked         markedFamilies

@@ -20,6 +20,7 @@ type Store interface {
 	Commit(*brick.Record)
 	Abandon(*brick.Record, func(error))
 	Read(*brick.ReadOp)
+	ReadTogether([]*brick.ReadOp)
 	ReadPrepared(*brick.Record, *brick.ReadOp)
 	Conflict(placement.Family, []placement.Epoch, placement.Chunk, placement.Mask) bool
 	Prefetch(brick.Prefetch)

@@ -21,8 +21,9 @@ type store struct {
 
 	drive atomic.Uint32 // a DriveState
 
-	locks   blocklock.Table
-	history history
+	locks    blocklock.Table
+	history  history
+	arrivals arrivals
 
 	leaving map[placement.LinkID]bool // links whose data is being discarded; guarded by Server.mu
 	empty   map[placement.LinkID]bool // links that were discarded and not written since; guarded by Server.mu

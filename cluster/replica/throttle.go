@@ -5,6 +5,7 @@ import (
 	"hash/crc32"
 	"math/bits"
 	"slices"
+	"sort"
 	"sync"
 	"time"
 
@@ -44,42 +45,93 @@ func (x *throttle) take(now time.Duration, n int) time.Duration {
 	return 0
 }
 
+// burstChunks returns the number of whole chunks, up to RunChunks, that one call of take can get.
+func (x *throttle) burstChunks() int {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.rate < 0 {
+		return RunChunks
+	}
+	return int(min(RunChunks, max(1, x.rate/10/placement.ChunkSize)))
+}
+
 // Background copying yields to hosts. While a node has host I/O, only a few chunks are copied to or from it
 // concurrently. Otherwise enough are copied to keep the drive and the network busy.
 const (
 	copiesIdle = 32
 	copiesBusy = 2
+	// copiesMax is the largest copyWindow. Its 32 MiB let a hard disk write 16 MiB between two seeks to its journal.
+	copiesMax = 512
 	// hostActiveFor is how long hosts are considered active after an operation.
 	hostActiveFor = 100 * time.Millisecond
 	// copyQueueMax is the maximum number of waiters in a copyQueue.
 	copyQueueMax = 4096
 )
 
-// copyQueue limits the number of chunks that are copied concurrently. Waiters are served oldest first.
+// copyWindow is the number of chunks that a node may copy to itself concurrently. Hard disks need a wide window. But a
+// fetch expires, and hosts that become active wait behind the copies, so the window widens only while copies are quick.
+type copyWindow struct {
+	mu    sync.Mutex
+	extra int           // beyond copiesIdle
+	at    time.Duration // time of the last call of adapt
+}
+
+// size returns the current window. The window starts narrow again after host I/O and after a pause.
+func (w *copyWindow) size(now time.Duration, hostsActive bool) int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if hostsActive || now-w.at > backfillRetry {
+		w.extra = 0
+	}
+	if hostsActive {
+		return copiesBusy
+	}
+	return copiesIdle + w.extra
+}
+
+// adapt is called for each chunk that was copied or has timed out. A slow chunk outweighs several quick ones, because
+// it may come from the only slow source among many.
+func (w *copyWindow) adapt(now time.Duration, quick bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.at = now; quick {
+		w.extra = min(w.extra+1, copiesMax-copiesIdle)
+	} else {
+		w.extra = max(w.extra-4, 0)
+	}
+}
+
+// turn is a position in a copyQueue.
+type turn [2]uint64
+
+func (t turn) compare(u turn) int { return cmp.Or(cmp.Compare(t[0], u[0]), cmp.Compare(t[1], u[1])) }
+
+// copyQueue limits the number of chunks that are copied concurrently. A run needs only one free slot to start, so it may
+// exceed the limit. Waiters are served in the order of their turns, and those with equal turns oldest first.
 type copyQueue struct {
 	mu      sync.Mutex
 	in      int
-	waiting []waiter // sorted by since
+	waiting []waiter // sorted by turn
 }
 
 type waiter struct {
-	since time.Duration
+	turn  turn
 	again func()
 }
 
-// room reports whether a copy that was requested at the time "since" may start. That requires a free slot and
-// no older waiter. Otherwise room queues the function "again", which is called when a slot may be free. If
-// the queue is full, the function is dropped. A caller that is refused must call next, because an older
+// room reports whether a copy may start. That requires a free slot and no waiter with an earlier turn.
+// Otherwise room queues the function "again", which is called when a slot may be free. If
+// the queue is full, the function is dropped. A caller that is refused must call next, because an earlier
 // waiter may be able to start.
-func (x *copyQueue) room(most int, since time.Duration, again func()) bool {
+func (x *copyQueue) room(most int, t turn, again func()) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.in < most && (len(x.waiting) == 0 || x.waiting[0].since >= since) {
+	if x.in < most && (len(x.waiting) == 0 || x.waiting[0].turn.compare(t) >= 0) {
 		return true
 	}
 	if len(x.waiting) < copyQueueMax {
-		at, _ := slices.BinarySearchFunc(x.waiting, since+1, func(w waiter, t time.Duration) int { return cmp.Compare(w.since, t) })
-		x.waiting = slices.Insert(x.waiting, at, waiter{since, again})
+		at := sort.Search(len(x.waiting), func(i int) bool { return x.waiting[i].turn.compare(t) > 0 })
+		x.waiting = slices.Insert(x.waiting, at, waiter{t, again})
 	}
 	return false
 }
@@ -91,27 +143,25 @@ func (x *copyQueue) enter() {
 	x.mu.Unlock()
 }
 
-// leave frees a slot. The caller must call the returned functions without holding locks.
-func (x *copyQueue) leave(most int) (again []func()) {
+// leave frees a slot. The caller must call next.
+func (x *copyQueue) leave() {
 	x.mu.Lock()
 	x.in--
 	x.mu.Unlock()
-	return x.next(most)
 }
 
-// next dequeues one waiter for each free slot and returns their functions, which the caller must call without
-// holding locks. A waiter that does not take its slot must call next again, or the queue may stall.
-func (x *copyQueue) next(most int) (again []func()) {
+// next calls the first waiter if a slot is free. The caller must hold no locks. The waiter must call next in turn, whether
+// it takes slots or not, or the queue may stall.
+func (x *copyQueue) next(most int) {
 	x.mu.Lock()
-	defer x.mu.Unlock()
-	n := min(len(x.waiting), max(0, most-x.in))
-	for _, w := range x.waiting[:n] {
-		again = append(again, w.again)
+	if x.in >= most || len(x.waiting) == 0 {
+		x.mu.Unlock()
+		return
 	}
-	if x.waiting = slices.Delete(x.waiting, 0, n); len(x.waiting) == 0 {
-		x.waiting = nil
-	}
-	return again
+	again := x.waiting[0].again
+	x.waiting = slices.Delete(x.waiting, 0, 1)
+	x.mu.Unlock()
+	again()
 }
 
 // hostActive records the time of host I/O.
@@ -127,7 +177,7 @@ func (s *Server) HostsActive() bool {
 	return last != 0 && s.now()-time.Duration(last) < hostActiveFor
 }
 
-// copyLimit returns the number of chunks that may be copied concurrently in each direction.
+// copyLimit returns the number of chunks that may be read concurrently for copies to other nodes.
 func (s *Server) copyLimit() int {
 	if s.HostsActive() {
 		return copiesBusy

@@ -1,0 +1,54 @@
+package replica
+
+import "sync"
+
+// arrivals passes the replies to a brick's backfills on in the order of their requests. The brick allocates extents in
+// that order, so the chunks of all its links end up sorted by address, and are written with few seeks.
+//
+// A reply waits only for earlier fetches, which end after Times.Admission at the latest. It keeps its slot in
+// Server.copyIn meanwhile, which bounds the memory.
+type arrivals struct {
+	mu       sync.Mutex
+	queue    []*arrival
+	draining bool // a call of arrive is passing replies on
+	lazy     int  // number of replies passed on since the last one that was not lazy
+}
+
+// arrival is a fetch in the queue.
+type arrival struct {
+	receive func(*fetch)
+	reply   *fetch // nil until the fetch has ended
+}
+
+// expect returns the function "done" for the next fetch. The function "receive" is later called with the reply, without
+// any mutex. At most "group" consecutive replies share a write to the journal.
+func (x *arrivals) expect(group int, receive func(*fetch)) (done func(*fetch)) {
+	a := &arrival{receive: receive}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.queue = append(x.queue, a)
+	return func(f *fetch) { x.arrive(a, f, group) }
+}
+
+func (x *arrivals) arrive(a *arrival, f *fetch, group int) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	a.reply, f.refs = new(*f), nil
+	if x.draining {
+		return
+	}
+	x.draining = true
+	for len(x.queue) > 0 && x.queue[0].reply != nil {
+		a := x.queue[0]
+		x.queue[0], x.queue = nil, x.queue[1:]
+		if x.lazy++; x.lazy >= group || len(x.queue) == 0 {
+			x.lazy = 0
+		}
+		a.reply.lazy = x.lazy > 0
+		x.mu.Unlock()
+		a.receive(a.reply)
+		a.reply.refs.Release()
+		x.mu.Lock()
+	}
+	x.draining = false
+}
