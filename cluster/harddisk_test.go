@@ -117,13 +117,8 @@ func mirrorFigures(f *figures) {
 	f.measure("sequential read", floors{bandwidthTarget, bandwidthTarget}, f.hdds, func() int { stream(false).once(f.t, v); return figureBytes })
 	f.measure("scrub of copies", floors{20, 20}, f.hdds, f.scrub)
 	f.measure("sequential overwrite", floors{50, bandwidthTarget}, f.hdds, write)
-	f.measure("rebuild of copies", floors{3, 3}, f.hdds[mixedNodes-1:], func() int { return f.rebuild(f.nodes[0].State().Disk("data").Family) })
-	f.measure("sequential read after the rebuild", floors{5, 5}, f.hdds, func() int {
-		load := stream(false)
-		load.mayTimeOut = true // the rebuilt brick seeks for every chunk
-		load.once(f.t, v)
-		return figureBytes
-	})
+	f.measure("rebuild of copies", floors{55, 60}, f.hdds[mixedNodes-1:], func() int { return f.rebuild(f.nodes[0].State().Disk("data").Family) })
+	f.measure("sequential read after the rebuild", floors{20, 20}, f.hdds, func() int { stream(false).once(f.t, v); return figureBytes })
 }
 
 func stripeFigures(f *figures) {
