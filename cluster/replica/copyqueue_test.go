@@ -27,6 +27,8 @@ func (d *busiest) Read(op *brick.ReadOp) {
 	d.spy.Read(op)
 }
 
+func (d *busiest) ReadTogether(ops []*brick.ReadOp) { readEach(d, ops) }
+
 // TestCopyingYieldsToHosts checks that a node with host I/O reads only a few chunks at a time for copying,
 // and otherwise as many as requested. The limit applies to all links together, and no link starves.
 func TestCopyingYieldsToHosts(t *testing.T) {

@@ -243,6 +243,8 @@ func (d *unreachable) Read(op *brick.ReadOp) {
 	d.spy.Read(op)
 }
 
+func (d *unreachable) ReadTogether(ops []*brick.ReadOp) { readEach(d, ops) }
+
 // TestCopiedFromADiskThatIsBack checks that a member that is taking over the only copy is not declared
 // complete just because the source drive was briefly unreadable.
 func TestCopiedFromADiskThatIsBack(t *testing.T) {

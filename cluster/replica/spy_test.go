@@ -73,6 +73,21 @@ func (s spy) Read(op *brick.ReadOp) {
 	s.Brick.Read(op)
 }
 
+func (s spy) ReadTogether(ops []*brick.ReadOp) {
+	if s.n.holds {
+		readEach(s, ops)
+	} else {
+		s.Brick.ReadTogether(ops)
+	}
+}
+
+// readEach implements ReadTogether for a brick that intercepts Read.
+func readEach(s Store, ops []*brick.ReadOp) {
+	for _, op := range ops {
+		s.Read(op)
+	}
+}
+
 func (n *node) release() {
 	n.holds = false
 	held := n.held
