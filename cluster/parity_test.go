@@ -28,6 +28,9 @@ type modelled struct {
 // modelledLinks is its number of links. With so few, each link has complete runs.
 const modelledLinks = 8
 
+// modelledCommand limits the bytes of a command that fills or verifies it.
+const modelledCommand = 16 << 20
+
 // newModelled creates a cluster with a filled disk.
 func newModelled(t *testing.T, nodes int, scheme string, size int, coldAfter time.Duration) *modelled {
 	c := newMemClusterWith(t, nodes, 1, func(_ int, o *Options) { o.ColdAfter = coldAfter })
@@ -43,7 +46,9 @@ func modelledIn(c *memCluster, scheme string, size int) *modelled {
 		t.Fatal(err)
 	}
 	d := &modelled{memCluster: c, family: s.Disk("data").Family, want: make([]byte, size)}
-	d.write(0, size)
+	for off := 0; off < size; off += modelledCommand {
+		d.write(off, min(size-off, modelledCommand))
+	}
 	return d
 }
 
@@ -81,8 +86,11 @@ func (d *modelled) holds(disk string, want []byte) {
 		for _, x := range up {
 			x.cache.Clear()
 		}
-		if r := <-volumetest.Read(d.volume(int(s.id)-1, disk), 0, len(want)); r.Err != nil || !bytes.Equal(r.Data, want) {
-			d.t.Fatalf("at node %d, %s does not hold what was written: %v", s.id, disk, r.Err)
+		for off := 0; off < len(want); off += modelledCommand {
+			part := want[off:min(off+modelledCommand, len(want))]
+			if r := <-volumetest.Read(d.volume(int(s.id)-1, disk), uint64(off), len(part)); r.Err != nil || !bytes.Equal(r.Data, part) {
+				d.t.Fatalf("at node %d, %s does not hold what was written: %v", s.id, disk, r.Err)
+			}
 		}
 	}
 }

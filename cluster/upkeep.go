@@ -18,7 +18,7 @@ const DefaultColdAfter = 4 * time.Hour
 func (n *Node) newShards(incarnation uint64) *shard.Service {
 	return shard.New(shard.Config{
 		Self: n.self, Incarnation: incarnation, Pool: n.pool, Clock: n.env.Clock, Times: n.times, State: n.State, Brick: n.brickAt, Run: n.run,
-		Send: n.send,
+		Send: n.send, HostsActive: func() bool { return n.storage.Load().replica.HostsActive() },
 		Repair: func(link placement.LinkID, brick uint32, key placement.Key, bad placement.Mask, done func()) {
 			n.storage.Load().replica.Repair(link, brick, key, bad, done)
 		},
@@ -30,6 +30,7 @@ func (n *Node) newKeeper(s *storage) *keeper.Keeper {
 	return keeper.New(keeper.Config{
 		Self: n.self, Jobs: n.jobs, Replica: s.replica, Shards: s.shards, Pool: n.pool, Clock: n.env.Clock, Times: n.times, Wall: n.env.Wall,
 		ColdAfter: cmp.Or(n.opt.ColdAfter, DefaultColdAfter), Brick: n.brickAt, Propose: n.ProposeAsync,
+		StepBytes: min(n.opt.MemoryBytes/4, keeper.MaxStepBytes),
 	})
 }
 

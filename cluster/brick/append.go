@@ -74,6 +74,8 @@ type Record struct {
 	err     atomic.Pointer[error]
 	enc     [headerMax]byte
 	vec     [1][]byte
+
+	followers []*Record // while the record is queued for an extentWriter: further records for the same batch
 }
 
 // Stamp returns the record's position in the order of its bucket.

@@ -152,19 +152,23 @@ func (t *rowTable) held(k placement.Key) (extent uint64, ok bool) {
 	return 0, false
 }
 
-// takeRun returns n <= RunChunks adjacent free extents, or nil. The caller must reserve n extents before the call and
-// unreserve them afterwards.
+// takeRun takes n free extents in rows of a whole group, and a shorter row for the rest. The rows are adjacent wherever
+// the free groups are. It stops at the first row that it cannot find. The caller must reserve n extents before the call
+// and unreserve them afterwards.
 func takeRun(a *allocator, n int) (row []uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	class := a.rows.bestClass(n)
-	if class < n {
-		return nil
-	}
-	first := a.rows.find(a.files, class, n)
-	for i := range uint64(n) {
-		row = append(row, first+i)
-		a.markUsed(first + i)
+	for len(row) < n {
+		want := min(n-len(row), groupExtents)
+		class := a.rows.bestClass(want)
+		if class < want {
+			break
+		}
+		first := a.rows.find(a.files, class, want)
+		for i := range uint64(want) {
+			row = append(row, first+i)
+			a.markUsed(first + i)
+		}
 	}
 	return row
 }

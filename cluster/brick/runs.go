@@ -11,6 +11,10 @@ import (
 // spends about as much time transferring as seeking.
 const RunChunks = 16
 
+// LongRunChunks is the number of shards that are read or written together while no host would have to wait for them. At
+// 16 MiB, a hard drive spends most of its time transferring, even if it also seeks to its journal.
+const LongRunChunks = 16 * RunChunks
+
 // ReadRun performs a Raw read of several whole chunks. Chunks in contiguous extents share one request. Only
 // Family, Lineage and Chunk of each op are used, and done is called once instead of the ops' Done.
 func (b *Brick) ReadRun(ops []ReadOp, done func()) {
@@ -69,7 +73,7 @@ func (b *Brick) AppendShards(records []*Record) {
 	for i, r := range records {
 		p, err := (*pendingRecord)(nil), b.Failed()
 		switch {
-		case len(extents) > 0:
+		case i < len(extents):
 			p, err = b.acceptInto(r, extents[i]), nil
 		case !r.validShard():
 			err = syscall.EINVAL
@@ -85,12 +89,16 @@ func (b *Brick) AppendShards(records []*Record) {
 		}
 		b.journal.Append(&r.Record)
 	}
+	if len(whole) > batchMax { // separate batches would reach the drive in any order
+		whole[0].followers, whole = whole[1:], whole[:1]
+	}
 	b.writes.push(whole...)
 }
 
 func (r *Record) validShard() bool { return r.valid() && r.Key.Family.IsShards() }
 
-// takeRow takes contiguous extents for records that all write whole shards, or returns nil.
+// takeRow takes extents for records that all write whole shards, in rows of RunChunks. If it finds too few rows, the
+// extents are for the first records.
 func (b *Brick) takeRow(records []*Record) []uint64 {
 	for _, r := range records {
 		if !r.validShard() || r.Kind != Write || r.Mask != placement.Full {
@@ -98,13 +106,13 @@ func (b *Brick) takeRow(records []*Record) []uint64 {
 		}
 	}
 	n := len(records)
-	if n < 2 || n > RunChunks || b.Failed() != nil || b.alloc.reserve(int64(n)) != nil {
+	if n < 2 || n > LongRunChunks || b.Failed() != nil || b.alloc.reserve(int64(n)) != nil {
 		return nil
 	}
 	row := takeRun(&b.alloc, n)
-	if row == nil {
+	if len(row) < n {
 		if grew, _ := b.alloc.grow(b.alloc.slack()+RunChunks, true); grew { // the next write that needs space reports any error
-			row = takeRun(&b.alloc, n)
+			row = append(row, takeRun(&b.alloc, n-len(row))...)
 		}
 	}
 	b.alloc.unreserve(int64(n))

@@ -31,6 +31,9 @@ func (w *extentWriter) run(b *Brick) {
 // take fills the batch from the queue, and reports whether it got any records.
 func (w *extentWriter) take(b *Brick, wait bool) bool {
 	w.batch = b.writes.popBatch(w.batch[:0], wait)
+	for _, r := range w.batch {
+		w.batch, r.followers = append(w.batch, r.followers...), nil
+	}
 	return len(w.batch) > 0
 }
 

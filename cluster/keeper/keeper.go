@@ -40,6 +40,9 @@ type Config struct {
 	// ColdAfter is the interval between freezes, the moments at which existing data becomes due for sealing.
 	ColdAfter time.Duration
 
+	// StepBytes limits the memory that the long steps of sealing and rebuilding take together (step.go).
+	StepBytes int64
+
 	// Brick returns the open brick with the given number, or nil.
 	Brick func(number uint32) *brick.Brick
 	// Propose proposes a command, and calls done when this node has applied it or the proposal has failed.
@@ -48,7 +51,8 @@ type Config struct {
 
 // Keeper seals, rebuilds and scrubs on one node. Its methods are safe for concurrent use.
 type Keeper struct {
-	c Config
+	c     Config
+	steps stepBudget
 
 	sealed, rebuilt, collected, scrubbed atomic.Uint64 // see Stats
 
@@ -70,6 +74,7 @@ type Stats struct {
 // New returns a Keeper, and adds its jobs to c.Jobs.
 func New(c Config) *Keeper {
 	k := &Keeper{c: c, links: map[placement.LinkID]*notes{}}
+	k.steps.free = int(c.StepBytes / placement.ChunkSize)
 	k.addJob(RebuildJob, "the rebuilding of shards", (*work).rebuildItem, (*work).tallyLink)
 	k.addJob(SealJob, "erasure coding", (*work).sealItem, (*work).sealLink)
 	k.addJob(ScrubJob, "the scrub", (*work).scrubItem, (*work).scrub)

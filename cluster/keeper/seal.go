@@ -29,12 +29,17 @@ func (w *work) seal(f *meta.Family, freeze bool) error {
 	if !found {
 		return nil
 	}
-	return w.walk(f.ID, func(g group) bool { return seals(g[0].Key.Node) && w.selects(g) }, func(run []group) error {
-		stored, err := w.sealRun(f.ID, run)
-		if err = cmp.Or(err, w.rest(stored, restUsual)); err == nil && w.task.Outranked() { // another link needs a rebuild
-			return job.ErrInterrupted
+	selects := func(g group) bool { return seals(g[0].Key.Node) && w.selects(g) }
+	return walkBy(w, f.ID, w.MaxRun(), selects, func(run []group) (int, error) {
+		old := 0 // the old stripes of a group are in memory together with the new one
+		for _, g := range run {
+			old = max(old, len(g.seals()))
 		}
-		return err
+		n, err := step(w, len(run), (1+old)*(w.K+w.M), restUsual, func(n int) (int, error) { return w.sealRun(f.ID, run[:n]) })
+		if err == nil && w.task.Outranked() { // another link needs a rebuild
+			err = job.ErrInterrupted
+		}
+		return n, err
 	})
 }
 
@@ -131,11 +136,12 @@ func (w *work) readCopies(run []group, stripes []*shard.Stripe) error {
 			}
 		}
 	}
-	parts := slices.Collect(slices.Chunk(marks, brick.RunChunks))
+	most := max(len(run), brick.RunChunks)
+	parts := slices.Collect(slices.Chunk(marks, most))
 	return w.all(len(parts), func(n int, done func(wire.Status)) {
 		w.ReadRun(w.here(), parts[n], func(got []shard.Blocks, st wire.Status) {
 			for i := range got {
-				into[n*brick.RunChunks+i].Take(&got[i], parts[n][i].Mask)
+				into[n*most+i].Take(&got[i], parts[n][i].Mask)
 				if got[i].Bad != 0 {
 					w.wantScrub()
 				}
@@ -149,7 +155,7 @@ func (w *work) readCopies(run []group, stripes []*shard.Stripe) error {
 func (w *work) readSealed(f placement.Family, run []group, stripes []*shard.Stripe) error {
 	old, of := w.stripesOf(run)
 	defer release(old)
-	if err := w.gather(f, old); err != nil {
+	if err := gatherBy(w, f, max(len(run), brick.RunChunks), old); err != nil {
 		return err
 	}
 	for n, x := range old {

@@ -254,21 +254,22 @@ func (t *tally) rebuild(f placement.Family) error {
 	all, _ := t.Holders()
 	for at := 0; at < len(t.named); {
 		t.spareFull(at)
-		var run []*shard.Stripe
+		var due []int // indexes of t.named
 		var to []shard.Holders
-		var rows []placement.Mask
-		for ; at < len(t.named) && len(run) < brick.RunChunks; at++ {
-			if lack := t.lack[at] &^ (t.failed | shard.HoldersOf(all.To(), 0)); lack != 0 {
-				run, to = append(run, &shard.Stripe{Seal: t.named[at].Seal, Rows: placement.Full, Want: lack.At() | lack.To()}), append(to, lack)
-				rows = append(rows, t.named[at].rows)
+		for i := at; i < len(t.named) && len(due) < t.MaxRun(); i++ {
+			if lack := t.lack[i] &^ (t.failed | shard.HoldersOf(all.To(), 0)); lack != 0 {
+				due, to = append(due, i), append(to, lack)
 			}
 		}
-		if len(run) == 0 {
+		if len(due) == 0 {
 			break
 		}
-		stored, err := t.rebuildRun(f, run, to, rows)
-		if err = cmp.Or(err, t.rest(stored, restUrgent)); err != nil {
+		n, err := step(t.work, len(due), t.K+t.M, restUrgent, func(n int) (int, error) { return t.rebuildRun(f, due[:n], to) })
+		if err != nil {
 			return err
+		}
+		if n > 0 {
+			at = due[n-1] + 1
 		}
 	}
 	return nil
@@ -286,16 +287,25 @@ func (t *tally) spareFull(from int) {
 	}
 }
 
-func (t *tally) rebuildRun(f placement.Family, run []*shard.Stripe, to []shard.Holders, rows []placement.Mask) (stored int, err error) {
+// rebuildRun gives the holders to[n] their shards of the stripe t.named[due[n]]. If a holder does not serve a long run,
+// rebuildRun only returns an error, because the holder may still serve short ones.
+func (t *tally) rebuildRun(f placement.Family, due []int, to []shard.Holders) (stored int, err error) {
+	run, long := make([]*shard.Stripe, len(due)), len(due) > brick.RunChunks
+	for n, i := range due {
+		run[n] = &shard.Stripe{Seal: t.named[i].Seal, Rows: placement.Full, Want: to[n].At() | to[n].To()}
+	}
 	defer release(run)
-	if err := t.gather(f, run); err != nil {
+	if err := gatherBy(t.work, f, len(run), run); err != nil {
 		return 0, err
+	}
+	if long && slices.ContainsFunc(run, func(x *shard.Stripe) bool { return x.Lacking() != 0 && !x.Sure }) {
+		return 0, errAway
 	}
 	hopeless := true
 	for n, x := range run {
 		for h := range t.All(to[n]) {
 			hopeless = hopeless && x.Shard[h.Place].Have == 0 && !x.Sure
-			if rows[n]&^x.Shard[h.Place].Have == 0 {
+			if t.named[due[n]].rows&^x.Shard[h.Place].Have == 0 {
 				continue
 			}
 			if x.Sure {
@@ -310,6 +320,9 @@ func (t *tally) rebuildRun(f placement.Family, run []*shard.Stripe, to []shard.H
 		return 0, errAway
 	}
 	stored, failed, err := t.put(f, run, func(n int) shard.Holders { return to[n] })
+	if long && err != nil {
+		return stored, err
+	}
 	t.fail(failed, err)
 	t.rebuilt.Add(uint64(stored) * placement.ChunkSize)
 	return stored, nil

@@ -141,6 +141,12 @@ func (g group) seals() (all []placement.Seal) {
 // walk passes the groups of a family to f, in batches. It leaves out the groups of dropped epochs, and the groups that
 // the predicate "which" rejects. If walk returns nil, this node has been the head of the link throughout.
 func (w *work) walk(family placement.Family, which func(group) bool, f func([]group) error) error {
+	return walkBy(w, family, brick.RunChunks, which, func(run []group) (int, error) { return len(run), f(run) })
+}
+
+// walkBy is like walk, with batches of up to "most" groups. f returns how many groups it has dealt with, and the next
+// batch begins with the others.
+func walkBy(w *work, family placement.Family, most int, which func(group) bool, f func([]group) (int, error)) error {
 	next, k := w.state.GMap(w.ID.GMap).Chunks(family, w.ID.Position), placement.Chunk(w.K)
 	var after placement.Key
 	var left []brick.Listed // chunks whose groups may continue on the next page
@@ -167,9 +173,9 @@ func (w *work) walk(family placement.Family, which func(group) bool, f func([]gr
 			}
 			left = left[n:]
 		}
-		for len(run) >= brick.RunChunks || !more && len(run) > 0 {
-			n := min(len(run), brick.RunChunks)
-			if err := f(run[:n]); err != nil {
+		for len(run) >= most || !more && len(run) > 0 {
+			n, err := f(run[:min(len(run), most)])
+			if err != nil {
 				return err
 			}
 			run = run[n:]
@@ -194,7 +200,12 @@ func (w *work) lookUp(run []group) error {
 
 // gather reads or computes as many of the wanted shards of stripes as possible.
 func (w *work) gather(f placement.Family, stripes []*shard.Stripe) error {
-	for run := range slices.Chunk(stripes, brick.RunChunks) {
+	return gatherBy(w, f, brick.RunChunks, stripes)
+}
+
+// gatherBy is like gather, with runs of up to "most" stripes.
+func gatherBy(w *work, f placement.Family, most int, stripes []*shard.Stripe) error {
+	for run := range slices.Chunk(stripes, most) {
 		if err := w.task.Await(func(done func(error)) { w.Gather(f, run, func() { done(nil) }) }); err != nil {
 			return err
 		}

@@ -79,6 +79,7 @@ const (
 	MovingMerges       Feature = 4 // a merge moves map entries, or erases each block that it has copied; blocks can be marked as lost
 	ExactLoss          Feature = 4 // bricks can be given up, disks have gaps, and heads list the lost blocks
 	ShardLabels        Feature = 4 // the holders of shards keep labels, from which lost seals are restored
+	LongRuns           Feature = 4 // one call reads or stores up to 16 MiB of shards
 	LazyEpochs         Feature = 4 // deleted epochs are removed even while a node is down
 	DiskHistories      Feature = 4 // MaxSnapshots applies to each disk, not to a family, and deleted snapshots do not count
 	Conversions        Feature = 4 // a change of scheme or a flatten includes the disk's snapshots

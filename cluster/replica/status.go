@@ -57,6 +57,13 @@ func (s *Server) Repaired() uint64 { return s.repaired.Load() }
 // of missing blocks.
 func (s *Server) Throttle(n int) time.Duration { return s.fill.take(s.now(), n) }
 
+// FillRate returns the current value of Config.FillRate.
+func (s *Server) FillRate() int64 {
+	s.fill.mu.Lock()
+	defer s.fill.mu.Unlock()
+	return s.fill.rate
+}
+
 // SetFillRate changes Config.FillRate.
 func (s *Server) SetFillRate(bytesPerSecond int64) { s.fill.set(bytesPerSecond) }
 

@@ -5,6 +5,7 @@ import (
 	"iter"
 	"slices"
 
+	"petal/cluster/brick"
 	"petal/cluster/meta"
 	"petal/cluster/wire"
 	"petal/placement"
@@ -47,6 +48,15 @@ func (s *Service) Link(state *meta.State, id placement.LinkID) Link {
 		l.K, l.M = state.GMap(id.GMap).Scheme.Shards()
 	}
 	return l
+}
+
+// MaxRun returns the maximum number of chunks that ReadRun, Put and Gather accept. A run of more than brick.RunChunks is
+// long. A holder refuses a long run with NotReady if it is busy or serves hosts, and the caller must then use short ones.
+func (l Link) MaxRun() int {
+	if l.state.Supports(meta.LongRuns) {
+		return brick.LongRunChunks
+	}
+	return brick.RunChunks
 }
 
 // Key returns the key of shard i of a stripe.
@@ -131,7 +141,7 @@ func statusTo(done func(wire.Status)) func(wire.Status, []byte) {
 	return func(st wire.Status, _ []byte) { done(st) }
 }
 
-// ReadRun reads blocks of 1 to brick.RunChunks chunks from a brick's drive, without falling back to older
+// ReadRun reads blocks of 1 to MaxRun chunks from a brick's drive, without falling back to older
 // epochs. got holds the intact data blocks and is valid until done returns.
 func (l Link) ReadRun(at placement.Brick, marks []wire.Mark, done func(got []Blocks, st wire.Status)) {
 	c := &call{got: make([]Blocks, len(marks))}
@@ -142,7 +152,7 @@ func (l Link) ReadRun(at placement.Brick, marks []wire.Mark, done func(got []Blo
 	l.call(at, codeReadRun, placement.Key{}, marks, c)
 }
 
-// Put stores the holder's shard of up to brick.RunChunks stripes. OK means that the blocks are durable. The
+// Put stores the holder's shard of up to MaxRun stripes. OK means that the blocks are durable. The
 // caller may release them when Put returns.
 func (l Link) Put(h Holder, f placement.Family, stripes []*Stripe, done func(wire.Status)) {
 	stripes = slices.DeleteFunc(slices.Clone(stripes), func(x *Stripe) bool { return x.Shard[h.Place].Have == 0 })

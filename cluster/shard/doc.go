@@ -13,7 +13,7 @@
 // to have the same versions of the link and of its places.
 //
 // A "place" is the position that holds shard i of all stripes of a link. A "holder" is the brick that a place
-// is on, or is moving to. A "run" is a batch of up to brick.RunChunks chunks.
+// is on, or is moving to. A "run" is a batch of up to brick.RunChunks chunks, unless it is long (see Link.MaxRun).
 //
 // A holder also keeps the Label of each of its shards, which records where in the disk the stripe belongs.
 //

@@ -4,7 +4,6 @@ import (
 	"math/bits"
 	"sync"
 
-	"petal/cluster/brick"
 	"petal/cluster/slab"
 	"petal/cluster/wire"
 	"petal/placement"
@@ -23,6 +22,7 @@ type Stripe struct {
 	Sure bool
 
 	asked, waiting, answered Holders
+	due                      Holders // those that the current step of the gather asks
 }
 
 // Lacking returns the rows in which a wanted shard is absent.
@@ -103,7 +103,7 @@ type gather struct {
 	first gatherCall // the first call, embedded so that its memory is reused
 }
 
-// Gather reads the available blocks that Compute needs for up to brick.RunChunks stripes. It reads from the
+// Gather reads the available blocks that Compute needs for up to MaxRun stripes. It reads from the
 // drives, in runs.
 func (l Link) Gather(f placement.Family, stripes []*Stripe, done func()) {
 	g := &gather{Link: l, family: f, stripes: stripes, code: codeReadRun, done: done}
@@ -117,21 +117,20 @@ func (g *gather) step() {
 		g.mu.Unlock()
 		return
 	}
-	var ask [brick.RunChunks]Holders
 	var anyOf Holders
 	over := true
-	for n, x := range g.stripes {
-		if g.short(x, 0) <= 0 {
+	for _, x := range g.stripes {
+		if x.due = 0; g.short(x, 0) <= 0 {
 			continue
 		}
-		ask[n] = g.choose(x)
-		x.asked, x.waiting, anyOf = x.asked|ask[n], x.waiting|ask[n], anyOf|ask[n]
+		x.due = g.choose(x)
+		x.asked, x.waiting, anyOf = x.asked|x.due, x.waiting|x.due, anyOf|x.due
 		x.Sure = x.asked == x.answered
 		over = over && x.waiting == 0
 	}
 	calls := make([]*gatherCall, 0, 2*placement.MaxShards)
 	for h := range g.All(anyOf) {
-		calls = append(calls, g.newCall(h, &ask))
+		calls = append(calls, g.newCall(h))
 	}
 	g.over = over
 	g.mu.Unlock()
@@ -186,7 +185,7 @@ type gatherCall struct {
 	onLate  func() // askOthers, bound once
 }
 
-func (g *gather) newCall(h Holder, ask *[brick.RunChunks]Holders) *gatherCall {
+func (g *gather) newCall(h Holder) *gatherCall {
 	c := &g.first
 	if g.calls++; g.calls > 1 {
 		c = new(gatherCall)
@@ -195,8 +194,8 @@ func (g *gather) newCall(h Holder, ask *[brick.RunChunks]Holders) *gatherCall {
 		c.g, c.done, c.onLate = g, c.take, c.askOthers
 	}
 	c.h, c.stripes, c.marks, c.got, c.n = h, c.stripes[:0], c.marks[:0], c.got[:0], 0
-	for n, x := range g.stripes {
-		if ask[n]&h.Bit != 0 {
+	for _, x := range g.stripes {
+		if x.due&h.Bit != 0 {
 			c.stripes, c.got = append(c.stripes, x), append(c.got, Blocks{})
 			c.marks = append(c.marks, wire.Mark{Key: g.Key(g.family, x.Seal, h.Place), Mask: x.Lacking()})
 		}

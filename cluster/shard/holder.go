@@ -17,6 +17,10 @@ import (
 const (
 	busyMax = 32 << 10 // blocks queued for one brick
 	runsMax = 64       // partly received runs
+
+	// Long runs have lower limits, so that they leave room for short runs and for the reads of hosts.
+	longBusyMax = busyMax / 2
+	longHeldMax = 1024 // chunks in all partly received runs
 )
 
 // holder answers the calls to this node's bricks.
@@ -85,10 +89,17 @@ func (r *request) end(err error) {
 }
 
 // enter counts blocks as queued for the brick until leave is called. It refuses the request if too many are
-// queued. Otherwise the retries of callers that time out would pile up behind a hung drive.
+// queued. Otherwise the retries of callers that time out would pile up behind a hung drive. It also refuses a
+// long run while this node serves hosts, because they would have to wait for it.
 func (r *request) enter(blocks int) bool {
+	most := busyMax
+	if blocks > brick.RunChunks*placement.BlocksPerChunk {
+		if most = longBusyMax; r.h.s.c.HostsActive() {
+			most = 0
+		}
+	}
 	r.h.mu.Lock()
-	room := r.h.busy[r.brick]+blocks <= busyMax
+	room := r.h.busy[r.brick]+blocks <= most
 	if room {
 		r.h.busy[r.brick] += blocks
 	}
@@ -147,7 +158,7 @@ func (h *holder) call(from placement.NodeID, m *wire.Message) {
 		r.reply(wire.NotReady, nil)
 	case m.Code == codeRead && n == 1:
 		r.read()
-	case m.Code == codeReadRun && n <= brick.RunChunks:
+	case m.Code == codeReadRun && n <= brick.LongRunChunks:
 		r.readRun(r.sendRun)
 	case m.Code == codePrefetch && n <= brick.RunChunks && key.Family.IsShards():
 		r.prefetch()

@@ -31,6 +31,8 @@ type Config struct {
 	Send func(to placement.NodeID, m *wire.Message) bool
 	// Run calls f in a context that may block on the drive, unless the node is shutting down.
 	Run func(f func())
+	// HostsActive is replica.Server.HostsActive.
+	HostsActive func() bool
 	// Repair is replica.Server.Repair.
 	Repair func(link placement.LinkID, brick uint32, key placement.Key, bad placement.Mask, done func())
 }

@@ -152,3 +152,24 @@ func FuzzReceive(f *testing.F) {
 		}
 	})
 }
+
+// TestLongRunsLeaveRoom checks that a brick with a queue of long runs refuses another one, but accepts a short run.
+func TestLongRunsLeaveRoom(t *testing.T) {
+	w := newWorld(t)
+	h := w.holder(1)
+	w.hangs = w.bricks[h.Brick]
+	var marks []wire.Mark
+	for n := range uint32(w.MaxRun()) {
+		marks = append(marks, wire.Mark{Key: w.Key(w.family, placement.NewSeal(2, n, 0b11), h.Place), Mask: 1})
+	}
+	for range longBusyMax / placement.BlocksPerChunk / len(marks) {
+		w.ReadRun(h.Brick, marks, func(_ []Blocks, st wire.Status) { w.ok(st) })
+	}
+	refused := false
+	w.ReadRun(h.Brick, marks, func(_ []Blocks, st wire.Status) { refused = st == wire.NotReady })
+	w.ReadRun(h.Brick, marks[:brick.RunChunks], func(_ []Blocks, st wire.Status) { w.ok(st) })
+	w.hangs = nil
+	if w.settle(); !refused {
+		t.Error("the brick has accepted too many long runs")
+	}
+}

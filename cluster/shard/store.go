@@ -14,12 +14,12 @@ func (h *holder) put(from placement.NodeID, m *wire.Message) {
 	r := new(request)
 	r.init(h, from, m, m.Key)
 	h.mu.Lock()
-	run, crowded := h.runs[m.Op], len(h.runs) > runsMax
+	run, crowded := h.runs[m.Op], len(h.runs) > runsMax || m.Index >= brick.RunChunks && h.heldChunks() >= longHeldMax
 	delete(h.runs, m.Op)
 	h.mu.Unlock()
 	st := m.Status
 	switch {
-	case m.Op.Coordinator != uint32(from) || m.Mask == 0 || m.Index >= brick.RunChunks || !r.ofPlace(m.Key) || len(run) > 0 && !r.ofPlace(run[0].Key):
+	case m.Op.Coordinator != uint32(from) || m.Mask == 0 || m.Index >= brick.LongRunChunks || !r.ofPlace(m.Key) || len(run) > 0 && !r.ofPlace(run[0].Key):
 		st = wire.Invalid
 	case m.Index != uint64(len(run)) || crowded:
 		st = wire.NotReady
@@ -37,6 +37,14 @@ func (h *holder) put(from placement.NodeID, m *wire.Message) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.runs[m.Op] = run
+}
+
+// heldChunks returns the number of chunks in partly received runs. The caller holds h.mu.
+func (h *holder) heldChunks() (n int) {
+	for _, run := range h.runs {
+		n += len(run)
+	}
+	return n
 }
 
 // dropRuns discards partly received runs that will never be completed.
@@ -69,9 +77,10 @@ func zeroing(marks []wire.Mark) (records []*brick.Record) {
 
 // write makes a request's records durable and then replies.
 func (r *request) write(m *wire.Message, records []*brick.Record) {
-	// Count at most one run towards the brick's limit. A request has more records than a run only if it deletes
-	// shards or stores labels, and such records carry no data.
-	h, blocks := r.h, min(len(records), brick.RunChunks)*placement.BlocksPerChunk
+	h, blocks := r.h, len(records)*placement.BlocksPerChunk
+	if m.Kind != wire.Put { // deletions and labels carry no data, so they count as one short run at most
+		blocks = min(blocks, brick.RunChunks*placement.BlocksPerChunk)
+	}
 	if !r.enter(blocks) {
 		release(records)
 		return

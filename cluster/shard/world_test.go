@@ -95,10 +95,11 @@ func newWorld(t testing.TB) *world {
 		w.addBrick(placement.Brick{Server: self})
 		s := New(Config{
 			Self: self, Incarnation: 1, Pool: w.pool, Clock: &w.clock, Times: times.Default(),
-			State:  func() *meta.State { return state },
-			Brick:  func(n uint32) *brick.Brick { return w.bricks[placement.Brick{Server: self, Number: n}] },
-			Run:    func(f func()) { f() },
-			Repair: func(_ placement.LinkID, _ uint32, _ placement.Key, _ placement.Mask, done func()) { done() },
+			State:       func() *meta.State { return state },
+			Brick:       func(n uint32) *brick.Brick { return w.bricks[placement.Brick{Server: self, Number: n}] },
+			Run:         func(f func()) { f() },
+			HostsActive: func() bool { return false },
+			Repair:      func(_ placement.LinkID, _ uint32, _ placement.Key, _ placement.Mask, done func()) { done() },
 			Send: func(to placement.NodeID, m *wire.Message) bool {
 				if err := m.Check(); err != nil {
 					panic(err)

@@ -1,0 +1,92 @@
+package keeper
+
+import (
+	"cmp"
+	"sync"
+	"time"
+
+	"petal/cluster/brick"
+	"petal/cluster/job"
+	"petal/placement"
+)
+
+// Sealing and rebuilding proceed in steps, each of which sends one run to a holder. A step costs a hard drive several
+// seeks whatever its length, so steps are long if possible. They are short, with brick.RunChunks stripes, while hosts
+// would have to wait behind them, or if memory is scarce.
+
+// MaxStepBytes is the largest useful value of Config.StepBytes. With it, the steps of two nodes together fill at most
+// two thirds of the send queue between them, whose overflow would end the connection.
+const MaxStepBytes = 64 << 20
+
+// After a long step has failed or was slow, the node's steps stay short for this many times its duration, and at least
+// for this many times the duration at which a step counts as slow.
+const shortAfterSetback = 16
+
+// stepBudget shares the memory for long steps among the lanes of a node. Short steps do not count, so no lane ever
+// waits for it. It is safe for concurrent use.
+type stepBudget struct {
+	mu         sync.Mutex
+	free       int // chunks
+	shortUntil time.Duration
+}
+
+// take returns the number of stripes for a step that would like to have "want", each of which occupies "width" chunks.
+// The caller must pass the result to give afterwards.
+func (b *stepBudget) take(want, width int, now time.Duration) int {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	n := min(want, b.free/width/brick.RunChunks*brick.RunChunks)
+	if n <= brick.RunChunks || now < b.shortUntil {
+		return min(want, brick.RunChunks)
+	}
+	b.free -= n * width
+	return n
+}
+
+func (b *stepBudget) give(n, width int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if n > brick.RunChunks {
+		b.free += n * width
+	}
+}
+
+func (b *stepBudget) keepShort(until time.Duration) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.shortUntil = max(b.shortUntil, until)
+}
+
+// longestStep returns the number of stripes that the holders, the hosts and the limit on the copy rate allow in a step.
+func longestStep(w *work) int {
+	if w.c.Replica.HostsActive() {
+		return brick.RunChunks
+	}
+	burst := w.MaxRun()
+	if rate := w.c.Replica.FillRate(); rate >= 0 {
+		burst = int(rate / 4 / placement.ChunkSize / int64(w.K+w.M)) // a quarter of a second's worth
+	}
+	return max(brick.RunChunks, min(w.MaxRun(), burst/brick.RunChunks*brick.RunChunks))
+}
+
+// step processes the first n of some stripes, each of which occupies "width" chunks of memory, and then rests. The function do
+// returns the number of shards that it has stored.
+//
+// Holders refuse long runs when they are busy, so the failure of a long step is no error. step then returns 0, and the
+// next steps are short.
+func step(w *work, stripes, width int, rest time.Duration, do func(n int) (stored int, err error)) (n int, err error) {
+	began := w.task.Now()
+	n = w.steps.take(min(stripes, longestStep(w)), width, began)
+	stored, err := do(n)
+	w.steps.give(n, width)
+	if n > brick.RunChunks && err != job.ErrInterrupted {
+		took, slow := w.task.Now()-began, w.c.Times.Current().Complain/2
+		if err != nil || took > slow {
+			w.steps.keepShort(w.task.Now() + shortAfterSetback*max(took, slow))
+		}
+		if err != nil {
+			n, err = 0, nil
+		}
+	}
+	return n, cmp.Or(err, w.rest(stored, rest))
+}
