@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"math"
 	"slices"
 	"syscall"
 	"time"
@@ -85,13 +86,22 @@ func (p *backfill) wake() {
 			}
 			return // wake is called again when a peer connects
 		}
-		if !l.s.copyIn.room(p.limit(), turnOf(p.list[0]), p.slotFree) {
+		if !l.s.copyIn.room(p.limit(), p.turn(), p.slotFree) {
 			p.queued = true
 			p.passTurn()
 			return
 		}
 		p.copyRun(sources)
 	}
+}
+
+// turn returns the link's position in the node's copy queue. A link without space comes last. Its passes begin at the
+// lowest address again and again, and would otherwise keep the links of other bricks from copying. The mutex is held.
+func (p *backfill) turn() turn {
+	if p.full {
+		return turn{math.MaxUint64}
+	}
+	return turnOf(p.list[0])
 }
 
 // limit returns the number of chunks that may be copied to this node concurrently.
@@ -156,15 +166,19 @@ func (p *backfill) listMissing() {
 		pass = new(missingPass)
 	}
 	p.listing = true
+	ver := l.ver
 	l.afterUnlock = append(l.afterUnlock, func() {
 		list, err := pass.list(l.store, l.id)
 		stored := uint64(max(0, l.store.MissingCount(l.id)))
 		l.lock()
-		p.listing, p.list, p.pass = false, list, nil
-		if err == nil {
+		p.listing, p.list, p.pass = false, nil, nil
+		if err == nil && ver == l.ver {
+			p.list = list
 			p.countLeft(first, stored)
 		}
 		switch {
+		case ver != l.ver: // a sync point may have made more blocks missing
+			p.wake()
 		case err != nil:
 			p.sleep(backfillRetry)
 		case len(list) > 0:

@@ -13,33 +13,46 @@ import (
 // becomes missing during the pass may be omitted.
 type missingPass struct {
 	begun bool
-	heads []brick.Mark // the next mark of each bucket that has one, sorted by key
+	heads []bucketHead // one for each bucket that has more marks, sorted by the key of the next mark
 }
+
+// bucketHead holds the next marks of one bucket, and at least one.
+type bucketHead struct {
+	marks []brick.Mark
+	batch int // number of marks to list when these are used up
+}
+
+// bucketBatch is the maximum number of marks that are listed at a time in one bucket. Each listing sorts all marks of the
+// bucket that are not destaged yet, under a lock that writes need. A pass begins with one mark and doubles the number,
+// because a listing continues in the following buckets, and that work is wasted.
+const bucketBatch = 16
 
 // list returns the next backfillBatch marks or more, and fewer only at the end of the pass. It does not split a run, and
 // sorts the marks of a run by epoch. It may wait for the drive. The pass cannot continue after an error.
 func (x *missingPass) list(store Store, link placement.LinkID) (list []brick.Mark, err error) {
-	one := make([]brick.Mark, 0, 1)
 	for b := placement.Bucket(0); !x.begun; {
-		found, err := store.Missing(link, brick.Mark{Bucket: b}, one)
+		found, err := store.Missing(link, brick.Mark{Bucket: b}, make([]brick.Mark, 0, 1))
 		if err != nil {
 			return nil, err
 		}
 		if len(found) > 0 {
-			x.insert(found[0])
+			x.insert(bucketHead{found, 1})
 			b = found[0].Bucket + 1
 		}
 		x.begun = len(found) == 0 || b == placement.Buckets
 	}
-	for len(x.heads) > 0 && (len(list) < backfillBatch || turnOf(x.heads[0]) == turnOf(list[len(list)-1])) {
-		m := x.heads[0]
-		list, x.heads = append(list, m), x.heads[1:]
-		found, err := store.Missing(link, m, one)
-		if err != nil {
-			return nil, err
+	for len(x.heads) > 0 && (len(list) < backfillBatch || turnOf(x.heads[0].marks[0]) == turnOf(list[len(list)-1])) {
+		h, m := x.heads[0], x.heads[0].marks[0]
+		list, x.heads, h.marks = append(list, m), x.heads[1:], h.marks[1:]
+		if len(h.marks) == 0 {
+			found, err := store.Missing(link, m, make([]brick.Mark, 0, h.batch))
+			if err != nil {
+				return nil, err
+			}
+			h = bucketHead{slices.DeleteFunc(found, func(f brick.Mark) bool { return f.Bucket != m.Bucket }), min(2*h.batch, bucketBatch)}
 		}
-		if len(found) > 0 && found[0].Bucket == m.Bucket {
-			x.insert(found[0])
+		if len(h.marks) > 0 {
+			x.insert(h)
 		}
 	}
 	slices.SortStableFunc(list, func(a, b brick.Mark) int {
@@ -48,9 +61,9 @@ func (x *missingPass) list(store Store, link placement.LinkID) (list []brick.Mar
 	return list, nil
 }
 
-func (x *missingPass) insert(m brick.Mark) {
-	at, _ := slices.BinarySearchFunc(x.heads, m.Key, func(h brick.Mark, k placement.Key) int { return placement.CompareKeys(h.Key, k) })
-	x.heads = slices.Insert(x.heads, at, m)
+func (x *missingPass) insert(h bucketHead) {
+	at, _ := slices.BinarySearchFunc(x.heads, h, func(a, b bucketHead) int { return placement.CompareKeys(a.marks[0].Key, b.marks[0].Key) })
+	x.heads = slices.Insert(x.heads, at, h)
 }
 
 // turnOf returns a mark's position in the order of copying. The chunks of RunChunks aligned buckets share a position,
