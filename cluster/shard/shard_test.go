@@ -111,7 +111,7 @@ func FuzzReceive(f *testing.F) {
 	w := newWorld(f)
 	seals := w.seal(w.stripe(0, placement.Full, 10))
 	for _, k := range []placement.Key{w.Key(w.family, seals.Seal[0], 0), w.Key(w.family, 0, 2), {Family: w.family, Node: 1}} {
-		for what := range uint8(4 * (codeRepair + 1)) {
+		for what := range uint8(4 * (codePrefetch + 1)) {
 			for _, body := range [][]byte{nil, appendMarks(nil, []wire.Mark{{Key: k, Mask: 0b1010}})} {
 				f.Add(what, uint8(0), uint16(what)&uint16(wire.FlagMore), uint16(0xffff)>>(what%3), uint8(0), uint32(0), uint32(k.Family),
 					uint32(k.Node), uint64(k.Chunk), body)
