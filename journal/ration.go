@@ -2,7 +2,7 @@ package journal
 
 import "time"
 
-// rationPauseMax limits the pause after one group, so that no record waits for more than twice that time.
+// rationPauseMax limits the pause after one group. A record waits for one pause for each group that is ahead of it.
 const rationPauseMax = 500 * time.Millisecond
 
 // ration slows the committer while it fills the last segment (Options.LastSegmentPace). It belongs to the committer.
