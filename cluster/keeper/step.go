@@ -15,7 +15,7 @@ import (
 // would have to wait behind them, or if memory is scarce.
 
 // MaxStepBytes is the largest useful value of Config.StepBytes. With it, the steps of two nodes together fill at most
-// two thirds of the send queue between them, whose overflow would end the connection.
+// a third of the send queue between them, whose overflow would end the connection.
 const MaxStepBytes = 64 << 20
 
 // After a long step has failed or was slow, the node's steps stay short for this many times its duration, and at least

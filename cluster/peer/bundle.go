@@ -340,7 +340,7 @@ func (b *bundle) send(class wire.Class, m *wire.Message) bool {
 		if b.which == bundleData { // a full raft queue only drops the message, because raft tolerates lost messages
 			b.mu.Lock()
 			if slices.Contains(b.conns, c) {
-				b.end(fmt.Errorf("%v: more than %d bytes or %d messages are waiting to be sent", class, queueBytesMax, queueMessagesMax))
+				b.end(fmt.Errorf("%v: more than %d bytes or %d messages are waiting to be sent", class, queueLimit(class), queueMessagesMax))
 			}
 			b.mu.Unlock()
 		}

@@ -106,7 +106,7 @@ const (
 	windowBackground = 4 << 20
 
 	// A queue that exceeds either limit means that the peer is not reading. The bundle is then disconnected.
-	queueBytesMax    = 64 << 20
+	queueBytesMax    = 64 << 20 // see queueLimit
 	queueMessagesMax = 64 << 10
 
 	// Limits on unauthenticated connections: their total number, their number per address, and the bytes that
@@ -115,6 +115,15 @@ const (
 	unauthenticatedPerAddress = 4 * connsPerPeerMax
 	unauthenticatedBytes      = 16 << 10
 )
+
+// queueLimit returns the bytes that may wait in a queue of the class. After the loss of a node, a background queue can hold
+// 32 MiB of copies and 43 MiB of shards although the peer is reading (see replica.copiesMax and keeper.MaxStepBytes).
+func queueLimit(class wire.Class) int64 {
+	if class == wire.ClassBackground {
+		return 2 * queueBytesMax
+	}
+	return queueBytesMax
+}
 
 var windows = [wire.Classes]int64{
 	wire.ClassReplicate: windowForeground, wire.ClassRequest: windowForeground,

@@ -103,7 +103,7 @@ func (q *queue) push(m *wire.Message) outcome {
 	if q.closed {
 		return closed
 	}
-	if q.bytes > queueBytesMax || q.messages > queueMessagesMax {
+	if q.bytes > queueLimit(m.Kind.Class()) || q.messages > queueMessagesMax {
 		return overfull
 	}
 	p := &q.pending

@@ -124,3 +124,17 @@ func TestQueueWakesItsWriter(t *testing.T) {
 		t.Errorf("%+v", x)
 	}
 }
+
+// TestQueueHoldsARebuild checks that the copies and the long runs of shards between two nodes fit in a queue together.
+func TestQueueHoldsARebuild(t *testing.T) {
+	buf := slab.New(1 << 20).Get(slab.Large)
+	defer buf.Release()
+	m := &wire.Message{Kind: wire.Fetched, Mask: 0xffff, Data: cache.Refs{{Buf: buf, Len: slab.Large}}}
+	q := newQueue(0)
+	defer q.close()
+	for n := range (32 + 43) << 20 / slab.Large {
+		if q.push(m) != queued {
+			t.Fatalf("only %d chunks fit", n)
+		}
+	}
+}
