@@ -139,7 +139,7 @@ func parityFigures(f *figures) {
 		return figureBytes * 3 / 2
 	})
 	f.measure("sequential read of sealed data", floors{20, 20}, f.hdds, func() int { stream(false).once(f.t, v); return figureBytes })
-	f.measure("scrub of shards", floors{20, 20}, f.hdds, f.scrub)
+	f.measure("scrub of shards", floors{45, 45}, f.hdds, f.scrub)
 	f.measure("rebuild of shards", floors{33, 48}, f.hdds[mixedNodes-1:], func() int {
 		return f.rebuild(disk.Family.DataShards(), disk.Family.ParityShards())
 	})

@@ -6,14 +6,15 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/brick"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
 )
 
-// TestLongSteps checks that sealing and moving shards send the drives long requests, except on a node that serves hosts.
-// That node refuses the long runs of the other heads, which must then continue with short ones.
+// TestLongSteps checks that sealing, scrubbing and moving shards send the drives long requests, except on a node that
+// serves hosts. That node refuses the long runs of the other heads, which must then continue with short ones.
 func TestLongSteps(t *testing.T) {
 	t.Run("idle", func(t *testing.T) { virtual(t, func(t *testing.T) { longSteps(t, false) }) })
 	t.Run("hosts on one node", func(t *testing.T) { virtual(t, func(t *testing.T) { longSteps(t, true) }) })
@@ -45,10 +46,12 @@ func longSteps(t *testing.T, hosts bool) {
 		}()
 		defer func() { close(stop); <-stopped }()
 	}
-	var long atomic.Int64
+	var long, longReads atomic.Int64
 	watched.spy(func(kind vfs.Kind, bytes int) {
 		if kind == vfs.OpWrite && bytes >= run {
 			long.Add(1)
+		} else if kind == vfs.OpRead && bytes > brick.RunChunks*placement.ChunkSize {
+			longReads.Add(1)
 		}
 	})
 	check := func(what string) {
@@ -59,6 +62,23 @@ func longSteps(t *testing.T, hosts bool) {
 	}
 	d.seal()
 	check("sealing")
+
+	scrub := func(rate int64, repaired uint64, wantLong bool) {
+		d.propose(&metapb.SetScrub{Rate: &rate})
+		longReads.Store(0)
+		if read := d.scrub(repaired); read/placement.ChunkSize != size*3/2/placement.ChunkSize { // the other disk has one block
+			t.Errorf("the scrub at %d bytes/s has read %d bytes", rate, read)
+		}
+		if n := longReads.Load(); (n > 0) != wantLong {
+			t.Errorf("the scrub at %d bytes/s: node %d had %d long reads", rate, watched.id, n)
+		}
+	}
+	const last = size/placement.ChunkSize - 1 // it is at the end of a long step, in the second shard of its stripe
+	s := d.nodes[0].State()
+	places := s.Shards(s.GMap(s.Family(d.family).GMap).LinkOf(placement.BucketOf(d.family, last))).Places
+	d.flip(d.nodes[places[1].At.Server-1], d.block(last, 5))
+	scrub(64<<20, 1, !hosts)
+	scrub(16<<20, 0, false) // a long step would be a burst at this rate
 
 	<-time.After(time.Minute) // virtual time, after which the heads try long steps again
 	leaving := d.nodes[int(watched.id)%len(d.nodes)]

@@ -27,7 +27,7 @@ func (d *modelled) find(s *memMachine, block []byte) int64 {
 	}
 	defer f.Close()
 	b := make([]byte, len(block))
-	for at := int64(0); at < 16<<20; at += int64(len(b)) {
+	for at := int64(0); at < max(16<<20, 2*int64(len(d.want))); at += int64(len(b)) {
 		if n, _ := f.ReadAt(b, at); bytes.Equal(b[:n], block) {
 			return at
 		}

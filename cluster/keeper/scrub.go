@@ -23,6 +23,8 @@ type scrub struct {
 	*work
 	result *metapb.Scrubbed
 	paid   uint64 // the part of result.Bytes for which the scrub has already paused
+
+	shortUntil time.Duration // steps are short until this time
 }
 
 // scrubItem returns the link's item for ScrubJob.

@@ -1,9 +1,11 @@
 package keeper
 
 import (
+	"errors"
 	"slices"
 
 	"petal/cluster/brick"
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/shard"
@@ -15,26 +17,62 @@ import (
 func (x *scrub) shards(f placement.Family) error {
 	_, up := x.Holders()
 	holders := slices.Collect(x.All(shard.HoldersOf(up.At(), 0)))
-	return x.walk(f, func(g group) bool { return len(g.seals()) > 0 }, func(run []group) error {
-		return x.step(f, func() (left findings, err error) {
-			if err := x.lookUp(run); err != nil {
-				return nil, err
-			}
-			stripes, of := x.stripesOf(run)
-			defer release(stripes)
-			for part := range slices.Chunk(stripes, brick.RunChunks) {
-				found, err := x.repairStripes(f, holders, part)
-				if err != nil {
-					return nil, err
-				}
-				for n, s := range part {
-					x.judge(&left, run[of[n]], s, &found[n])
-				}
-				of = of[len(part):]
-			}
-			return left, nil
-		})
+	return walkBy(x.work, f, x.MaxRun(), func(g group) bool { return len(g.seals()) > 0 }, func(run []group) (int, error) {
+		run = run[:min(len(run), x.stepLength())]
+		err := x.step(f, func() (findings, error) { return x.lookAtShards(f, holders, run) })
+		if err == errLongCheck {
+			return 0, x.pace()
+		}
+		return len(run), err
 	})
+}
+
+// errLongCheck means that the check of a long run has failed, usually because a holder is busy. The step must be repeated,
+// and is then short.
+var errLongCheck = errors.New("the check of a long run failed")
+
+// stepLength returns the number of groups for the next step. A long step (step.go) reads at most what the scrub's rate
+// allows in a quarter of a second. It needs no share of the memory for steps, because the data stays on the holders.
+func (x *scrub) stepLength() int {
+	if x.c.Replica.HostsActive() || x.task.Now() < x.shortUntil {
+		return brick.RunChunks
+	}
+	burst := int64(x.c.Replica.State().Scrub().Rate) / 4 / placement.ChunkSize / int64(x.K+x.M)
+	return max(brick.RunChunks, int(min(burst, brick.LongRunChunks))/brick.RunChunks*brick.RunChunks)
+}
+
+// lookAtShards reads all shards of the stripes to which some groups refer, and repairs the bad ones.
+func (x *scrub) lookAtShards(f placement.Family, holders []shard.Holder, run []group) (left findings, err error) {
+	if err := x.lookUp(run); err != nil {
+		return nil, err
+	}
+	stripes, of := x.stripesOf(run)
+	defer release(stripes)
+	var found []checkedStripe
+	for part := range slices.Chunk(stripes, max(len(run), brick.RunChunks)) {
+		began := x.task.Now()
+		more, err := x.checkStripes(f, holders, part)
+		if len(part) > brick.RunChunks && err != job.ErrInterrupted {
+			if x.shortUntil = max(x.shortUntil, setback(x.work, began, err)); err != nil {
+				err = errLongCheck
+			}
+		}
+		if err != nil {
+			return nil, err
+		}
+		found = append(found, more...)
+	}
+	for part := range slices.Chunk(stripes, brick.RunChunks) { // repairs hold data, so they use short runs
+		if err := x.repairStripes(f, part, found); err != nil {
+			return nil, err
+		}
+		for n, s := range part {
+			x.judge(&left, run[of[n]], s, &found[n])
+		}
+		release(part)
+		of, found = of[len(part):], found[len(part):]
+	}
+	return left, nil
 }
 
 // checkedStripe holds the result of the check for each shard of a stripe. The mask Bad also includes the
@@ -63,13 +101,8 @@ func (x *scrub) checkStripes(f placement.Family, holders []shard.Holder, run []*
 	return found, err
 }
 
-// repairStripes checks a run of stripes, and rebuilds the bad blocks. It returns the state of the stripes
-// afterwards.
-func (x *scrub) repairStripes(f placement.Family, holders []shard.Holder, run []*shard.Stripe) ([]checkedStripe, error) {
-	found, err := x.checkStripes(f, holders, run)
-	if err != nil {
-		return nil, err
-	}
+// repairStripes rebuilds the bad blocks of a run of stripes, and updates found, which holds the results of their check.
+func (x *scrub) repairStripes(f placement.Family, run []*shard.Stripe, found []checkedStripe) error {
 	for n, s := range run {
 		s.Rows, s.Want = 0, 0
 		for i, c := range found[n] {
@@ -79,10 +112,10 @@ func (x *scrub) repairStripes(f placement.Family, holders []shard.Holder, run []
 		}
 	}
 	if !slices.ContainsFunc(run, func(s *shard.Stripe) bool { return s.Want != 0 }) {
-		return found, nil
+		return nil
 	}
 	if err := x.gather(f, run); err != nil {
-		return nil, err
+		return err
 	}
 	_, failed, _ := x.put(f, run, func(n int) shard.Holders { return shard.HoldersOf(run[n].Want, 0) }) // the shards of failed holders stay bad
 	for n, s := range run {
@@ -92,7 +125,7 @@ func (x *scrub) repairStripes(f placement.Family, holders []shard.Holder, run []
 			c.Bad &^= s.Shard[i].Have
 		}
 	}
-	return found, nil
+	return nil
 }
 
 // judge adds the damage of a stripe to the findings. Findings name the blocks of a disk and not those of

@@ -80,13 +80,20 @@ func step(w *work, stripes, width int, rest time.Duration, do func(n int) (store
 	stored, err := do(n)
 	w.steps.give(n, width)
 	if n > brick.RunChunks && err != job.ErrInterrupted {
-		took, slow := w.task.Now()-began, w.c.Times.Current().Complain/2
-		if err != nil || took > slow {
-			w.steps.keepShort(w.task.Now() + shortAfterSetback*max(took, slow))
-		}
+		w.steps.keepShort(setback(w, began, err))
 		if err != nil {
 			n, err = 0, nil
 		}
 	}
 	return n, cmp.Or(err, w.rest(stored, rest))
+}
+
+// setback returns the time until which steps stay short after a long one that has just ended with the given error. It
+// returns 0 if that step succeeded and was not slow.
+func setback(w *work, began time.Duration, err error) time.Duration {
+	took, slow := w.task.Now()-began, w.c.Times.Current().Complain/2
+	if err == nil && took <= slow {
+		return 0
+	}
+	return w.task.Now() + shortAfterSetback*max(took, slow)
 }

@@ -50,8 +50,8 @@ func (s *Service) Link(state *meta.State, id placement.LinkID) Link {
 	return l
 }
 
-// MaxRun returns the maximum number of chunks that ReadRun, Put and Gather accept. A run of more than brick.RunChunks is
-// long. A holder refuses a long run with NotReady if it is busy or serves hosts, and the caller must then use short ones.
+// MaxRun returns the maximum number of chunks that ReadRun, Check, Put and Gather accept. A run of more than brick.RunChunks
+// is long. A holder refuses a long run with NotReady if it is busy or serves hosts, and the caller must then use short ones.
 func (l Link) MaxRun() int {
 	if l.state.Supports(meta.LongRuns) {
 		return brick.LongRunChunks
@@ -214,7 +214,7 @@ type Checked struct {
 	Sum [placement.BlocksPerChunk]uint32
 }
 
-// Check asks a brick to read and verify 1 to brick.RunChunks chunks from its drive.
+// Check asks a brick to read and verify 1 to MaxRun chunks from its drive.
 func (l Link) Check(at placement.Brick, marks []wire.Mark, done func([]Checked, wire.Status)) {
 	l.call(at, codeCheck, placement.Key{}, marks, &call{done: func(st wire.Status, body []byte) {
 		found := make([]Checked, len(marks))

@@ -162,7 +162,7 @@ func (h *holder) call(from placement.NodeID, m *wire.Message) {
 		r.readRun(r.sendRun)
 	case m.Code == codePrefetch && n <= brick.RunChunks && key.Family.IsShards():
 		r.prefetch()
-	case m.Code == codeCheck && n <= brick.RunChunks:
+	case m.Code == codeCheck && n <= brick.LongRunChunks:
 		r.check()
 	case m.Code == codeList:
 		h.s.c.Run(r.list)
