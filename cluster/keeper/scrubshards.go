@@ -34,11 +34,10 @@ var errLongCheck = errors.New("the check of a long run failed")
 // stepLength returns the number of groups for the next step. A long step (step.go) reads at most what the scrub's rate
 // allows in a quarter of a second. It needs no share of the memory for steps, because the data stays on the holders.
 func (x *scrub) stepLength() int {
-	if x.c.Replica.HostsActive() || x.task.Now() < x.shortUntil {
+	if x.task.Now() < x.shortUntil {
 		return brick.RunChunks
 	}
-	burst := int64(x.c.Replica.State().Scrub().Rate) / 4 / placement.ChunkSize / int64(x.K+x.M)
-	return max(brick.RunChunks, int(min(burst, brick.LongRunChunks))/brick.RunChunks*brick.RunChunks)
+	return longestStep(x.work, int64(x.c.Replica.State().Scrub().Rate))
 }
 
 // lookAtShards reads all shards of the stripes to which some groups refer, and repairs the bad ones.

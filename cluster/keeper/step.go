@@ -57,13 +57,14 @@ func (b *stepBudget) keepShort(until time.Duration) {
 	b.shortUntil = max(b.shortUntil, until)
 }
 
-// longestStep returns the number of stripes that the holders, the hosts and the limit on the copy rate allow in a step.
-func longestStep(w *work) int {
+// longestStep returns the number of stripes that the holders, the hosts and a rate allow in a step. The rate is in
+// bytes per second, and negative if there is no limit.
+func longestStep(w *work, rate int64) int {
 	if w.c.Replica.HostsActive() {
 		return brick.RunChunks
 	}
 	burst := w.MaxRun()
-	if rate := w.c.Replica.FillRate(); rate >= 0 {
+	if rate >= 0 {
 		burst = int(rate / 4 / placement.ChunkSize / int64(w.K+w.M)) // a quarter of a second's worth
 	}
 	return max(brick.RunChunks, min(w.MaxRun(), burst/brick.RunChunks*brick.RunChunks))
@@ -76,7 +77,7 @@ func longestStep(w *work) int {
 // next steps are short.
 func step(w *work, stripes, width int, rest time.Duration, do func(n int) (stored int, err error)) (n int, err error) {
 	began := w.task.Now()
-	n = w.steps.take(min(stripes, longestStep(w)), width, began)
+	n = w.steps.take(min(stripes, longestStep(w, w.c.Replica.FillRate())), width, began)
 	stored, err := do(n)
 	w.steps.give(n, width)
 	if n > brick.RunChunks && err != job.ErrInterrupted {
