@@ -118,10 +118,10 @@ const secretLength = 16
 
 // accountFor returns the account for the targets that a host gets. A host keeps one secret for all its targets.
 func (a hosts) accountFor(s *meta.State, cmd *metapb.ChangeHost) cluster.Account {
-	for _, t := range s.TargetsNaming(cmd.Name) {
-		old, err := a.node.Targets.DecryptCHAPUser(t.Name, t.Account(cmd.Name))
-		if err == nil && !cmd.NewSecret && old.User == cmd.Name && old.MutualUser == "" && len(old.Secret) <= secretLength {
-			return old
+	for _, x := range meta.LUNsOfHost(s, cmd.Name) { // a renewal has not changed the accounts at other targets
+		old, err := a.node.Targets.DecryptCHAPUser(x.Target.Name, x.Target.Account(cmd.Name))
+		if err == nil && !cmd.NewSecret && old.User == cmd.Name && len(old.Secret) <= secretLength {
+			return cluster.Account{User: old.User, Secret: old.Secret}
 		}
 	}
 	return cluster.Account{User: cmd.Name, Secret: newSecret()}

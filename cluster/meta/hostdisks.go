@@ -222,10 +222,24 @@ func admitHost(n *State, host *InitiatorGroup, g *metapb.ChangeHost_Gift, wanted
 	if g.Chap.GetUser() == "" {
 		return refuse(ErrInvalid, hostThing(host.Name), "its CHAP account is missing", "")
 	}
-	return n.setCHAPUser(&metapb.SetChapUser{Target: t.Name, User: &metapb.ChapUser{Who: host.Name, Chap: g.Chap}})
+	account := t.Account(host.Name).CHAP // a new secret keeps the account with which the target authenticates itself
+	account.User, account.Secret = g.Chap.User, g.Chap.EncryptedSecret
+	return n.setCHAPUser(&metapb.SetChapUser{Target: t.Name, User: &metapb.ChapUser{Who: host.Name, Chap: account.encode()}})
 }
 
-// takeDisks takes the disks that the command names from a host, or all disks if the host is deleted.
+// reaches reports whether the access list and the mask admit a machine of a host to a LUN, under any name.
+func reaches(s *State, host *InitiatorGroup, t *Target, l LUN) bool {
+	admits := func(list []string, initiator string) bool {
+		return len(list) == 0 || slices.ContainsFunc(list, func(name string) bool {
+			g := s.groups.get(name)
+			return name == initiator || g != nil && g.covers(initiator)
+		})
+	}
+	return slices.ContainsFunc(host.Initiators, func(name string) bool { return admits(t.ACL, name) && admits(l.Mask, name) })
+}
+
+// takeDisks takes the disks that the command names from a host, or all disks if the host is deleted. Its machines keep
+// the other LUNs that they have under their own names or through other groups.
 func takeDisks(n *State, host *InitiatorGroup, c *metapb.ChangeHost) error {
 	taken := map[ID]bool{}
 	for _, name := range c.Take {
@@ -242,16 +256,20 @@ func takeDisks(n *State, host *InitiatorGroup, c *metapb.ChangeHost) error {
 			if t.gives(l, host.Name) && (c.Delete || taken[l.Disk]) {
 				gone = append(gone, l)
 			} else {
-				stays = stays || t.gives(l, host.Name)
+				stays = stays || t.gives(l, host.Name) || reaches(n, host, t, l)
 			}
 		}
 		for _, l := range gone {
-			if err := takeLUN(n, host, t, l, stays, c.InUse); err != nil {
+			if err := takeLUN(n, host, t, l, stays, c); err != nil {
 				return err
 			}
 		}
-		if !stays && (c.Delete || len(gone) > 0) {
-			if err := leaveTarget(n, host, t.Name); err != nil {
+		leaving := host
+		if stays { // the rules that name its machines are still needed
+			leaving = &InitiatorGroup{Name: host.Name}
+		}
+		if c.Delete || !stays && len(gone) > 0 {
+			if err := leaveTarget(n, leaving, t.Name); err != nil {
 				return err
 			}
 		}
@@ -260,14 +278,14 @@ func takeDisks(n *State, host *InitiatorGroup, c *metapb.ChangeHost) error {
 }
 
 // takeLUN hides a LUN from a host. If nobody else may use the LUN, it is unmapped, because an empty list of names
-// would open it to all. stays reports that the host keeps other LUNs of the target.
-func takeLUN(n *State, host *InitiatorGroup, t *Target, l LUN, stays, inUse bool) error {
+// would open it to all. stays reports that its machines keep other LUNs of the target.
+func takeLUN(n *State, host *InitiatorGroup, t *Target, l LUN, stays bool, c *metapb.ChangeHost) error {
 	name := n.disks.get(l.Disk).Name
 	n.event("host.disk-taken", AboutName("host", host.Name), "took disk %s from host %s", name, host.Name)
 	switch others, anyone := t.UsersOf(l, host); {
 	case !anyone && len(others) == 0:
-		return n.unmapLUN(&metapb.UnmapLun{Target: t.Name, Number: uint32(l.Number), InUse: inUse})
-	case !stays && len(l.Mask) == 0:
+		return n.unmapLUN(&metapb.UnmapLun{Target: t.Name, Number: uint32(l.Number), InUse: c.InUse})
+	case !stays && len(l.Mask) == 0, anyone && c.Delete:
 		return nil // the host leaves the target
 	case anyone:
 		return refuse(ErrInUse, diskThing(name), "every initiator that may log in to its target sees it, and the host needs that target for other disks",
@@ -277,8 +295,8 @@ func takeLUN(n *State, host *InitiatorGroup, t *Target, l LUN, stays, inUse bool
 	}
 }
 
-// leaveTarget removes a host from all rules of a target, and deletes a target that was only for this host. It refuses
-// to leave the target with fewer kinds of protection than it had.
+// leaveTarget removes a host from all rules of a target, and its initiators from the access list and the accounts. It
+// deletes a target that was only for this host, and refuses to leave one with fewer kinds of protection than it had.
 func leaveTarget(n *State, host *InitiatorGroup, name string) error {
 	old := n.targets.get(name)
 	t := *old
@@ -290,7 +308,7 @@ func leaveTarget(n *State, host *InitiatorGroup, name string) error {
 	}
 	t.LUNs = slices.Clone(t.LUNs)
 	for i, l := range t.LUNs {
-		t.LUNs[i].Mask = host.without(l.Mask)
+		t.LUNs[i].Mask = slices.DeleteFunc(slices.Clone(l.Mask), func(name string) bool { return name == host.Name })
 		opened = opened || len(t.LUNs[i].Mask) == 0 && len(l.Mask) > 0
 	}
 	if opened {

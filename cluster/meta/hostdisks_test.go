@@ -132,3 +132,93 @@ func TestHostChanges(t *testing.T) {
 		t.Errorf("the command is known since release %d", got)
 	}
 }
+
+func TestNewSecretKeepsMutualCHAP(t *testing.T) {
+	const target = "iqn.2026-11.petal:t"
+	renew := addHostCmd(target, "a")
+	mutual := Command(&metapb.SetChapUser{Target: target, User: &metapb.ChapUser{Who: "h",
+		Chap: &metapb.Chap{User: "h", EncryptedSecret: []byte("old"), MutualUser: "petal", EncryptedMutualSecret: []byte("proof")}}})
+	s := clusterOf(t, 1).with(t, createCmd("a", 1, target), renew, mutual)
+	renew.GetChangeHost().NewSecret = true
+	if got := s.with(t, renew).Target(target).Account("h"); string(got.Secret) != "new" || got.MutualUser != "petal" || string(got.MutualSecret) != "proof" {
+		t.Errorf("the account is %+v", got)
+	}
+}
+
+// mayUse reports whether an initiator that knows its own account can use a disk. If shared is true, it also knows the
+// default account.
+func mayUse(s *State, target, initiator, disk string, shared bool) bool {
+	t := s.Target(target)
+	if t == nil {
+		return false
+	}
+	names := func(list ...string) bool { return slices.Contains(s.Initiators(list...), initiator) }
+	return (len(t.ACL) == 0 || names(t.ACL...)) &&
+		(!t.NeedsCHAP() || shared && t.CHAP.Enabled() || slices.ContainsFunc(t.Users, func(u CHAPUser) bool { return names(u.Who) })) &&
+		slices.ContainsFunc(t.LUNs, func(l LUN) bool { return l.Disk == s.Disk(disk).ID && (len(l.Mask) == 0 || names(l.Mask...)) })
+}
+
+// TestTakingADiskChangesNothingElse takes disk a from a host, and removes the host, under all combinations of rules that
+// name the host, its initiator and another initiator at a target with the disks a and b.
+func TestTakingADiskChangesNothingElse(t *testing.T) {
+	const target = "iqn.2026-11.petal:t"
+	base := clusterOf(t, 1).with(t, createCmd("a", 1, target), createCmd("b", 2, target), addHostCmd(target))
+	subset := func(bits int) (out []string) {
+		for i, name := range []string{"h", otherInitiator, ownInitiator} {
+			if bits>>i&1 != 0 {
+				out = append(out, name)
+			}
+		}
+		return out
+	}
+	account, accepted := CHAP{User: "u", Secret: []byte("s")}, 0
+	for bits := range 1 << 13 {
+		rules := *base.Target(target)
+		rules.LUNs = slices.Clone(rules.LUNs)
+		rules.ACL, rules.LUNs[0].Mask, rules.LUNs[1].Mask = subset(bits), subset(bits>>3), subset(bits>>6)
+		rules.Users = mapAll(subset(bits>>9), func(who string) CHAPUser { return CHAPUser{who, account} })
+		if bits>>12 != 0 {
+			rules.CHAP = account
+		}
+		before, unnamed := base.withTarget(rules), base.withTarget(rules)
+		unnamed.groups.set("h", &InitiatorGroup{Name: "h"}) // shows what the initiator may use without its host
+		for _, c := range []*metapb.ChangeHost{{Name: "h", Take: []string{"a"}}, {Name: "h", Delete: true}} {
+			after := before.withTarget(rules)
+			if changeHost(after, c) != nil {
+				continue
+			}
+			accepted++
+			for _, l := range rules.LUNs {
+				disk := base.DiskByID(l.Disk).Name
+				taken := rules.gives(l, "h") && (c.Delete || disk == "a")
+				for _, who := range []string{ownInitiator, otherInitiator, "iqn.2026-11.host:stranger"} {
+					for _, shared := range []bool{false, true} {
+						could, can := mayUse(before, target, who, disk, shared), mayUse(after, target, who, disk, shared)
+						wrong := can != could
+						switch {
+						case who != ownInitiator:
+						case taken: // unless the disk is for everyone who has any account of a target with a default account
+							wrong = can && !(could && rules.CHAP.Enabled() && len(rules.ACL)+len(l.Mask) == 0)
+						case c.Delete && !mayUse(unnamed, target, who, disk, shared):
+							wrong = can && !could
+						}
+						if wrong {
+							t.Fatalf("%v turns %q into %q (default account: %t): %s could use %s: %t, and can: %t",
+								c, rulesOf(before, target), rulesOf(after, target), rules.CHAP.Enabled(), who, disk, could, can)
+						}
+					}
+				}
+			}
+		}
+	}
+	if t.Logf("%d of %d commands were accepted", accepted, 2<<13); accepted < 1<<13 {
+		t.Error("most commands are refused")
+	}
+}
+
+// withTarget returns a copy of the state in which a target has other rules.
+func (s *State) withTarget(t Target) *State {
+	n := s.clone()
+	n.setTarget(&t)
+	return n
+}
