@@ -108,6 +108,10 @@ func TestPeople(t *testing.T) {
 	b.choose("Change the password")
 	b.says("main", "Your password was changed")
 
+	if told, _ := operator.send(`GET /v1/events`, nil); !strings.Contains(string(told), "user (hidden)") || strings.Contains(string(told), "user ops") {
+		t.Errorf("an operator gets the events %s", told)
+	}
+
 	// The provider works at each node, and its refusals are explained.
 	d.well("oidc", "set", "--issuer", provider.URL, "--client-id", providertest.ClientID, "--client-secret-file", fileWith(t, providertest.ClientSecret),
 		"--ca-file", fileWith(t, strings.Join(provider.CA(), "\n")), "--operator-groups", "Storage Staff")

@@ -6,11 +6,12 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/api/server"
 )
 
 var eventTable = table[api.Event]{
 	name: "events", csvOrder: []string{"kind", "node", "text", "mark", "time", "number", "by"},
-	rows: func(v *view) []api.Event { return reversed(read(v, &v.d.lists.events)) },
+	rows: func(v *view) []api.Event { return reversed(server.EventsFor(v.who.Role, read(v, &v.d.lists.events))) },
 	key:  func(e api.Event) string { return strconv.FormatUint(e.Number, 10) },
 	columns: []column[api.Event]{
 		timeColumn("Time", func(e api.Event) time.Time { return e.Time }),

@@ -48,3 +48,21 @@ func TestFirstSteps(t *testing.T) {
 		t.Errorf("the steps are shown: %s", text)
 	}
 }
+
+func TestOnlyAdminsSeePeopleInEvents(t *testing.T) {
+	s := newSite(t)
+	s.Lists.Events = []api.Event{
+		{Number: 1, Kind: "user", Code: "user.added", Text: "added user keeper", About: api.Subject{Kind: "user", Name: "keeper"}, By: "uid 0 on n1"},
+		{Number: 2, Kind: "disk", Text: "deleted disk a", By: "user keeper from 192.0.2.7"},
+		{Number: 3, Kind: "disk", Text: "deleted disk b", By: "oidc keeper from 192.0.2.7"},
+		{Number: 4, Kind: "disk", Text: "deleted disk c", By: "token ci from 192.0.2.8"}}
+	for _, role := range []api.Role{api.Viewer, api.Operator, api.Admin} { // the admin comes last, to show that the cache is intact
+		s.as(role)
+		for _, path := range []string{"/v1/events", "/ui/", "/ui/events", "/ui/events.csv"} {
+			text := s.send("GET", path, nil, "Authorization", "Bearer "+s.token(role)).Body.String()
+			if strings.Contains(text, "keeper") != (role == api.Admin) || !strings.Contains(text, "deleted disk a") || !strings.Contains(text, "token ci") {
+				t.Errorf("%s sees at %s:\n%.3000s", role, path, text)
+			}
+		}
+	}
+}

@@ -166,7 +166,10 @@ func clusterRoutes(s api.Service) []route {
 		{viewer, wholeCluster, "GET /v1/activity", "show activity", plain(s.Activity)},
 		{viewer, ofNames, "GET /v1/space", "show space", plain(s.Space)},
 		{viewer, wholeCluster, "GET /v1/events", "list events",
-			result(func(ctx context.Context, in *byAfter) ([]api.Event, error) { return s.Events(ctx, in.After) })},
+			result(func(ctx context.Context, in *byAfter) ([]api.Event, error) {
+				events, err := s.Events(ctx, in.After)
+				return EventsFor(CallerOf(ctx).Role, events), err
+			})},
 		{operator, wholeCluster, "PUT /v1/rebalance", "rebalance",
 			bodyAction(func(ctx context.Context, b protocol.OnBody) error { return s.Rebalance(ctx, b.On) })},
 		{operator, wholeCluster, "POST /v1/rebalance", "rebalance now", plainAction(s.RebalanceNow)},
