@@ -66,7 +66,7 @@ func TestSettingsAgree(t *testing.T) {
 
 // TestLongerWait checks that a slower time scale reaches each kind of script.
 func TestLongerWait(t *testing.T) {
-	for system, want := range map[string]string{"linux": "fast_io_fail_tmo     21\n", "esxi": "RecoveryTimeout --value=21\n",
+	for system, want := range map[string]string{"linux": "fast_io_fail_tmo     21\n", "esxi": "RecoveryTimeout --value=21 ",
 		"windows": "LinkDownTime -Value 21\n"} {
 		h := hostWith(system, "")
 		if h.Wait = 20*time.Second + time.Millisecond; !strings.Contains(mustWrite(t, h), want) {
@@ -172,6 +172,12 @@ func TestESXi(t *testing.T) {
 			t.Errorf("%s after two runs:\n%s\nwant:\n%s", file, got, want)
 		}
 	}
+	// Without an account of the host, CHAP is turned off only at a new portal.
+	h.Targets[0].User, h.Targets[0].Portals = "", append(h.Targets[0].Portals, "192.0.2.14:3260")
+	out, err := run(h, "iqn.a:own")
+	if got := readFile(t, filepath.Join(dir, "accounts")); err != nil || !strings.HasSuffix(got, text+"\nprohibited at 192.0.2.14:3260\n") {
+		t.Errorf("without CHAP: %v: %s\n%s", err, out, got)
+	}
 	h.Targets[0].Disks[0].WWID = "absent"
 	if out, err := run(h, "iqn.a:own"); err == nil || !strings.Contains(out, "has not appeared") {
 		t.Errorf("with a disk that is missing: %v: %s", err, out)
@@ -217,6 +223,7 @@ func TestWindows(t *testing.T) {
 		"node back":    {[]string{"portal " + second, login(second, "True", "True")}, "Disk d" + text + " is disk number 1 (paths: 2)"},
 		"again":        {nil, "is disk number 1 (paths: 2)"},
 		"logged out":   {[]string{login(first, "True", "False"), login(second, "True", "False")}, "(paths: 2)"},
+		"replaced":     {[]string{login(second, "True", "True")}, "(paths: 2)"},
 		"unclaimed":    {nil, "appears 2 times"},
 		"desktop":      {[]string{"portal " + first, "portal " + second, login(first, "False", "True")}, "has no multipath"},
 		"all down":     {nil, "have not appeared: d" + text},

@@ -11,17 +11,19 @@ configure_target() {
   target=$1 user=$2 secret=$3
   shift 3
   for portal; do
+    added=false
     if ! esxcli iscsi adapter discovery statictarget list --adapter="$adapter" | sed 's/.*/ & /' | grep -F " $target " | grep -qF " $portal "; then
-      esxcli iscsi adapter discovery statictarget add --adapter="$adapter" --address="$portal" --name="$target" ||
+      esxcli iscsi adapter discovery statictarget add --adapter="$adapter" --address="$portal" --name="$target" && added=true ||
         warn "cannot add $target at $portal; it may exist already."
     fi
     if [ -n "$user" ]; then
       esxcli iscsi adapter target portal auth chap set --adapter="$adapter" --address="$portal" --name="$target" \
         --direction=uni --level=required --authname="$user" --secret="$secret"
-    else
+    elif $added; then # at a portal that existed, keep the account that the administrator may have set
       esxcli iscsi adapter target portal auth chap set --adapter="$adapter" --address="$portal" --name="$target" --direction=uni --level=prohibited
     fi
-    esxcli iscsi adapter target portal param set --adapter="$adapter" --address="$portal" --name="$target" --key=RecoveryTimeout --value={{.Recovery}}
+    esxcli iscsi adapter target portal param set --adapter="$adapter" --address="$portal" --name="$target" --key=RecoveryTimeout --value={{.Recovery}} ||
+      fail "cannot set RecoveryTimeout to {{.Recovery}} s at $portal. With a shorter time than {{.Wait}} s, the disks are not safe to use."
   done
 }
 

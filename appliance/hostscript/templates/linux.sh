@@ -53,7 +53,25 @@ configure_target() {
     -n 'node.conn[0].timeo.noop_out_interval' -v {{.Ping}} -n 'node.conn[0].timeo.noop_out_timeout' -v {{.Ping}}
 }
 
-sessions() { cat /sys/class/iscsi_session/session*/targetname 2>/dev/null | grep -cxF -e "$1" || true; }
+# sessions TARGET counts the sessions that work. A session with a dead node remains, and keeps trying to reconnect.
+sessions() {
+  for session in /sys/class/iscsi_session/session*; do
+    if grep -qsx LOGGED_IN "$session/state"; then cat "$session/targetname"; fi
+  done | grep -cxF -e "$1" || true
+}
+
+# A login at the address of a machine that no longer exists delays each boot.
+check_portals() {
+  target=$1
+  shift 3
+  iscsiadm -m node | while read -r known name; do
+    known=${known%,*}
+    if [ "$name" = "$target" ] && ! printf '%s\n' "$@" | grep -qxF -e "$known"; then
+      node="iscsiadm -m node -T $target -p $known"
+      warn "this machine also logs in at $known, which this script does not use. If no node has that address any more, run '$node --logout; $node -o delete'."
+    fi
+  done
+}
 
 # iscsid reconnects a session with the secret of its first login, even if the node record has changed.
 check_secret() {
@@ -83,7 +101,7 @@ find_map() {
     if [ -r "$map/dm/uuid" ] && read -r uuid <"$map/dm/uuid" && [ "$uuid" = "mpath-3$1" ] && read -r name <"$map/dm/name" && [ -b "/dev/mapper/$name" ]; then
       device=/dev/mapper/$name
       for path in "$map"/slaves/*; do
-        if [ -e "$path" ]; then paths=$((paths + 1)); fi
+        if grep -qsx running "$path/device/state"; then paths=$((paths + 1)); fi
       done
     fi
   done
@@ -117,6 +135,7 @@ wait
 say "Run this script on every machine of the Proxmox cluster. To use an empty disk as shared storage, then run on one machine:"
 say "  pvcreate DEVICE && vgcreate petal DEVICE && pvesm add lvm petal --vgname petal --shared 1 --content images"
 {{- end}}
+each_target check_portals
 each_disk name_device
 each_target check_secret
 exit $status

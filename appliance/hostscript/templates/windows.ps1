@@ -19,8 +19,9 @@
 {{- end}}
   )
 
+  # A session with a dead node does not count, or the machine that replaces the node would get no path.
   function Get-Connections($target) {
-    Get-IscsiSession | Where-Object { $_.TargetNodeAddress -eq $target.Name } | Get-IscsiConnection
+    Get-IscsiSession | Where-Object { $_.TargetNodeAddress -eq $target.Name -and $_.IsConnected } | Get-IscsiConnection
   }
 
   Set-Service -Name MSiSCSI -StartupType Automatic

@@ -19,6 +19,7 @@ esxcli() {
   'iscsi adapter discovery statictarget add --adapter --address --name') printf '%s\n' "$o_adapter $o_name $o_address" >>targets ;;
   'iscsi adapter target portal auth chap set --adapter --address --name --direction --level --authname --secret')
     printf '%s\n' "$o_authname" "$o_secret" >>accounts ;;
+  'iscsi adapter target portal auth chap set --adapter --address --name --direction --level') echo "$o_level at $o_address" >>accounts ;;
   'iscsi adapter target portal param set --adapter --address --name --key --value') ;;
   'iscsi adapter discovery rediscover --adapter' | 'storage core adapter rescan --adapter' | 'storage nmp device set --device --psp') ;;
   'storage core path list --device') [ "$o_device" != naa.absent ] && sed 's/.*/   State: active/' targets ;;

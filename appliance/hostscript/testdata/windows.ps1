@@ -47,7 +47,7 @@ function Connect-IscsiTarget {
     [string]$ChapUsername, [string]$ChapSecret)
   if ($m.Down -contains $TargetPortalAddress) { throw 'Connection Failed.' }
   $connection = [pscustomobject]@{ TargetAddress = $TargetPortalAddress; TargetPortNumber = $TargetPortalPortNumber }
-  $m.Sessions += [pscustomobject]@{ TargetNodeAddress = $NodeAddress; Connection = $connection }
+  $m.Sessions += [pscustomobject]@{ TargetNodeAddress = $NodeAddress; IsConnected = $true; Connection = $connection }
   if ($IsPersistent) { $m.Favorites += [pscustomobject]@{ TargetName = $NodeAddress; TargetPortal = @{ Address = $TargetPortalAddress; Port = $TargetPortalPortNumber } } }
   Note "login $NodeAddress $TargetPortalAddress $TargetPortalPortNumber $AuthenticationType $ChapUsername $ChapSecret multipath=$IsMultipathEnabled persistent=$IsPersistent"
 }
@@ -73,6 +73,8 @@ Invoke-Script 'node down' @{ Down = @('2001:db8::12') }
 Invoke-Script 'node back' @{ Down = @() }
 Invoke-Script 'again' @{}
 Invoke-Script 'logged out' @{ Sessions = @() }
+$m.Sessions[1].IsConnected, $m.Sessions[1].Connection.TargetAddress, $m.Favorites[1].TargetPortal.Address = $false, '192.0.2.99', '192.0.2.99'
+Invoke-Script 'replaced' @{}
 Invoke-Script 'unclaimed' @{ Copies = 2 }
 Reset-Machine
 Invoke-Script 'desktop' @{ Type = 1 }
