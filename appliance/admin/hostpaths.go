@@ -65,6 +65,7 @@ func describeHost(s *meta.State, g *meta.InitiatorGroup, sessions map[string][]a
 		}
 	}
 	h.Problems = append(append([]string{}, accountProblems(s, h)...), pathProblems(s, h)...)
+	h.MissingNodes = missingNodes(s, h)
 	switch {
 	case len(h.Paths) == 0:
 		h.State = api.HostOffline
@@ -92,17 +93,41 @@ func accountProblems(s *meta.State, h api.Host) (out []string) {
 	return out
 }
 
+// route is the way of one machine to one target.
+type route struct{ initiator, target string }
+
+// nodesByRoute returns the node of each of a host's paths.
+func nodesByRoute(h api.Host) map[route][]string {
+	nodes := map[route][]string{}
+	for _, p := range h.Paths {
+		nodes[route{p.Initiator, p.Target}] = append(nodes[route{p.Initiator, p.Target}], p.Node)
+	}
+	return nodes
+}
+
+// missingNodes returns the sorted names of the running nodes that offer a target of a host, and that one of its machines
+// does not use although it uses fewer nodes than a script names. That is so after a node was added, or has a new address.
+func missingNodes(s *meta.State, h api.Host) (out []string) {
+	for r, used := range nodesByRoute(h) {
+		if slices.Sort(used); len(slices.Compact(used)) >= maxPaths {
+			continue
+		}
+		for _, n := range s.DataNodes() {
+			if n.Down.IsZero() && !n.Draining && !n.Leaving && !slices.Contains(used, n.Name) && len(portalsAt(s, s.Target(r.target), n)) > 0 {
+				out = append(out, n.Name)
+			}
+		}
+	}
+	slices.Sort(out)
+	return slices.Compact(out)
+}
+
 // pathProblems finds the machines of a host that would lose a disk with one path or one node.
 func pathProblems(s *meta.State, h api.Host) (out []string) {
 	if len(h.Paths) == 0 {
 		return nil // the state says that
 	}
-	type route struct{ initiator, target string }
-	nodes := map[route][]string{}
-	for _, p := range h.Paths {
-		nodes[route{p.Initiator, p.Target}] = append(nodes[route{p.Initiator, p.Target}], p.Node)
-	}
-	several := len(s.DataNodes()) > 1
+	nodes, several := nodesByRoute(h), len(s.DataNodes()) > 1
 	for _, initiator := range h.Initiators {
 		var kinds []string
 		disks := map[string][]string{}

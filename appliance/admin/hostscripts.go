@@ -77,6 +77,10 @@ func (a hosts) scriptTarget(ctx context.Context, c portalChoice, t *meta.Target,
 	if c.host.System == api.Windows && len(account.Secret) > secretLength {
 		api.Warn(ctx, fmt.Sprintf("the CHAP secret at %s is too long for Windows; %s", t.Name, renewAdvice(c.host.Name)))
 	}
+	if account.MutualUser != "" {
+		api.Warn(ctx, fmt.Sprintf("the host's account at %s has mutual CHAP, which the script does not set up: "+
+			"the host verifies the target only at logins for which you have configured that yourself", t.Name))
+	}
 	return hostscript.Target{Name: t.Name, User: account.User, Secret: account.Secret, Portals: portals}, apierr.From(err)
 }
 
@@ -150,9 +154,7 @@ func (c portalChoice) portals(s *meta.State, t *meta.Target, home placement.Node
 	for _, n := range slices.SortedFunc(slices.Values(s.DataNodes()), func(x, y *meta.Node) int {
 		return cmp.Or(rank(x)-rank(y), cmp.Compare(hash(x), hash(y)))
 	}) {
-		if len(t.Nodes) == 0 || slices.Contains(t.Nodes, n.ID) {
-			byNode = append(byNode, nearest(export.PortalsOf(s, &meta.Target{Nodes: []placement.NodeID{n.ID}, PortalGroups: t.PortalGroups}), c.addresses))
-		}
+		byNode = append(byNode, nearest(portalsAt(s, t, n), c.addresses))
 	}
 	var out []string
 	for round := range maxPaths {
@@ -164,6 +166,14 @@ func (c portalChoice) portals(s *meta.State, t *meta.Target, home placement.Node
 	}
 	slices.Sort(out)
 	return out
+}
+
+// portalsAt returns the portals at which one node offers a target.
+func portalsAt(s *meta.State, t *meta.Target, n *meta.Node) []string {
+	if len(t.Nodes) > 0 && !slices.Contains(t.Nodes, n.ID) {
+		return nil
+	}
+	return export.PortalsOf(s, &meta.Target{Nodes: []placement.NodeID{n.ID}, PortalGroups: t.PortalGroups})
 }
 
 // nearest selects the portals of one node that a host is likely to reach: the nearest to each of its addresses. If no

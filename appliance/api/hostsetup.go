@@ -24,6 +24,8 @@ type Host struct {
 	Paths      []HostPath `json:"paths" doc:"sessions with the targets of these disks, at all nodes that answered"`
 	State      string     `json:"state" enum:"ok,at-risk,offline" doc:"at-risk: see problems; offline: the host has no path"`
 	Problems   []string   `json:"problems" doc:"what endangers the host's access to its disks, and what to do"`
+
+	MissingNodes []string `json:"missing_nodes,omitempty" doc:"running nodes to which a machine that is logged in has no path, although its script would add one"`
 }
 
 // The states of a host.

@@ -11,6 +11,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/cluster/phrase"
 )
 
 var hostCommand = group("host", "connect hosts to disks",
@@ -154,6 +155,9 @@ func showHost(w io.Writer, h api.Host) {
 	}
 	for _, problem := range h.Problems {
 		pairs = append(pairs, "warning", problem)
+	}
+	if len(h.MissingNodes) > 0 {
+		pairs = append(pairs, "no path to", phrase.And(h.MissingNodes)+"; `petal host script "+h.Name+"` prints a script that adds paths")
 	}
 	facts(w, pairs...)
 	var disks, paths [][]string

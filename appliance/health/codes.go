@@ -160,8 +160,7 @@ func look(description, command string) api.Fix {
 
 // newNode returns the fix that sets up one more node. purpose is the beginning of its description.
 func newNode(purpose string) api.Fix {
-	return api.Fix{Description: purpose + "; run on the new machine, and enter a token from `petal cluster token`",
-		Command: "petal setup --token -", Needs: api.NeedsMachine}
+	return api.Fix{Description: purpose + OnNewMachine, Command: "petal setup --token -", Needs: api.NeedsMachine}
 }
 
 func lossyFix(description, command string) api.Fix {
@@ -182,3 +181,7 @@ func subjectOf(s *meta.State, a meta.About) api.Subject {
 	}
 	return wholeCluster
 }
+
+// OnNewMachine ends the description of each fix that needs a new machine. The dashboard omits it, because its form
+// creates the token.
+const OnNewMachine = "; run on the new machine, and enter a token from `petal cluster token`"

@@ -131,8 +131,8 @@ func (m memberView) outage(source, spare bool) api.Condition {
 
 // replaceFix returns the fix that puts another machine in the place of a member's node, which is down.
 func (m memberView) replaceFix() api.Fix {
-	return api.Fix{Command: m.replace, Needs: api.NeedsMachine, Description: "if " + m.name + " or its system drive is lost, replace it: " +
-		"attach any remaining drives of " + m.name + " to a new or reinstalled machine, get a token with `petal cluster token`, and run this on that machine"}
+	return api.Fix{Command: m.replace, Needs: api.NeedsMachine, Description: "if " + m.name + " or its system drive is lost, " +
+		"replace it with a new or reinstalled machine, and attach any remaining drives of " + m.name + " there" + OnNewMachine}
 }
 
 func startNode(name string) api.Fix {

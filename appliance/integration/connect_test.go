@@ -108,6 +108,18 @@ func TestConnectHost(t *testing.T) {
 	wantScriptRepeatable(d, g)
 	wantScriptGuarded(d)
 	wantHostPageUsable(m.browser, axeSource(t))
+	wantMutualCHAPKept(d)
+}
+
+// wantMutualCHAPKept gives the host mutual CHAP by hand, and renews its secret.
+func wantMutualCHAPKept(d *demo) {
+	const target = "iqn.2026-11.petal:data"
+	d.well("target", "chap", target, "--for", "web", "--user", "web", "--secret-file", fileWith(d.t, "TheHostsSecret1"),
+		"--mutual-user", "petal", "--mutual-secret-file", fileWith(d.t, "TheTargetsSecret"))
+	d.well("host", "set", "web", "--renew-chap")
+	if o := d.petal("host", "script", "web"); strings.Contains(o.stdout, "TheHostsSecret1") || !strings.Contains(o.stderr, "has mutual CHAP") {
+		d.t.Errorf("the script after a renewal: %+v", o)
+	}
 }
 
 // wantPathWarnings reduces the guest's paths, and expects a warning on the page that is open and in `petal host show`.

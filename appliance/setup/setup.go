@@ -64,6 +64,7 @@ type Result struct {
 	clear    []string // bricks of an encrypted node whose drives petal has not encrypted
 	classes  []string // a sentence for each brick that setup has given a class
 	onlyKey  bool     // setup has changed nothing but the node's key
+	hasDisks bool     // the cluster is already in use
 }
 
 // Setup makes the machine the node that o describes, and waits until the node serves. It needs root.
@@ -92,7 +93,7 @@ func (m *Machine) Setup(ctx context.Context, o *Options, dialog Dialog) (*Result
 	if err := m.apply(ctx, steps, dialog.Progress); err != nil || m.DryRun {
 		return nil, err
 	}
-	r, err := m.result(ctx, onlyKey)
+	r, err := m.result(ctx, onlyKey, o.Replace != "")
 	if err != nil {
 		return nil, err
 	}
@@ -165,8 +166,8 @@ func descriptions(steps []step) []string {
 
 // result waits until the node serves, and creates a join token for further nodes. Without systemd
 // it does not wait for a stopped node, because the user has to start it. If setup has changed only the node's
-// key, it creates no token.
-func (m *Machine) result(ctx context.Context, onlyKey bool) (*Result, error) {
+// key, or has replaced a node, it creates no token.
+func (m *Machine) result(ctx context.Context, onlyKey, replaced bool) (*Result, error) {
 	conf, err := config.Load(config.DefaultFile)
 	if err != nil {
 		return nil, err
@@ -198,14 +199,18 @@ func (m *Machine) result(ctx context.Context, onlyKey bool) (*Result, error) {
 	if err := awaitServing(ctx, node); err != nil {
 		return nil, err
 	}
-	r.Serving = true
+	st, err := node.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	r.Serving, r.hasDisks = true, st.Disks > 0
 	if r.Admin != "" && !onlyKey {
 		// The node is set up even if there is no link, as while another node runs petal 0.2. Print says how to get one.
 		if link, err := node.Users().Link(ctx); err == nil {
 			r.Link = &link
 		}
 	}
-	if r.Nodes == "" || onlyKey {
+	if r.Nodes == "" || onlyKey || replaced {
 		return r, nil
 	}
 	if r.members, err = node.Nodes(ctx); err != nil {
@@ -253,18 +258,26 @@ func (r *Result) Print(w io.Writer) {
 			create = "Once there are two nodes, new disks are mirrored. Then create"
 		}
 	}
-	fmt.Fprintf(w, `
+	dashboard := "You can also do that in the dashboard"
+	if r.hasDisks {
+		dashboard = "You can follow the node in the dashboard"
+		fmt.Fprintf(w, "\nThe node copies any data that it lacks while hosts keep working. `petal status` shows the progress.\n"+
+			"Hosts reach it at %s. If that address is new, run the script of each host again\n"+
+			"(`petal host script NAME`, or the host's page in the dashboard), or repeat `petal attach`.\n", phrase.And(r.Hosts))
+	} else {
+		fmt.Fprintf(w, `
 %s the first disk and restrict access to it:
 
     petal disk create data --size 1TiB
     petal target chap iqn.2026-11.petal:data --user host1 --secret-file -
     petal disk show data                    # where hosts find it
 `, create)
+	}
 	switch {
 	case r.Link != nil:
-		fmt.Fprintf(w, "\nYou can also do that in the dashboard. This link logs in once, until %s; `petal user link` prints a new one:\n\n    %s\n",
-			r.Link.Expires.Local().Format(time.TimeOnly), r.Link.URL)
+		fmt.Fprintf(w, "\n%s. This link logs in once, until %s; `petal user link` prints a new one:\n\n    %s\n",
+			dashboard, r.Link.Expires.Local().Format(time.TimeOnly), r.Link.URL)
 	case r.Admin != "":
-		fmt.Fprintf(w, "\nYou can also do that in the dashboard at https://%s/. `petal user link` prints a link that logs in.\n", r.Admin)
+		fmt.Fprintf(w, "\n%s at https://%s/. `petal user link` prints a link that logs in.\n", dashboard, r.Admin)
 	}
 }

@@ -361,3 +361,11 @@ func TestSetupKeepsTheDashboard(t *testing.T) {
 		f.config = text
 	}
 }
+
+func TestSetupEndsInAClusterWithDisks(t *testing.T) {
+	var summary strings.Builder
+	(&Result{Serving: true, Hosts: []string{"192.0.2.14:3260"}, hasDisks: true}).Print(&summary)
+	if text := summary.String(); strings.Contains(text, "first disk") || !strings.Contains(text, "Hosts reach it at 192.0.2.14:3260") {
+		t.Error(text)
+	}
+}

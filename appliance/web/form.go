@@ -11,6 +11,7 @@ import (
 	"petal/appliance/admin"
 	"petal/appliance/api"
 	"petal/appliance/api/server"
+	"petal/appliance/health"
 	"petal/appliance/web/form"
 	"petal/cluster/phrase"
 )
@@ -223,7 +224,7 @@ func (f frame) Fixes(fixes []api.Fix) (all []remedy) {
 	for _, fix := range fixes {
 		r := remedy{fix, remedies(f.role, fix)}
 		if r.Buttons != nil {
-			r.Command = ""
+			r.Command, r.Description = "", strings.TrimSuffix(r.Description, health.OnNewMachine)
 		}
 		all = append(all, r)
 	}

@@ -161,8 +161,8 @@ func TestProgressOfANode(t *testing.T) {
 		done     int
 	}{
 		{"after=2", n2(api.NodeUp, 0), false, 0}, {"after=1", n2(api.NodeNew, 0), false, 1}, {"after=1", n2(api.NodeUp, 0), true, 2},
-		{"after=1", n2(api.NodeUp, 0), false, 3}, {"returning=n2", n2(api.NodeDown, 5), false, 0}, {"returning=n2", n2(api.NodeUp, 5), true, 1},
-		{"leaving=n2", n2(api.NodeDown, 5), true, 0}, {"leaving=n2", n2(api.NodeDown, 0), false, 2}, {"leaving=n2", n2("", 0)[:1], false, 3},
+		{"after=1", n2(api.NodeUp, 0), false, 4}, {"returning=n2", n2(api.NodeDown, 5), false, 0}, {"returning=n2", n2(api.NodeUp, 5), true, 1},
+		{"leaving=n2", n2(api.NodeDown, 5), true, 0}, {"leaving=n2", n2(api.NodeDown, 0), false, 2}, {"leaving=n2", n2("", 0)[:1], false, 4},
 	} {
 		s := newSite(t)
 		if s.Lists.Nodes = c.nodes; c.degraded {

@@ -45,3 +45,14 @@ func TestHostScript(t *testing.T) {
 		t.Errorf("the download is %d %v %q, after %q", w.Code, w.Header(), w.Body, s.changes)
 	}
 }
+
+// TestHostWithoutANewNode checks that the last step of a replacement leads to the scripts of the hosts that need them.
+func TestHostWithoutANewNode(t *testing.T) {
+	s := newSite(t).as(api.Admin)
+	s.Lists.Hosts = []api.Host{{Name: "web", MissingNodes: []string{"n1"}}, {Name: "db"}}
+	page := html.UnescapeString(s.get("/ui/progress?returning=n1").Body.String())
+	if strings.Count(page, ">not yet<") != 1 || !strings.Contains(page, link("host", "name", "web", "script", 1)) || strings.Contains(page, "Script of db") {
+		t.Errorf("the page is:\n%s", page)
+	}
+	s.expect(s.get(link("host", "name", "web")), http.StatusOK, "has no path to")
+}

@@ -36,6 +36,11 @@ func progressPage(v *view) page {
 		n, joined := find(nodes, func(n api.Node) bool { return uint64(n.ID) > after })
 		title, stages = "The new node", arrival(n, joined, whole)
 	}
+	if !slices.ContainsFunc(stages, func(s stage) bool { return !s.Done }) {
+		stages = append(stages, hostStage(v))
+	} else {
+		stages = append(stages, stage{Text: hostsHavePaths})
+	}
 	current := slices.IndexFunc(stages, func(s stage) bool { return !s.Done })
 	for i := range stages {
 		stages[i].Done, stages[i].Buttons = current < 0 || i < current, offered(v.who.Role, stages[i].Buttons)
@@ -77,5 +82,23 @@ func dataStage(st api.Status, moves api.Moves) stage {
 	case len(st.Unhealthy) > 0:
 		s.Detail = "Waiting for " + phrase.Count(len(st.Unhealthy), "disk") + " to become healthy."
 	}
+	return s
+}
+
+const hostsHavePaths = "The hosts that are logged in have all their paths."
+
+// hostStage is done when no host lacks a path that its script would add. It asks all nodes for their sessions.
+func hostStage(v *view) stage {
+	hosts := where(hostTable.rows(v), func(h api.Host) bool { return len(h.MissingNodes) > 0 })
+	if len(hosts) == 0 {
+		return stage{Text: hostsHavePaths + " Hosts that are off, or are not on the page Hosts, may still have to log in at a new address.",
+			Done: len(v.loadErrors) == 0}
+	}
+	s := stage{Text: hostsHavePaths}
+	for _, h := range first(hosts, maxAlarmLines) {
+		s.Detail += "Host " + h.Name + " has no path to " + phrase.Some(h.MissingNodes) + ". "
+		s.Buttons = append(s.Buttons, button{Label: "Script of " + h.Name, URL: link("host", "name", h.Name, "script", 1)})
+	}
+	s.Detail += "A host reconnects by itself only to an address that it knows. For a new address, run its script on it again; its disks can stay in use."
 	return s
 }

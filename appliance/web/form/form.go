@@ -294,6 +294,13 @@ func (f *Form) lookup(placeholder string) string {
 		}
 		return phrase.And(entries)
 	}
+	if list, ok := f.object.at(name).([]any); ok {
+		texts := make([]string, len(list))
+		for i, entry := range list {
+			texts[i] = fmt.Sprint(entry)
+		}
+		return phrase.And(texts)
+	}
 	value := fmt.Sprint(cmp.Or(f.object.at(name), ""))
 	if bytes, err := strconv.ParseUint(value, 10, 64); err == nil && name == "size" {
 		return phrase.Size(bytes)

@@ -36,10 +36,16 @@ var nodeRows = []row{
 	{name: "replace-node", route: "POST /v1/tokens", label: "Replace", title: "Replace {node}", button: "Show the command for the new machine",
 		primary: true, when: "since", command: "petal cluster token",
 		about: "Use this if {node} or its system drive is permanently lost. A new or reinstalled machine takes its place and its name. " +
-			"If you attach the remaining drives of {node} to that machine, only the writes that they have missed are copied.",
+			"If you attach the remaining drives of {node} to that machine, only the writes that they have missed are copied.\n" +
+			"Install petal on the machine. You then get one command to run there, which asks for a token, its drives and its addresses.",
 		fields: append([]field{{key: "node", pick: "node", subject: true, place: nowhere}}, tokenFields...),
 		explain: func(f *Form) {
-			f.About = append(f.About, "If the other nodes have enough room, you need no new machine: they can rebuild the copies.")
+			if portals := f.expand("{.portals}"); portals != "" {
+				f.About = append(f.About, "Hosts know the node as "+portals+". If the machine gets the same address, they reconnect by themselves. "+
+					"Otherwise each host must log in at the new one.")
+			}
+			f.About = append(f.About, "If the other nodes have enough room, you need no new machine: they can rebuild the copies. "+
+				"But a cluster needs three members to survive the next failure.")
 			f.Related = []Link{{"Rebuild on the other nodes", f.address("do/rebuild-node?node={node}")}}
 			explainLocks(f)
 		}, done: "The cluster is ready for the replacement of {node}.", report: reporting(showJoin)},

@@ -57,7 +57,10 @@
     const shown = document.getElementById("stages");
     const refresh = async () => {
       const answer = await fetch(follow.href, { headers: { "HX-Request": "true" } }).catch(() => null);
-      const stages = new DOMParser().parseFromString(answer?.ok ? await answer.text() : "", "text/html").getElementById("stages");
+      const page = new DOMParser().parseFromString(answer?.ok ? await answer.text() : "", "text/html");
+      const stages = page.getElementById("stages"), alarm = page.getElementById("alarm"), old = document.getElementById("alarm");
+      // The rest of this page is not refreshed, and its alarm would contradict the progress.
+      if (alarm && alarm.querySelector("h2")?.textContent !== old.querySelector("h2")?.textContent) old.replaceWith(alarm);
       if (!stages) shown.textContent = "The node that serves this page does not answer.";
       else if (stages.innerHTML !== shown.innerHTML) shown.replaceChildren(...stages.childNodes);
       setTimeout(refresh, 1000);
