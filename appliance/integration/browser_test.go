@@ -185,7 +185,7 @@ func (b *browser) choose(name string) {
 func (b *browser) fill(label, text string) {
 	b.t.Helper()
 	b.tabTo(label)
-	b.eval("document.activeElement.select()", nil)
+	b.eval("document.activeElement.select?.()", nil)
 	b.press(text)
 }
 

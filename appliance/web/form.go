@@ -44,8 +44,8 @@ type formView struct {
 	Cancel       string
 	Preview      string // the URL that returns the commands for the present values
 	Links        []button
-	// Risky is the label of a checkbox that makes a confirmation necessary, if the form needs none otherwise.
-	Risky string
+	// Risky means that the form needs a confirmation only if a certain checkbox is ticked.
+	Risky bool
 }
 
 // resultView is the data of the template "result".
@@ -96,7 +96,7 @@ func (v *view) showForm(f *form.Form, err error) {
 	data := formView{Form: f, Cancel: v.pageAfter(f.Back()), Preview: root + "command/" + f.Task.Name + "?" + v.r.URL.RawQuery, Links: v.buttonsOf(f.Related)}
 	for _, in := range f.Inputs() {
 		if in.Confirms && f.Confirm == "" {
-			data.Risky = in.Label
+			data.Risky = true
 		}
 		if in.Rare {
 			data.Rare = append(data.Rare, in)
@@ -200,15 +200,19 @@ type taskMenu struct{ Primary, More []button }
 // Tasks returns the forms for one object of a noun, such as a disk. object is its description in the API, and decides
 // which forms apply.
 func (f frame) Tasks(noun, name string, object any) (menu taskMenu) {
+	var destructive []button // these come last
 	for _, t := range forms().For(noun, object) {
 		switch b := formButton(t.Label, t.Name, noun, name); {
 		case !f.role.May(t.Role):
+		case t.Primary() && t.Destructive():
+			destructive = append(destructive, b)
 		case t.Primary():
 			menu.Primary = append(menu.Primary, b)
 		default:
 			menu.More = append(menu.More, b)
 		}
 	}
+	menu.Primary = append(menu.Primary, destructive...)
 	return menu
 }
 

@@ -10,9 +10,8 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/web/form"
 )
-
-var systemNames = map[string]string{api.Linux: "Linux", api.Windows: "Windows", api.ESXi: "VMware ESXi", api.Proxmox: "Proxmox VE"}
 
 func hostBadge(h api.Host) piece {
 	if h.State == api.HostOffline {
@@ -26,7 +25,7 @@ var hostTable = table[api.Host]{
 	rows: func(v *view) []api.Host { return ask(v, v.client().Hosts().List) },
 	columns: []column[api.Host]{
 		textColumn("Host", func(h api.Host) string { return h.Name }).linked("host").styled("word"),
-		textColumn("System", func(h api.Host) string { return systemNames[h.System] }).minor(),
+		textColumn("System", func(h api.Host) string { return form.SystemNames[h.System] }).minor(),
 		textColumn("State", func(h api.Host) string { return h.State }).showing(func(h api.Host) []piece {
 			pieces := []piece{hostBadge(h)}
 			for _, problem := range first(h.Problems, 1) {
@@ -177,7 +176,7 @@ func hostPage(v *view) page {
 		PathList, DiskList listing
 		Script             *scriptView
 	}{Host: h, PathList: pathTable.of(v, h.Paths).titled("Paths"), DiskList: hostDiskList(v, h),
-		Facts: factsOf(v, "Host").show("State", []piece{hostBadge(h)}).add("System", systemNames[h.System]).show("Initiators", initiators)}
+		Facts: factsOf(v, "Host").show("State", []piece{hostBadge(h)}).add("System", form.SystemNames[h.System]).show("Initiators", initiators)}
 	if v.param("script") != "" && v.sheet == nil {
 		if data.Script = new(scriptView); !isRefresh(v.r) {
 			*data.Script = v.script()

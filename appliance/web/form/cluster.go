@@ -13,7 +13,7 @@ var clusterRows = []row{
 	{name: "doctor", route: "POST /v1/doctor", label: "Check the machines and the network", button: "Run the checks", command: "petal doctor", next: "nodes",
 		about: "All nodes examine their machines, their drives and the network between them. This takes a few seconds, and hosts keep working.",
 		report: reporting(func(_ *Form, x api.Checkup, r *Result) {
-			r.Done, r.Findings = "The checks have "+phrase.Count(len(x.Findings), "finding")+".", x.Findings
+			r.Done, r.Findings = "The checks are complete, with "+phrase.Count(len(x.Findings), "finding")+".", x.Findings
 			r.Facts = []Fact{{Label: "Checked", Text: strings.Join(x.Checked, ", ")}}
 		})},
 	{name: "diagnostics", route: "GET /v1/diagnostics", label: "Show the configuration and the log", button: "Show",
@@ -56,14 +56,16 @@ var clusterRows = []row{
 		fields:  []field{{key: "time_scale", label: "Time scale", required: true, help: "From 0.1 to 100."}},
 		current: clusterSettings, done: "The time scale is changing to {time_scale}."},
 	{name: "require-encryption", route: "PATCH /v1/cluster", label: "Require encrypted bricks", button: "Save", command: "petal cluster set", next: "settings",
-		about:   "New disks then use only encrypted bricks. A brick that is not encrypted keeps its data until you drain or replace it.",
-		fields:  []field{{key: "encrypted", label: "Encryption is required", spelling: [2]string{"false", "true"}}},
+		about: "New disks then use only encrypted bricks. A brick that is not encrypted keeps its data until you drain or replace it.",
+		fields: []field{{key: "encrypted", label: "Encryption is required", spelling: [2]string{"false", "true"},
+			captions: map[string]string{"false": "no", "true": "yes"}}},
 		current: clusterSettings, done: "The requirement of encryption was changed."},
 	{name: "accept-loss", route: "POST /v1/loss", label: "Give up lost nodes and drives", button: "Give up the data", when: never,
 		command: "petal cluster accept-loss {nodes} [--yes]", confirm: "lose data", fixed: map[string]string{"dry_run": ""},
 		about: "The cluster waits for a node that is down, or a drive that has failed, if it may have the only good copy of some data. " +
 			"This ends the wait, and cannot be undone. Hosts get an I/O error when they read a lost block.",
-		fields:  []field{{key: "nodes", label: "Nodes", required: true, help: "Of a node that is up, only the failed bricks are given up."}},
+		fields: []field{{key: "nodes", label: "Nodes", required: true,
+			help: "Their names, separated by commas. Of a node that is up, only the failed bricks are given up."}},
 		explain: explainLoss, done: "The data on {nodes} was given up.", report: reporting(func(_ *Form, x api.AcceptedLoss, r *Result) {
 			r.Done, r.Warnings = "Given up: "+cmp.Or(phrase.And(x.GivenUp), "nothing")+".", append(r.Warnings, x.Losses...)
 		})},
@@ -97,10 +99,11 @@ func explainLoss(f *Form) {
 
 var (
 	quotaField = field{key: "quota", label: "Quota", zero: "none",
-		help: "Limits the sum of the sizes of the disks with the prefix, or of the token's replicas."}
-	keepForField = field{key: "keep_for_seconds", label: "Role replica: keep released snapshots for", rare: true,
-		help: "How long a snapshot stays after the sender no longer wants it. A new token has 7d."}
-	followField = field{key: "follow_rules", label: "Role replica: the sender may change access rules", kind: yesNo, rare: true}
+		help: "Such as 2 TiB. It limits the total size of the token's replicas, or of the disks that have its prefix."}
+	keepForField = field{key: "keep_for_seconds", label: "Keep released snapshots for", rare: true,
+		help: "Only for the role replica: how long a snapshot stays after the sender no longer wants it. A new token has 7d."}
+	followField = field{key: "follow_rules", label: "The sender may change access rules", kind: yesNo, rare: true,
+		help: "Only for the role replica."}
 )
 
 var accessRows = []row{

@@ -38,7 +38,7 @@ const target = "iqn.2026-11.petal:t"
 func newRecorder() *recorder {
 	disk := api.Disk{Name: "data", Size: 1 << 30, BlockSize: 4096, Scheme: "mirror", Home: "n1", Sender: "far",
 		Limits: &api.Limits{IOPS: 500, Bandwidth: 1e8, Burst: 30}, Exports: []api.Export{{Target: target, LUN: 3}}}
-	other := api.Disk{Name: "logs", Size: 1 << 30, BlockSize: 512}
+	other := api.Disk{Name: "logs", Size: 1 << 30, BlockSize: 512, Replica: true}
 	t := api.Target{Name: target, LUNs: []api.LUN{{Number: 3, Disk: "data", Initiators: []string{"web"}}}, Initiators: []string{"web"},
 		CHAP: api.CHAP{User: "host"}, Nodes: []string{"n1"}, Subnets: []string{"192.0.2.0/24"}, PortalGroups: []uint16{1}}
 	bricks := []api.NodeBrick{{Number: 0, Path: "/srv/a"}, {Number: 1, Path: "/srv/it's"}}

@@ -47,14 +47,14 @@ func (f *Form) commandLine() string {
 		case isField && len(entries) > 0:
 			line = append(line, x.arguments(entries)...)
 		case isField && (x.zero != "" || x.required || x.subject):
-			line = append(line, cmp.Or(x.zero, strings.ToUpper(withoutUnit(x.name))))
+			line = append(line, cmp.Or(x.zero, x.blank()))
 		case !isField:
 			line = append(line, f.expand(strings.Trim(word, "[]")))
 		}
 	}
 	for _, x := range t.flags() {
 		if entries := f.values[x.name]; x.required && len(entries) == 0 && !x.file && x.kind != secret && x.kind != toggle {
-			line = append(line, "--"+x.flag, strings.ToUpper(withoutUnit(x.name)))
+			line = append(line, "--"+x.flag, x.blank())
 		} else if f.sends(x) && !(x.implied && f.value(x.name) == x.initial) {
 			line = append(line, x.asFlag(entries)...)
 		}
@@ -63,6 +63,17 @@ func (f *Form) commandLine() string {
 		line[i] = cmp.Or(phrase.ShellWord(word), "''")
 	}
 	return strings.Join(line, " ")
+}
+
+// blank returns the word that stands for the field's missing value.
+func (x field) blank() string {
+	switch first, _, _ := strings.Cut(x.name, "_"); {
+	case x.kind == duration:
+		return "DURATION"
+	case slices.Contains([]string{"add", "remove", "to", "from", "for"}, first): // the name does not say what the value is
+		return strings.ToUpper(strings.Fields(x.label)[0])
+	}
+	return strings.ToUpper(withoutUnit(x.name))
 }
 
 // argument returns the field that a word of the task's command stands for.

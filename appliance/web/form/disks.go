@@ -50,7 +50,7 @@ const changeDisk = "PATCH /v1/disks/{name}"
 var diskRows = []row{
 	{name: "create-disk", route: "POST /v1/disks", label: "Create a disk", button: "Create", command: "petal disk create {name}",
 		about: "The disk gets its own target. It uses space only for the data that hosts write.",
-		fields: newDiskFields("If there are none, every host that can reach the nodes has access, until you connect a host.", nameField,
+		fields: newDiskFields("If you choose none, every host that can reach the nodes has access, until you connect a host.", nameField,
 			field{key: "size", label: "Size", help: "Such as 100 GiB or 2 TB.", required: true, blocks: true}, schemeField,
 			field{key: "block_size", label: "Block size", options: []string{"512", "4096"}, initial: "512", implied: true, rare: true,
 				help: "In bytes. Choose 512 for VMware ESXi. It cannot be changed later."}, homeField, classField, sealedField),
@@ -70,18 +70,25 @@ var diskRows = []row{
 		adopts: true,
 		fields: []field{{key: "read_only", label: "Read-only"},
 			{key: "write_back", label: "Write mode", flag: "write", spelling: [2]string{"through", "back"},
-				help: "through acknowledges writes when they are durable. back is faster, but a crash loses the writes that hosts have not flushed."},
+				captions: map[string]string{"through": "write-through", "back": "write-back"},
+				help: "Write-through acknowledges writes when they are durable. Write-back is faster, " +
+					"but a crash loses the writes that hosts have not flushed."},
 			{key: "offload_by_map", label: "Copies that hosts offload", flag: "offload", spelling: [2]string{"data", "map"}, rare: true,
-				help: "data copies the blocks. map shares them through a snapshot, and must be set on both disks."},
+				captions: map[string]string{"data": "copy the blocks", "map": "share the blocks"},
+				help:     "This concerns ODX in Windows and XCOPY in VMware. Sharing uses a snapshot, and must be set on both disks."},
 			{key: "sender", label: "Token that may update this replica", pick: "token", open: true, rare: true}},
 		done: "The settings of {disk} were changed."},
 	{name: "label-disk", route: changeDisk, label: "Labels", title: "Change the labels of {disk}", button: "Save", command: "petal disk set {disk}",
 		fields: []field{{key: "labels.set", label: "Labels to add or replace", flag: "label", help: "One KEY=VALUE in each line."},
 			{key: "labels.remove", label: "Labels to remove", flag: "unlabel", help: "Their keys, separated by commas."}},
-		done: "The labels of {disk} were changed."},
+		explain: func(f *Form) {
+			if labels := (field{kind: pairs}).format(f.object["labels"]); labels != nil {
+				f.About = append(f.About, "Its present labels are: "+strings.Join(labels, ", "))
+			}
+		}, done: "The labels of {disk} were changed."},
 	{name: "limit-disk", route: changeDisk, label: "Limits", title: "Limit the I/O of {disk}", button: "Save", command: "petal disk set {disk}",
 		about: "The limits apply to all hosts together. Commands above a limit wait; they do not fail.",
-		fields: []field{{key: "limits.iops", label: "Reads and writes per second", flag: "iops", zero: "none", help: "At least 10."},
+		fields: []field{{key: "limits.iops", label: "Reads and writes per second (IOPS)", flag: "iops", zero: "none", help: "At least 10."},
 			{key: "limits.bandwidth", label: "Bandwidth", flag: "bandwidth", zero: "none", help: "Such as 100 MiB/s."},
 			{key: "limits.burst", label: "Burst", flag: "burst", zero: "none", help: "Unused allowance accumulates for this time, such as 30s."}},
 		done: "The limits of {disk} were changed."},
@@ -94,7 +101,7 @@ var diskRows = []row{
 		done: "The conversion of {disk} has begun."},
 	{name: "copy-disk", route: "POST /v1/disks", label: "Copy", title: "Copy {disk}", command: "petal disk copy {disk} {name} [--no-wait]",
 		about: "The copy is an independent disk. It is filled in the background, and hosts see it when it is complete.",
-		fields: newDiskFields("If there are none, the access rules of {disk} apply, including CHAP.",
+		fields: newDiskFields("If you choose none, the access rules of {disk} apply, including CHAP.",
 			field{key: "from", name: "disk", pick: "disk", subject: true, label: "Disk"}, nameField,
 			schemeField, homeField, classField, sealedField, openField),
 		fixed: map[string]string{"copy": "yes"}, done: "Disk {name} is being copied from {disk}.", next: "disk?name={name}"},
@@ -129,12 +136,12 @@ var snapshotRows = []row{
 	{name: "clone-snapshot", route: "POST /v1/disks", label: "Clone", title: "Clone {snapshot}", primary: true,
 		command: "petal snapshot clone {snapshot} {name}",
 		about:   "The clone is a new disk with its own target. It shares the snapshot's data until hosts overwrite that data.",
-		fields: newDiskFields("If there are none, the access rules of {.disk} apply, including CHAP.",
+		fields: newDiskFields("If you choose none, the access rules of {.disk} apply, including CHAP.",
 			field{key: "from", name: "snapshot", pick: "snapshot", subject: true, label: "Snapshot"}, nameField, openField),
 		done: "Disk {name} is a clone of {snapshot}.", next: "disk?name={name}", then: afterADisk},
 	{name: "copy-snapshot", route: "POST /v1/disks", label: "Copy", title: "Copy {snapshot}", command: "petal disk copy {snapshot} {name} [--no-wait]",
 		about: "The copy is an independent disk. It is filled in the background, and hosts see it when it is complete.",
-		fields: newDiskFields("If there are none, the access rules of {.disk} apply, including CHAP.",
+		fields: newDiskFields("If you choose none, the access rules of {.disk} apply, including CHAP.",
 			field{key: "from", name: "snapshot", pick: "snapshot", subject: true, label: "Snapshot"}, nameField,
 			schemeField, homeField, classField, sealedField, openField),
 		fixed: map[string]string{"copy": "yes"}, done: "Disk {name} is being copied from {snapshot}.", next: "disk?name={name}"},
@@ -142,8 +149,8 @@ var snapshotRows = []row{
 		command: "petal snapshot rollback {snapshot}", confirm: "{.disk}",
 		about: "{.disk} returns to its contents at {.created}, with a size of {.size}.\nAll snapshots are kept, including later ones. " +
 			"Data that is not in any snapshot is {fate}, unless you enter a name below to save the present contents as a new snapshot.",
-		fields: []field{{key: "keep_as", label: "Keep the present contents as the snapshot",
-			help: "A snapshot name. If empty, the present contents are {fate}."}, forceField},
+		fields: []field{{key: "keep_as", label: "Name for a snapshot of the present contents",
+			help: "If empty, the present contents are {fate}."}, forceField},
 		done: "Disk {.disk} was rolled back to {.name}."},
 	{name: "lock-snapshot", route: "PUT /v1/disks/{name}/snapshots/{snapshot}/lock", label: "Lock", title: "Lock {snapshot}",
 		command: "petal snapshot lock {snapshot}", confirm: "{snapshot}",
@@ -215,7 +222,7 @@ var trashRows = []row{
 		command: "petal trash restore {entry}",
 		about: "A deleted disk returns with its data and its snapshots. Hosts do not see it until you export it again. " +
 			"The contents before a rollback or a shrink return as a snapshot of their disk, unless you enter a name.",
-		fields: []field{{key: "as", label: "Restore it as the disk", help: "If empty, it gets its former name."}},
+		fields: []field{{key: "as", label: "Name of the restored disk", help: "If empty, it gets its former name."}},
 		report: reporting(func(f *Form, x api.Restored, r *Result) {
 			f.values["name"] = []string{x.Disk}
 			r.Done, r.Next = strings.TrimSuffix(x.Disk+"@"+x.Snapshot, "@")+" was restored.", f.address("disk?name={name}")

@@ -40,17 +40,19 @@ const (
 
 // field is one value of a request. A row sets the first group of members where the derived ones are not good enough.
 type field struct {
-	key     string // the name in the request; those of nested structs are joined by dots
-	name    string // the name in the form's URL; default: key
-	label   string
-	help    string
-	kind    kind
-	flag    string   // the flag of the command, without dashes; default: derived from key
-	pick    string   // the noun whose objects are offered
-	options []string // offered besides these
-	open    bool     // a value that is not offered may be typed
-	initial string
-	implied bool // the command has the same default as initial
+	key      string // the name in the request; those of nested structs are joined by dots
+	name     string // the name in the form's URL; default: key
+	label    string
+	help     string
+	kind     kind
+	flag     string            // the flag of the command, without dashes; default: derived from key
+	pick     string            // the noun whose objects are offered
+	options  []string          // offered besides these
+	having   string            // a property that the offered objects must have
+	captions map[string]string // how the picker shows values, if not as they are
+	open     bool              // a value that is not offered may be typed
+	initial  string
+	implied  bool // the command has the same default as initial
 	// zero is how the command spells the value 0 or an empty list, such as none. If it begins with dashes, it is a flag.
 	zero     string
 	spelling [2]string // how the command spells false and true; default: no and yes

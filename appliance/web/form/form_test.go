@@ -150,6 +150,30 @@ func TestHintsNameFields(t *testing.T) {
 	}
 }
 
+// TestPickersUsePlainWords checks what some pickers offer, and the words that stand for missing values in commands.
+func TestPickersUsePlainWords(t *testing.T) {
+	for address, want := range map[string]string{
+		"change-host?host=web": "[Linux] [Windows] [VMware ESXi] [Proxmox VE]", "require-encryption": "[no] [yes]",
+		"take-over": "Replicas: [logs] Hosts", "connect-host?initiators=iqn.2026-11.example:new+vm": "new vm (from ",
+		"lock-snapshot?snapshot=data@old": "--for DURATION", "set-mail": "--from SENDER", "give-disks?host=web": "--add-disk DISKS",
+		"label-disk?disk=data": "labels are: team=web", "delete-group": "[There are none to choose from]",
+	} {
+		r := newRecorder()
+		r.objects["/v1/groups"], r.objects["/v1/disks/data"] = []api.Group{}, api.Disk{Labels: map[string]string{"team": "web"}}
+		f := r.open(t, address, nil)
+		words := slices.Concat(f.About, f.Commands())
+		for _, in := range f.Inputs() {
+			words = append(words, in.Label+":")
+			for _, o := range in.Options {
+				words = append(words, "["+o.Label+"]")
+			}
+		}
+		if shown := strings.Join(words, " "); !strings.Contains(shown, want) {
+			t.Errorf("%s lacks %q: %s", address, want, shown)
+		}
+	}
+}
+
 func TestJoining(t *testing.T) {
 	r := newRecorder()
 	r.accepts, r.objects["POST /v1/tokens"] = true, api.Token{Token: "petal-Ax"}

@@ -11,22 +11,25 @@ const (
 	withScript = "host?name={host}&script=1"
 )
 
+// SystemNames has the display name of each value of api.Host.System.
+var SystemNames = map[string]string{api.Linux: "Linux", api.Windows: "Windows", api.ESXi: "VMware ESXi", api.Proxmox: "Proxmox VE"}
+
 var (
-	systemField   = field{key: "system", label: "System", options: []string{api.Linux, api.Windows, api.ESXi, api.Proxmox}}
+	systemField   = field{key: "system", label: "System", options: []string{api.Linux, api.Windows, api.ESXi, api.Proxmox}, captions: SystemNames}
 	takeOverField = field{key: "force", label: "Even if other initiators are using an open disk", rare: true}
 )
 
 const (
 	initiatorsHelp = "One for each machine. The list has the initiators that recently tried to log in and belong to no host; check their addresses. " +
 		"Linux has the name in /etc/iscsi/initiatorname.iscsi, Windows shows it with `Get-InitiatorPort`, and ESXi at its iSCSI adapter."
-	hostDisksHelp = "A disk that is open to all is closed to other initiators. Those that its access rules name keep their access."
+	hostDisksHelp = "If a disk is open to every host, only this host can use it afterwards. Hosts that were given a disk before keep it."
 )
 
 var hostRows = []row{
 	{name: "connect-host", route: "POST /v1/hosts", label: "Connect a host", button: "Connect", primary: true, command: "petal host add {name}",
 		about: "Petal makes the access list and a CHAP secret, and then shows a script to run on the host.",
 		fields: []field{{key: "name", label: "Name", help: "Such as web-1, or the name of a cluster of machines."},
-			{key: "system", label: systemField.label, initial: api.Linux},
+			{key: "system", label: systemField.label, captions: SystemNames, initial: api.Linux},
 			{key: "initiators", label: "Initiators", flag: "initiator", pick: "newcomer", open: true, help: initiatorsHelp},
 			{key: "disks", label: "Disks", flag: "disk", pick: "disk", help: hostDisksHelp}, takeOverField},
 		done:   "Host {name} was added.",

@@ -45,7 +45,7 @@ type Input struct {
 func (f *Form) Inputs() (all []Input) {
 	if f.Choosing {
 		missing := f.Task.subjects[len(f.values)]
-		missing.required = true
+		missing.required, missing.help = true, ""
 		return []Input{f.input(missing)}
 	}
 	for _, x := range f.Task.inputs {
@@ -100,17 +100,21 @@ func (in *Input) offer(x field, offered []Option, entries []string) {
 	if in.Control = Checklist; !x.isList() {
 		if in.Control = Select; x.initial == "" && (len(entries) == 0 || !x.required && in.Hidden == nil) {
 			in.Options = []Option{{Label: "default"}}
-			if x.required {
-				in.Options[0].Label = "choose"
+			if x.required && len(offered) == 0 {
+				in.Options[0].Label = "There are none to choose from"
+			} else if x.required {
+				in.Options[0].Label = "Choose…"
 			} else if x.pointer {
 				in.Options[0].Label = cmp.Or(in.Placeholder, "unchanged")
 			}
 		}
 	}
 	for _, entry := range entries { // a list keeps its order
-		if x.isList() || !slices.ContainsFunc(offered, func(o Option) bool { return o.Value == entry }) {
+		if i := slices.IndexFunc(offered, func(o Option) bool { return o.Value == entry }); i < 0 {
 			entry = api.Excerpt(entry, maxEcho)
 			in.Options = append(in.Options, Option{Value: entry, Label: entry, Selected: true})
+		} else if x.isList() {
+			in.Options = append(in.Options, Option{Value: entry, Label: offered[i].Label, Selected: true})
 		}
 	}
 	for _, o := range offered {

@@ -138,7 +138,7 @@ func (f *Form) offered(x field) (all []Option) {
 	add := func(values ...string) {
 		for _, v := range values {
 			if !slices.ContainsFunc(all, func(o Option) bool { return o.Value == v }) {
-				all = append(all, Option{Value: v, Label: v})
+				all = append(all, Option{Value: v, Label: cmp.Or(x.captions[v], v)})
 			}
 		}
 	}
@@ -158,6 +158,7 @@ func (f *Form) offered(x field) (all []Option) {
 		var err error
 		all, err = f.objects(x.pick)
 		f.note(err)
+		all = slices.DeleteFunc(all, func(o Option) bool { return x.having != "" && isZero(o.object.at(x.having)) })
 	}
 	add(x.options...)
 	return all

@@ -36,6 +36,10 @@
   const form = document.querySelector("form[data-preview]");
   const command = document.querySelector("#command code");
   if (form && command) {
+    // Each word gets an element, because browsers would otherwise break a line inside --flag.
+    const word = (textContent) => Object.assign(document.createElement("span"), { textContent });
+    const show = (text) => command.replaceChildren(...text.split(/(\S+)/).map((part, i) => (i % 2 ? word(part) : part)));
+    show(command.textContent);
     let timer, latest = 0;
     const preview = async () => {
       const asked = ++latest, body = new URLSearchParams(new FormData(form));
@@ -43,7 +47,7 @@
       for (const secret of form.querySelectorAll("[type=password]")) if (secret.value) body.set(secret.name, "secret");
       const answer = await fetch(form.dataset.preview, { method: "POST", body, redirect: "error" }).catch(() => null);
       const text = answer?.ok ? await answer.text() : "# The command cannot be shown now. Reload the page.";
-      if (asked === latest) command.textContent = text;
+      if (asked === latest) show(text);
     };
     form.addEventListener("input", () => {
       clearTimeout(timer);
