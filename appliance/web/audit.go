@@ -22,7 +22,7 @@ var auditTable = table[api.AuditRecord]{
 		textColumn("Kind", func(r api.AuditRecord) string { return string(r.Kind) }).
 			showing(func(r api.AuditRecord) []piece { return []piece{badge(auditTones[r.Kind], string(r.Kind))} }),
 		textColumn("Who", func(r api.AuditRecord) string { return r.Who }).
-			adding(func(r api.AuditRecord) []piece { return []piece{hint(listed(r.From, r.Via))} }),
+			adding(func(r api.AuditRecord) []piece { return []piece{hint(listed(r.From, r.Via))} }).styled("broad"),
 		textColumn("What", func(r api.AuditRecord) string { return r.What }).
 			adding(func(r api.AuditRecord) []piece { return []piece{hint(r.DetailText())} }),
 		textColumn("Details", api.AuditRecord.DetailText).hidden(),

@@ -145,12 +145,17 @@ func (c column[T]) adding(more func(T) []piece) column[T] {
 	return c.showing(func(row T) []piece { return append(c.show(row), more(row)...) })
 }
 
-// linked turns each name in the column into a link to the page path?name=NAME.
+// linked turns each name in the column into a link to the page path?name=NAME. A disk in the trash has no such page, so
+// its link leads to the trash.
 func (c column[T]) linked(path string) column[T] {
 	return c.showing(func(row T) []piece {
 		pieces := c.show(row)
 		for i, p := range pieces {
-			if p.Kind == plainPiece {
+			switch {
+			case p.Kind != plainPiece:
+			case path == "disk" && strings.Contains(p.Text, "~"):
+				pieces[i].Link = link("trash", "q", p.Text)
+			default:
 				pieces[i].Link = link(path, "name", p.Text)
 			}
 		}

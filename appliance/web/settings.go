@@ -76,9 +76,9 @@ var tokenTable = table[api.Access]{
 		if a.Prefix != "" || a.Role == api.Replica { // other tokens have no limits to change
 			buttons = append(buttons, formButton("Change", "change-token", "token", a.Name))
 		}
-		return append(buttons, formButton("Remove", "remove-token", "token", a.Name))
+		return append(buttons, formButton("Revoke", "remove-token", "token", a.Name))
 	},
-	several: []button{formButton("Remove", "remove-token")},
+	several: []button{formButton("Revoke", "remove-token")},
 }
 
 func tokensPage(v *view) page {

@@ -47,7 +47,11 @@ func providerFacts(v *view) *facts {
 	if here := people.RedirectURL(v.r.Host); !slices.Contains(p.RedirectURLs, here) {
 		p.RedirectURLs = append(p.RedirectURLs, here)
 	}
-	return f.show("Redirect URLs", []piece{{Text: strings.Join(p.RedirectURLs, " ")}, hint("Register each of them at the provider.")})
+	var urls []piece
+	for _, address := range p.RedirectURLs {
+		urls = append(urls, message("`"+address+"`"))
+	}
+	return f.show("Redirect URLs", append(urls, hint("Register each of them at the provider.")))
 }
 
 // passwordForm is the data of the templates "account" and "first-user".

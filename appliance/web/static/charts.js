@@ -43,7 +43,7 @@ function makePlot(element, kind, { scale, axis: timeAxis, ...options }) {
   const axis = { stroke: colour("--soft"), grid: { stroke: colour("--edge"), width: 1 }, ticks: { show: false }, font: "11px Inter, system-ui, sans-serif" };
   const size = () => ({ width: element.clientWidth, height: element.clientHeight });
   const plot = new uPlot({
-    ...size(), legend: { show: false }, cursor: { show: false }, padding: [10, 14, 0, 0], ...options,
+    ...size(), legend: { show: false }, cursor: { show: false }, padding: [10, 22, 0, 0], ...options,
     scales: { x: scale, y: { range: (_, __, most) => [0, Math.max(most * 1.1, kind.least)] } },
     axes: [
       { ...axis, size: 24, ...timeAxis },
