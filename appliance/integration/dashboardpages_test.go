@@ -38,6 +38,7 @@ func (d *demo) furnish() {
 	must(c.LockSnapshot(ctx, "scratch", "monday", api.Lock{For: 3600}))
 	must(c.SetAutoLock(ctx, "demo", api.Lock{For: 86400}))
 	must(c.Hosts().Add(ctx, api.NewHost{Name: "db2", System: api.Windows, Initiators: []string{db2}, Disks: []string{"scratch"}}))
+	must(c.Users().Add(ctx, api.NewUser{Name: "ops", Role: api.Operator, Password: "a long password"}))
 	must(c.SetTrash(ctx, api.TrashChange{Keep: 7 * 86400}))
 	must(c.CreateDisk(ctx, api.NewDisk{Name: "old", Size: 1 << 30}))
 	must(nil, c.DeleteDisk(ctx, "old", api.DeleteDisk{}))
@@ -55,6 +56,7 @@ func (d *demo) furnish() {
 // foundPage is a page that the links of the dashboard lead to.
 type foundPage struct {
 	Address, From string
+	Number        int // counts the pages that differ only in their parameters, from 1
 	Status        int
 	Heading, Text string
 	Faults        []string
@@ -64,16 +66,48 @@ type foundPage struct {
 const layoutFaults = `[
 	...document.documentElement.scrollWidth > document.documentElement.clientWidth ? ["wider than the window"] : [],
 	...window.hit || document.querySelector("img[src=x], body script:not([src^='/'])") ? ["a name has become an element"] : [],
-	...[...document.querySelectorAll(".card")].filter((e) => e.scrollWidth > e.clientWidth).map((e) => "wider than its card: " + e.innerText.slice(0, 80))]`
+	...[...document.querySelectorAll("[hidden]")].filter((e) => e.checkVisibility()).map((e) => "hidden, but shown: " + e.outerHTML.slice(0, 80)),
+	...[...document.querySelectorAll("main :is(.card, .note, dt, dd, th, td, label, button, .button)")].filter((e) => e.scrollWidth > e.clientWidth + 1)
+		.map((e) => "wider than its box: " + e.innerText.slice(0, 80)),
+	...` + overlaps + `]`
+
+// overlaps is an expression that lists the lines of text and the controls that cover each other. It leaves out what is
+// meant to float, and the contents of drawings and of boxes that scroll.
+const overlaps = `(() => {
+	const solid = "button, .button, input, select, textarea, meter, progress, .badge, .tag, pre, .checklist, svg, [data-plot], [data-past]";
+	const boxes = [], found = [], range = new Range();
+	const visit = (node) => {
+		const isText = node.nodeType == Node.TEXT_NODE;
+		if (isText ? !node.data.trim() : !node.checkVisibility?.() || node.matches(".more ul, .selection")) return;
+		if (!isText && !node.matches(solid)) return node.childNodes.forEach(visit);
+		range.selectNode(node);
+		for (const box of (isText ? range : node).getClientRects()) boxes.push({node, box});
+	};
+	visit(document.querySelector("main"));
+	boxes.sort((a, b) => a.box.top - b.box.top).forEach((a, i) => {
+		for (let b; (b = boxes[++i]) && b.box.top < a.box.bottom - 1; ) {
+			if (a.node != b.node && Math.min(a.box.right, b.box.right) - Math.max(a.box.left, b.box.left) > 1) {
+				found.push([a, b].map(({node}) => node.textContent.trim().slice(0, 40) || node.nodeName).join(" overlaps "));
+			}
+		}
+	});
+	return found;
+})()`
 
 // chartsFit is an expression that is true once all charts have adapted to the size of the window.
 const chartsFit = "[...document.querySelectorAll('.uplot')].every((e) => e.firstChild.clientWidth == e.parentNode.clientWidth)"
 
-// crawl follows all links and all buttons of selections, and fetches each path at most twice: with and without
-// parameters, because a form without them first asks for its subject. It measures each page in place of the current
-// one, which costs a small fraction of opening it.
+// crawl follows all links and all buttons of selections. It fetches the page of each disk, node, target and host, and
+// any other path with and without parameters, because a form without them first asks for its subject. If no link leads
+// past that question, it chooses the first answer. It measures each page in place of the current one, which costs a
+// small fraction of opening it.
 const crawl = `return (async () => {
-	const queue = [{address: "/ui/"}], seen = new Set(["/ui/"]);
+	const queue = [{address: "/ui/"}], seen = new Set(["/ui/"]), answers = [];
+	const add = (to, from, key) => {
+		if (seen.has(key)) return;
+		seen.add(key);
+		queue.push({address: to.pathname + to.search, from, number: queue.filter((p) => p.address.startsWith(to.pathname + "?")).length + 1});
+	};
 	for (const page of queue) {
 		let answer;
 		while ((answer = await fetch(page.address)).status == 429) await new Promise((go) => setTimeout(go, 1000 * answer.headers.get("Retry-After")));
@@ -82,11 +116,17 @@ const crawl = `return (async () => {
 			text: doc.querySelector("main")?.textContent.replace(/\s+/g, " ")});
 		for (const e of doc.querySelectorAll("a[href]:not([download]), [formaction]:not([formmethod=post])")) {
 			const to = new URL(e.getAttribute("href") ?? e.getAttribute("formaction"), location.origin + page.address);
-			const key = to.pathname + (to.search && "?");
-			if (to.origin != location.origin || seen.has(key) || to.search && to.pathname == page.address) continue;
-			seen.add(key);
-			queue.push({address: to.pathname + to.search, from: page.address});
+			if (to.origin != location.origin || to.search && to.pathname == page.address) continue;
+			const object = /^.ui.(disk|node|target|host)$/.test(to.pathname) ? to.searchParams.get("name") + to.searchParams.has("script") : "";
+			add(to, page.address, to.pathname + (to.search && "?") + object);
 		}
+		const first = doc.querySelector("form.form:not([method]) option:not([value=''])");
+		if (first) {
+			const to = new URL(page.address, location);
+			to.searchParams.set(first.parentNode.name, first.value);
+			answers.push([to, page.address, page.address.includes("?") ? to.href : to.pathname + "?"]);
+		}
+		if (page == queue.at(-1)) answers.splice(0).forEach((answer) => add(...answer));
 		const current = document.body;
 		doc.querySelectorAll("details").forEach((e) => e.open = true);
 		document.body = doc.body;
@@ -97,10 +137,14 @@ const crawl = `return (async () => {
 })()`
 
 // name returns the page's name in PETAL_PAGES and in pictures, such as do-create-disk. A + stands for the parameters.
+// Further pages with the same path are numbered, such as disk+2.
 func (p foundPage) name() string {
 	path, _, parameters := strings.Cut(strings.TrimPrefix(p.Address, "/ui/"), "?")
 	if parameters {
 		path += "+"
+	}
+	if parameters && p.Number > 1 {
+		path += fmt.Sprint(p.Number)
 	}
 	return strings.ReplaceAll(cmp.Or(path, "overview"), "/", "-")
 }
@@ -172,9 +216,8 @@ func (in *inspector) inspect(name string) {
 		name := fmt.Sprintf("%s-%d-%s", name, l.width, l.colours)
 		in.look(l.width, l.colours)
 		in.until(chartsFit)
-		in.shoot(name)
-		in.until(chartsFit) // taking the picture resizes the window
 		in.eval(`window.folded = [...document.querySelectorAll("details:not([open])")]; folded.forEach((e) => e.open = true)`, nil)
+		in.shoot(name)
 		found := append(in.layoutFaults(), in.violations()...)
 		if i < 2 { // the colours don't affect the keyboard
 			found = append(found, in.keyboardFaults()...)
@@ -285,6 +328,7 @@ func TestDashboardPages(t *testing.T) {
 		t.Errorf("no link leads to %v, %v", says, chosen)
 	}
 	in.part("selection", func() { in.selectWhileRefreshed(d.clientOf(1)) })
+	in.part("confirmation", in.confirmWhenTicked)
 	in.part("no-script", func() { in.selectWithoutScripts(d.clientOf(1)) })
 	in.inspectStates(d)
 }
@@ -330,6 +374,17 @@ func (b *browser) selectWithoutScripts(c *api.Client) {
 		left, err := c.FindSnapshots(b.t.Context(), api.SnapshotSearch{Name: "both"})
 		return err == nil && len(left) == 0
 	})
+}
+
+// confirmWhenTicked checks that a form asks for a confirmation only while the checkbox that needs it is ticked.
+func (in *inspector) confirmWhenTicked() {
+	in.open("/ui/do/resize-disk?disk=demo")
+	in.until("!document.getElementById('confirm').checkVisibility()")
+	in.tabTo("Allow a smaller size")
+	in.press(" ")
+	in.says("[for=confirm]", "To confirm, type demo")
+	in.says("#command", "--shrink")
+	in.audit(in.axe, "confirmation")
 }
 
 // inspectStates inspects what no link leads to.
