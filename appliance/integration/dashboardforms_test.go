@@ -122,12 +122,12 @@ func (d *demo) replaceNodeBySpare(b *browser) {
 	b.send("Rebuild on the other nodes", "Rebuild", "You can remove it now")
 	b.shoot("form-rebuilt")
 	b.send("Remove n3", "Remove", "Node n3 was removed", "To confirm, type n3", "n3")
-	var names []string
-	for _, n := range d.nodes(1) {
-		names = append(names, n.Name)
-	}
-	if got := fmt.Sprint(names); got != "[n1 n2 n4]" {
-		d.t.Errorf("the nodes are %s", got)
-	}
+	eventually(d.t, healLimit, "the nodes are n1, n2 and n4", func() bool { // n3 is listed until Raft has dropped it
+		var names []string
+		for _, n := range d.nodes(1) {
+			names = append(names, n.Name)
+		}
+		return fmt.Sprint(names) == "[n1 n2 n4]"
+	})
 	d.awaitHealthy()
 }
