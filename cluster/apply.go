@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"petal/cluster/keeper"
 	"petal/cluster/meta"
 	"petal/placement"
 )
@@ -43,6 +44,9 @@ func (n *Node) applyState(s *meta.State) {
 	n.applying.Unlock()
 	n.coord.Wake()
 	n.queries.Wake()
+	if s.Scrub().Asked != old.Scrub().Asked { // the heads share passes, so they should start together
+		n.jobs.Wake(keeper.ScrubJob)
+	}
 	n.reclaimer.freeDropped(s, old)
 	n.mu.Lock()
 	watchers := n.watchers

@@ -115,7 +115,7 @@ func mirrorFigures(f *figures) {
 	write := func() int { stream(true).once(f.t, v); return 2 * figureBytes }
 	f.measure("sequential write", floors{50, bandwidthTarget}, f.hdds, write)
 	f.measure("sequential read", floors{bandwidthTarget, bandwidthTarget}, f.hdds, func() int { stream(false).once(f.t, v); return figureBytes })
-	f.measure("scrub of copies", floors{20, 20}, f.hdds, f.scrub)
+	f.measure("scrub of copies", floors{65, 65}, f.hdds, f.scrub)
 	f.measure("sequential overwrite", floors{50, bandwidthTarget}, f.hdds, write)
 	f.measure("rebuild of copies", floors{55, 60}, f.hdds[mixedNodes-1:], func() int { return f.rebuild(f.nodes[0].State().Disk("data").Family) })
 	f.measure("sequential read after the rebuild", floors{20, 20}, f.hdds, func() int { stream(false).once(f.t, v); return figureBytes })
@@ -139,7 +139,7 @@ func parityFigures(f *figures) {
 		return figureBytes * 3 / 2
 	})
 	f.measure("sequential read of sealed data", floors{20, 20}, f.hdds, func() int { stream(false).once(f.t, v); return figureBytes })
-	f.measure("scrub of shards", floors{45, 45}, f.hdds, f.scrub)
+	f.measure("scrub of shards", floors{bandwidthTarget, bandwidthTarget}, f.hdds, f.scrub)
 	f.measure("rebuild of shards", floors{33, 48}, f.hdds[mixedNodes-1:], func() int {
 		return f.rebuild(disk.Family.DataShards(), disk.Family.ParityShards())
 	})

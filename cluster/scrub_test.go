@@ -131,14 +131,18 @@ func scrubUnderWrites(t *testing.T) {
 	d.takes(2*placement.ChunkSize, 0)
 	v, tag := d.volume(0, "data"), atomic.Uint64{}
 	slow := d.nodes[d.nodes[0].State().LinkNodes(d.link())[1]-1]
-	slow.spy(func(kind vfs.Kind, bytes int) { // this copy sees a write that arrives after the other copy was read
-		if kind == vfs.OpRead && bytes == placement.ChunkSize && tag.Add(1)%2 == 1 {
+	d.flip(slow, d.block(0, 5)) // from now on, this copy is also read during the comparison
+	d.scrub(1)
+	d.write(0, placement.ChunkSize)
+	<-time.After(5 * time.Second)             // until the write is destaged
+	slow.spy(func(kind vfs.Kind, bytes int) { // this copy sees a write that arrives after the other copy was checked
+		if kind == vfs.OpRead && bytes == placement.ChunkSize && tag.Add(1)%2 == 0 {
 			<-time.After(time.Millisecond)
 			<-volumetest.Write(v, 0, volumetest.Pattern(tag.Load(), placement.BlockSize), false)
 			<-time.After(time.Second) // until the write is destaged
 		}
 	})
-	if d.scrub(0); tag.Load() == 0 {
+	if d.scrub(0); tag.Load() < 2 {
 		t.Error("nothing was written meanwhile")
 	}
 }

@@ -10,8 +10,9 @@ import (
 
 // damageLog remembers when each chunk last had a block that could not be read.
 type damageLog struct {
-	mu   sync.Mutex
-	seen map[placement.Key]time.Time
+	mu     sync.Mutex
+	seen   map[placement.Key]time.Time
+	chunks map[placement.Key]bool // the keys of seen, without their epochs
 }
 
 // damageMax is the number of chunks that are tracked individually.
@@ -21,12 +22,12 @@ func (x *damageLog) add(k placement.Key, now time.Time) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.seen == nil {
-		x.seen = map[placement.Key]time.Time{}
+		x.seen, x.chunks = map[placement.Key]time.Time{}, map[placement.Key]bool{}
 	}
 	if _, known := x.seen[k]; !known && len(x.seen) >= damageMax {
 		k = placement.Key{}
 	}
-	x.seen[k] = now
+	x.seen[k], x.chunks[placement.Key{Family: k.Family, Chunk: k.Chunk}] = now, true
 }
 
 // Damage returns, for each chunk, when a read last found a bad block in it since Open. Chunks beyond the
@@ -35,4 +36,13 @@ func (b *Brick) Damage() map[placement.Key]time.Time {
 	b.damage.mu.Lock()
 	defer b.damage.mu.Unlock()
 	return maps.Clone(b.damage.seen)
+}
+
+// MayBeDamaged reports whether a read may have found a bad block in a chunk since Open. It ignores the epoch,
+// because a merge moves damaged blocks too. Once Damage has overflowed, the result is true for every key, including the
+// zero key.
+func MayBeDamaged(b *Brick, k placement.Key) bool {
+	b.damage.mu.Lock()
+	defer b.damage.mu.Unlock()
+	return b.damage.chunks[placement.Key{Family: k.Family, Chunk: k.Chunk}] || b.damage.chunks[placement.Key{}]
 }

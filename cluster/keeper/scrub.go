@@ -2,7 +2,9 @@ package keeper
 
 import (
 	"cmp"
+	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"petal/cluster/brick"
@@ -22,9 +24,10 @@ const findingsMax = 16
 type scrub struct {
 	*work
 	result *metapb.Scrubbed
-	paid   uint64 // the part of result.Bytes for which the scrub has already paused
+	unpaid uint64 // bytes that the bricks have read since the last pause
 
-	shortUntil time.Duration // steps are short until this time
+	round   shard.Round // see scrubpass.go
+	regular bool        // the round is shared with other links
 }
 
 // scrubItem returns the link's item for ScrubJob.
@@ -71,6 +74,7 @@ func (w *work) scrub() error {
 	w.mu.Lock()
 	requests := w.notes.scrubRequests
 	w.mu.Unlock()
+	x.chooseRound(requests > 0)
 	l := w.state.LinkInfo(w.ID)
 	x.result.Partial = w.state.ScrubLeavesOut(w.ID)
 	var copies []placement.Brick
@@ -106,8 +110,8 @@ func (w *work) scrub() error {
 
 // pace ends a step. It sleeps to keep the scrub within its configured rate and hours, and to yield to hosts.
 func (x *scrub) pace() error {
-	bytes, began := x.result.Bytes-x.paid, x.began
-	x.paid = x.result.Bytes
+	bytes, began := x.unpaid, x.began
+	x.unpaid = 0
 	x.scrubbed.Add(bytes)
 	err := x.rest(0, restUsual)
 	for ; err == nil; err = cmp.Or(err, x.current()) {
@@ -125,21 +129,42 @@ func (x *scrub) pace() error {
 	return err
 }
 
-// check makes each brick read and verify its chunks.
+// check returns the state of each brick's chunks. A brick reads them, unless its pass has found them intact.
 func (x *scrub) check(at []placement.Brick, marks func(i int) []wire.Mark) ([][]shard.Checked, error) {
-	found := make([][]shard.Checked, len(at))
+	found, read := make([][]shard.Checked, len(at)), make([]bool, len(at))
+	var tooLong atomic.Bool
 	err := x.all(len(at), func(i int, done func(wire.Status)) {
-		if len(marks(i)) == 0 {
+		answer := func(got []shard.Checked, st wire.Status) { found[i] = got; done(st) }
+		check := func() { read[i] = true; x.Check(at[i], marks(i), answer) }
+		switch {
+		case len(marks(i)) == 0:
 			done(wire.OK)
-			return
+		case !x.hasPasses():
+			check()
+		default:
+			x.Recall(at[i], marks(i), func(got []shard.Checked, st wire.Status) {
+				switch {
+				case st != wire.Medium:
+					answer(got, st)
+				case len(marks(i)) <= brick.RunChunks:
+					check()
+				default:
+					tooLong.Store(true)
+					done(wire.OK)
+				}
+			})
 		}
-		x.Check(at[i], marks(i), func(got []shard.Checked, st wire.Status) { found[i] = got; done(st) })
 	})
-	if err != nil {
-		return nil, err
+	if err != nil || tooLong.Load() {
+		return nil, cmp.Or(err, errNeedsShortRuns)
 	}
-	for _, c := range slices.Concat(found...) {
-		x.result.Bytes += uint64(c.Read.Len()) * placement.BlockSize
+	for i := range found {
+		for _, c := range found[i] {
+			bytes := uint64(c.Read.Len()) * placement.BlockSize
+			if x.result.Bytes += bytes; read[i] {
+				x.unpaid += bytes
+			}
+		}
 	}
 	return found, nil
 }
@@ -163,6 +188,24 @@ func (all *findings) addAwaited(k placement.Key, m placement.Mask, at ...placeme
 	if all.add(meta.FoundLost, k, m, at...); m != 0 {
 		(*all)[len(*all)-1].Awaited = true
 	}
+}
+
+// errNeedsShortRuns means that a part of a long run must be read or repaired.
+var errNeedsShortRuns = errors.New("the run is too long to be read or repaired")
+
+// compare checks a run in one step if the maps suffice for that, and otherwise in short steps.
+func compare[T any](x *scrub, f placement.Family, run []T, look func([]T) (findings, error)) error {
+	before := x.result.Bytes
+	if err := x.step(f, func() (findings, error) { return look(run) }); err != errNeedsShortRuns {
+		return err
+	}
+	x.result.Bytes = before
+	for short := range slices.Chunk(run, brick.RunChunks) {
+		if err := x.step(f, func() (findings, error) { return look(short) }); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // step checks a run of chunks. It records a finding only if a second check, one lease time later, confirms
@@ -224,10 +267,15 @@ func (x *scrub) copies(f placement.Family, at []placement.Brick) error {
 				end = list[len(list)-1].Key
 			}
 		}
+		if after.Node == 0 && len(marks) > 0 {
+			if err := x.awaitPasses(at, func(int) placement.Key { return after }); err != nil {
+				return err
+			}
+		}
 		marks = slices.DeleteFunc(marks, func(m wire.Mark) bool { return placement.CompareKeys(m.Key, end) > 0 })
 		slices.SortFunc(marks, func(a, b wire.Mark) int { return placement.CompareKeys(a.Key, b.Key) })
-		for run := range slices.Chunk(slices.CompactFunc(marks, func(a, b wire.Mark) bool { return a.Key == b.Key }), brick.RunChunks) {
-			if err := x.step(f, func() (findings, error) { return x.lookAtCopies(at, run) }); err != nil {
+		for run := range slices.Chunk(slices.CompactFunc(marks, func(a, b wire.Mark) bool { return a.Key == b.Key }), x.MaxRun()) {
+			if err := compare(x, f, run, func(run []wire.Mark) (findings, error) { return x.lookAtCopies(at, run) }); err != nil {
 				return err
 			}
 		}
@@ -236,7 +284,7 @@ func (x *scrub) copies(f placement.Family, at []placement.Brick) error {
 	return nil
 }
 
-// lookAtCopies reads all copies of some chunks, and repairs the bad ones.
+// lookAtCopies checks all copies of some chunks, and repairs the bad ones.
 func (x *scrub) lookAtCopies(at []placement.Brick, run []wire.Mark) (left findings, err error) {
 	same := func(int) []wire.Mark { return run }
 	before, err := x.check(at, same)

@@ -1,11 +1,9 @@
 package keeper
 
 import (
-	"errors"
 	"slices"
 
 	"petal/cluster/brick"
-	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/shard"
@@ -17,59 +15,35 @@ import (
 func (x *scrub) shards(f placement.Family) error {
 	_, up := x.Holders()
 	holders := slices.Collect(x.All(shard.HoldersOf(up.At(), 0)))
+	var unread []placement.Brick
+	for _, h := range holders {
+		unread = append(unread, h.Brick)
+	}
 	return walkBy(x.work, f, x.MaxRun(), func(g group) bool { return len(g.seals()) > 0 }, func(run []group) (int, error) {
-		run = run[:min(len(run), x.stepLength())]
-		err := x.step(f, func() (findings, error) { return x.lookAtShards(f, holders, run) })
-		if err == errLongCheck {
-			return 0, x.pace()
+		if err := x.awaitPasses(unread, func(i int) placement.Key { return x.Key(f, 0, holders[i].Place) }); err != nil {
+			return 0, err
 		}
-		return len(run), err
+		unread = nil
+		return len(run), compare(x, f, run, func(run []group) (findings, error) { return x.lookAtShards(f, holders, run) })
 	})
 }
 
-// errLongCheck means that the check of a long run has failed, usually because a holder is busy. The step must be repeated,
-// and is then short.
-var errLongCheck = errors.New("the check of a long run failed")
-
-// stepLength returns the number of groups for the next step. A long step (step.go) reads at most what the scrub's rate
-// allows in a quarter of a second. It needs no share of the memory for steps, because the data stays on the holders.
-func (x *scrub) stepLength() int {
-	if x.task.Now() < x.shortUntil {
-		return brick.RunChunks
-	}
-	return longestStep(x.work, int64(x.c.Replica.State().Scrub().Rate))
-}
-
-// lookAtShards reads all shards of the stripes to which some groups refer, and repairs the bad ones.
+// lookAtShards checks all shards of the stripes to which some groups refer, and repairs the bad ones.
 func (x *scrub) lookAtShards(f placement.Family, holders []shard.Holder, run []group) (left findings, err error) {
 	if err := x.lookUp(run); err != nil {
 		return nil, err
 	}
 	stripes, of := x.stripesOf(run)
 	defer release(stripes)
-	var found []checkedStripe
 	for part := range slices.Chunk(stripes, max(len(run), brick.RunChunks)) {
-		began := x.task.Now()
-		more, err := x.checkStripes(f, holders, part)
-		if len(part) > brick.RunChunks && err != job.ErrInterrupted {
-			if x.shortUntil = max(x.shortUntil, setback(x.work, began, err)); err != nil {
-				err = errLongCheck
-			}
-		}
+		found, err := x.repairStripes(f, holders, part)
 		if err != nil {
-			return nil, err
-		}
-		found = append(found, more...)
-	}
-	for part := range slices.Chunk(stripes, brick.RunChunks) { // repairs hold data, so they use short runs
-		if err := x.repairStripes(f, part, found); err != nil {
 			return nil, err
 		}
 		for n, s := range part {
 			x.judge(&left, run[of[n]], s, &found[n])
 		}
-		release(part)
-		of, found = of[len(part):], found[len(part):]
+		of = of[len(part):]
 	}
 	return left, nil
 }
@@ -78,7 +52,7 @@ func (x *scrub) lookAtShards(f placement.Family, holders []shard.Holder, run []g
 // blocks that a place should have but lacks.
 type checkedStripe [placement.MaxShards]shard.Checked
 
-// checkStripes reads and verifies all shards of a run of stripes.
+// checkStripes checks all shards of a run of stripes.
 func (x *scrub) checkStripes(f placement.Family, holders []shard.Holder, run []*shard.Stripe) ([]checkedStripe, error) {
 	at, marks, into := make([]placement.Brick, len(holders)), make([][]wire.Mark, len(holders)), make([][]*shard.Checked, len(holders))
 	found := make([]checkedStripe, len(run))
@@ -100,8 +74,13 @@ func (x *scrub) checkStripes(f placement.Family, holders []shard.Holder, run []*
 	return found, err
 }
 
-// repairStripes rebuilds the bad blocks of a run of stripes, and updates found, which holds the results of their check.
-func (x *scrub) repairStripes(f placement.Family, run []*shard.Stripe, found []checkedStripe) error {
+// repairStripes checks a run of stripes, and rebuilds the bad blocks. It returns the state of the stripes
+// afterwards.
+func (x *scrub) repairStripes(f placement.Family, holders []shard.Holder, run []*shard.Stripe) ([]checkedStripe, error) {
+	found, err := x.checkStripes(f, holders, run)
+	if err != nil {
+		return nil, err
+	}
 	for n, s := range run {
 		s.Rows, s.Want = 0, 0
 		for i, c := range found[n] {
@@ -111,10 +90,13 @@ func (x *scrub) repairStripes(f placement.Family, run []*shard.Stripe, found []c
 		}
 	}
 	if !slices.ContainsFunc(run, func(s *shard.Stripe) bool { return s.Want != 0 }) {
-		return nil
+		return found, nil
+	}
+	if len(run) > brick.RunChunks { // a repair holds the data in memory
+		return nil, errNeedsShortRuns
 	}
 	if err := x.gather(f, run); err != nil {
-		return err
+		return nil, err
 	}
 	_, failed, _ := x.put(f, run, func(n int) shard.Holders { return shard.HoldersOf(run[n].Want, 0) }) // the shards of failed holders stay bad
 	for n, s := range run {
@@ -124,7 +106,7 @@ func (x *scrub) repairStripes(f placement.Family, run []*shard.Stripe, found []c
 			c.Bad &^= s.Shard[i].Have
 		}
 	}
-	return nil
+	return found, nil
 }
 
 // judge adds the damage of a stripe to the findings. Findings name the blocks of a disk and not those of

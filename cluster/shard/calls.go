@@ -24,6 +24,9 @@ const (
 	codePutLabels = 7 // store the labels in the body for the place of Key
 	codeLabels    = 8 // list the labels after Key; the reply is a Label list
 	codePrefetch  = 9 // begin to read the shards of a run into the cache
+
+	codeVerify = 10 // advance the pass for the family and place of Key; the body is a VerifyStep, and the reply is a Verified
+	codeRecall = 11 // like codeCheck, for chunks that a pass has read
 )
 
 // ListMax is the maximum number of chunks that List returns or Drop accepts.
@@ -50,8 +53,8 @@ func (s *Service) Link(state *meta.State, id placement.LinkID) Link {
 	return l
 }
 
-// MaxRun returns the maximum number of chunks that ReadRun, Check, Put and Gather accept. A run of more than brick.RunChunks
-// is long. A holder refuses a long run with NotReady if it is busy or serves hosts, and the caller must then use short ones.
+// MaxRun returns the maximum number of chunks that ReadRun, Put and Gather accept. A run of more than brick.RunChunks is
+// long. A holder refuses a long run with NotReady if it is busy or serves hosts, and the caller must then use short ones.
 func (l Link) MaxRun() int {
 	if l.state.Supports(meta.LongRuns) {
 		return brick.LongRunChunks
@@ -214,15 +217,20 @@ type Checked struct {
 	Sum [placement.BlocksPerChunk]uint32
 }
 
-// Check asks a brick to read and verify 1 to MaxRun chunks from its drive.
+// Check asks a brick to read and verify 1 to brick.RunChunks chunks from its drive.
 func (l Link) Check(at placement.Brick, marks []wire.Mark, done func([]Checked, wire.Status)) {
-	l.call(at, codeCheck, placement.Key{}, marks, &call{done: func(st wire.Status, body []byte) {
-		found := make([]Checked, len(marks))
+	l.call(at, codeCheck, placement.Key{}, marks, checkedCall(len(marks), done))
+}
+
+// checkedCall returns a call whose reply is a list of n Checked.
+func checkedCall(n int, done func([]Checked, wire.Status)) *call {
+	return &call{done: func(st wire.Status, body []byte) {
+		found := make([]Checked, n)
 		if _, err := binary.Decode(body, binary.LittleEndian, found); st == wire.OK && err != nil {
 			st = wire.Damaged
 		}
 		done(found, st)
-	}})
+	}}
 }
 
 func appendMarks(b []byte, marks []wire.Mark) []byte {

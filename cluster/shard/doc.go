@@ -17,7 +17,8 @@
 //
 // A holder also keeps the Label of each of its shards, which records where in the disk the stripe belongs.
 //
-// Scrub uses the same calls to access the replicated copies of a link.
+// Scrub uses the same calls to access the replicated copies of a link. A "pass" reads the data of several links
+// for their scrubs, in the order of the drive (pass.go).
 //
 // Like package replica, this package uses callbacks. All methods may be called from any goroutine. Callbacks
 // run without locks held, possibly before the method returns, and must not block. The rules are in

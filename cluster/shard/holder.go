@@ -25,7 +25,8 @@ const (
 
 // holder answers the calls to this node's bricks.
 type holder struct {
-	s *Service
+	s      *Service
+	passes passes
 
 	mu       sync.Mutex
 	busy     map[uint32]int                     // blocks that are being read or written, by brick
@@ -42,7 +43,7 @@ type place struct {
 }
 
 func (h *holder) init(s *Service) {
-	h.s, h.busy = s, map[uint32]int{}
+	h.s, h.busy, h.passes.of = s, map[uint32]int{}, map[place]membership{}
 	h.runs, h.writing, h.sweeping = map[placement.OpID][]*brick.Record{}, map[place]int{}, map[uint32]bool{}
 }
 
@@ -92,6 +93,15 @@ func (r *request) end(err error) {
 // queued. Otherwise the retries of callers that time out would pile up behind a hung drive. It also refuses a
 // long run while this node serves hosts, because they would have to wait for it.
 func (r *request) enter(blocks int) bool {
+	room := r.tryEnter(blocks)
+	if !room {
+		r.reply(wire.NotReady, nil)
+	}
+	return room
+}
+
+// tryEnter is like enter, but sends no reply.
+func (r *request) tryEnter(blocks int) bool {
 	most := busyMax
 	if blocks > brick.RunChunks*placement.BlocksPerChunk {
 		if most = longBusyMax; r.h.s.c.HostsActive() {
@@ -99,13 +109,10 @@ func (r *request) enter(blocks int) bool {
 		}
 	}
 	r.h.mu.Lock()
+	defer r.h.mu.Unlock()
 	room := r.h.busy[r.brick]+blocks <= most
 	if room {
 		r.h.busy[r.brick] += blocks
-	}
-	r.h.mu.Unlock()
-	if !room {
-		r.reply(wire.NotReady, nil)
 	}
 	return room
 }
@@ -139,8 +146,12 @@ func (r *request) ofPlace(k placement.Key) bool {
 }
 
 func (h *holder) call(from placement.NodeID, m *wire.Message) {
-	if m.Code == codePutLabels {
+	switch m.Code { // the bodies of these calls are not lists of marks
+	case codePutLabels:
 		h.putLabels(from, m)
+		return
+	case codeVerify:
+		h.verify(from, m)
 		return
 	}
 	r := requests.Get().(*request)
@@ -162,8 +173,10 @@ func (h *holder) call(from placement.NodeID, m *wire.Message) {
 		r.readRun(r.sendRun)
 	case m.Code == codePrefetch && n <= brick.RunChunks && key.Family.IsShards():
 		r.prefetch()
-	case m.Code == codeCheck && n <= brick.LongRunChunks:
+	case m.Code == codeCheck && n <= brick.RunChunks:
 		r.check()
+	case m.Code == codeRecall && n <= brick.LongRunChunks:
+		h.s.c.Run(r.recall)
 	case m.Code == codeList:
 		h.s.c.Run(r.list)
 	case m.Code == codeLabels && key.Family.IsShards():
@@ -245,9 +258,9 @@ func (r *request) send(n int, op *brick.ReadOp) {
 	recycle(m)
 }
 
-// check handles Link.Check. It also reports which blocks have records in doubt. The head may already have
-// committed those records (R4), so the copies may differ there without any damage.
-func (r *request) check() {
+// inDoubt returns a result for each mark, in which only the blocks with records in doubt are set. The head may already
+// have committed those records (R4), so the copies may differ there without any damage.
+func (r *request) inDoubt() []Checked {
 	found := make([]Checked, len(r.marks))
 	for n, m := range r.marks {
 		for i := range placement.BlocksPerChunk {
@@ -256,23 +269,35 @@ func (r *request) check() {
 			}
 		}
 	}
+	return found
+}
+
+// check handles Link.Check.
+func (r *request) check() {
+	found := r.inDoubt()
 	r.readRun(func(ops []brick.ReadOp) {
 		for n := range ops {
-			if err := found[n].set(&ops[n]); err != nil {
+			bad, err := ops[n].Bad()
+			if err != nil {
 				r.end(err)
 				return
 			}
+			found[n].Bad = bad
+			found[n].set(r.marks[n].Key, ops[n].Sums())
 		}
-		body, _ := binary.Append(nil, binary.LittleEndian, found) // cannot fail: Checked has a fixed size
-		r.reply(wire.OK, body)
+		r.sendChecked(found)
 	})
 }
 
-// set fills in c from the result of a read.
-func (c *Checked) set(op *brick.ReadOp) (err error) {
-	s := op.Sums()
-	if op.Lineage[0] == 1 { // the first epoch stores zeros as absent blocks
-		s.Zero |= op.Absent
+func (r *request) sendChecked(found []Checked) {
+	body, _ := binary.Append(nil, binary.LittleEndian, found) // cannot fail: Checked has a fixed size
+	r.reply(wire.OK, body)
+}
+
+// set fills in the fields of c that follow from the state of chunk k.
+func (c *Checked) set(k placement.Key, s brick.Sums) {
+	if k.Node == 1 { // the first epoch stores zeros as absent blocks
+		s.Zero = ^(s.Valid | s.Missing | s.Seals.Mask)
 	}
 	c.Read, c.Held, c.Missing, c.Sum = s.Valid, s.Valid|s.Zero|s.Seals.Mask, s.Missing|s.Seals.Lost(), s.Sum
 	for i := range s.Zero.All() {
@@ -281,8 +306,6 @@ func (c *Checked) set(op *brick.ReadOp) (err error) {
 	for i := range s.Seals.Mask.All() {
 		c.Sum[i] = s.Seals.Sum[i] ^ wire.Sum(binary.LittleEndian.AppendUint64(nil, uint64(s.Seals.Seal[i])))
 	}
-	c.Bad, err = op.Bad()
-	return err
 }
 
 // list handles Link.List.

@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"encoding/binary"
 	"testing"
 
 	"petal/cluster/brick"
@@ -110,9 +111,10 @@ func TestMoreShardsThanAList(t *testing.T) {
 func FuzzReceive(f *testing.F) {
 	w := newWorld(f)
 	seals := w.seal(w.stripe(0, placement.Full, 10))
+	step, _ := binary.Append(nil, binary.LittleEndian, VerifyStep{DueByMs: 1 << 50, Chunks: 1})
 	for _, k := range []placement.Key{w.Key(w.family, seals.Seal[0], 0), w.Key(w.family, 0, 2), {Family: w.family, Node: 1}} {
-		for what := range uint8(4 * (codePrefetch + 1)) {
-			for _, body := range [][]byte{nil, appendMarks(nil, []wire.Mark{{Key: k, Mask: 0b1010}})} {
+		for what := range uint8(4 * (codeRecall + 1)) {
+			for _, body := range [][]byte{nil, appendMarks(nil, []wire.Mark{{Key: k, Mask: 0b1010}}), step} {
 				f.Add(what, uint8(0), uint16(what)&uint16(wire.FlagMore), uint16(0xffff)>>(what%3), uint8(0), uint32(0), uint32(k.Family),
 					uint32(k.Node), uint64(k.Chunk), body)
 			}

@@ -1,0 +1,100 @@
+package brick
+
+import (
+	"cmp"
+	"math/bits"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"petal/placement"
+)
+
+// ChunkSet is a set of chunks of one family. Next defines it as in Brick.List.
+type ChunkSet struct {
+	Family placement.Family
+	Next   func(placement.Chunk) placement.Chunk
+}
+
+// DriveOrder divides the stored data of some sets of chunks into runs that ReadRun reads with few seeks. The map has no
+// index by extent, so DriveOrder takes a batch of keys at a time and sorts it by location. Chunks that are written
+// meanwhile may be left out. A DriveOrder is not safe for concurrent use.
+type DriveOrder struct {
+	b     *Brick
+	sets  []ChunkSet    // those that are not completely listed
+	after placement.Key // the last listed key of sets[0]
+	batch []locatedChunk
+}
+
+type locatedChunk struct {
+	key   placement.Key
+	first slot // 0 if the chunk has pending records
+	whole bool // the chunk fills an extent
+}
+
+// driveOrderBatch is the number of map entries that are sorted together. They describe up to 256 MiB.
+const driveOrderBatch = 4096
+
+// NewDriveOrder returns the order of the given sets, which it retains.
+func NewDriveOrder(b *Brick, sets []ChunkSet) *DriveOrder { return &DriveOrder{b: b, sets: sets} }
+
+// Done reports whether Next has returned all chunks.
+func (o *DriveOrder) Done() bool { return len(o.sets) == 0 && len(o.batch) == 0 }
+
+// Next returns up to "most" chunks, which lie in at most RunChunks separate ranges of the drive. The result may be empty
+// although more chunks follow. Next may wait for the drive. After an error, o must not be used again.
+func (o *DriveOrder) Next(most int) (run []placement.Key, err error) {
+	if len(o.batch) == 0 {
+		if err := o.list(); err != nil {
+			return nil, err
+		}
+	}
+	ranges := 0
+	for i, c := range o.batch[:min(most, len(o.batch))] {
+		if i == 0 || !c.whole || !o.batch[i-1].whole || c.first.extent() != o.batch[i-1].first.extent()+1 {
+			if ranges++; ranges > RunChunks {
+				break
+			}
+		}
+		run = append(run, c.key)
+	}
+	o.batch = o.batch[len(run):]
+	return run, nil
+}
+
+// list reads the next batch from the map.
+func (o *DriveOrder) list() error {
+	for room := driveOrderBatch; room > 0 && len(o.sets) > 0; {
+		err := o.b.walk(o.sets[0].Family, o.sets[0].Next, o.after, room, func(k placement.Key, it *pebble.Iterator) error {
+			o.after, room = k, room-1
+			return o.add(k, it)
+		})
+		if err != nil {
+			return err
+		}
+		if room > 0 {
+			o.sets, o.after = o.sets[1:], placement.Key{}
+		}
+	}
+	slices.SortStableFunc(o.batch, func(x, y locatedChunk) int { return cmp.Compare(x.first, y.first) })
+	return nil
+}
+
+// add adds a chunk to the batch, unless it has no data. The arguments are those that Brick.walk supplies.
+func (o *DriveOrder) add(k placement.Key, it *pebble.Iterator) error {
+	if it == nil {
+		o.batch = append(o.batch, locatedChunk{key: k})
+		return nil
+	}
+	v, err := it.ValueAndErr()
+	if err != nil {
+		return mapError(err)
+	}
+	var e entry
+	if err := parseEntry(v, &e); err != nil || e.Valid == 0 {
+		return err
+	}
+	first := e.place(bits.TrailingZeros16(uint16(e.Valid)))
+	o.batch = append(o.batch, locatedChunk{k, first, e.Kind == kindExtent && e.Valid == placement.Full})
+	return nil
+}

@@ -1,0 +1,72 @@
+package cluster
+
+import (
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/journal/vfs"
+	"petal/placement"
+)
+
+// TestScrubPasses checks that the links of a mirror share long reads, that each round reads everything once and within
+// its rate, and that a brick which restarts during a round is still read completely.
+func TestScrubPasses(t *testing.T) { virtual(t, scrubPasses) }
+
+func scrubPasses(t *testing.T) {
+	const size = modelledLinks << 20
+	const last = size/placement.ChunkSize - 1
+	d := newModelled(t, 2, "mirror", size, 0)
+	d.takes(2*size, 0)
+	var requests, bytes atomic.Int64
+	watched := d.nodes[1]
+	watched.spy(func(kind vfs.Kind, n int) {
+		if kind == vfs.OpRead {
+			requests.Add(1)
+			bytes.Add(int64(n))
+		}
+	})
+	check := func(what string, mostRequests int64) {
+		t.Helper()
+		if r, b := requests.Swap(0), bytes.Swap(0); r > mostRequests || b != size {
+			t.Errorf("%s: %d requests have read %d bytes, want at most %d for %d", what, r, b, mostRequests, size)
+		}
+	}
+	d.scrub(0)
+	check("on request", modelledLinks/2)
+
+	d.propose(&metapb.SetScrub{Rate: new(int64(1 << 20))})
+	began := time.Now()
+	d.scrub(0)
+	if took, least := time.Since(began), size>>20*time.Second*3/4; took < least { // each of the two heads has the rate
+		t.Errorf("the scrub at 1 MiB/s took %v, want at least %v", took, least)
+	}
+	check("at a low rate", modelledLinks)
+
+	// After that slow round, the links still become due together.
+	d.propose(&metapb.SetScrub{Rate: new(int64(64 << 20)), EveryS: new(uint32(60))})
+	for range 2 {
+		began = time.Now()
+		<-time.After(30 * time.Second)
+		eventually(t, d.nodes[0].Node, func(s *meta.State) bool {
+			return !slices.ContainsFunc(s.Links(), func(id placement.LinkID) bool { return !s.Scrubbed(id).Began.After(began) })
+		})
+		check("after the interval", modelledLinks/2)
+	}
+
+	d.propose(&metapb.SetScrub{Rate: new(int64(1 << 20)), EveryS: new(uint32(0))})
+	for chunk := last; chunk > 0; chunk -= 16 { // in every link
+		d.flip(watched, d.block(chunk, 3))
+	}
+	d.scrub(modelledLinks)
+
+	asked := d.propose(&metapb.SetScrub{Now: true}).Scrub().Asked
+	<-time.After(3 * time.Second)
+	d.kill(1)
+	d.flip(watched, d.block(0, 9))
+	d.start(1)
+	eventually(t, d.nodes[0].Node, func(s *meta.State) bool { x := s.Scrubbed(d.link()); return x.Asked == asked && x.Repaired == 1 })
+}

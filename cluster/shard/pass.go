@@ -1,0 +1,163 @@
+package shard
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"petal/cluster/brick"
+	"petal/cluster/meta"
+	"petal/placement"
+)
+
+// A pass reads and verifies what one brick stores for several links, in the order of the drive. Consecutive MiB of a disk
+// belong to different links, so a brick that read one link at a time would seek for each MiB. The heads of these links
+// advance the pass step by step (Link.Verify), and then compare the checksums in the maps (Link.Recall).
+//
+// A pass covers either copies or shards. It is kept only in memory, and its damage is recorded by brick.MayBeDamaged.
+type pass struct {
+	b        *brick.Brick
+	parts    []place // i is copyOfLink for a copy
+	began    time.Duration
+	families map[placement.Family]*progress // by the family of the disks
+}
+
+// passLinks is the number of links that a pass should have; it may have almost twice as many. A larger pass has
+// longer ranges on the drive, but a restart loses more work.
+const passLinks = 16
+
+// copyOfLink stands for the number of a place where a link's copy is meant.
+const copyOfLink = -1
+
+// progress is the state of a pass in one family.
+type progress struct {
+	order   *brick.DriveOrder // nil when everything has been read; only the running step uses it
+	waiting []*request        // the request whose step is running, and those that have arrived since
+}
+
+// passes holds the latest pass of each copy and place on this node. Its mutex also guards the passes.
+type passes struct {
+	mu sync.Mutex
+	of map[place]membership
+}
+
+// membership is the pass that includes a copy or place, and the round for which it does so.
+type membership struct {
+	*pass
+	round Round
+}
+
+// Round identifies one scrub of a link. Everything that a brick has read for a round was read after that scrub was
+// requested and after the previous one ended.
+type Round struct {
+	Asked   uint64 // meta.Scrub.Asked; a pass also serves lower values
+	AfterMs int64  // distinguishes the scrubs with the same Asked
+}
+
+// NextRound returns the round of a link's next regular scrub. It does not depend on the link's version or head.
+func NextRound(s *meta.State, id placement.LinkID) Round {
+	return Round{s.Scrub().Asked, s.Scrubbed(id).Began.UnixMilli()}
+}
+
+// part returns the copy or place to which a request refers.
+func (r *request) part() place {
+	if r.key.Family.IsShards() {
+		return r.place
+	}
+	return place{r.link, copyOfLink, r.brick}
+}
+
+// serves reports whether the latest pass of a part is on the given brick and valid for a round. The caller holds x.mu.
+func (x *passes) serves(p place, b *brick.Brick, round Round) bool {
+	m := x.of[p]
+	return m.pass != nil && m.b == b && m.round.AfterMs == round.AfterMs && m.round.Asked >= round.Asked
+}
+
+// begin starts a pass for the request's link, and for its neighbours that are due and have no pass. The caller holds x.mu.
+func (x *passes) begin(r *request, s *meta.State, g *placement.GMap, step VerifyStep) {
+	maps.DeleteFunc(x.of, func(p place, m membership) bool { return s.GMapGone(p.link.GMap) || m.b.Failed() != nil })
+	p := &pass{b: r.b, began: r.h.s.c.Clock.Now(), families: map[placement.Family]*progress{}}
+	add := func(part place, round Round) { p.parts, x.of[part] = append(p.parts, part), membership{p, round} }
+	add(r.part(), step.Round)
+	if step.DueByMs == 0 {
+		return
+	}
+	for _, part := range r.neighbours(s, g) {
+		if round := NextRound(s, part.link); s.ScrubDue(part.link, time.UnixMilli(step.DueByMs)) && !x.serves(part, r.b, round) {
+			add(part, round)
+		}
+	}
+}
+
+// neighbours returns the brick's other copies or places that may share a pass with the request's. It halves the range of
+// positions until few enough are left. All bricks therefore divide the links at the same positions, and finish their
+// passes together. Otherwise they would take turns, while the heads wait for one of them.
+func (r *request) neighbours(s *meta.State, g *placement.GMap) (parts []place) {
+	here := placement.Brick{Server: r.h.s.c.Self, Number: r.brick}
+	for _, id := range s.LinksIn(g.ID) {
+		if part, ok := partOn(s, id, here, r.key.Family.IsShards()); ok && id != r.link {
+			parts = append(parts, part)
+		}
+	}
+	for span := uint32(placement.MaxLinks); len(parts)+1 >= 2*passLinks; span /= 2 {
+		parts = slices.DeleteFunc(parts, func(p place) bool { return p.link.Position/span != r.link.Position/span })
+	}
+	return parts
+}
+
+// partOn returns the place of a link that is on a brick, or the link's copy if the brick has one that is in sync.
+func partOn(s *meta.State, id placement.LinkID, at placement.Brick, shards bool) (place, bool) {
+	if !shards {
+		for m, member := range s.LinkBricks(id) {
+			if member == at && s.Link(id).InSync.Has(placement.Member(m)) {
+				return place{id, copyOfLink, at.Number}, true
+			}
+		}
+	} else if x := s.Shards(id); x != nil {
+		for i, p := range x.Places {
+			if p.At == at {
+				return place{id, i, at.Number}, true
+			}
+		}
+	}
+	return place{}, false
+}
+
+// chunks returns the chunks that the pass must read in a family of disks.
+func (p *pass) chunks(g *placement.GMap, f placement.Family) (sets []brick.ChunkSet) {
+	next := map[placement.Family][]func(placement.Chunk) placement.Chunk{}
+	for _, part := range p.parts {
+		if part.i == copyOfLink {
+			next[f] = append(next[f], g.Chunks(f, part.link.Position))
+			continue
+		}
+		k, _ := g.Scheme.Shards()
+		first := placement.ShardKey(f, part.link.Position, 0, part.i, k)
+		next[first.Family] = append(next[first.Family], shardsOf(first.Chunk))
+	}
+	for _, f := range [...]placement.Family{f, f.DataShards(), f.ParityShards()} {
+		if all := next[f]; all != nil {
+			sets = append(sets, brick.ChunkSet{Family: f, Next: func(from placement.Chunk) placement.Chunk {
+				first := placement.Chunk(brick.NoChunk)
+				for _, one := range all {
+					first = min(first, one(from))
+				}
+				return first
+			}})
+		}
+	}
+	return sets
+}
+
+// verified reports whether the latest pass has read all that the request's copy or place has in the request's family.
+func (x *passes) verified(r *request) bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	m := x.of[r.part()]
+	if m.pass == nil || m.b != r.b {
+		return false
+	}
+	at := m.families[r.key.Family.Disks()]
+	return at != nil && at.order == nil
+}
