@@ -113,11 +113,11 @@ func stream(write bool) hostLoad {
 func mirrorFigures(f *figures) {
 	v := f.create("data", "mirror", figureBytes, placement.OneClass("hdd"))
 	write := func() int { stream(true).once(f.t, v); return 2 * figureBytes }
-	f.measure("sequential write", floors{50, bandwidthTarget}, f.hdds, write)
+	f.measure("sequential write", floors{66, bandwidthTarget}, f.hdds, write)
 	f.measure("sequential read", floors{bandwidthTarget, bandwidthTarget}, f.hdds, func() int { stream(false).once(f.t, v); return figureBytes })
 	f.measure("scrub of copies", floors{65, 65}, f.hdds, f.scrub)
-	f.measure("sequential overwrite", floors{50, bandwidthTarget}, f.hdds, write)
-	f.measure("rebuild of copies", floors{55, 60}, f.hdds[mixedNodes-1:], func() int { return f.rebuild(f.nodes[0].State().Disk("data").Family) })
+	f.measure("sequential overwrite", floors{66, bandwidthTarget}, f.hdds, write)
+	f.measure("rebuild of copies", floors{66, 60}, f.hdds[mixedNodes-1:], func() int { return f.rebuild(f.nodes[0].State().Disk("data").Family) })
 	f.measure("sequential read after the rebuild", floors{20, 20}, f.hdds, func() int { stream(false).once(f.t, v); return figureBytes })
 }
 

@@ -12,7 +12,7 @@
 // Append queues a record and returns. A single committer takes all queued records, writes them as one group
 // with one direct, synchronous write, and then calls each record's Done. Package record defines the format.
 // There is no commit delay: the next group accumulates while the current one is being written. Only Lazy
-// records wait, either for other records or for at most Options.LazyInterval.
+// records wait, either for other records or for at most Options.LazyInterval, and so do those passed to Hold.
 //
 // # Durability
 //
@@ -230,7 +230,23 @@ type flush struct {
 //
 // Append panics if r exceeds a limit of Record or does not fit in a segment (see MaxRecord), because that is
 // a bug in the caller. After Close, Append calls Done with ErrClosed before it returns.
-func (j *Journal) Append(r *Record) {
+func (j *Journal) Append(r *Record) { j.append(r, false) }
+
+// Hold is like Append, but does not start a write, and returns the LSN of r. The record waits, without a limit on
+// the time, until the journal writes for any other reason or until Release is called with that LSN or a later one.
+func (j *Journal) Hold(r *Record) LSN { return j.append(r, true) }
+
+// Release starts a write of all queued records if the record with the given LSN is among them. It does not block.
+func (j *Journal) Release(lsn LSN) {
+	j.mu.Lock()
+	wake := j.head != nil && j.head.LSN <= lsn && j.wantAll()
+	j.mu.Unlock()
+	if wake {
+		j.task.Wake()
+	}
+}
+
+func (j *Journal) append(r *Record, hold bool) LSN {
 	j.check(r)
 	r.next, r.withNext = nil, false
 	size := r.diskBytes()
@@ -238,15 +254,16 @@ func (j *Journal) Append(r *Record) {
 	if j.closing {
 		j.mu.Unlock()
 		r.Done(r, ErrClosed)
-		return
+		return 0
 	}
 	j.enqueue(r)
 	j.waiting.Add(size)
-	wake := j.schedule(r, size)
+	lsn, wake := r.LSN, !hold && j.schedule(r, size)
 	j.mu.Unlock()
 	if wake {
 		j.task.Wake()
 	}
+	return lsn
 }
 
 // enqueue assigns an LSN to r and adds it to the queue. j.mu is held.

@@ -75,7 +75,9 @@ type Record struct {
 	enc     [headerMax]byte
 	vec     [1][]byte
 
-	followers []*Record // while the record is queued for an extentWriter: further records for the same batch
+	// These fields are set while the record is queued for an extentWriter.
+	followers []*Record   // further records for the same batch
+	held      journal.LSN // the record's LSN if the journal holds it (journalExtent), and otherwise 0
 }
 
 // Stamp returns the record's position in the order of its bucket.
@@ -175,9 +177,11 @@ func (b *Brick) newPendingRecord(r *Record, journalled bool) *pendingRecord {
 func (b *Brick) submit(r *Record, p *pendingRecord) {
 	b.encode(r, p)
 	if p.typ.extent() {
+		r.journalExtent()
 		b.writes.push(r)
+	} else {
+		b.journal.Append(&r.Record)
 	}
-	b.journal.Append(&r.Record)
 }
 
 func (b *Brick) encode(r *Record, p *pendingRecord) {

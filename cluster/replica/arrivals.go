@@ -11,7 +11,6 @@ type arrivals struct {
 	mu       sync.Mutex
 	queue    []*arrival
 	draining bool // a call of arrive is passing replies on
-	lazy     int  // number of replies passed on since the last one that was not lazy
 }
 
 // arrival is a fetch in the queue.
@@ -21,16 +20,16 @@ type arrival struct {
 }
 
 // expect returns the function "done" for the next fetch. The function "receive" is later called with the reply, without
-// any mutex. At most "group" consecutive replies share a write to the journal.
-func (x *arrivals) expect(group int, receive func(*fetch)) (done func(*fetch)) {
+// any mutex.
+func (x *arrivals) expect(receive func(*fetch)) (done func(*fetch)) {
 	a := &arrival{receive: receive}
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.queue = append(x.queue, a)
-	return func(f *fetch) { x.arrive(a, f, group) }
+	return func(f *fetch) { x.arrive(a, f) }
 }
 
-func (x *arrivals) arrive(a *arrival, f *fetch, group int) {
+func (x *arrivals) arrive(a *arrival, f *fetch) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	a.reply, f.refs = new(*f), nil
@@ -41,10 +40,6 @@ func (x *arrivals) arrive(a *arrival, f *fetch, group int) {
 	for len(x.queue) > 0 && x.queue[0].reply != nil {
 		a := x.queue[0]
 		x.queue[0], x.queue = nil, x.queue[1:]
-		if x.lazy++; x.lazy >= group || len(x.queue) == 0 {
-			x.lazy = 0
-		}
-		a.reply.lazy = x.lazy > 0
 		x.mu.Unlock()
 		a.receive(a.reply)
 		a.reply.refs.Release()

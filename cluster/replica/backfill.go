@@ -312,7 +312,7 @@ func (p *backfill) copyChunk(m brick.Mark, f *fetch, sources placement.Members, 
 	}
 	ver, moves := l.ver, p.moves
 	f.l, f.to, f.key, f.mask, f.raw, f.began = l, from, m.Key, m.Mask, true, l.s.now()
-	f.done = l.store.arrivals.expect(p.limit()/2, func(f *fetch) {
+	f.done = l.store.arrivals.expect(func(f *fetch) {
 		p.receive(m, f, ver, moves, sources.Without(from), allAnswered && f.status == wire.OK)
 	})
 	l.sendFetch(f)
@@ -376,7 +376,7 @@ func (p *backfill) fill(m brick.Mark, kind brick.Kind, mask placement.Mask, f *f
 	r := &brick.Record{Kind: kind, Key: m.Key, Mask: mask, Link: l.id, Bucket: m.Bucket}
 	if kind == brick.Write {
 		r.Buf = f.refs.Join(l.s.c.Pool, 0, mask.Len()*placement.BlockSize)
-		r.Sum, r.Ahead, r.Lazy = f.sum, f.row, f.lazy && mask == placement.Full
+		r.Sum, r.Ahead = f.sum, f.row
 	} else if kind == brick.Seal {
 		r.Seals = new(f.seals)
 	}

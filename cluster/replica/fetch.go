@@ -27,7 +27,6 @@ type fetch struct {
 	// These fields are used only by backfill.
 	ahead int           // number of fetches that follow at once, and that the source should read together with this one
 	row   int           // see brick.Record.Ahead
-	lazy  bool          // more chunks follow, so the record of this one may wait for their write to the journal
 	began time.Duration // time of the request
 
 	// The remaining fields hold the reply. If a requested block is in none of the sets data, zeros, seals and
