@@ -33,6 +33,7 @@ func TestHardDiskFigures(t *testing.T) {
 	run("stripe", stripeFigures, onHardDisk, onSharedSSD)
 	run("parity", parityFigures, onHardDisk, onSharedSSD)
 	run("isolation", isolationFigures, onHardDisk, onSharedSSD, onOwnSSD)
+	run("overload", overloadFigures, onHardDisk, onSharedSSD)
 	run("small writes", smallWriteFigures, onHardDisk, onSharedSSD)
 }
 
@@ -154,13 +155,10 @@ func mean(all []time.Duration) (sum time.Duration) {
 	return sum / time.Duration(len(all))
 }
 
-func (f *figures) ratio(what string, got, base time.Duration, target, most float64) {
+func (f *figures) ratio(what string, got, base time.Duration, most float64) {
 	f.t.Helper()
-	ratio, verdict := float64(got)/float64(base), "meets"
-	if ratio > target {
-		verdict = "MISSES"
-	}
-	f.t.Logf("%-44s %v against %v, %.2f times, %s the target", what, got, base, ratio, verdict)
+	ratio := float64(got) / float64(base)
+	f.t.Logf("%-44s %v against %v, %.2f times", what, got, base, ratio)
 	if ratio > most {
 		f.t.Errorf("%s: %.2f times as long, want at most %.2f", what, ratio, most)
 	}
@@ -184,6 +182,24 @@ func during(d time.Duration) func(int) bool {
 	return func(int) bool { return time.Now().Before(end) }
 }
 
+// overload is far more work than the hard disks can do.
+var overload = []hostLoad{{write: true, bytes: 1 << 20, depth: 32, span: latencyBytes}, smallCommands(false, 32), smallCommands(true, 16)}
+
+// overloadFigures measures the longest commands during 20 s of overload. None of them may time out. A longer run needs
+// too much memory, because the drives are in memory and the bricks keep overwritten extents until they have caught up.
+func overloadFigures(f *figures) {
+	slow := f.filled("hdd")
+	f.rest()
+	var wg sync.WaitGroup
+	for _, l := range overload {
+		wg.Go(func() {
+			took := l.run(f.t, slow, during(20*time.Second))
+			f.t.Logf("the longest of %d commands took %v: %+v", len(took), took[len(took)-1], l)
+		})
+	}
+	wg.Wait()
+}
+
 // isolationFigures compares the latency of a disk on SSDs while the hard disks are idle and while they are overloaded.
 func isolationFigures(f *figures) {
 	fast, slow := f.filled("ssd"), f.filled("hdd")
@@ -192,7 +208,6 @@ func isolationFigures(f *figures) {
 		var stop atomic.Bool
 		var wg sync.WaitGroup
 		for _, l := range others {
-			l.mayTimeOut = true
 			wg.Go(func() { l.run(f.t, slow, func(int) bool { return !stop.Load() }) })
 		}
 		defer wg.Wait()
@@ -200,15 +215,10 @@ func isolationFigures(f *figures) {
 		<-time.After(time.Second)
 		return p99(smallCommands(write, 1).run(f.t, fast, during(4*time.Second)))
 	}
-	busy := []hostLoad{{write: true, bytes: 1 << 20, depth: 32, span: latencyBytes}, smallCommands(false, 32), smallCommands(true, 16)}
 	const target = 1.1
-	most := target
-	if f.journal == onSharedSSD { // a miss: writes wait behind the long writes to the hard disk's journal
-		most = 3
-	}
 	writes, reads := beside(true), beside(false)
-	f.ratio("p99 of SSD writes beside busy hard disks", beside(true, busy...), writes, target, most)
-	f.ratio("p99 of SSD reads beside busy hard disks", beside(false, busy...), reads, target, target)
+	f.ratio("p99 of SSD writes beside busy hard disks", beside(true, overload...), writes, target)
+	f.ratio("p99 of SSD reads beside busy hard disks", beside(false, overload...), reads, target)
 }
 
 // smallWriteFigures compares random writes at depth 1 in the two classes, until a journal is full.
@@ -226,8 +236,8 @@ func smallWriteFigures(f *figures) {
 	}
 	took := load.run(f.t, slow, func(int) bool { return !slices.ContainsFunc(f.nodes, full) })
 	f.t.Logf("a journal was full after %d writes; the longest took %v", len(took), took[len(took)-1])
-	f.ratio("mean of 4k writes to hard disks", mean(took), mean(base), 1.5, 1.5)
-	f.ratio("p99 of 4k writes to hard disks", p99(took), p99(base), 1.5, 1.5)
+	f.ratio("mean of 4k writes to hard disks", mean(took), mean(base), 1.5)
+	f.ratio("p99 of 4k writes to hard disks", p99(took), p99(base), 1.5)
 
 	for _, load.depth = range []int{1, 32} { // no write may time out
 		took = load.run(f.t, slow, during(time.Minute))

@@ -245,21 +245,14 @@ func (c *mixedCluster) bandwidth(drives []*timedDrive, work func() (bytes int)) 
 // hostLoad describes the commands of a host.
 type hostLoad struct {
 	write, random bool
-	mayTimeOut    bool // a command may end because its data is unavailable
-	bytes, depth  int  // of a command; number of commands in flight
-	span          int  // bytes at the start of the disk that the commands address
+	bytes, depth  int // of a command; number of commands in flight
+	span          int // bytes at the start of the disk that the commands address
 }
 
 // run sends commands for as long as more, which is given their number so far, returns true. It returns their latencies, sorted.
 func (l hostLoad) run(t *testing.T, v *volume.Volume, more func(n int) bool) (took []time.Duration) {
 	data, rng := volumetest.Pattern(1, l.bytes), rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), uint64(l.depth)))
 	ended := make(chan time.Duration, l.depth)
-	var timeouts atomic.Int64
-	defer func() {
-		if n := timeouts.Load(); n > 0 {
-			t.Logf("%d commands timed out: %+v", n, l)
-		}
-	}()
 	for n := 0; ; n++ {
 		if n >= l.depth {
 			took = append(took, <-ended)
@@ -276,9 +269,7 @@ func (l hostLoad) run(t *testing.T, v *volume.Volume, more func(n int) bool) (to
 			off = uint64(rng.IntN(l.span/l.bytes) * l.bytes)
 		}
 		end := func(err error) {
-			if l.mayTimeOut && volume.Unavailable(err) {
-				timeouts.Add(1)
-			} else if err != nil {
+			if err != nil {
 				t.Errorf("%+v: %v", l, err)
 			}
 			ended <- time.Since(began)

@@ -61,6 +61,9 @@ type allocator struct {
 	rows           rowTable
 	dirtyFiles     []*dataFile // files with changes that are not in the map's inventory yet
 
+	low   chan struct{} // wakes growInBackground
+	ample atomic.Bool   // space was ample when growInBackground last checked
+
 	usedUnknown atomic.Bool // the map has not been read yet, so it is unknown which extents are used
 	deferred    deferredScan
 }
@@ -158,6 +161,7 @@ func (a *allocator) tryReserve(n int64) bool {
 	if ok {
 		a.reserved += n
 		a.leastUnclaimed = min(a.leastUnclaimed, a.unclaimedLocked())
+		a.checkLow()
 	}
 	return ok
 }
@@ -208,7 +212,7 @@ func (a *allocator) take(reserved bool) (extent uint64, ok bool) {
 func (a *allocator) takeFor(k placement.Key, ahead int, reserved bool) (extent uint64, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.free == 0 || !reserved && a.slackLocked() < 1 {
+	if a.checkLow(); a.free == 0 || !reserved && a.slackLocked() < 1 {
 		return 0, false
 	}
 	extent = a.rows.choose(a.files, k, ahead)

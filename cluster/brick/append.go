@@ -212,7 +212,8 @@ func (b *Brick) encode(r *Record, p *pendingRecord) {
 }
 
 // scarceExtents is a threshold for allocator.slack. While the slack is above it, every write simply reserves
-// an extent. Below it, a write first consults the map to see whether it needs one.
+// an extent. Below it, a write first consults the map to see whether it needs one, unless it is a whole chunk
+// and more extents are about to be allocated (growInBackground).
 const scarceExtents = 1024
 
 func (b *Brick) setWatermarks(h *header) {
@@ -225,6 +226,7 @@ func (b *Brick) reserveSpace(p *pendingRecord, ahead int) error {
 	tight := b.alloc.slack() < scarceExtents
 	if tight {
 		b.kickDestage() // destaging releases unneeded reservations
+		tight = !p.mayBypassJournal() || !b.alloc.ample.Load()
 	}
 	s := b.pending.shard(p.key)
 	s.mu.Lock()

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 
@@ -65,13 +66,33 @@ func TestAdjacentExtentsOneWrite(t *testing.T) {
 	}
 }
 
+// virtual runs a test in virtual time.
+func virtual(t *testing.T, f func(*testing.T)) {
+	defer runtime.GC() // Two collections empty Pebble's pools, whose channels must not outlive the bubble.
+	defer runtime.GC()
+	synctest.Test(t, f)
+}
+
+// writeAndWait appends a write, counts it when it is done, and waits until all goroutines of the bubble are blocked.
+func writeAndWait(t *testing.T, b *Brick, c placement.Chunk, m placement.Mask, done *atomic.Int64) {
+	r := record(b, rand.New(rand.NewPCG(1, 2)), placement.Key{Family: 1, Node: 1, Chunk: c}, m, Write)
+	r.Done = func(r *Record, err error) {
+		if b.Commit(r); err == nil {
+			done.Add(1)
+		}
+	}
+	if err := b.Append(r); err != nil {
+		t.Error(err)
+	}
+	r.Buf.Release()
+	synctest.Wait()
+}
+
 // TestBacklogSharesAJournalWrite checks that extent-writes which wait behind a full batch do not make the journal write,
 // and that all of them complete without any further record or timer once the drive has caught up.
 func TestBacklogSharesAJournalWrite(t *testing.T) {
 	o := realOptions(t)
-	defer runtime.GC() // Two collections empty Pebble's pools, whose channels must not outlive the bubble.
-	defer runtime.GC()
-	synctest.Test(t, func(t *testing.T) {
+	virtual(t, func(t *testing.T) {
 		var groups, done atomic.Int64
 		drive := make(chan struct{})
 		fsys := vfs.NewFault(vfs.NewMemory(1<<30), nil, 0)
@@ -84,7 +105,7 @@ func TestBacklogSharesAJournalWrite(t *testing.T) {
 			return nil
 		}
 		o.FS, o.MapFS, o.Writers = fsys, pebblefs.NewMem(), 1
-		b, rng := openNew(t, o), rand.New(rand.NewPCG(1, 2))
+		b := openNew(t, o)
 		defer b.Close()
 		if err := b.alloc.growAhead(); err != nil {
 			t.Error(err)
@@ -93,18 +114,8 @@ func TestBacklogSharesAJournalWrite(t *testing.T) {
 		write := func(n int) (journalWrites int64) {
 			before := groups.Load()
 			for range n {
-				r := record(b, rng, placement.Key{Family: 1, Node: 1, Chunk: next}, placement.Full, Write)
-				r.Done = func(r *Record, err error) {
-					if b.Commit(r); err == nil {
-						done.Add(1)
-					}
-				}
-				if err := b.Append(r); err != nil {
-					t.Error(err)
-				}
-				r.Buf.Release()
+				writeAndWait(t, b, next, placement.Full, &done)
 				next++
-				synctest.Wait()
 			}
 			return groups.Load() - before
 		}
@@ -117,6 +128,44 @@ func TestBacklogSharesAJournalWrite(t *testing.T) {
 		close(drive)
 		if synctest.Wait(); done.Load() != int64(next) {
 			t.Errorf("%d of %d records are done", done.Load(), next)
+		}
+	})
+}
+
+// TestOverwritesBypassABusyDestager stalls the destager in a small write, and then overwrites a chunk more often than
+// there are free extents. No overwrite may go through the journal.
+func TestOverwritesBypassABusyDestager(t *testing.T) {
+	if testing.Short() {
+		t.Skip("writes much")
+	}
+	o := realOptions(t)
+	virtual(t, func(t *testing.T) {
+		var done atomic.Int64
+		stalled, drive := make(chan struct{}, 1), make(chan struct{})
+		fsys := vfs.NewFault(vfs.NewMemory(4*ampleBytes), nil, 0)
+		fsys.OnOp = func(op vfs.Op) error {
+			if op.Kind == vfs.OpWrite && strings.HasPrefix(op.Name, "data/") && op.Len < extentSize {
+				stalled <- struct{}{}
+				<-drive
+			}
+			return nil
+		}
+		o.FS, o.MapFS, o.CapacityBytes, o.JournalBytes = fsys, pebblefs.NewMem(), 0, 256<<20
+		b := openNew(t, o)
+		defer b.Close()
+		defer close(drive)
+		writeAndWait(t, b, 0, placement.Full, &done)
+		for b.Stats().PendingChunks > 0 { // only a chunk in the map can be overwritten in place
+			<-time.After(destageTick)
+		}
+		writeAndWait(t, b, 1, 1, &done)
+		<-stalled
+		n := b.alloc.unclaimed() + 1
+		for range n {
+			writeAndWait(t, b, 0, placement.Full, &done)
+		}
+		if direct := b.Stats().ExtentWrites - 1; direct != uint64(n) || done.Load() != n+2 {
+			t.Errorf("of %d overwrites, %d are done and %d went directly to extents", n, done.Load()-2, direct)
 		}
 	})
 }
