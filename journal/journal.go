@@ -12,7 +12,7 @@
 // Append queues a record and returns. A single committer takes all queued records, writes them as one group
 // with one direct, synchronous write, and then calls each record's Done. Package record defines the format.
 // There is no commit delay: the next group accumulates while the current one is being written. Only Lazy
-// records wait, either for other records or for at most Options.LazyInterval, and so do those passed to Hold.
+// records wait, either for other records or for at most Options.LazyInterval. Held records wait for Release.
 //
 // # Durability
 //
@@ -104,6 +104,9 @@ type Record struct {
 	// Lazy means that the record need not be written immediately. It waits until another record is written,
 	// Flush is called, or Options.LazyInterval has passed. Disks with a write-back cache use such records.
 	Lazy bool
+
+	// Held is like Lazy, without a limit on the time or size. The owner ends the wait with Release.
+	Held bool
 	// Done is called once. A nil error means that the record is durable. Any other error wraps ErrFailed or
 	// ErrClosed and is permanent. The committer calls Done in LSN order, so Done must not block. It may call
 	// Append.
@@ -230,23 +233,7 @@ type flush struct {
 //
 // Append panics if r exceeds a limit of Record or does not fit in a segment (see MaxRecord), because that is
 // a bug in the caller. After Close, Append calls Done with ErrClosed before it returns.
-func (j *Journal) Append(r *Record) { j.append(r, false) }
-
-// Hold is like Append, but does not start a write, and returns the LSN of r. The record waits, without a limit on
-// the time, until the journal writes for any other reason or until Release is called with that LSN or a later one.
-func (j *Journal) Hold(r *Record) LSN { return j.append(r, true) }
-
-// Release starts a write of all queued records if the record with the given LSN is among them. It does not block.
-func (j *Journal) Release(lsn LSN) {
-	j.mu.Lock()
-	wake := j.head != nil && j.head.LSN <= lsn && j.wantAll()
-	j.mu.Unlock()
-	if wake {
-		j.task.Wake()
-	}
-}
-
-func (j *Journal) append(r *Record, hold bool) LSN {
+func (j *Journal) Append(r *Record) {
 	j.check(r)
 	r.next, r.withNext = nil, false
 	size := r.diskBytes()
@@ -254,16 +241,15 @@ func (j *Journal) append(r *Record, hold bool) LSN {
 	if j.closing {
 		j.mu.Unlock()
 		r.Done(r, ErrClosed)
-		return 0
+		return
 	}
 	j.enqueue(r)
 	j.waiting.Add(size)
-	lsn, wake := r.LSN, !hold && j.schedule(r, size)
+	wake := j.schedule(r, size)
 	j.mu.Unlock()
 	if wake {
 		j.task.Wake()
 	}
-	return lsn
 }
 
 // enqueue assigns an LSN to r and adds it to the queue. j.mu is held.
@@ -281,31 +267,35 @@ func (j *Journal) enqueue(r *Record) {
 // schedule decides when r has to be written, and reports whether the committer must be woken for
 // it. j.mu is held.
 func (j *Journal) schedule(r *Record, size int64) bool {
-	if r.Lazy && j.failed == nil {
-		j.lazyBytes += size
-		if j.lazyBytes < lazyBytesMax {
-			j.armLazy()
-			return false
-		}
+	if r.Held && j.failed == nil {
+		return false
 	}
-	return j.wantAll()
-}
-
-// lazyBytesMax is the total size in bytes at which waiting Lazy records are written without further delay.
-const lazyBytesMax = groupBlocks * BlockSize
-
-// armLazy starts the lazy timer. j.mu is held.
-func (j *Journal) armLazy() {
+	if j.lazyBytes += size; !r.Lazy || j.failed != nil || j.lazyBytes >= lazyBytesMax {
+		return j.wantAll()
+	}
 	if j.lazyArmed || j.opts.Manual {
-		return
+		return false
 	}
-	j.lazyArmed = true
-	if j.lazyTimer == nil {
+	if j.lazyArmed = true; j.lazyTimer == nil {
 		j.lazyTimer = time.AfterFunc(j.opts.LazyInterval, j.lazyExpired)
 	} else {
 		j.lazyTimer.Reset(j.opts.LazyInterval)
 	}
+	return false
 }
+
+// Release starts a write of all queued records if the record with the given LSN is among them. It does not block.
+func (j *Journal) Release(lsn LSN) {
+	j.mu.Lock()
+	wake := j.head != nil && j.head.LSN <= lsn && j.wantAll()
+	j.mu.Unlock()
+	if wake {
+		j.task.Wake()
+	}
+}
+
+// lazyBytesMax is the total size in bytes at which waiting Lazy records are written without further delay.
+const lazyBytesMax = groupBlocks * BlockSize
 
 func (j *Journal) lazyExpired() {
 	j.mu.Lock()

@@ -43,6 +43,7 @@ type allocator struct {
 	fs         vfs.FS
 	limit      int64 // maximum number of extents that this brick may hold (used, free and resting)
 	ballast    ballast
+	grower     grower
 	growMu     sync.Mutex // serializes grow and punch; taken before mu
 	punchLater bool       // set during Open if the call of punchUnused is postponed; punchInBackground then makes that call
 
@@ -60,9 +61,6 @@ type allocator struct {
 	frags          fragTable
 	rows           rowTable
 	dirtyFiles     []*dataFile // files with changes that are not in the map's inventory yet
-
-	low   chan struct{} // wakes growInBackground
-	ample atomic.Bool   // space was ample when growInBackground last checked
 
 	usedUnknown atomic.Bool // the map has not been read yet, so it is unknown which extents are used
 	deferred    deferredScan
@@ -161,7 +159,7 @@ func (a *allocator) tryReserve(n int64) bool {
 	if ok {
 		a.reserved += n
 		a.leastUnclaimed = min(a.leastUnclaimed, a.unclaimedLocked())
-		a.checkLow()
+		a.grower.observe(a.unclaimedLocked())
 	}
 	return ok
 }
@@ -212,7 +210,7 @@ func (a *allocator) take(reserved bool) (extent uint64, ok bool) {
 func (a *allocator) takeFor(k placement.Key, ahead int, reserved bool) (extent uint64, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.checkLow(); a.free == 0 || !reserved && a.slackLocked() < 1 {
+	if a.grower.observe(a.unclaimedLocked()); a.free == 0 || !reserved && a.slackLocked() < 1 {
 		return 0, false
 	}
 	extent = a.rows.choose(a.files, k, ahead)

@@ -75,9 +75,7 @@ type Record struct {
 	enc     [headerMax]byte
 	vec     [1][]byte
 
-	// These fields are set while the record is queued for an extentWriter.
-	followers []*Record   // further records for the same batch
-	held      journal.LSN // the record's LSN if the journal holds it (journalExtent), and otherwise 0
+	followers []*Record // while the record is queued for an extentWriter: further records for the same batch
 }
 
 // Stamp returns the record's position in the order of its bucket.
@@ -175,12 +173,11 @@ func (b *Brick) newPendingRecord(r *Record, journalled bool) *pendingRecord {
 
 // submit passes the record to the journal, and its extent, if any, to a writer.
 func (b *Brick) submit(r *Record, p *pendingRecord) {
+	extent := p.typ.extent() // any other record may be done and reused as soon as it is appended
 	b.encode(r, p)
-	if p.typ.extent() {
-		r.journalExtent()
+	b.journal.Append(&r.Record)
+	if extent {
 		b.writes.push(r)
-	} else {
-		b.journal.Append(&r.Record)
 	}
 }
 
@@ -189,13 +186,14 @@ func (b *Brick) encode(r *Record, p *pendingRecord) {
 		Ver: p.stamp.Ver, Seq: p.stamp.Seq, Op: r.Op, Excluded: p.excluded, Seals: p.seals}
 	b.setWatermarks(&h)
 	r.b, r.p = b, p
-	r.Record.Data, r.Record.CRC = nil, nil
+	r.Record.Data, r.Record.CRC, r.Held = nil, nil, false
 	r.err.Store(nil)
 	r.parts.Store(1)
 	switch {
 	case p.typ.extent():
 		h.Target, h.Sum = p.extent, r.Sum
 		r.parts.Store(2)
+		r.Held = !r.Lazy && b.writes.len() >= batchMax // see extentWriter
 	case p.typ == typeMove:
 		h.Target = uint64(r.Child)
 	case p.typ.data():
@@ -213,7 +211,7 @@ func (b *Brick) encode(r *Record, p *pendingRecord) {
 
 // scarceExtents is a threshold for allocator.slack. While the slack is above it, every write simply reserves
 // an extent. Below it, a write first consults the map to see whether it needs one, unless it is a whole chunk
-// and more extents are about to be allocated (growInBackground).
+// and more extents are about to be allocated (see grower).
 const scarceExtents = 1024
 
 func (b *Brick) setWatermarks(h *header) {
@@ -226,7 +224,7 @@ func (b *Brick) reserveSpace(p *pendingRecord, ahead int) error {
 	tight := b.alloc.slack() < scarceExtents
 	if tight {
 		b.kickDestage() // destaging releases unneeded reservations
-		tight = !p.mayBypassJournal() || !b.alloc.ample.Load()
+		tight = !p.mayBypassJournal() || !b.alloc.grower.ample.Load()
 	}
 	s := b.pending.shard(p.key)
 	s.mu.Lock()

@@ -224,7 +224,7 @@ func (b *Brick) start() {
 	run(1, b.destageLoop)
 	run(1, func() { b.marker.run(b) })
 	run(1, b.punchInBackground)
-	run(1, func() { growInBackground(b) })
+	run(1, func() { b.alloc.grower.run(b) })
 }
 
 // Failed returns the cause of the brick's failure, ErrClosed after Close, and otherwise nil. A failure is

@@ -100,7 +100,7 @@ func (b *Brick) appendExtent(r *Record, s *pendingShard, destages uint64, missin
 	c.extentWrites++
 	b.pending.holdBuffer(p, r.Buf)
 	b.encode(r, p)
-	r.journalExtent()
+	b.journal.Append(&r.Record)
 	return true
 }
 

@@ -29,11 +29,11 @@ func (a *allocator) growAhead() error {
 	if err := renewRows(a); err != nil {
 		return err
 	}
-	return a.topUp()
+	return topUp(a)
 }
 
 // topUp is the part of growAhead that preallocates extents. It may be called concurrently.
-func (a *allocator) topUp() error {
+func topUp(a *allocator) error {
 	for a.unclaimed() < 2*stepExtents {
 		want := int64(2 * stepExtents)
 		if spare, err := a.spare(); err == nil && spare >= ampleBytes {
@@ -48,34 +48,6 @@ func (a *allocator) topUp() error {
 		}
 	}
 	return nil
-}
-
-// growInBackground keeps extents free for whole chunks while space is ample. The destager does that too, but one of its
-// batches can take a hard disk many seconds. Large writes would meanwhile fill the journal, and then time out.
-func growInBackground(b *Brick) {
-	for a := &b.alloc; ; {
-		select {
-		case <-b.stop:
-			return
-		case <-a.low:
-		}
-		if a.ample.Store(roomToGrow(a) >= ampleBytes); !a.ample.Load() || b.Failed() != nil {
-			continue
-		}
-		if err := a.topUp(); err != nil {
-			b.fail(err)
-		}
-	}
-}
-
-// checkLow wakes growInBackground if few extents are free. The caller holds a.mu.
-func (a *allocator) checkLow() {
-	if a.unclaimedLocked() <= stepExtents {
-		select {
-		case a.low <- struct{}{}:
-		default:
-		}
-	}
 }
 
 // giveBackMax limits the number of extents that one call of giveBack returns to the file system, because the

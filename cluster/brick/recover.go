@@ -101,7 +101,7 @@ func Open(o Options) (*Brick, *Recovery, error) {
 	began := time.Now()
 	b := &Brick{o: o, stop: make(chan struct{}), badBlockLog: rate.Sometimes{First: 10, Interval: time.Second},
 		usage: usage{}, dropped: map[placement.Key]bool{}}
-	b.destager.kick, b.marker.kick, b.alloc.low = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
+	b.destager.kick, b.marker.kick, b.alloc.grower.kick = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 	b.destager.flushAt = o.Now()
 	b.doneOps.keep = o.DoneFor
 	b.reads.init()

@@ -16,23 +16,14 @@ import (
 // A record is settled, and may be acknowledged, only after the sync. The record itself can be written to the journal
 // before its extent is complete. A crash can therefore leave a record in the journal whose checksums do not
 // match its extent. Recovery undoes such a record (replay.go).
+//
+// If a full batch is already waiting when a record arrives, the journal holds the record until its extent is written. One
+// write to the journal then covers the whole queue. Otherwise a hard disk would seek there and back after every few batches.
 type extentWriter struct {
 	batch []*Record     // sorted by extent
 	runs  []vfs.Request // not written yet
 	vec   [][]byte      // memory of the runs
 	dirty []*openFile   // the distinct files of the batch
-}
-
-// journalExtent passes the record of an extent-write to the journal, before the extent is queued for a writer.
-//
-// If a full batch is already waiting, the journal holds the record until its extent is written. One write to the journal
-// then covers the whole queue. Otherwise a hard disk would seek to the journal and back after every few batches.
-func (r *Record) journalExtent() {
-	if b := r.b; !r.Lazy && b.writes.len() >= batchMax {
-		r.held = b.journal.Hold(&r.Record)
-	} else {
-		b.journal.Append(&r.Record)
-	}
 }
 
 func (w *extentWriter) run(b *Brick) {
@@ -67,7 +58,9 @@ func (w *extentWriter) write(b *Brick) {
 	}
 	var held journal.LSN
 	for _, r := range w.batch {
-		held, r.held = max(held, r.held), 0
+		if r.Held {
+			held = max(held, r.LSN)
+		}
 	}
 	if held != 0 {
 		b.journal.Release(held)
