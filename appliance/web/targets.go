@@ -139,7 +139,7 @@ var groupTable = table[api.Group]{
 	columns: []column[api.Group]{
 		textColumn("Group", func(g api.Group) string { return g.Name }).styled("word"),
 		namesColumn("Initiators", func(g api.Group) []string { return g.Initiators }),
-		namesColumn("Used by", func(g api.Group) []string { return g.Targets }).linked("target").styled("broad"),
+		namesColumn("Used by", func(g api.Group) []string { return g.Targets }).linked("target"),
 	},
 	each: func(g api.Group) []button {
 		return []button{formButton("Add initiators", "change-group", "group", g.Name), formButton("Remove initiators", "shrink-group", "group", g.Name),
