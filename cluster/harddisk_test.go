@@ -32,6 +32,7 @@ func TestHardDiskFigures(t *testing.T) {
 	run("mirror", mirrorFigures, onHardDisk, onSharedSSD)
 	run("stripe", stripeFigures, onHardDisk, onSharedSSD)
 	run("parity", parityFigures, onHardDisk, onSharedSSD)
+	run("long read", longSealedReadFigures, onHardDisk, onSharedSSD)
 	run("isolation", isolationFigures, onHardDisk, onSharedSSD, onOwnSSD)
 	run("overload", overloadFigures, onHardDisk, onSharedSSD)
 	run("small writes", smallWriteFigures, onHardDisk, onSharedSSD)

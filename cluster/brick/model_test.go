@@ -448,6 +448,8 @@ func (g *rig) act() error {
 		n := g.anyEpoch()
 		if x%4 == 0 {
 			g.b.Prefetch(Prefetch{Family: 1, Lineage: g.lineage(n), Count: 6, Awaited: x%8 == 0})
+		} else if x%4 == 1 {
+			g.b.Prefetch(Prefetch{Family: 1, Lineage: g.lineage(n), First: 2, Count: 1, Awaited: true, HardDisk: true, AheadAfter: 1})
 		}
 		return g.verify(n, placement.Chunk(g.rng.IntN(6)))
 	case x < 93:

@@ -1,6 +1,7 @@
 package brick
 
 import (
+	"slices"
 	"sync"
 
 	"petal/cluster/cache"
@@ -25,6 +26,10 @@ type Prefetch struct {
 	// HardDisk is set if the drive seeks slowly. Such prefetches are then read in the order of their extents (sweep.go).
 	HardDisk bool
 
+	// AheadAfter, if positive, also has the following chunks read, provided that at least this many of the preceding
+	// ones are cached (readahead.go). HardDisk must be set, and Skip must be 0.
+	AheadAfter int
+
 	// Sealed, if not nil, receives the seals of the chunks that are mostly in one stripe, if there are several such chunks.
 	// It is called before the later Reads of these chunks complete, and must not block.
 	Sealed func([]placement.Seal)
@@ -40,17 +45,21 @@ func (b *Brick) Prefetch(p Prefetch) {
 	for p.Count > 0 && b.o.Cache.Has(placement.Key{Family: p.Family, Node: p.Lineage[0], Chunk: p.First}) == placement.Full {
 		p.First, p.Count = p.First+placement.Chunk(1+p.Skip), p.Count-1
 	}
-	switch {
-	case p.Count > 1:
+	if p.Count == 0 {
+		return
+	}
+	switch n := p.Count + chunksAhead(b.o.Cache, p); {
+	case n > 1 || p.AheadAfter > 0: // a single chunk that bypassed the sweep would interrupt its neighbours' requests
 		r := rowReads.Get().(*rowRead)
 		r.entry.b, r.entry.row, r.count, r.awaited, r.hardDisk, r.sealed = b, r, p.Count, p.Awaited, p.HardDisk, p.Sealed
 		r.lineage = append(r.lineage[:0], p.Lineage...)
-		for i := range r.count {
+		r.chunks, r.fills = slices.Grow(r.chunks[:0], n)[:n], slices.Grow(r.fills[:0], n)[:n]
+		for i := range r.chunks {
 			op := &r.chunks[i]
 			op.Family, op.Lineage, op.Chunk, op.Count = p.Family, r.lineage, p.First+placement.Chunk(i*(1+p.Skip)), placement.BlocksPerChunk
 		}
 		b.reads.push(&r.entry)
-	case p.Count == 1 && !p.Awaited:
+	case !p.Awaited:
 		prefetchChunk(b, p.Family, p.Lineage, p.First)
 	}
 }
@@ -75,12 +84,12 @@ func prefetchChunk(b *Brick, f placement.Family, lineage []placement.Epoch, c pl
 type rowRead struct {
 	entry    ReadOp // represents the prefetch in the readers' queue
 	lineage  []placement.Epoch
-	count    int
+	count    int // the chunks after these are the read-ahead
 	awaited  bool
 	hardDisk bool
 	sealed   func([]placement.Seal)
-	chunks   [RunChunks]ReadOp
-	fills    [RunChunks]*cache.Fill // nil for a chunk that is cached, is being read by another reader, or is finished
+	chunks   []ReadOp
+	fills    []*cache.Fill // nil for a chunk that is cached, is being read by another reader, or is finished
 }
 
 var rowReads = sync.Pool{New: func() any { return new(rowRead) }}
@@ -94,7 +103,10 @@ func beginFills(op *ReadOp) {
 		return
 	}
 	c := op.b.o.Cache
-	for i := range r.count {
+	for i := range r.chunks {
+		if i >= r.count && r.fills[i-1] == nil { // the read-ahead ends at the first chunk that it need not read
+			break
+		}
 		if k := r.chunks[i].key(); c.Has(k) != placement.Full {
 			r.fills[i] = c.BeginFill(k, 0, nil)
 		}
@@ -128,14 +140,14 @@ func (r *rowRead) run(b *Brick) {
 	if r.hardDisk && len(whole) > 0 {
 		at := whole[0].place[0].slot
 		b.sweep.enter(at)
-		readWhole(b, whole)
+		r.readWithAhead(b, whole)
 		b.sweep.leave(at)
 	} else {
 		readWhole(b, whole)
 	}
-	for i, fill := range r.fills[:r.count] {
+	for i, fill := range r.fills {
 		if op := &r.chunks[i]; fill != nil {
-			op.fill(fill)
+			op.fill(fill) // caches nothing if the chunk was not read
 			op.Bufs.Release()
 			r.fills[i] = nil
 			fill.End()

@@ -57,3 +57,10 @@ func (s *sweep) leave(at slot) {
 	close(s.waiting[next].start)
 	s.waiting = slices.Delete(s.waiting, next, next+1)
 }
+
+// len returns the number of reads that wait for their turn.
+func (s *sweep) len() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.waiting)
+}

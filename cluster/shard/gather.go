@@ -201,7 +201,7 @@ func (g *gather) newCall(h Holder) *gatherCall {
 		}
 	}
 	if g.code == codeRead {
-		c.late = c.onLate
+		c.late, c.lateAfter = c.onLate, g.lateAfter(g.stripes[0].Rows)
 	}
 	return c
 }

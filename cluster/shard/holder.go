@@ -197,6 +197,9 @@ func (r *request) read() {
 	op, m := r.op, uint16(r.marks[0].Mask)
 	op.Family, op.Lineage[0], op.Chunk, op.First = r.key.Family, r.key.Node, r.key.Chunk, bits.TrailingZeros16(m)
 	if op.Count = bits.Len16(m) - op.First; r.enter(op.Count) {
+		if op.Count == placement.BlocksPerChunk { // a command with only one shard in this place has not announced it
+			r.prefetchShards(r.key, 1)
+		}
 		r.b.Read(op)
 	}
 }

@@ -1,6 +1,8 @@
 package shard
 
 import (
+	"time"
+
 	"petal/cluster/brick"
 	"petal/cluster/wire"
 	"petal/placement"
@@ -37,8 +39,40 @@ func (r *request) prefetch() {
 		for n < len(rest) && rest[n].Key.Node == first.Node && rest[n].Key.Chunk == first.Chunk+placement.Chunk(n) {
 			n++
 		}
-		r.b.Prefetch(brick.Prefetch{Family: first.Family, Lineage: []placement.Epoch{first.Node}, First: first.Chunk, Count: n, Awaited: true})
+		r.prefetchShards(first, n)
 		rest = rest[n:]
 	}
 	r.end(nil)
+}
+
+// prefetchShards prefetches n consecutive shards that are about to be read. On hard disks it asks for read-ahead once the
+// cache holds the place's share of two whole MiB. With less, the cache would often evict those shards before their use.
+func (r *request) prefetchShards(first placement.Key, n int) {
+	l := r.h.s.Link(r.h.s.c.State(), r.link)
+	if n == 1 && !l.onHardDisks() {
+		return
+	}
+	p := brick.Prefetch{Family: first.Family, Lineage: []placement.Epoch{first.Node}, First: first.Chunk, Count: n, Awaited: true}
+	if l.onHardDisks() {
+		p.HardDisk, p.AheadAfter = true, 2*brick.RunChunks/l.K
+	}
+	r.b.Prefetch(p)
+}
+
+// onHardDisks reports whether the link has shards, and they belong on drives that seek slowly.
+func (l Link) onHardDisks() bool {
+	return l.Shards != nil && l.state.GMap(l.ID.GMap).Classes.Shards.HardDisks()
+}
+
+// lateOnHardDisks is the multiple of Times.Renewal after which the read of a whole shard from a hard disk is late.
+const lateOnHardDisks = 4
+
+// lateAfter returns the time after which a host's read asks other holders too. On hard disks a whole shard may wait behind
+// the read-ahead of many other places, and reconstructing it would cost several drives a seek.
+func (l Link) lateAfter(blocks placement.Mask) time.Duration {
+	after := l.s.c.Times.Current().Renewal
+	if blocks == placement.Full && l.onHardDisks() {
+		return lateOnHardDisks * after
+	}
+	return after
 }

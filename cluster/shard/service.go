@@ -65,8 +65,10 @@ type call struct {
 	to    placement.NodeID
 	since time.Duration
 	limit time.Duration
-	late  func() // if not nil, called once when the call has taken longer than Times.Renewal
 	done  func(status wire.Status, body []byte)
+
+	late      func() // if not nil, called once when the call has taken longer than lateAfter
+	lateAfter time.Duration
 
 	got []Blocks // results of a read; done releases them
 	n   int      // number of results received
@@ -175,7 +177,7 @@ func (s *Service) tick() {
 	now := s.c.Clock.Now()
 	var late []func()
 	s.failCalls(func(c *call) bool {
-		if c.late != nil && now-c.since >= s.c.Times.Current().Renewal {
+		if c.late != nil && now-c.since >= c.lateAfter {
 			late, c.late = append(late, c.late), nil
 		}
 		return now-c.since >= c.limit
