@@ -83,8 +83,8 @@ type Item struct {
 	Version any
 
 	// Lane is a comparable value. Items with the same lane run one at a time, even if they belong to
-	// different jobs. The item with the highest Priority runs first, and items of equal priority run in the
-	// order in which they became due. An item whose lane is nil runs concurrently with all others.
+	// different jobs, unless Task.Widen allows more. The item with the highest Priority runs first, and items of
+	// equal priority run in the order in which they became due. An item whose lane is nil runs concurrently with all others.
 	Lane     any
 	Priority int
 

@@ -224,6 +224,30 @@ func TestStatus(t *testing.T) {
 	}
 }
 
+// TestWiden checks that a lane runs several items only after Widen, only of one job and priority, and one at a time again
+// once its attempts stop calling Widen.
+func TestWiden(t *testing.T) {
+	w := newWorld(t)
+	var began []string
+	item := func(name string, priority, width int) *Item {
+		x := &Item{Subject: name, Lane: "lane", Priority: priority}
+		x.Run = func(t *Task) error {
+			began, x.Idle = append(began, fmt.Sprint(name, " ", int(w.now.Seconds()), " ", t.Extra())), true
+			t.Widen(width)
+			return t.Sleep(time.Second)
+		}
+		return x
+	}
+	r, _ := w.start("1", Job{Items: list(item("a", 1, 3), item("b", 1, 0), item("c", 1, 0), item("d", 1, 0), item("e", 1, 3),
+		item("f", 1, 3), item("lower", 0, 3))})
+	r.Add(Job{Name: "other", Every: time.Second, Items: list(item("other", 0, 0))})
+	w.pass(time.Minute)
+	want := []string{"a 0 false", "b 1 false", "c 1 true", "d 1 true", "e 2 false", "f 3 false", "lower 4 false", "other 5 false"}
+	if !slices.Equal(began, want) || len(r.lanes) != 0 {
+		t.Errorf("the attempts are %q, want %q; %d lanes are left", began, want, len(r.lanes))
+	}
+}
+
 // TestLanes checks that items of one lane take turns, and that an urgent one can make another give way.
 func TestLanes(t *testing.T) {
 	w := newWorld(t)

@@ -34,7 +34,7 @@ type Runner struct {
 
 	mu         sync.Mutex
 	jobs       []*entry
-	lanes      map[any]*lane // the lanes that have a coroutine
+	lanes      map[any]*lane // the lanes that have work
 	coroutines map[*coroutine]bool
 	closed     bool
 }
@@ -89,8 +89,12 @@ type identity struct {
 	key     any
 }
 
-// lane holds the items of one Item.Lane that are waiting to run.
-type lane struct{ queue []*item }
+// lane holds the items of one Item.Lane.
+type lane struct {
+	key     any
+	queue   []*item // waiting to run
+	running []*Task // oldest first; there are several only after Task.Widen
+}
 
 func New(c Config) *Runner {
 	return &Runner{c: c, lanes: map[any]*lane{}, coroutines: map[*coroutine]bool{}}
@@ -244,33 +248,49 @@ func (r *Runner) enqueue(it *item) {
 	key := cmp.Or[any](it.Lane, identity{it.job, it.Subject, it.Key})
 	l := r.lanes[key]
 	if l == nil {
-		l = &lane{}
+		l = &lane{key: key}
 		r.lanes[key] = l
-		r.spawn(func(co *coroutine) {
-			for t := r.dequeue(key, co); t != nil; t = r.dequeue(key, co) {
-				t.attempt()
-			}
-		})
+		r.spawn(func(co *coroutine) { r.serve(l, co, 1) })
 	}
 	it.queued, l.queue = true, append(l.queue, it)
 }
 
-// dequeue begins an attempt at the next item of a lane. If there is none, it removes the lane and returns nil.
-func (r *Runner) dequeue(key any, co *coroutine) *Task {
+// serve runs items of a lane for as long as dequeue finds one. width is the number of attempts that may run at once.
+func (r *Runner) serve(l *lane, co *coroutine, width int) {
+	for t := r.dequeue(l, nil, width); t != nil; t = r.dequeue(l, t, t.width) {
+		t.co = co
+		t.attempt()
+	}
+}
+
+// dequeue removes the attempt that has ended, if any, from a lane, and begins an attempt at the next item. It returns nil
+// if that item must wait for the running attempts. If nothing is left, it removes the lane and returns nil.
+func (r *Runner) dequeue(l *lane, ended *Task, width int) *Task {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	l := r.lanes[key]
+	l.running = slices.DeleteFunc(l.running, func(t *Task) bool { return t == ended })
 	l.queue = slices.DeleteFunc(l.queue, func(it *item) bool { return !it.queued })
 	if len(l.queue) == 0 || r.c.Context.Err() != nil {
-		delete(r.lanes, key)
+		if len(l.running) == 0 && r.lanes[l.key] == l {
+			delete(r.lanes, l.key)
+		}
 		return nil
 	}
 	it := slices.MaxFunc(l.queue, func(a, b *item) int { return cmp.Compare(a.Priority, b.Priority) })
-	l.queue = slices.DeleteFunc(l.queue, func(other *item) bool { return other == it })
-	t := &Task{r: r, co: co, lane: l, item: it, listed: it.Item}
+	excludes := func(t *Task) bool { // an interrupted attempt may belong to the same item, if that was listed anew
+		return t.item.job != it.job || t.listed.Priority != it.Priority || t.ctx.Err() != nil
+	}
+	if len(l.running) >= max(width, 1) || slices.ContainsFunc(l.running, excludes) {
+		return nil
+	}
+	t := &Task{r: r, lane: l, item: it, listed: it.Item}
+	l.queue, l.running = slices.DeleteFunc(l.queue, func(other *item) bool { return other == it }), append(l.running, t)
 	t.ctx, it.cancel = context.WithCancel(r.c.Context)
 	it.queued, it.done, it.total = false, 0, 0
 	it.job.attempts.Add(1)
+	if len(l.running) < width {
+		r.spawn(func(co *coroutine) { r.serve(l, co, width) })
+	}
 	return t
 }
 

@@ -23,6 +23,7 @@ type Task struct {
 	listed Item // as it was when the attempt began
 
 	postponed time.Duration
+	width     int // see Widen
 }
 
 // coroutine runs a function that waits for callbacks. To wait, the function yields the operation that it wants to
@@ -238,4 +239,16 @@ func (t *Task) Outranked() bool {
 	t.r.mu.Lock()
 	defer t.r.mu.Unlock()
 	return slices.ContainsFunc(t.lane.queue, func(it *item) bool { return it.queued && it.Priority > t.listed.Priority })
+}
+
+// Widen lets several items of the lane run at once. When this attempt ends, the runner starts waiting items until n are
+// running, instead of waiting for the lane to be empty. It keeps the order of the lane, and runs only items of the same
+// job and priority together. The lane narrows again unless those attempts call Widen too.
+func (t *Task) Widen(n int) { t.width = n }
+
+// Extra reports whether an older attempt is running in the same lane. See Widen.
+func (t *Task) Extra() bool {
+	t.r.mu.Lock()
+	defer t.r.mu.Unlock()
+	return t.lane.running[0].item != t.item
 }

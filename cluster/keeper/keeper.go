@@ -86,7 +86,8 @@ func (k *Keeper) Stats() Stats {
 	return Stats{k.sealed.Load(), k.rebuilt.Load(), k.collected.Load(), k.scrubbed.Load(), k.c.Shards.DegradedReads()}
 }
 
-// lane identifies one of a brick's two job lanes. The items of a lane run one at a time.
+// lane identifies one of a brick's two job lanes. The items of a lane run one at a time, except as described in
+// several.go.
 type lane struct {
 	brick uint32
 	scrub bool

@@ -132,6 +132,9 @@ func restoreSeals(w *work) error {
 	if len(families) == 0 {
 		return nil
 	}
+	if err := giveWay(w); err != nil {
+		return err
+	}
 	all, up := w.Holders()
 	if (all&^up).At() != 0 && !w.state.SealedSurvives(w.ID, w.state.Serves) { // some labels may be only on the absent holders
 		return errAway

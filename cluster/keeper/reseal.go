@@ -39,6 +39,9 @@ func reseal(w *work, families []*meta.Family) error {
 	if len(weak) == 0 {
 		return nil
 	}
+	if err := giveWay(w); err != nil {
+		return err
+	}
 	isWeak := func(seal placement.Seal) bool {
 		_, found := slices.BinarySearch(weak, seal)
 		return found

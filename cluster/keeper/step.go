@@ -28,6 +28,7 @@ type stepBudget struct {
 	mu         sync.Mutex
 	free       int // chunks
 	shortUntil time.Duration
+	aloneUntil time.Duration // until this time, each lane works on one link at a time
 }
 
 // take returns the number of stripes for a step that would like to have "want", each of which occupies "width" chunks.
@@ -57,31 +58,54 @@ func (b *stepBudget) keepShort(until time.Duration) {
 	b.shortUntil = max(b.shortUntil, until)
 }
 
+func (b *stepBudget) keepAlone(until time.Duration) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.aloneUntil = max(b.aloneUntil, until)
+}
+
+// spare returns the free chunks, and whether a lane may work on several links.
+func (b *stepBudget) spare(now time.Duration) (free int, several bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.free, now >= max(b.shortUntil, b.aloneUntil)
+}
+
 // longestStep returns the number of stripes that the holders, the hosts and a rate allow in a step. The rate is in
 // bytes per second, and negative if there is no limit.
 func longestStep(w *work, rate int64) int {
 	if w.c.Replica.HostsActive() {
 		return brick.RunChunks
 	}
-	burst := w.MaxRun()
-	if rate >= 0 {
-		burst = int(rate / 4 / placement.ChunkSize / int64(w.K+w.M)) // a quarter of a second's worth
+	if rate < 0 {
+		return w.MaxRun()
 	}
-	return max(brick.RunChunks, min(w.MaxRun(), burst/brick.RunChunks*brick.RunChunks))
+	return max(brick.RunChunks, min(w.MaxRun(), burst(w, rate)/brick.RunChunks*brick.RunChunks))
 }
+
+// burst returns the number of stripes that a rate allows in a quarter of a second.
+func burst(w *work, rate int64) int { return int(rate / 4 / placement.ChunkSize / int64(w.K+w.M)) }
 
 // step processes the first n of some stripes, each of which occupies "width" chunks of memory, and then rests. The function do
 // returns the number of shards that it has stored.
 //
 // Holders refuse long runs when they are busy, so the failure of a long step is no error. step then returns 0, and the
-// next steps are short.
+// next steps are short, or are at least taken for one link at a time.
 func step(w *work, stripes, width int, rest time.Duration, do func(n int) (stored int, err error)) (n int, err error) {
+	extra, err := awaitTurn(w, stripes, width)
+	if err != nil {
+		return 0, err
+	}
 	began := w.task.Now()
 	n = w.steps.take(min(stripes, longestStep(w, w.c.Replica.FillRate())), width, began)
 	stored, err := do(n)
 	w.steps.give(n, width)
 	if n > brick.RunChunks && err != job.ErrInterrupted {
-		w.steps.keepShort(setback(w, began, err))
+		if until := setback(w, began, err); until == 0 {
+			widen(w, stripes, width)
+		} else if w.steps.keepAlone(2*until - w.task.Now()); !extra { // an extra step may merely have been one too many
+			w.steps.keepShort(until)
+		}
 		if err != nil {
 			n, err = 0, nil
 		}

@@ -28,6 +28,8 @@ type work struct {
 	notes *notes
 	began time.Duration // when the current step began
 
+	mostStripes int // the most stripes that were due at any long step; see widen
+
 	// skipped means that sealing has left out chunks, which must be considered again after the next freeze.
 	skipped bool
 	// resealing means that a group is sealed even if some of its blocks cannot be read. Those keep their old seals.
@@ -157,6 +159,9 @@ func walkBy(w *work, family placement.Family, most int, which func(group) bool, 
 			return err
 		}
 		if more = len(page) == shard.ListMax; more {
+			if err := giveWay(w); err != nil {
+				return err
+			}
 			after = page[len(page)-1].Key
 		}
 		left = append(left, page...)

@@ -23,6 +23,9 @@ const (
 	longHeldMax = 1024 // chunks in all partly received runs
 )
 
+// LongQueueChunks is the number of chunks that may be queued for a brick if it is to accept a long run, including that run.
+const LongQueueChunks = longBusyMax / placement.BlocksPerChunk
+
 // holder answers the calls to this node's bricks.
 type holder struct {
 	s      *Service

@@ -78,8 +78,8 @@ func zeroing(marks []wire.Mark) (records []*brick.Record) {
 // write makes a request's records durable and then replies.
 func (r *request) write(m *wire.Message, records []*brick.Record) {
 	h, blocks := r.h, len(records)*placement.BlocksPerChunk
-	if m.Kind != wire.Put { // deletions and labels carry no data, so they count as one short run at most
-		blocks = min(blocks, brick.RunChunks*placement.BlocksPerChunk)
+	if m.Kind != wire.Put { // deletions and labels carry no data, so each counts as a block, and all as a short run at most
+		blocks = min(len(records), brick.RunChunks*placement.BlocksPerChunk)
 	}
 	if !r.enter(blocks) {
 		release(records)
