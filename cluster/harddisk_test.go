@@ -133,7 +133,7 @@ func parityFigures(f *figures) {
 	v := f.create("data", "parity:2+1", figureBytes, placement.Classes{Copies: "ssd", Shards: "hdd"})
 	stream(true).once(f.t, v)
 	disk := f.nodes[0].State().Disk("data")
-	f.measure("sealing", floors{62, bandwidthTarget}, f.hdds, func() int {
+	f.measure("sealing", floors{bandwidthTarget, bandwidthTarget}, f.hdds, func() int {
 		f.propose(&metapb.Freeze{Family: uint32(disk.Family)})
 		f.until("the sealing", func() bool {
 			return !slices.ContainsFunc(f.nodes, func(s *memMachine) bool { return localBricks{s.Node}.Usage(disk.Family, 0) > 0 })
@@ -142,7 +142,7 @@ func parityFigures(f *figures) {
 	})
 	f.measure("sequential read of sealed data", floors{20, 20}, f.hdds, func() int { stream(false).once(f.t, v); return figureBytes })
 	f.measure("scrub of shards", floors{bandwidthTarget, bandwidthTarget}, f.hdds, f.scrub)
-	f.measure("rebuild of shards", floors{60, bandwidthTarget}, f.hdds[mixedNodes-1:], func() int {
+	f.measure("rebuild of shards", floors{65, bandwidthTarget}, f.hdds[mixedNodes-1:], func() int {
 		return f.rebuild(disk.Family.DataShards(), disk.Family.ParityShards())
 	})
 }

@@ -25,21 +25,14 @@ func (g group) label(seal placement.Seal, k int) shard.Label {
 	return l
 }
 
-// labelStripes stores the labels of new stripes on all their holders.
-func labelStripes(w *work, f placement.Family, labels []shard.Label) error {
-	if !w.state.Supports(meta.ShardLabels) {
-		return nil
+// sendLabels stores those labels of new stripes on a holder that belong to its shards.
+func sendLabels(w *work, h shard.Holder, f placement.Family, labels []shard.Label, done func(wire.Status)) {
+	some := slices.DeleteFunc(slices.Clone(labels), func(l shard.Label) bool { return !l.Seal.Shards(w.K, w.M).Has(h.Place) })
+	if len(some) == 0 || !w.state.Supports(meta.ShardLabels) {
+		done(wire.OK)
+		return
 	}
-	holders := slices.Collect(w.All(^shard.Holders(0)))
-	return w.all(len(holders), func(i int, done func(wire.Status)) {
-		h := holders[i]
-		some := slices.DeleteFunc(slices.Clone(labels), func(l shard.Label) bool { return !l.Seal.Shards(w.K, w.M).Has(h.Place) })
-		if len(some) == 0 {
-			done(wire.OK)
-			return
-		}
-		w.PutLabels(h, f, some, done)
-	})
+	w.PutLabels(h, f, some, done)
 }
 
 // eachLabels calls do with each page of a holder's labels.

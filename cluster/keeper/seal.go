@@ -86,7 +86,7 @@ func (g group) worthSealing(k, m int) bool {
 // sealRun makes a stripe of each group, and returns the number of shards that it has stored. Hosts may write
 // meanwhile.
 //
-//	watch for writes -> read -> compute parity -> store all labels, then all shards -> write a record for each chunk
+//	watch for writes -> read -> compute parity -> store all labels and shards -> write a record for each chunk
 func (w *work) sealRun(f placement.Family, run []group) (stored int, err error) {
 	watch := w.head.Watch(f)
 	defer watch.Stop()
@@ -112,10 +112,13 @@ func (w *work) sealRun(f placement.Family, run []group) (stored int, err error) 
 			chunks, labels = append(chunks, sealed...), append(labels, group(sealed).label(x.Seal, w.K))
 		}
 	}
-	if err := labelStripes(w, f, labels); err != nil {
-		return 0, err
+	if len(run) <= brick.RunChunks { // hosts may be using the holders, and get a turn between the labels and the shards
+		if _, _, err = w.put(f, nil, nil, labels...); err != nil {
+			return 0, err
+		}
+		labels = nil
 	}
-	if stored, _, err = w.put(f, stripes, func(int) shard.Holders { return ^shard.Holders(0) }); err != nil {
+	if stored, _, err = w.put(f, stripes, func(int) shard.Holders { return ^shard.Holders(0) }, labels...); err != nil {
 		return 0, err
 	}
 	w.sealed.Add(uint64(len(chunks)) * placement.ChunkSize)

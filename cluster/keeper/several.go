@@ -8,15 +8,14 @@ import (
 )
 
 // A step cannot span links, so the steps of a small disk are not long enough to make up for their seeks. A lane then
-// works on several links at once, whose labels, records and data share the seeks. The oldest attempt of the lane
-// proceeds as if it were alone. The others are extra: they take only long steps, which holders refuse beside hosts, and
-// they give way whenever they cannot take one.
+// works on several links at once, whose labels, records and data share the seeks. All attempts but the oldest are
+// extra. They take only long steps, which holders refuse beside hosts, and they give way whenever they cannot take one.
 
-// maxLinks is the number of links on which a lane works at most. About half of them are in a step at any time. The
+// maxLinks is the number of links on which a lane works at most. About a third of them are in a step at any time. The
 // others wait for lists, labels or the cluster state.
-const maxLinks = 8
+const maxLinks = 12
 
-// stripesAtOnce returns the number of stripes that the node's long steps may have together if some of them are extra.
+// stripesAtOnce returns the number of stripes that the node's long steps may have together while a lane has several links.
 // The limit keeps the heads of all nodes from sending one holder more than it accepts.
 func stripesAtOnce(w *work, width int) int {
 	heads := map[placement.NodeID]bool{}
@@ -39,28 +38,41 @@ func widen(w *work, stripes, width int) {
 	links := 1
 	if _, several := w.steps.spare(w.task.Now()); several && !w.c.Replica.HostsActive() && w.mostStripes < w.MaxRun() {
 		if steps := stripesAtOnce(w, width) / w.mostStripes; steps > 1 {
-			links = min(2*steps, maxLinks)
+			links = min(3*steps, maxLinks)
 		}
 	}
 	w.task.Widen(links)
 }
 
-// awaitTurn reports whether the attempt is extra. If so, it first waits until there is room for a long step with all
-// the stripes, or returns job.ErrInterrupted if there is to be none. The wait ends at the latest with the older attempts.
-func awaitTurn(w *work, stripes, width int) (extra bool, err error) {
-	if !w.task.Extra() {
+// awaitTurn precedes a step. If the attempt began beside others, it waits until there is room for a long step with all the
+// stripes, and then returns true. If there is to be no such step, an extra attempt gives way, and the oldest proceeds as if
+// it were alone. The oldest also stops waiting after a while, because other lanes may keep the room.
+func awaitTurn(w *work, stripes, width int) (shared bool, err error) {
+	if !w.accompanied {
 		return false, nil
 	}
-	for most := stripesAtOnce(w, width); err == nil && w.task.Extra(); err = w.task.Sleep(w.c.Times.Current().Renewal / 32) {
+	times, most := w.c.Times.Current(), stripesAtOnce(w, width)
+	for end := w.task.Now() + times.Lease/2; err == nil && (w.task.Extra() || w.task.Now() < end); err = w.task.Sleep(times.Renewal / 32) {
 		free, several := w.steps.spare(w.task.Now())
 		if !several || stripes <= brick.RunChunks || stripes > min(most, longestStep(w, w.c.Replica.FillRate())) {
-			return true, giveWay(w)
+			return false, giveWay(w)
 		}
 		if used := int(w.c.StepBytes/placement.ChunkSize) - free; used+stripes*width <= most*width {
 			return true, nil
 		}
 	}
 	return false, err
+}
+
+// awaitOthers delays the report of an attempt that began beside others until the wall clock reaches a multiple of a short
+// interval. The reports of all heads then change the cluster state together. Each separate change would cost every
+// brick two seeks, for its copy of the state and for its journal.
+func awaitOthers(w *work) error {
+	if !w.accompanied {
+		return nil
+	}
+	now, every := w.c.Wall(), w.c.Times.Current().Renewal
+	return w.task.Sleep(now.Truncate(every).Add(every).Sub(now))
 }
 
 // giveWay returns job.ErrInterrupted if the attempt is extra. It precedes the work that a lane must do for one link at

@@ -22,8 +22,8 @@ const MaxStepBytes = 64 << 20
 // for this many times the duration at which a step counts as slow.
 const shortAfterSetback = 16
 
-// stepBudget shares the memory for long steps among the lanes of a node. Short steps do not count, so no lane ever
-// waits for it. It is safe for concurrent use.
+// stepBudget shares the memory for long steps among the lanes of a node. Short steps do not count, so every lane
+// can proceed without it. It is safe for concurrent use.
 type stepBudget struct {
 	mu         sync.Mutex
 	free       int // chunks
@@ -92,7 +92,7 @@ func burst(w *work, rate int64) int { return int(rate / 4 / placement.ChunkSize 
 // Holders refuse long runs when they are busy, so the failure of a long step is no error. step then returns 0, and the
 // next steps are short, or are at least taken for one link at a time.
 func step(w *work, stripes, width int, rest time.Duration, do func(n int) (stored int, err error)) (n int, err error) {
-	extra, err := awaitTurn(w, stripes, width)
+	shared, err := awaitTurn(w, stripes, width)
 	if err != nil {
 		return 0, err
 	}
@@ -103,7 +103,7 @@ func step(w *work, stripes, width int, rest time.Duration, do func(n int) (store
 	if n > brick.RunChunks && err != job.ErrInterrupted {
 		if until := setback(w, began, err); until == 0 {
 			widen(w, stripes, width)
-		} else if w.steps.keepAlone(2*until - w.task.Now()); !extra { // an extra step may merely have been one too many
+		} else if w.steps.keepAlone(2*until - w.task.Now()); !shared { // a shared step may merely have been one too many
 			w.steps.keepShort(until)
 		}
 		if err != nil {

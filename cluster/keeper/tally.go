@@ -77,6 +77,11 @@ func (w *work) tallyAll() error {
 			c.Whole |= 1 << h.Place
 		}
 	}
+	if c.Whole|c.Moved != 0 {
+		if err := awaitOthers(w); err != nil {
+			return err
+		}
+	}
 	return cmp.Or(t.report(&c), t.failure)
 }
 

@@ -28,7 +28,8 @@ type work struct {
 	notes *notes
 	began time.Duration // when the current step began
 
-	mostStripes int // the most stripes that were due at any long step; see widen
+	accompanied bool // the attempt was extra when it began
+	mostStripes int  // the most stripes that were due at any long step; see widen
 
 	// skipped means that sealing has left out chunks, which must be considered again after the next freeze.
 	skipped bool
@@ -44,7 +45,7 @@ func (k *Keeper) newWork(h replica.Head, t *job.Task) *work {
 	}
 	w := &work{Keeper: k, Link: k.c.Shards.Link(s, h.Link), task: t, head: h, state: s, store: store, notes: k.notesOf(h.Link)}
 	if t != nil {
-		w.began = t.Now()
+		w.began, w.accompanied = t.Now(), t.Extra()
 	}
 	return w
 }
@@ -222,11 +223,18 @@ func gatherBy(w *work, f placement.Family, most int, stripes []*shard.Stripe) er
 }
 
 // put stores the shards of a run of stripes. The call to(n) returns the holders that receive shards of stripes[n]. The
-// results of put are the number of stored shards, and the holders that have failed.
-func (w *work) put(f placement.Family, stripes []*shard.Stripe, to func(n int) shard.Holders) (stored int, failed shard.Holders, err error) {
+// results of put are the number of stored shards, and the holders that have failed to store theirs. Labels, if any, are stored
+// at the same time, so that they share a write to the journal with the shards.
+func (w *work) put(f placement.Family, stripes []*shard.Stripe, to func(n int) shard.Holders, labels ...shard.Label,
+) (stored int, failed shard.Holders, err error) {
 	holders := slices.Collect(w.All(^shard.Holders(0)))
 	var count, bad atomic.Uint32
-	err = w.all(len(holders), func(i int, done func(wire.Status)) {
+	err = w.all(2*len(holders), func(i int, done func(wire.Status)) {
+		if i < len(holders) {
+			sendLabels(w, holders[i], f, labels, done)
+			return
+		}
+		i -= len(holders)
 		var some []*shard.Stripe
 		for n, x := range stripes {
 			if to(n)&holders[i].Bit != 0 && x.Shard[holders[i].Place].Have != 0 {

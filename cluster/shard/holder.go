@@ -19,12 +19,12 @@ const (
 	runsMax = 64       // partly received runs
 
 	// Long runs have lower limits, so that they leave room for short runs and for the reads of hosts.
-	longBusyMax = busyMax / 2
+	longBusyMax = busyMax/2 + busyMax/32
 	longHeldMax = 1024 // chunks in all partly received runs
 )
 
-// LongQueueChunks is the number of chunks that may be queued for a brick if it is to accept a long run, including that run.
-const LongQueueChunks = longBusyMax / placement.BlocksPerChunk
+// LongQueueChunks is the number of chunks that a brick accepts in long runs at once. A little more is allowed, for their labels.
+const LongQueueChunks = busyMax / 2 / placement.BlocksPerChunk
 
 // holder answers the calls to this node's bricks.
 type holder struct {
