@@ -70,3 +70,30 @@ func scrubPasses(t *testing.T) {
 	d.start(1)
 	eventually(t, d.nodes[0].Node, func(s *meta.State) bool { x := s.Scrubbed(d.link()); return x.Asked == asked && x.Repaired == 1 })
 }
+
+// TestPassOutlivesItsHead checks that a brick reads nothing twice if links get new heads during a round.
+func TestPassOutlivesItsHead(t *testing.T) { virtual(t, passOutlivesItsHead) }
+
+func passOutlivesItsHead(t *testing.T) {
+	const size = modelledLinks << 20
+	d := newModelled(t, 3, "mirror3", size, 0)
+	d.takes(3*size, 0)
+	var bytes atomic.Int64
+	d.nodes[1].spy(func(kind vfs.Kind, n int) {
+		if kind == vfs.OpRead {
+			bytes.Add(int64(n))
+		}
+	})
+	asked := d.propose(&metapb.SetScrub{Rate: new(int64(1 << 20)), Now: true}).Scrub().Asked
+	<-time.After(time.Second)
+	if read := bytes.Load(); read == 0 || read >= size {
+		t.Fatalf("the brick has read %d of %d bytes before the change", read, size)
+	}
+	d.kill(2)
+	d.until("all links are scrubbed", func(s *meta.State) bool {
+		return !slices.ContainsFunc(s.Links(), func(id placement.LinkID) bool { return s.Scrubbed(id).Asked < asked })
+	})
+	if read := bytes.Load(); read != size {
+		t.Errorf("the brick has read %d bytes, want %d", read, size)
+	}
+}

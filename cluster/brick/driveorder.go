@@ -2,6 +2,7 @@ package brick
 
 import (
 	"cmp"
+	"math"
 	"math/bits"
 	"slices"
 
@@ -24,6 +25,8 @@ type DriveOrder struct {
 	sets  []ChunkSet    // those that are not completely listed
 	after placement.Key // the last listed key of sets[0]
 	batch []locatedChunk
+
+	emptied []placement.Key // see Emptied
 }
 
 type locatedChunk struct {
@@ -39,11 +42,18 @@ const driveOrderBatch = 4096
 func NewDriveOrder(b *Brick, sets []ChunkSet) *DriveOrder { return &DriveOrder{b: b, sets: sets} }
 
 // Done reports whether Next has returned all chunks.
-func (o *DriveOrder) Done() bool { return len(o.sets) == 0 && len(o.batch) == 0 }
+func (o *DriveOrder) Done() bool { return len(o.sets)+len(o.batch)+len(o.emptied) == 0 }
+
+// Emptied notes that a chunk which Next has returned had no blocks when it was read. A merge may have moved them to an
+// older epoch since the chunk was listed, so Next will return the chunk's older epochs too. Emptied does not block.
+func (o *DriveOrder) Emptied(k placement.Key) { o.emptied = append(o.emptied, k) }
 
 // Next returns up to "most" chunks, which lie in at most RunChunks separate ranges of the drive. The result may be empty
 // although more chunks follow. Next may wait for the drive. After an error, o must not be used again.
 func (o *DriveOrder) Next(most int) (run []placement.Key, err error) {
+	if err := o.listOlder(); err != nil {
+		return nil, err
+	}
 	if len(o.batch) == 0 {
 		if err := o.list(); err != nil {
 			return nil, err
@@ -77,6 +87,23 @@ func (o *DriveOrder) list() error {
 		}
 	}
 	slices.SortStableFunc(o.batch, func(x, y locatedChunk) int { return cmp.Compare(x.first, y.first) })
+	return nil
+}
+
+// listOlder adds the older epochs of the emptied chunks to the batch.
+func (o *DriveOrder) listOlder() error {
+	for _, k := range o.emptied {
+		only := func(from placement.Chunk) placement.Chunk {
+			if from > k.Chunk {
+				return NoChunk
+			}
+			return k.Chunk
+		}
+		if err := o.b.walk(k.Family, only, k, math.MaxInt, o.add); err != nil {
+			return err
+		}
+	}
+	o.emptied = nil
 	return nil
 }
 

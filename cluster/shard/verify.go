@@ -107,7 +107,9 @@ func (r *request) advance(p *pass, at *progress, chunks int) {
 		for i := range ops {
 			_, failure := ops[i].Bad()
 			bytes, err = bytes+ops[i].Sums().Valid.Len()*placement.BlockSize, cmp.Or(err, failure)
-			ops[i].Bufs.Release()
+			if ops[i].Bufs.Release(); ops[i].Absent == placement.Full {
+				at.order.Emptied(keys[i])
+			}
 		}
 		if r.leave(chunks * placement.BlocksPerChunk); err != nil {
 			st = wire.Failed
