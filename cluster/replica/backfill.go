@@ -17,7 +17,7 @@ import (
 // once. It proposes Filled when no block is missing, or when no member has any of the blocks that are still
 // missing.
 //
-// The links of a node copy in step: the one with the lowest address goes next (see turnOf). Drives therefore read and
+// The links of a node copy in step: the one with the lowest address goes next (see turn). Drives therefore read and
 // write in the order of the addresses, and a rebuilt brick is as fast to read as one that a host has filled sequentially.
 //
 // A member can have missing blocks even if the cluster state does not list it as filling. That happens when
@@ -95,13 +95,15 @@ func (p *backfill) wake() {
 	}
 }
 
-// turn returns the link's position in the node's copy queue. A link without space comes last. Its passes begin at the
-// lowest address again and again, and would otherwise keep the links of other bricks from copying. The mutex is held.
+// turn returns the link's position in the node's copy queue. Links with fewer complete copies come first, so a rebuild does
+// not wait for a rebalance. A link without space comes last. Its passes begin at the lowest address again and again, and
+// would otherwise keep the links of other bricks from copying. The mutex is held.
 func (p *backfill) turn() turn {
 	if p.full {
 		return turn{math.MaxUint64}
 	}
-	return turnOf(p.list[0])
+	at, complete := turnOf(p.list[0]), p.l.m.Config().InSync.Without(p.l.self)&^p.l.filling
+	return turn{uint64(complete.Len()), at[0], at[1]}
 }
 
 // limit returns the number of chunks that may be copied to this node concurrently.

@@ -174,3 +174,20 @@ func TestFullLinkCopiesLast(t *testing.T) {
 	w.healed()
 	w.same()
 }
+
+// TestRebuildBeforeRebalance checks that a link with one complete copy goes before a link with two, whatever their addresses.
+func TestRebuildBeforeRebalance(t *testing.T) {
+	w := newWorld(t, 1, 3, placement.Mirror3)
+	w.opened()
+	l := w.nodes[0].s.member(link10)
+	l.lock()
+	defer l.unlockAndRun()
+	turnAt := func(c placement.Chunk, filling placement.Members) turn {
+		l.filling, l.backfill.list = filling.With(l.self), []brick.Mark{{Key: placement.Key{Family: testFamily, Chunk: c}}}
+		return l.backfill.turn()
+	}
+	other := placement.Members(0).With(l.m.Config().InSync.Without(l.self).First())
+	if rebuild, rebalance := turnAt(1000, other), turnAt(0, 0); rebuild.compare(rebalance) >= 0 {
+		t.Errorf("the rebuild has the turn %v, and the rebalance %v", rebuild, rebalance)
+	}
+}

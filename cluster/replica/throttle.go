@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"cmp"
 	"hash/crc32"
 	"math/bits"
 	"slices"
@@ -102,9 +101,9 @@ func (w *copyWindow) adapt(now time.Duration, quick bool) {
 }
 
 // turn is a position in a copyQueue.
-type turn [2]uint64
+type turn [3]uint64
 
-func (t turn) compare(u turn) int { return cmp.Or(cmp.Compare(t[0], u[0]), cmp.Compare(t[1], u[1])) }
+func (t turn) compare(u turn) int { return slices.Compare(t[:], u[:]) }
 
 // copyQueue limits the number of chunks that are copied concurrently. A run needs only one free slot to start, so it may
 // exceed the limit. Waiters are served in the order of their turns, and those with equal turns oldest first.
