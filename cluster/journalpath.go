@@ -16,6 +16,9 @@ func (x *openingBrick) placeJournal(o brick.Options) {
 			err = errors.New("the brick is encrypted, and the journal would hold its data in clear there")
 		}
 	}
+	if err == nil && x.CheckJournalPath != nil {
+		err = x.CheckJournalPath()
+	}
 	if err == nil {
 		err = brick.MoveJournal(o, x.JournalPath)
 	}

@@ -105,6 +105,9 @@ type BrickOptions struct {
 	// is empty, the journal is in the brick's directory.
 	JournalPath string
 
+	// CheckJournalPath, if not nil, is called whenever the brick is opened. An error keeps the journal where it is.
+	CheckJournalPath func() error
+
 	// Class is the name of the brick's class. It is applied once, and again whenever it changes. If it is empty, the
 	// brick keeps the class that the cluster state records.
 	Class string
