@@ -43,7 +43,8 @@ func TestPassFollowsMerges(t *testing.T) {
 	apply(&brick.Record{Kind: brick.Move, Child: 3}, second, 2)
 	step()
 	apply(&brick.Record{Kind: brick.Move, Child: 2}, second, 1)
-	if done := step() || step(); !done || read != 2*placement.ChunkSize {
+	done := step()
+	if done = done || step(); !done || read != 2*placement.ChunkSize {
 		t.Errorf("the pass has read %d bytes, and is done: %t; want %d and true", read, done, 2*placement.ChunkSize)
 	}
 }
