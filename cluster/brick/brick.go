@@ -274,6 +274,9 @@ func (b *Brick) Close() error {
 	closed := error(ErrClosed)
 	failed := !b.failure.CompareAndSwap(nil, &closed)
 	if e := b.journal.Close(); !failed {
+		if e == nil {
+			e = b.updateStateCopy() // the last change of the state may not have its marker yet
+		}
 		err = errors.Join(err, e)
 	}
 	b.pending.releaseBuffers()

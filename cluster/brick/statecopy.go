@@ -42,7 +42,7 @@ var stateAhead int64 = 4 << 20
 // stateCopy writes the brick's copy of the cluster state; statefiles.go has the format. The journal calls
 // update before each write, so no record becomes durable before the state that it depends on.
 //
-// After KeepState, only the journal's committer uses the fields that are not atomic. The exception is the
+// After KeepState, only the journal's committer, and finally Close, use the fields that are not atomic. The exception is the
 // file that is not in use, which belongs to the goroutine of writeAhead while that runs.
 type stateCopy struct {
 	b      *Brick

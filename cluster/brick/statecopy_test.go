@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -270,5 +271,30 @@ func TestLargeStateIsWrittenAhead(t *testing.T) {
 		if read := advance(); !bytes.Equal(read.Whole, g.source.bytes(0, began)) {
 			t.Fatalf("the whole state has %d bytes, and is not the one of index %d", len(read.Whole), began)
 		}
+	}
+}
+
+// askedSource is a state that consists of its index. It records the last index whose state was encoded.
+type askedSource struct{ index, encoded atomic.Uint64 }
+
+func (s *askedSource) Index() uint64                   { return s.index.Load() }
+func (s *askedSource) Changes(uint64) ([]byte, uint64) { return nil, 0 }
+func (s *askedSource) Lagging(error)                   {}
+
+func (s *askedSource) Whole() ([]byte, uint64, error) {
+	s.encoded.Store(s.Index())
+	return []byte("state"), s.Index(), nil
+}
+
+// TestCloseUpdatesStateCopy checks that Close stores a state for which no marker was written.
+func TestCloseUpdatesStateCopy(t *testing.T) {
+	b, s := openNew(t, realOptions(t)), new(askedSource)
+	s.index.Store(1)
+	if err := b.KeepState(s); err != nil {
+		t.Fatal(err)
+	}
+	s.index.Store(2)
+	if err := b.Close(); err != nil || s.encoded.Load() != 2 {
+		t.Errorf("the copy has state %d, want 2: %v", s.encoded.Load(), err)
 	}
 }
