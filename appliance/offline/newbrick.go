@@ -26,8 +26,8 @@ func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 	if why, advice := checkDir(b.Path); why != "" {
 		return refuse(why, advice)
 	}
-	if at := unmounted(b.Path, readText("/etc/fstab"), readText("/proc/self/mountinfo")); at != "" && !force {
-		return refuse(fmt.Sprintf("/etc/fstab lists a drive for %s, but it is not mounted", at),
+	if at, err := checkMounted(b.Path); err != nil && !force {
+		return refuse(err.Error(),
 			fmt.Sprintf("run `mount %s` first; --force uses the directory anyway", at))
 	}
 	for _, o := range conf.Bricks {
@@ -67,8 +67,8 @@ func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 
 // checkJournalPath explains why a brick's journal cannot be at its JournalPath. The results are empty if it can.
 func checkJournalPath(b config.Brick, owner *syscall.Stat_t, known bool) (problem, advice string) {
-	if at := unmounted(b.JournalPath, readText("/etc/fstab"), readText("/proc/self/mountinfo")); at != "" {
-		return fmt.Sprintf("/etc/fstab lists a drive for %s, but it is not mounted", at), fmt.Sprintf("run `mount %s`", at)
+	if at, err := checkMounted(b.JournalPath); err != nil {
+		return err.Error(), fmt.Sprintf("run `mount %s`", at)
 	}
 	if info, err := os.Stat(b.JournalPath); errors.Is(err, fs.ErrNotExist) || err == nil && !info.IsDir() {
 		return "there is no such directory", "mount the drive, create the directory, and give it to the user that runs the node"
@@ -89,6 +89,15 @@ func createOwned(dir string, owner *syscall.Stat_t) error {
 func readText(file string) string {
 	text, _ := os.ReadFile(file)
 	return string(text)
+}
+
+// checkMounted returns an error, and the mount point, if a directory belongs on a drive that is not mounted. That drive
+// would later hide the directory's contents.
+func checkMounted(dir string) (at string, err error) {
+	if at = unmounted(dir, readText("/etc/fstab"), readText("/proc/self/mountinfo")); at != "" {
+		err = fmt.Errorf("/etc/fstab lists a drive for %s, but it is not mounted", at)
+	}
+	return at, err
 }
 
 // unmounted returns a mount point at or above path that fstab lists but that is not mounted, or "".

@@ -46,16 +46,7 @@ func BrickOptions(b config.Brick, log *slog.Logger) cluster.BrickOptions {
 	case <-time.After(time.Second): // stop waiting, so that a drive that hangs does not block a start or a reload
 	}
 	return cluster.BrickOptions{Path: b.Path, Journal: b.Journal, JournalPath: b.JournalPath, Capacity: b.Capacity, Class: b.Class,
-		CheckJournalPath: func() error { return checkMounted(b.JournalPath) }}
-}
-
-// checkMounted returns an error if a directory belongs on a drive that is not mounted. That drive would later hide a
-// journal in the directory.
-func checkMounted(dir string) error {
-	if at := unmounted(dir, readText("/etc/fstab"), readText("/proc/self/mountinfo")); at != "" {
-		return fmt.Errorf("/etc/fstab lists a drive for %s, but it is not mounted", at)
-	}
-	return nil
+		CheckJournalPath: func() error { _, err := checkMounted(b.JournalPath); return err }}
 }
 
 // ExplainOpen adds a hint to the common errors of opening a node's directories.

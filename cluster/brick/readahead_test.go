@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"testing"
 
-	"petal/cluster/cache"
 	"petal/journal/vfs"
 	"petal/placement"
 )
@@ -12,18 +11,7 @@ import (
 // TestReadAhead checks how far a prefetch of one chunk reads ahead.
 func TestReadAhead(t *testing.T) {
 	const chunks, moved = 64, 50 // the chunk "moved" lies apart from the others
-	var fault *vfs.Fault
-	g := newRig(7, func(o *Options) {
-		fault = vfs.NewFault(o.FS, nil, 1)
-		o.FS, o.Cache = fault, cache.New(o.Pool, 32<<20)
-	})
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	must(g.start())
+	g, fault, must := startFaultRig(t)
 	key := func(i int) placement.Key { return placement.Key{Family: 1, Node: 1, Chunk: placement.Chunk(i)} }
 	for i := range chunks {
 		must(g.append(&modelRecord{r: &Record{Key: key(i), Ahead: RunChunks - 1 - i%RunChunks}, mask: placement.Full}))

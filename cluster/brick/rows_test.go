@@ -203,20 +203,25 @@ func TestOverwritesRestWhileSpaceIsAmple(t *testing.T) {
 	}
 }
 
-// TestReadOfARow checks that a row takes one request, and that a damaged or unreadable chunk fails only its own read.
-func TestReadOfARow(t *testing.T) {
-	var fault *vfs.Fault
-	g := newRig(7, func(o *Options) {
+// startFaultRig starts a rig that has a cache of 32 MiB and a drive that can fail. The function must ends the test at an error.
+func startFaultRig(t *testing.T) (g *rig, fault *vfs.Fault, must func(error)) {
+	g = newRig(7, func(o *Options) {
 		fault = vfs.NewFault(o.FS, nil, 1)
 		o.FS, o.Cache = fault, cache.New(o.Pool, 32<<20)
 	})
-	must := func(err error) {
+	must = func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
 	must(g.start())
+	return g, fault, must
+}
+
+// TestReadOfARow checks that a row takes one request, and that a damaged or unreadable chunk fails only its own read.
+func TestReadOfARow(t *testing.T) {
+	g, fault, must := startFaultRig(t)
 	key := func(i int) placement.Key { return placement.Key{Family: 1, Node: 1, Chunk: placement.Chunk(i)} }
 	for i := range RunChunks {
 		must(g.append(&modelRecord{r: &Record{Key: key(i), Ahead: RunChunks - 1 - i}, mask: placement.Full}))

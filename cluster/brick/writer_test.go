@@ -136,7 +136,7 @@ func TestBacklogSharesAJournalWrite(t *testing.T) {
 // there are free extents. No overwrite may go through the journal.
 func TestOverwritesBypassABusyDestager(t *testing.T) {
 	if testing.Short() {
-		t.Skip("writes much")
+		t.Skip("SKIPPED: it writes 200 MiB, and runs only without -short")
 	}
 	o := realOptions(t)
 	virtual(t, func(t *testing.T) {

@@ -277,7 +277,8 @@ func (r *Runner) dequeue(l *lane, ended *Task, width int) *Task {
 		return nil
 	}
 	it := slices.MaxFunc(l.queue, func(a, b *item) int { return cmp.Compare(a.Priority, b.Priority) })
-	excludes := func(t *Task) bool { // an interrupted attempt may belong to the same item, if that was listed anew
+	// An interrupted attempt excludes all others, because the job may have listed its item again.
+	excludes := func(t *Task) bool {
 		return t.item.job != it.job || t.listed.Priority != it.Priority || t.ctx.Err() != nil
 	}
 	if len(l.running) >= max(width, 1) || slices.ContainsFunc(l.running, excludes) {

@@ -54,7 +54,7 @@ func awaitTurn(w *work, stripes, width int) (shared bool, err error) {
 	times, most := w.c.Times.Current(), stripesAtOnce(w, width)
 	for end := w.task.Now() + times.Lease/2; err == nil && (w.task.Extra() || w.task.Now() < end); err = w.task.Sleep(times.Renewal / 32) {
 		free, several := w.steps.spare(w.task.Now())
-		if !several || stripes <= brick.RunChunks || stripes > min(most, longestStep(w, w.c.Replica.FillRate())) {
+		if !several || stripes <= brick.RunChunks || stripes > min(most, longestStep(w)) {
 			return false, giveWay(w)
 		}
 		if used := int(w.c.StepBytes/placement.ChunkSize) - free; used+stripes*width <= most*width {

@@ -71,12 +71,12 @@ func (b *stepBudget) spare(now time.Duration) (free int, several bool) {
 	return b.free, now >= max(b.shortUntil, b.aloneUntil)
 }
 
-// longestStep returns the number of stripes that the holders, the hosts and a rate allow in a step. The rate is in
-// bytes per second, and negative if there is no limit.
-func longestStep(w *work, rate int64) int {
+// longestStep returns the number of stripes that the holders, the hosts and the limit on the copy rate allow in a step.
+func longestStep(w *work) int {
 	if w.c.Replica.HostsActive() {
 		return brick.RunChunks
 	}
+	rate := w.c.Replica.FillRate()
 	if rate < 0 {
 		return w.MaxRun()
 	}
@@ -97,7 +97,7 @@ func step(w *work, stripes, width int, rest time.Duration, do func(n int) (store
 		return 0, err
 	}
 	began := w.task.Now()
-	n = w.steps.take(min(stripes, longestStep(w, w.c.Replica.FillRate())), width, began)
+	n = w.steps.take(min(stripes, longestStep(w)), width, began)
 	stored, err := do(n)
 	w.steps.give(n, width)
 	if n > brick.RunChunks && err != job.ErrInterrupted {
