@@ -44,7 +44,7 @@ func (m *Monitor) ownHistory(q historyQuestion) (a historyAnswer) {
 	if q.Key == nodeKey {
 		keys = append(keys, promisedKey)
 	}
-	m.sample()
+	m.sample(shortestSample)
 	var err error
 	if a.Intervals, err = m.recorder.store.Read(r, time.Unix(q.End, 0), keys...); err != nil {
 		a.Problem = err.Error()

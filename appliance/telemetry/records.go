@@ -73,7 +73,7 @@ func (m *Monitor) Record() (stop func()) {
 	m.growth.restore(m.Config().Node.Dir, m.recorder.store, m.Node.State().Node(m.Node.Self()), time.Now())
 	items := []job.Item{
 		{Subject: "history", Name: "the recording of load and space", Run: func(*job.Task) error {
-			m.sample()
+			m.sample(0)
 			return m.recorder.store.Save(false)
 		}},
 		{Subject: "audit", Name: "the storing of audit records", Run: func(*job.Task) error { return m.audit.Sync() }},
@@ -82,7 +82,7 @@ func (m *Monitor) Record() (stop func()) {
 		Every: sampleEvery, ReportAfter: reportAfter})
 	return func() {
 		remove()
-		m.sample()
+		m.sample(0)
 		if err := cmp.Or(m.recorder.store.Save(true), m.audit.Sync()); err != nil {
 			m.Log.Warn("cannot save the latest history or audit records", "err", err)
 		}

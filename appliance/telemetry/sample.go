@@ -39,13 +39,13 @@ type recorder struct {
 // shortestSample keeps frequent requests for the history from sampling constantly.
 const shortestSample = 100 * time.Millisecond
 
-// sample adds to the history what has happened since the last sample.
-func (m *Monitor) sample() {
+// sample adds to the history what has happened since the last sample, unless that is more recent than minAge.
+func (m *Monitor) sample(minAge time.Duration) {
 	r := &m.recorder
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
-	if now.Sub(r.sampled) < shortestSample {
+	if now.Sub(r.sampled) < minAge {
 		return
 	}
 	bricks := m.Node.Status().Bricks
