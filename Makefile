@@ -29,7 +29,7 @@ LONGEST     := ./cluster ./cluster/explore ./cluster/sim ./cluster/brick ./clust
 RACE        ?= $(LONGEST) ./journal/... ./cluster/... ./target/... ./appliance/...
 # Cluster tests that take a minute each under the race detector. make race skips them but runs
 # similar ones; make unit runs them all.
-CLUSTERS    := DamagedFiles|TwoOfThreeLost|LostBrickIsReplaced|OneOfTwoBricksStalls|KillAndRestart|BackAtOnce|BrickIsEmptied|Schedule|TreeWhileLinksMove|ReplaceOnlyBrick|ConvertSnapshots
+CLUSTERS    := DamagedFiles|TwoOfThreeLost|LostBrickIsReplaced|OneOfTwoBricksStalls|KillAndRestart|BackAtOnce|BrickIsEmptied|Schedule|TreeWhileLinksMove|ReplaceOnlyBrick|ConvertSnapshots|PassOutlivesItsBrick
 # Long searches that run in a single thread, where the race detector cannot find anything.
 ONETHREAD   := MovesAtRandom|Random|ResendAfterAllRestartedIsKnown|LostRecordsComeBack|MoveBetweenBricks|DataFollows|DataFollowsBricks|LeaseEndsBeforeExclusion|FarBehindFollower|TreeCrashAtEveryCall|MemberCrashAtEveryCall
 ONETHREAD   := $(ONETHREAD)|GiveBack|ReserveHolds|LUNsTakenAwayInUse|DeadVoterIsReplaced|LostDirectoryOfOlderLeader|ProposalsTakeEffectOnce|SameSeedSameStory|MentionedCommands

@@ -39,17 +39,21 @@ func newModelled(t *testing.T, nodes int, scheme string, size int, coldAfter tim
 
 // modelledIn creates a filled disk in a cluster.
 func modelledIn(c *memCluster, scheme string, size int) *modelled {
+	d := emptyModelledIn(c, scheme, size)
+	for off := 0; off < size; off += modelledCommand {
+		d.write(off, min(size-off, modelledCommand))
+	}
+	return d
+}
+
+func emptyModelledIn(c *memCluster, scheme string, size int) *modelled {
 	t := c.t
 	create := &metapb.CreateDisk{Id: []byte{15: 1}, Name: "data", Size: uint64(size), BlockSize: 512, Scheme: scheme, Links: modelledLinks}
 	s, err := c.nodes[0].Propose(t.Context(), meta.Command(create))
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &modelled{memCluster: c, family: s.Disk("data").Family, want: make([]byte, size)}
-	for off := 0; off < size; off += modelledCommand {
-		d.write(off, min(size-off, modelledCommand))
-	}
-	return d
+	return &modelled{memCluster: c, family: s.Disk("data").Family, want: make([]byte, size)}
 }
 
 func (d *modelled) must(err error) {

@@ -97,3 +97,51 @@ func passOutlivesItsHead(t *testing.T) {
 		t.Errorf("the brick has read %d bytes, want %d", read, size)
 	}
 }
+
+// TestPassOutlivesItsBrick checks that a pass continues after a power failure of all nodes, and that it still knows the
+// damage that it had found before.
+func TestPassOutlivesItsBrick(t *testing.T) { virtual(t, passOutlivesItsBrick) }
+
+func passOutlivesItsBrick(t *testing.T) {
+	const batch, chunks, each = 4096, 4608, 4 * placement.BlockSize // the first batch takes 64 s
+	d := emptyModelledIn(newMemCluster(t, 2, 1), "mirror", chunks*placement.ChunkSize)
+	for chunk := range chunks {
+		d.write(chunk*placement.ChunkSize, each)
+	}
+	d.takes(2*chunks*each, 0)
+	d.flip(d.nodes[1], d.block(0, 1))
+	d.flip(d.nodes[1], d.block(batch+1, 1))
+	var bytes atomic.Int64
+	count := func(kind vfs.Kind, n int) {
+		if kind == vfs.OpRead {
+			bytes.Add(int64(n))
+		}
+	}
+	d.nodes[1].spy(count)
+	began := time.Now()
+	asked := d.propose(&metapb.SetScrub{Rate: new(int64(1 << 20)), Now: true}).Scrub().Asked
+	for bytes.Load() < (batch+64)*each {
+		<-time.After(100 * time.Millisecond)
+	}
+	d.kill(0)
+	d.kill(1)
+	d.start(0)
+	d.start(1)
+	bytes.Store(0)
+	d.nodes[1].spy(count)
+	var repaired uint64
+	d.until("all links are scrubbed", func(s *meta.State) bool {
+		repaired = 0
+		return !slices.ContainsFunc(s.Links(), func(id placement.LinkID) bool {
+			x := s.Scrubbed(id)
+			repaired += x.Repaired
+			return x.Asked < asked || x.Partial
+		})
+	})
+	if read := bytes.Load(); repaired != 2 || read > chunks*each/2 {
+		t.Errorf("%d blocks were repaired, want 2; %d of %d bytes were read after the restart", repaired, read, chunks*each)
+	}
+	if dated := d.nodes[0].State().Scrubbed(d.link()).Began; dated.After(began.Add(10 * time.Second)) {
+		t.Errorf("the result is dated %v after the start of its pass", dated.Sub(began))
+	}
+}

@@ -171,6 +171,7 @@ type Brick struct {
 	failure     atomic.Pointer[error]
 	spare       spareMeter
 	damage      damageLog
+	bookmark    bookmark
 	badBlockLog rate.Sometimes // limits logging, since an initiator may retry a bad block indefinitely
 	closed      atomic.Bool
 	stop        chan struct{}

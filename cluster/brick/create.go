@@ -144,7 +144,7 @@ func (o *Options) clearParts() error {
 			}
 		}
 	}
-	for _, name := range append(stateNames[:], superName+".new", placeFile+".new") {
+	for _, name := range append(stateNames[:], bookmarkName, superName+".new", placeFile+".new") {
 		if err := o.FS.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}

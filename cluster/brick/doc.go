@@ -22,6 +22,7 @@
 //	ballast    space for the map when the file system is full      ballast.go
 //	state.0    a copy of the cluster state                         statefiles.go
 //	state.1    the same; the brick alternates between the two      statefiles.go
+//	scrub      how far a scrub has read the brick                  bookmark.go
 //
 // A brick neither orders records nor talks to other bricks. Its caller decides the order of records, when
 // they are committed, and what to do about a bad block. A brick guarantees that:

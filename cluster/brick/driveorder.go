@@ -21,12 +21,18 @@ type ChunkSet struct {
 // index by extent, so DriveOrder takes a batch of keys at a time and sorts it by location. Chunks that are written
 // meanwhile may be left out. A DriveOrder is not safe for concurrent use.
 type DriveOrder struct {
-	b     *Brick
-	sets  []ChunkSet    // those that are not completely listed
-	after placement.Key // the last listed key of sets[0]
-	batch []locatedChunk
+	b      *Brick
+	sets   []ChunkSet
+	listed DrivePosition
+	batch  []locatedChunk
 
 	emptied []placement.Key // see Emptied
+}
+
+// DrivePosition is a point in a DriveOrder. It remains valid when the brick is opened again. The zero value is the start.
+type DrivePosition struct {
+	Set   uint          // the number of sets that precede the point
+	After placement.Key // the last key of the next set that precedes it, or zero
 }
 
 type locatedChunk struct {
@@ -38,11 +44,20 @@ type locatedChunk struct {
 // driveOrderBatch is the number of map entries that are sorted together. They describe up to 256 MiB.
 const driveOrderBatch = 4096
 
-// NewDriveOrder returns the order of the given sets, which it retains.
-func NewDriveOrder(b *Brick, sets []ChunkSet) *DriveOrder { return &DriveOrder{b: b, sets: sets} }
+// NewDriveOrder returns the order of the given sets, which it retains, from a position on.
+func NewDriveOrder(b *Brick, sets []ChunkSet, from DrivePosition) *DriveOrder {
+	return &DriveOrder{b: b, sets: sets, listed: from}
+}
+
+// Position returns the point before which Next has returned all chunks. There is such a point only between two batches.
+func (o *DriveOrder) Position() (_ DrivePosition, ok bool) {
+	return o.listed, len(o.batch)+len(o.emptied) == 0
+}
+
+func (o *DriveOrder) allListed() bool { return o.listed.Set >= uint(len(o.sets)) }
 
 // Done reports whether Next has returned all chunks.
-func (o *DriveOrder) Done() bool { return len(o.sets)+len(o.batch)+len(o.emptied) == 0 }
+func (o *DriveOrder) Done() bool { return o.allListed() && len(o.batch)+len(o.emptied) == 0 }
 
 // Emptied notes that a chunk which Next has returned had no blocks when it was read. A merge may have moved them to an
 // older epoch since the chunk was listed, so Next will return the chunk's older epochs too. Emptied does not block.
@@ -74,16 +89,17 @@ func (o *DriveOrder) Next(most int) (run []placement.Key, err error) {
 
 // list reads the next batch from the map.
 func (o *DriveOrder) list() error {
-	for room := driveOrderBatch; room > 0 && len(o.sets) > 0; {
-		err := o.b.walk(o.sets[0].Family, o.sets[0].Next, o.after, room, func(k placement.Key, it *pebble.Iterator) error {
-			o.after, room = k, room-1
+	for room := driveOrderBatch; room > 0 && !o.allListed(); {
+		set := o.sets[o.listed.Set]
+		err := o.b.walk(set.Family, set.Next, o.listed.After, room, func(k placement.Key, it *pebble.Iterator) error {
+			o.listed.After, room = k, room-1
 			return o.add(k, it)
 		})
 		if err != nil {
 			return err
 		}
 		if room > 0 {
-			o.sets, o.after = o.sets[1:], placement.Key{}
+			o.listed = DrivePosition{Set: o.listed.Set + 1}
 		}
 	}
 	slices.SortStableFunc(o.batch, func(x, y locatedChunk) int { return cmp.Compare(x.first, y.first) })

@@ -46,7 +46,7 @@ func TestDriveOrder(t *testing.T) {
 		for _, f := range families {
 			sets = append(sets, ChunkSet{f, func(c placement.Chunk) placement.Chunk { return c }})
 		}
-		for order := NewDriveOrder(b, sets); !order.Done(); {
+		for order := NewDriveOrder(b, sets, DrivePosition{}); !order.Done(); {
 			run, err := order.Next(LongRunChunks)
 			if err != nil {
 				t.Fatal(err)

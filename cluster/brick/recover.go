@@ -116,6 +116,7 @@ func Open(o Options) (*Brick, *Recovery, error) {
 		b.abandonOpen()
 		return nil, nil, err
 	}
+	b.bookmark.load(b)
 	rec.Took = time.Since(began)
 	if !o.Manual { // a Manual brick must not call OnFail from another goroutine; its next StepFlushMap reports the error
 		b.pmap.pebbleErrors.notify(b.fail)

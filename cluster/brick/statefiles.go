@@ -107,7 +107,7 @@ type StateCopy struct {
 // be read, ReadState returns the error together with the contents of the other file.
 func ReadState(fsys vfs.FS, brick [16]byte) (c StateCopy, err error) {
 	for i, name := range stateNames {
-		file, readErr := readStateFile(fsys, name)
+		file, readErr := readStateFile(fsys, name, maxStateFile)
 		err = errors.Join(err, readErr)
 		c.add(i, parseStateRecords(brick, file))
 	}
@@ -131,8 +131,8 @@ func (c *StateCopy) add(file int, records []stateRecord) {
 	}
 }
 
-// readStateFile returns the contents of a state file, or nil if there is no such file.
-func readStateFile(fsys vfs.FS, name string) ([]byte, error) {
+// readStateFile returns up to limit bytes of a state file, or nil if there is no such file.
+func readStateFile(fsys vfs.FS, name string, limit int64) ([]byte, error) {
 	f, err := fsys.Open(name, vfs.Direct)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -145,7 +145,7 @@ func readStateFile(fsys vfs.FS, name string) ([]byte, error) {
 	if err != nil || size < vfs.BlockSize {
 		return nil, err
 	}
-	b := vfs.AlignedBuffer(int(min(size, maxStateFile) &^ (vfs.BlockSize - 1)))
+	b := vfs.AlignedBuffer(int(min(size, limit) &^ (vfs.BlockSize - 1)))
 	if _, err := f.ReadAt(b, 0); err != nil {
 		return nil, err
 	}

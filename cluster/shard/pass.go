@@ -8,6 +8,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/wire"
 	"petal/placement"
 )
 
@@ -15,16 +16,28 @@ import (
 // belong to different links, so a brick that read one link at a time would seek for each MiB. The heads of these links
 // advance the pass step by step (Link.Verify), and then compare the checksums in the maps (Link.Recall).
 //
-// A pass covers either copies or shards. It is kept only in memory, and its damage is recorded by brick.MayBeDamaged.
+// A pass covers either copies or shards. It survives a restart (bookmark.go).
 type pass struct {
 	b        *brick.Brick
 	parts    []place // i is copyOfLink for a copy
 	began    time.Duration
+	saved    time.Duration                  // when the pass was last stored, or when it was created
 	families map[placement.Family]*progress // by the family of the disks
+	// damaged holds the chunks in which the pass may have read a bad block, without their epochs. brick.MayBeDamaged
+	// knows them too, but only until a restart.
+	damaged map[placement.Key]bool
+}
+
+func newPass(b *brick.Brick, now time.Duration) *pass {
+	return &pass{b: b, began: now, saved: now, families: map[placement.Family]*progress{}, damaged: map[placement.Key]bool{}}
+}
+
+func withoutEpoch(k placement.Key) placement.Key {
+	return placement.Key{Family: k.Family, Chunk: k.Chunk}
 }
 
 // passLinks is the number of links that a pass should have; it may have almost twice as many. A larger pass has
-// longer ranges on the drive, but a restart loses more work.
+// longer ranges on the drive, but its links wait longer for their results.
 const passLinks = 16
 
 // copyOfLink stands for the number of a place where a link's copy is meant.
@@ -32,8 +45,10 @@ const copyOfLink = -1
 
 // progress is the state of a pass in one family.
 type progress struct {
-	order   *brick.DriveOrder // nil when everything has been read; only the running step uses it
-	waiting []*request        // the request whose step is running, and those that have arrived since
+	position brick.DrivePosition // everything before it has been read
+	done     bool
+	order    *brick.DriveOrder // nil before the first step and after the last; only the running step uses it
+	waiting  []*request        // the request whose step is running, and those that have arrived since
 }
 
 // passes holds the latest pass of each copy and place on this node. Its mutex also guards the passes.
@@ -46,6 +61,9 @@ type passes struct {
 type membership struct {
 	*pass
 	round Round
+	// resumed is true if the membership comes from a bookmark, and no head has asked for it since. It may then be older
+	// than the pass that a head has seen finish.
+	resumed bool
 }
 
 // Round identifies one scrub of a link. Everything that a brick has read for a round was read after that scrub was
@@ -60,6 +78,13 @@ func NextRound(s *meta.State, id placement.LinkID) Round {
 	return Round{s.Scrub().Asked, s.Scrubbed(id).Began.UnixMilli()}
 }
 
+// isNext reports whether a pass for this round serves the link's next regular scrub.
+func (r Round) isNext(s *meta.State, id placement.LinkID) bool { return r.covers(NextRound(s, id)) }
+
+func (r Round) covers(wanted Round) bool {
+	return r.AfterMs == wanted.AfterMs && r.Asked >= wanted.Asked
+}
+
 // part returns the copy or place to which a request refers.
 func (r *request) part() place {
 	if r.key.Family.IsShards() {
@@ -71,14 +96,16 @@ func (r *request) part() place {
 // serves reports whether the latest pass of a part is on the given brick and valid for a round. The caller holds x.mu.
 func (x *passes) serves(p place, b *brick.Brick, round Round) bool {
 	m := x.of[p]
-	return m.pass != nil && m.b == b && m.round.AfterMs == round.AfterMs && m.round.Asked >= round.Asked
+	return m.pass != nil && m.b == b && m.round.covers(round)
 }
 
 // begin starts a pass for the request's link, and for its neighbours that are due and have no pass. The caller holds x.mu.
 func (x *passes) begin(r *request, s *meta.State, g *placement.GMap, step VerifyStep) {
 	maps.DeleteFunc(x.of, func(p place, m membership) bool { return s.GMapGone(p.link.GMap) || m.b.Failed() != nil })
-	p := &pass{b: r.b, began: r.h.s.c.Clock.Now(), families: map[placement.Family]*progress{}}
-	add := func(part place, round Round) { p.parts, x.of[part] = append(p.parts, part), membership{p, round} }
+	p := newPass(r.b, r.h.s.c.Clock.Now())
+	add := func(part place, round Round) {
+		p.parts, x.of[part] = append(p.parts, part), membership{pass: p, round: round}
+	}
 	add(r.part(), step.Round)
 	if step.DueByMs == 0 {
 		return
@@ -150,14 +177,15 @@ func (p *pass) chunks(g *placement.GMap, f placement.Family) (sets []brick.Chunk
 	return sets
 }
 
-// verified reports whether the latest pass has read all that the request's copy or place has in the request's family.
-func (x *passes) verified(r *request) bool {
+// vouches reports whether the latest pass has read all that the request's copy or place has in the request's family, and
+// has found the request's chunks intact.
+func (x *passes) vouches(r *request) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	m := x.of[r.part()]
-	if m.pass == nil || m.b != r.b {
+	if m.pass == nil || m.b != r.b || m.resumed {
 		return false
 	}
 	at := m.families[r.key.Family.Disks()]
-	return at != nil && at.order == nil
+	return at != nil && at.done && !slices.ContainsFunc(r.marks, func(mark wire.Mark) bool { return m.damaged[withoutEpoch(mark.Key)] })
 }

@@ -48,3 +48,21 @@ func TestPassFollowsMerges(t *testing.T) {
 		t.Errorf("the pass has read %d bytes, and is done: %t; want %d and true", read, done, 2*placement.ChunkSize)
 	}
 }
+
+// FuzzBookmark checks that a brick completes a pass with any bookmark.
+func FuzzBookmark(f *testing.F) {
+	for _, part := range []string{`"Position":0,"Place":-1`, `"Position":8,"Place":-1`, `"Position":0,"Place":2`, `"Position":0,"Place":-2`} {
+		f.Add([]byte(`[{"BeganMs":999999999000,"GMap":1,"Parts":[{"Place":-1,"Round":{}},{` + part + `}],"Positions":{"1":{"Set":1}},"Damaged":[{}]},{"GMap":1}]`))
+	}
+	w := newWorld(f)
+	f.Fuzz(func(t *testing.T, bookmark []byte) {
+		at, h := w.holder(0).Brick, &w.s.holder
+		clear(h.passes.of)
+		h.passes.resume(&request{h: h, b: w.bricks[at]}, w.state, bookmark)
+		var done bool
+		w.Verify(at, placement.Key{Family: w.family}, VerifyStep{Chunks: 1}, func(v Verified, st wire.Status) { done = v.Done && st == wire.OK })
+		if w.settle(); !done {
+			t.Error("the pass of an empty brick is not done after one step")
+		}
+	})
+}

@@ -22,6 +22,7 @@ type Config struct {
 	Pool        *slab.Pool
 	Clock       times.Clock
 	Times       times.Source
+	Wall        func() time.Time // dates the passes that are stored
 
 	// State returns the cluster state. The state includes this process's start and never moves backwards.
 	State func() *meta.State

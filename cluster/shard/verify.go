@@ -62,15 +62,20 @@ func (h *holder) verify(from placement.NodeID, m *wire.Message) {
 		r.sendVerified(Verified{Done: true})
 	default:
 		h.passes.mu.Lock()
+		h.passes.resume(r, s, brick.TakeBookmark(r.b))
 		if !h.passes.serves(r.part(), r.b, step.Round) {
 			h.passes.begin(r, s, g, step)
 		}
 		p, f := h.passes.of[r.part()].pass, r.key.Family.Disks()
+		h.passes.of[r.part()] = membership{pass: p, round: h.passes.of[r.part()].round}
 		if p.families[f] == nil {
-			p.families[f] = &progress{order: brick.NewDriveOrder(r.b, p.chunks(g, f))}
+			p.families[f] = new(progress)
 		}
 		at := p.families[f]
-		done, ahead := at.order == nil, len(at.waiting)
+		done, ahead := at.done, len(at.waiting)
+		if !done && at.order == nil {
+			at.order = brick.NewDriveOrder(r.b, p.chunks(g, f), at.position)
+		}
 		if !done && ahead < waitingMax {
 			at.waiting = append(at.waiting, r)
 		}
@@ -91,9 +96,14 @@ const waitingMax = 4 * passLinks
 
 // advance performs a step of a pass. The step is short if the brick has no room for a long run.
 func (r *request) advance(p *pass, at *progress, chunks int) {
+	if _, between := at.order.Position(); between {
+		if bookmark := r.h.passes.bookmark(&r.h.s.c, p); bookmark != nil {
+			brick.SaveBookmark(r.b, bookmark)
+		}
+	}
 	if !r.tryEnter(chunks * placement.BlocksPerChunk) {
 		if chunks = min(chunks, brick.RunChunks); !r.tryEnter(chunks * placement.BlocksPerChunk) {
-			r.endStep(p, at, 0, wire.NotReady)
+			r.endStep(p, at, nil, 0, wire.NotReady)
 			return
 		}
 	}
@@ -114,18 +124,25 @@ func (r *request) advance(p *pass, at *progress, chunks int) {
 		if r.leave(chunks * placement.BlocksPerChunk); err != nil {
 			st = wire.Failed
 		}
-		r.endStep(p, at, bytes, st)
+		r.endStep(p, at, keys, bytes, st)
 	})
 }
 
 // endStep answers all requests that wait for r's step. Only r is charged with the bytes.
-func (r *request) endStep(p *pass, at *progress, bytes int, st wire.Status) {
+func (r *request) endStep(p *pass, at *progress, read []placement.Key, bytes int, st wire.Status) {
 	r.h.passes.mu.Lock()
+	for _, k := range read {
+		if brick.MayBeDamaged(r.b, k) {
+			p.damaged[withoutEpoch(k)] = true
+		}
+	}
 	waiting, done := at.waiting, st == wire.OK && at.order.Done()
-	if at.waiting = nil; done {
+	if position, ok := at.order.Position(); ok && st == wire.OK {
+		at.position = position
+	}
+	// A step that has failed has skipped chunks, so the next one must start again at the position.
+	if at.waiting, at.done = nil, done; done || st == wire.Failed {
 		at.order = nil
-	} else if st == wire.Failed { // the step has skipped chunks, so the family must start again
-		delete(p.families, r.key.Family.Disks())
 	}
 	r.h.passes.mu.Unlock()
 	for _, w := range waiting {
@@ -146,7 +163,7 @@ func (r *request) sendVerified(v Verified) {
 // recall handles Link.Recall.
 func (r *request) recall() {
 	doubtful := func(m wire.Mark) bool { return m.Key.Family != r.key.Family || brick.MayBeDamaged(r.b, m.Key) }
-	if !r.h.passes.verified(r) || slices.ContainsFunc(r.marks, doubtful) {
+	if !r.h.passes.vouches(r) || slices.ContainsFunc(r.marks, doubtful) {
 		r.reply(wire.Medium, nil)
 		return
 	}

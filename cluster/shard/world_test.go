@@ -94,7 +94,7 @@ func newWorld(t testing.TB) *world {
 	for self := placement.NodeID(1); self <= 3; self++ {
 		w.addBrick(placement.Brick{Server: self})
 		s := New(Config{
-			Self: self, Incarnation: 1, Pool: w.pool, Clock: &w.clock, Times: times.Default(),
+			Self: self, Incarnation: 1, Pool: w.pool, Clock: &w.clock, Times: times.Default(), Wall: func() time.Time { return time.Unix(1e9, 0).Add(w.now) },
 			State:       func() *meta.State { return state },
 			Brick:       func(n uint32) *brick.Brick { return w.bricks[placement.Brick{Server: self, Number: n}] },
 			Run:         func(f func()) { f() },
