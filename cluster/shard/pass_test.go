@@ -52,7 +52,8 @@ func TestPassFollowsMerges(t *testing.T) {
 // FuzzBookmark checks that a brick completes a pass with any bookmark.
 func FuzzBookmark(f *testing.F) {
 	for _, part := range []string{`"Position":0,"Place":-1`, `"Position":8,"Place":-1`, `"Position":0,"Place":2`, `"Position":0,"Place":-2`} {
-		f.Add([]byte(`[{"BeganMs":999999999000,"GMap":1,"Parts":[{"Place":-1,"Round":{}},{` + part + `}],"Positions":{"1":{"Set":1}},"Damaged":[{}]},{"GMap":1}]`))
+		f.Add([]byte(`[{"BeganMs":999999999000,"GMap":1,"Parts":[{"Place":-1,"Round":{}},{` + part +
+			`}],"Positions":{"1":{"Set":1}},"Damaged":[{}]},{"GMap":1}]`))
 	}
 	w := newWorld(f)
 	f.Fuzz(func(t *testing.T, bookmark []byte) {
