@@ -154,13 +154,26 @@ const (
 	crowdedFreezes = 16
 )
 
+// When a brick is more than urgentPercent full, its tiered links have a freeze every urgentLeases lease times, because
+// hosts can fill the rest of a fast class within minutes. The threshold is below meta.TrashPercent, so that sealing makes
+// room before the trash has to. It is above crowdedPercent, because each freeze costs a pass over all data of the link.
+const (
+	urgentPercent = 85
+	urgentLeases  = 5
+)
+
 // lastFreeze returns the time of the last periodic freeze, at which existing data became due for sealing.
 // Freezes occur when the wall clock reaches a multiple of the interval. The nodes therefore need not agree on
 // them, and a restart does not postpone the next one.
 func (w *work) lastFreeze() time.Time {
 	every := w.c.ColdAfter
-	if used, _, total := w.store.Space(); used > replica.Shared(total)/100*crowdedPercent {
+	used, _, total := w.store.Space()
+	percent := replica.Shared(total) / 100
+	if used > percent*crowdedPercent {
 		every /= crowdedFreezes
+	}
+	if used > percent*urgentPercent && w.state.GMap(w.ID.GMap).Classes.Tiered() {
+		every = min(every, urgentLeases*w.c.Times.Current().Lease)
 	}
 	return w.c.Wall().Truncate(every)
 }

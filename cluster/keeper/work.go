@@ -50,7 +50,7 @@ func (k *Keeper) newWork(h replica.Head, t *job.Task) *work {
 	return w
 }
 
-// brickName names one of this node's bricks for administrators.
+// brickName names a brick for administrators. Its node must be a member.
 func brickName(s *meta.State, at placement.Brick) string {
 	node := s.Node(at.Server)
 	for _, b := range node.AllBricks() {
@@ -229,7 +229,15 @@ func (w *work) put(f placement.Family, stripes []*shard.Stripe, to func(n int) s
 ) (stored int, failed shard.Holders, err error) {
 	holders := slices.Collect(w.All(^shard.Holders(0)))
 	var count, bad atomic.Uint32
-	err = w.all(2*len(holders), func(i int, done func(wire.Status)) {
+	var full atomic.Pointer[placement.Brick]
+	err = w.all(2*len(holders), func(i int, answer func(wire.Status)) {
+		at := holders[i%len(holders)].Brick
+		done := func(st wire.Status) {
+			if st == wire.NoSpace {
+				full.Store(&at)
+			}
+			answer(st)
+		}
 		if i < len(holders) {
 			sendLabels(w, holders[i], f, labels, done)
 			return
@@ -250,6 +258,9 @@ func (w *work) put(f placement.Family, stripes []*shard.Stripe, to func(n int) s
 			done(st)
 		})
 	})
+	if at := full.Load(); at != nil && err != job.ErrInterrupted {
+		err = job.NoSpace(brickName(w.state, *at) + " has no room for shards" + meta.InClass(w.state, w.state.GMap(w.ID.GMap).Classes.Shards))
+	}
 	return int(count.Load()), shard.Holders(bad.Load()), err
 }
 
