@@ -39,22 +39,22 @@ progress. To cancel it, delete NEW.`,
 var noWaitFlag = &cli.BoolFlag{Name: "no-wait", Usage: "return immediately and copy in the background"}
 
 // awaitReplacement waits until a disk has switched to the new copy of its data, and returns the disk as it is
-// then.
-func (c *call) awaitReplacement(d api.Disk) (api.Disk, error) {
+// then. It also returns the copy as it was last seen, or the zero value if it has not seen a copy.
+func (c *call) awaitReplacement(d api.Disk) (now, to api.Disk, err error) {
 	if d.CopiedTo == "" || c.Bool("no-wait") {
-		return d, nil
+		return d, to, nil
 	}
-	to, err := c.node().Disk(c.ctx(), d.CopiedTo)
-	if err == nil {
-		_, err = c.awaitCopy(to)
+	if to, err = c.node().Disk(c.ctx(), d.CopiedTo); err == nil {
+		to, err = c.awaitCopy(to)
 	}
 	if !api.IsKind(err, api.NotFound) { // the temporary disk disappears once its data has replaced that of d
-		return d, err
+		return d, to, err
 	}
 	if to.ID != "" {
 		c.reportCopyLoss(to)
 	}
-	return c.node().Disk(c.ctx(), d.Name)
+	now, err = c.node().Disk(c.ctx(), d.Name)
+	return now, to, err
 }
 
 // reportCopyLoss prints the event about unreadable blocks in a finished copy, if there is one.
@@ -120,7 +120,7 @@ Hosts can keep using the clone.`,
 	run: func(c *call) error {
 		d, err := c.node().ChangeDisk(c.ctx(), c.arg(0), api.DiskChange{Flatten: true})
 		if err == nil {
-			d, err = c.awaitReplacement(d)
+			d, _, err = c.awaitReplacement(d)
 		}
 		if err == nil && d.CopiedTo == "" && d.Clone {
 			return copyCancelled(d)

@@ -65,11 +65,14 @@ func runDiskSet(c *call) error {
 			"give --write, --read-only, --scheme, --class, --sealed-class, --home, --offload, --sender, --label, --iops, --bandwidth, --burst or --clear-loss")
 	}
 	d, err := c.node().ChangeDisk(c.ctx(), c.arg(0), change)
+	var to api.Disk
 	if err == nil {
-		d, err = c.awaitReplacement(d)
+		d, to, err = c.awaitReplacement(d)
 	}
+	// The classes may have been renamed during the copy, so the disk need not have the names that were asked for.
+	hasClasses := d.HasClasses(c.String("class"), c.String("sealed-class")) || to.ID != "" && d.Class == to.Class && d.SealedClass == to.SealedClass
 	if err == nil && d.CopiedTo == "" && (change.Scheme != nil && !hasScheme(d, *change.Scheme) || change.Home != nil && !hasHome(d, *change.Home) ||
-		!d.HasClasses(c.String("class"), c.String("sealed-class"))) {
+		!hasClasses) {
 		return copyCancelled(d)
 	}
 	return show(c, d, err, showDisk)
