@@ -62,7 +62,7 @@ func (a classes) checkLeavesClass(ctx context.Context, s *meta.State, member *me
 			}
 		}
 		left := total - min(total, b.Capacity)
-		if used <= left/100*meta.FullPercent+a.api.trash.reclaimable(ctx, s) {
+		if used <= left/100*meta.FullPercent+a.api.trash.reclaimable(ctx, s)[b.Class] {
 			return nil
 		}
 		kind, why = api.NoSpace, fmt.Sprintf("the class holds %s, and its other bricks have a size of only %s", phrase.Size(used), phrase.Size(left))
@@ -70,6 +70,14 @@ func (a classes) checkLeavesClass(ctx context.Context, s *meta.State, member *me
 	return &api.Error{Kind: kind, Message: fmt.Sprintf("brick %d of node %q cannot leave class %s: %s", b.Number, member.Name, b.Class, why),
 		Advice: fmt.Sprintf("add drives to the class (`petal brick add --class %s`), or move disks out of it (`petal disk set NAME --class`); "+
 			"`petal class rename %[1]s %s` changes all its bricks and disks at once", b.Class, to)}
+}
+
+// orLeaveClass returns the end of a hint about a class that has too few bricks, or "" if the cluster has no other class.
+func orLeaveClass(s *meta.State) string {
+	if len(meta.Classes(s)) < 2 {
+		return ""
+	}
+	return "; or move the disks to another class (`petal disk set NAME --class CLASS`, or --sealed-class for sealed data)"
 }
 
 func (a classes) RenameClass(ctx context.Context, name string, to api.ClassChoice) error {

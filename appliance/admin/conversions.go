@@ -93,9 +93,12 @@ func checkSameConversion(s *meta.State, d, running *meta.Disk, c api.DiskChange,
 	if sameHome && sameClasses && (c.Scheme == nil || to.Scheme == g.Scheme.String()) {
 		return nil
 	}
-	return &api.Error{Kind: api.InUse,
-		Message: fmt.Sprintf("disk %q is already being converted, to the scheme %s%s and the home %s", d.Name, g.Scheme, meta.OnClasses(s, g.Classes), home),
-		Advice:  "wait for that conversion, or cancel it: `petal disk delete " + running.Name + "`"}
+	target := g.Scheme.String() + meta.OnClasses(s, g.Classes)
+	if g.Home != 0 || c.Home != nil {
+		target += " and the home " + home
+	}
+	return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q is already being converted, to the scheme %s", d.Name, target),
+		Advice: "wait for that conversion, or cancel it: `petal disk delete " + running.Name + "`"}
 }
 
 // checkSnapshotsMove returns an error if the snapshots of a disk cannot be copied to a scheme, because a
@@ -130,7 +133,7 @@ func noSpaceForCopy(s *meta.State, source string, to cluster.DiskSpec, free uint
 	return &api.Error{Kind: api.NoSpace,
 		Message: fmt.Sprintf("there is not enough space for a copy of %s: %s have only %s%s left",
 			source, nodes, phrase.Size(free), meta.InClass(s, to.Classes.Shards)),
-		Advice: advice + " (`petal brick add`), or delete unneeded snapshots or other data"}
+		Advice: advice + " (`" + health.BrickAddCommand(s, to.Classes.Shards) + "`), or delete unneeded snapshots or other data"}
 }
 
 // warnLeftBehind warns about the snapshots and clones that keep their scheme when a disk is rewritten.

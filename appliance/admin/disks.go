@@ -373,7 +373,7 @@ func (a disks) freeSpace(ctx context.Context, s *meta.State, kind placement.Sche
 	for _, v := range nodes {
 		free += usableSpace(space[v.ID])
 	}
-	inTrash := a.api.trash.reclaimable(ctx, s)
+	inTrash := a.api.trash.reclaimable(ctx, s)[to.Classes.Shards]
 	if to.Home == 0 {
 		return free + inTrash, nil
 	}

@@ -134,9 +134,12 @@ func (a moves) RebalanceNow(ctx context.Context) error {
 
 // checkDrain returns an error if the other nodes are too few or too small to take a node's data.
 func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node) error {
-	if why, _ := health.DrainObstacle(s, member, time.Now()); why != "" {
+	if why, class := health.DrainObstacle(s, member, time.Now()); why != "" {
 		advice := "add a node (`petal cluster token`), start a node that is down, " +
 			"or give these disks a scheme that needs fewer nodes (`petal disk set NAME --scheme`)"
+		if meta.InClass(s, class) != "" {
+			advice = fmt.Sprintf("give a node without class %s a drive (`%s`), ", class, health.BrickAddCommand(s, class)) + advice + orLeaveClass(s)
+		}
 		if !member.Down.IsZero() {
 			advice = meta.AdviceReplace(member) + ", and no drain is needed; otherwise " + advice
 		}
@@ -147,7 +150,7 @@ func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node)
 	inTrash := a.api.trash.reclaimable(ctx, s)
 	for _, class := range meta.Classes(s) {
 		others := health.DestinationsWithout(s, member, class, time.Now())
-		if why := spaceObstacle(member, others, cluster.ClassSpace(ctx, a.node, class), inTrash); why != "" && len(others) > 0 {
+		if why := spaceObstacle(member, others, cluster.ClassSpace(ctx, a.node, class), inTrash[class]); why != "" && len(others) > 0 {
 			return &api.Error{Kind: api.NoSpace,
 				Message: fmt.Sprintf("node %q cannot be drained: %s%s", member.Name, why, meta.OnClasses(s, placement.OneClass(class))),
 				Advice:  "add space to the other nodes, add a node (`petal cluster token`), or delete or discard unneeded data"}
@@ -183,9 +186,9 @@ func (a moves) DrainBrick(ctx context.Context, node string, brick uint32, on boo
 	if err != nil {
 		return err
 	}
-	if why, _ := health.BrickDrainObstacle(s, member, brick, time.Now()); on && why != "" {
+	if why, class := health.BrickDrainObstacle(s, member, brick, time.Now()); on && why != "" {
 		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("brick %d of node %q cannot be drained: %s", brick, member.Name, why),
-			Advice: "first add a drive to the node (`petal brick add`), or add a node (`petal cluster token`)"}
+			Advice: "first add a drive to the node (`" + health.BrickAddCommand(s, class) + "`), or add a node (`petal cluster token`)" + orLeaveClass(s)}
 	}
 	return a.commit(ctx, a.node.Submit(ctx, &metapb.DrainBrick{Node: member.Name, Brick: brick, Off: !on}), "drain", "node",
 		member.Name, "brick", brick, "on", on)

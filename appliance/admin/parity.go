@@ -102,8 +102,8 @@ func (a parity) Sealing(ctx context.Context, name string) (api.Sealing, error) {
 	if frozen := s.Family(d.Family).Frozen; !frozen.IsZero() {
 		out.Left = max(0, g.NumLinks-a.node.AllSealedLinks(ctx, d.Family, frozen))
 	}
-	if full := s.FullHolder(d); full != nil && out.Left > 0 && out.Waits == "" {
-		out.Waits = fmt.Sprintf("a brick of %s is nearly full, and may have no room for shards", full.Name)
+	if full := meta.FullBrickIn(s, d, g.Classes.Shards); full != "" && out.Left > 0 && out.Waits == "" {
+		out.Waits = full + ", and may have no room for shards"
 	}
 	return out, nil
 }

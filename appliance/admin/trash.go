@@ -14,6 +14,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
+	"petal/placement"
 )
 
 // trash lists, restores and deletes the entries of the trash.
@@ -53,16 +54,22 @@ func (a trash) sizes(ctx context.Context, s *meta.State) map[*meta.Disk]uint64 {
 	return out
 }
 
-// reclaimable estimates the bytes on all bricks that the trash gives up when other data needs them.
-func (a trash) reclaimable(ctx context.Context, s *meta.State) (bytes uint64) {
-	for d, size := range a.sizes(ctx, s) {
-		scheme := gmapOf(s, d).Scheme
-		switch k, m := scheme.Shards(); {
+// reclaimable estimates the bytes on all bricks of each class that the trash gives up when other data needs them.
+func (a trash) reclaimable(ctx context.Context, s *meta.State) map[placement.Class]uint64 {
+	return reclaimableOf(s, a.sizes(ctx, s))
+}
+
+// reclaimableOf is reclaimable for entries of known sizes. It assumes that all data of a parity disk is sealed.
+func reclaimableOf(s *meta.State, sizes map[*meta.Disk]uint64) map[placement.Class]uint64 {
+	bytes := map[placement.Class]uint64{}
+	for d, size := range sizes {
+		g := gmapOf(s, d)
+		switch k, m := g.Scheme.Shards(); {
 		case !meta.Removable(s, d):
 		case k > 0:
-			bytes += size / uint64(k) * uint64(k+m)
+			bytes[g.Classes.Shards] += size / uint64(k) * uint64(k+m)
 		default:
-			bytes += size * uint64(scheme.Copies())
+			bytes[g.Classes.Copies] += size * uint64(g.Scheme.Copies())
 		}
 	}
 	return bytes

@@ -53,14 +53,33 @@ func addDrive(node string) api.Fix {
 	return add
 }
 
+// BrickAddCommand returns the command that adds a drive to a class.
+func BrickAddCommand(s *meta.State, class placement.Class) string {
+	return ofClass(s, class, addDrive("")).Command
+}
+
 // freeSpace returns the fix for a brick that is running out of space.
 func freeSpace(s *meta.State, id placement.NodeID, brick uint32) api.Fix {
 	add := addDrive(s.NameOf(id))
 	if node := s.Node(id); node != nil {
 		add = ofClass(s, node.Brick(brick).Class, add)
 	}
-	add.Description = "delete disks or snapshots, discard unused blocks on hosts, or " + add.Description
+	others := "delete disks or snapshots, discard unused blocks on hosts, "
+	if len(meta.Classes(s)) > 1 {
+		others = "delete disks or snapshots of this class, discard their unused blocks on hosts, move a disk to another class (`petal disk set`), "
+	}
+	add.Description = others + "or " + add.Description
 	return add
+}
+
+// classNote returns a phrase such as " (class hdd)" that follows the name of a brick. It returns "" in a cluster that uses
+// no classes, and if the node is unknown.
+func classNote(s *meta.State, id placement.NodeID, brick uint32) string {
+	node := s.Node(id)
+	if node == nil || meta.InClass(s, node.Brick(brick).Class) == "" {
+		return ""
+	}
+	return " (class " + node.Brick(brick).Class.String() + ")"
 }
 
 // largerDrive returns the fix for a brick that stays full, for example because other programs use its file system.

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"petal/appliance/api"
 	"petal/appliance/drive"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
@@ -38,6 +39,41 @@ func TestClassesInFixes(t *testing.T) {
 			"is in class hdd, and its data of class ssd cannot move", "--drive DRIVE --class ssd`", "`petal brick set n2 0 --class ssd`")
 		if p := problemsWith(agree(class("n3", "ssd")), drainBlocked); len(p) > 0 {
 			t.Errorf("with another brick of the class: %v", p)
+		}
+	})
+}
+
+// TestFullClass checks that the conditions about a full brick concern only its class, on a node that has two classes.
+func TestFullClass(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agree := agreeing(t)
+		agree(start(1), meta.Command(&metapb.OpenBrick{Node: 1, Incarnation: 1, Id: append(make([]byte, 15), 7), Path: "/slow"}),
+			meta.Command(&metapb.Confirm{Node: 1, Incarnation: 1, Brick: 1, Class: "hdd"}))
+		disk := create("slow", 1, "stripe")
+		disk.GetCreateDisk().Classes = meta.EncodeClasses(placement.OneClass("hdd"))
+		s := agree(disk)
+		cut := &metapb.Cut{Cut: append(make([]byte, 15), 1), Disks: []*metapb.CutDisk{{Disk: s.Disk("slow").ID[:], Snapshot: "old"}},
+			Versions: []*metapb.GMapVersions{{Gmap: s.GMaps()[0].ID, Sum: s.Versions(s.GMaps()[0].ID)}}}
+		agree(meta.Command(&metapb.Hold{Cut: cut.Cut, Disks: [][]byte{cut.Disks[0].Disk}}), meta.Command(cut),
+			meta.Command(&metapb.LockSnapshot{Disk: "slow", Name: "old", ForS: 3600}))
+		facts := Facts{Self: 1, Now: time.Now(), Cluster: working, Stored: func(placement.Family, placement.Epoch) uint64 { return 1 }}
+		fill := func(brick uint32) map[Code]string {
+			found := map[Code]string{}
+			for _, p := range Problems(agree(meta.Command(&metapb.BrickSpace{Node: 1, Incarnation: 1, Brick: brick, FullPercent: 95})), facts) {
+				found[Code(p.Code)] = fmt.Sprint(p)
+			}
+			return found
+		}
+		if p := fill(0)[lockedSpace]; p != "" {
+			t.Errorf("the locked snapshot is in another class: %s", p)
+		}
+
+		facts.Resync = []api.Resync{{Link: s.Links()[0].String(), Full: true}}
+		facts.Bricks = []Brick{{Path: "/slow", Total: 1 << 30}}
+		found := fill(1)
+		wantWords(t, []string{found[lockedSpace]}, "disk slow")
+		for _, code := range []Code{brickFilling, brickFull, resyncLacksSpace} {
+			wantWords(t, []string{found[code]}, "(class hdd) is", "move a disk to another class", "--drive DRIVE --class hdd")
 		}
 	})
 }

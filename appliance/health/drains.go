@@ -161,9 +161,6 @@ func tooFewOthers(s *meta.State, node *meta.Node, class placement.Class, now tim
 	if needsEncrypted(s, node) {
 		note = " (the cluster requires encryption, so only encrypted bricks count; `petal cluster set --encrypted=false` allows any brick)"
 	}
-	if len(destinations) == 0 {
-		return "no other node could take its data" + meta.InClass(s, class) + note
-	}
 	held := map[uint32]bool{}
 	for _, l := range s.PartsOf(node.ID) {
 		held[l.GMap] = true
@@ -192,7 +189,12 @@ func tooFewOthers(s *meta.State, node *meta.Node, class placement.Class, now tim
 			advice = fmt.Sprintf(" (%s is in the trash, and `petal trash empty %[1]s` deletes it)", d.Name)
 		}
 	}
-	if len(disks) == 0 {
+	switch in := meta.InClass(s, class); {
+	case len(destinations) == 0 && in != "" && len(disks) > 0: // moving these disks to another class is a way out
+		return "no other node could take its data" + in + ", which belongs to " + phrase.Named("disk", disks) + note + advice
+	case len(destinations) == 0:
+		return "no other node could take its data" + in + note
+	case len(disks) == 0:
 		return ""
 	}
 	parts := "copies"

@@ -64,12 +64,15 @@ func IdleAutoLock(s *meta.State, d *meta.Disk, now time.Time) (api.Condition, bo
 		"disk "+d.Name+" has no snapshot from the last two days that its automatic lock could protect", next), true
 }
 
-// checkLockedSpace reports the locked snapshots that have data on a node with a brick that is filling up.
+// checkLockedSpace reports the locked snapshots that have data on a brick that is filling up.
 func checkLockedSpace(c *checker) {
 	filling := map[uint32]bool{}
 	for _, node := range c.s.Nodes() {
-		if node.Fullest() > 0 {
-			for _, id := range c.s.PartsOf(node.ID) {
+		for _, b := range node.AllBricks() {
+			if b.Full == 0 {
+				continue
+			}
+			for _, id := range c.s.PartsOn(node.ID, b.Number) {
 				filling[id.GMap] = true
 			}
 		}

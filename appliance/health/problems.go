@@ -186,8 +186,9 @@ func (c *checker) checkSpace() {
 	for _, node := range c.s.Nodes() {
 		for _, b := range node.AllBricks() {
 			if b.Full > 0 {
+				name := brickName(node, b.Number) + classNote(c.s, node.ID, b.Number)
 				c.add(brickFilling, brickSubject(c.s, node, b.Number), fmt.Sprintf("%s is more than %d%% full: when it is full, writes that need "+
-					"new space will fail on all disks with data there (%s)", brickName(node, b.Number), b.Full, c.s.DisksOn(c.s.PartsOn(node.ID, b.Number))),
+					"new space will fail on all disks with data there (%s)", name, b.Full, c.s.DisksOn(c.s.PartsOn(node.ID, b.Number))),
 					freeSpace(c.s, node.ID, b.Number), largerDrive(node.Name, b.Path))
 			}
 		}
@@ -236,8 +237,8 @@ func (c *checker) checkBricks() {
 			c.add(brickFull, subject, fmt.Sprintf("the file system of brick %s is full: data stays in the journal, and writes stop when that fills", b.Path),
 				fix("delete files of other programs from that file system", ""), largerDrive(c.self.Name, b.Path))
 		} else if b.Total > 0 && b.Available < b.Kept+(b.Total-b.Kept)/50 {
-			c.add(brickFull, subject, fmt.Sprintf("brick %s is full: writes that need new space fail, including overwrites of data in snapshots", b.Path),
-				freeSpace(c.s, c.Self, b.Number), largerDrive(c.self.Name, b.Path))
+			c.add(brickFull, subject, fmt.Sprintf("brick %s%s is full: writes that need new space fail, including overwrites of data in snapshots",
+				b.Path, classNote(c.s, c.Self, b.Number)), freeSpace(c.s, c.Self, b.Number), largerDrive(c.self.Name, b.Path))
 		}
 		if b.StateCopyStale {
 			c.add(brickStateCopy, subject, fmt.Sprintf("brick %s has no room for its copy of the cluster state, which a recovery would need", b.Path),
@@ -257,13 +258,25 @@ func (c *checker) checkResync() {
 			"hosts get an I/O error when they read that data", phrase.Size(lost)),
 			lossFixes(c.Lost, "")...)
 	}
-	if slices.ContainsFunc(c.Resync, func(r api.Resync) bool { return r.Full }) {
-		var fullest meta.Brick
-		if node := c.s.Node(c.Self); node != nil && node.Kind == meta.Data {
-			fullest = slices.MaxFunc(node.AllBricks(), func(a, b meta.Brick) int { return a.Full - b.Full })
-		}
-		c.add(resyncLacksSpace, c.self, "this node cannot catch up, because its brick is full", freeSpace(c.s, c.Self, fullest.Number))
+	if i := slices.IndexFunc(c.Resync, func(r api.Resync) bool { return r.Full }); i >= 0 {
+		brick := brickOfLink(c.s, c.Self, c.Resync[i].Link)
+		c.add(resyncLacksSpace, c.self, "this node cannot catch up, because its brick"+classNote(c.s, c.Self, brick)+" is full", freeSpace(c.s, c.Self, brick))
 	}
+}
+
+// brickOfLink returns the number of the brick on which a node has its copy of the named link, or 0 if it has no copy.
+func brickOfLink(s *meta.State, node placement.NodeID, link string) uint32 {
+	for _, id := range s.LinksOf(node) {
+		if id.String() != link {
+			continue
+		}
+		for _, at := range s.LinkBricks(id) {
+			if at.Server == node {
+				return at.Number
+			}
+		}
+	}
+	return 0
 }
 
 func (c *checker) checkScrub() {

@@ -177,8 +177,11 @@ func (v *Node) newBrick(path string) (Brick, error) {
 }
 
 // inEvent returns the name of a brick for the text of an event. It omits the path of the first brick wherever
-// older releases did, because all nodes must produce the same text.
+// older releases did, because all nodes must produce the same text. Those releases have no classes.
 func (v *Node) inEvent(b *Brick) string {
+	if b.Class != "" {
+		return fmt.Sprintf("brick %s (class %s)", b.Path, b.Class)
+	}
 	if b.Number == 0 && (!v.BricksFollow || len(v.Further) == 0) {
 		return "the brick"
 	}

@@ -154,3 +154,17 @@ func TestDataStaysInItsClass(t *testing.T) {
 		}
 	})
 }
+
+// TestFullClassIsNamed checks that the event about a full brick, and the reason why work waits for it, name its class.
+func TestFullClassIsNamed(t *testing.T) {
+	s := mixedCluster(t).with(t, classedDisk("tiered", 1, "parity:2+1", "ssd", "hdd"),
+		Command(&metapb.BrickSpace{Node: 2, Incarnation: 1, Path: "/ssd", FullPercent: FullPercent}))
+	if got := s.Events()[len(s.Events())-1].Text; got != "brick /ssd (class ssd) of node n2 is more than 95% full" {
+		t.Errorf("the event is %q", got)
+	}
+	for class, want := range map[placement.Class]string{"ssd": "a brick of class ssd on n2 is nearly full", "hdd": ""} {
+		if got := FullBrickIn(s, s.Disk("tiered"), class); got != want {
+			t.Errorf("class %s: %q, want %q", class, got, want)
+		}
+	}
+}

@@ -107,7 +107,7 @@ func (v *Situation) exclude(id placement.LinkID) *metapb.LinkChange {
 		case v.LeaseExpired(node):
 			gone = gone.With(m)
 		case v.failed(id, l.Ver, m):
-			stopped, why = stopped.With(m), "its drive has failed or is far too slow"
+			stopped, why = stopped.With(m), "its drive has failed, is full or is far too slow"
 		case v.absent(&l, m):
 			if v.Now-v.StableSince(id) >= v.CommandTimeout || !v.State.nodes[node].Brick(l.Bricks[m]).Failed.IsZero() {
 				stopped, why = stopped.With(m), "its brick is not open"

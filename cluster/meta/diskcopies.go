@@ -114,16 +114,26 @@ func (x *DiskCopy) TakenOver(now *DiskCopy) bool { return x != nil && (now == ni
 
 // FullHolder returns a node that holds data of d and has a brick at FullPercent in a class of d, or nil.
 func (s *State) FullHolder(d *Disk) *Node {
-	return holderAbove(s, s.families.get(d.Family).GMap, FullPercent)
+	g := s.gmaps[s.families.get(d.Family).GMap]
+	return holderAbove(s, g, g.Classes, FullPercent)
 }
 
-// holderAbove returns a node that holds data of a placement, and whose bricks in the placement's classes include one
+// FullBrickIn is like FullHolder, but considers only one of the classes of d. It returns a phrase such as "a brick of
+// class hdd on n2 is nearly full", or "" if there is no such brick.
+func FullBrickIn(s *State, d *Disk, class placement.Class) string {
+	v := holderAbove(s, s.gmaps[s.families.get(d.Family).GMap], placement.OneClass(class), FullPercent)
+	if v == nil {
+		return ""
+	}
+	return fmt.Sprintf("a brick%s on %s is nearly full", InClass(s, class), v.Name)
+}
+
+// holderAbove returns a node that holds data of a placement, and whose bricks in the given classes include one
 // that has reached the threshold. It returns nil if there is none.
-func holderAbove(s *State, gmap uint32, percent int) *Node {
-	classes := s.gmaps[gmap].Classes
-	holders := mapAll(s.Holders(gmap), s.Node)
-	if classes.Tiered() {
-		holders = append(holders, NodesWith(s.DataNodes(), classes.Shards)...)
+func holderAbove(s *State, g *placement.GMap, classes placement.Classes, percent int) *Node {
+	holders := mapAll(s.Holders(g.ID), s.Node)
+	if g.Classes.Tiered() {
+		holders = append(holders, NodesWith(s.DataNodes(), g.Classes.Shards)...)
 	}
 	for _, v := range holders {
 		if v != nil && v.FullestIn(classes) >= percent {

@@ -57,7 +57,10 @@ func (s *State) MergeAwaitsSpace(x Merge) bool {
 }
 
 // fillsUp reports whether a node that holds data of the family has a brick for it that is at least 80% full.
-func (f *Family) fillsUp(s *State) bool { return holderAbove(s, f.GMap, 1) != nil }
+func (f *Family) fillsUp(s *State) bool {
+	g := s.gmaps[f.GMap]
+	return holderAbove(s, g, g.Classes, 1) != nil
+}
 
 // maxPausedMerges is the number of pending merges at which a family's merges cannot wait any longer. Each pending
 // merge lengthens the lineage of a disk, which is limited to maxLineage.

@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,7 +49,7 @@ func (m *Manager) copyItems() (items []job.Item) {
 func explainCopy(err error) error {
 	switch {
 	case errors.Is(err, syscall.ENOSPC):
-		return job.NoSpace("a node is nearly full, and its remaining space is reserved for writes from hosts")
+		return job.NoSpace("a brick is nearly full, and its remaining space is reserved for writes from hosts")
 	case isUnreadable(err):
 		return job.Explain(err, unreadable, "bring back that node or drive, or remove it from the cluster")
 	}
@@ -69,11 +70,16 @@ type copier struct {
 	lossReported atomic.Bool // reportLoss has logged its event
 }
 
-// space returns an error while a node is nearly full, so that the remaining space is left to hosts.
+// space returns an error while a brick is nearly full, so that the remaining space is left to hosts.
 func (c *copier) space() error {
 	s := c.m.c.State()
-	if d := s.DiskByID(c.id); d != nil && s.FullHolder(d) != nil {
-		return job.NoSpace(fmt.Sprintf("node %s is nearly full", s.FullHolder(d).Name))
+	d := s.DiskByID(c.id)
+	if d == nil {
+		return nil
+	}
+	classes := s.GMap(s.Family(d.Family).GMap).Classes
+	if why := cmp.Or(meta.FullBrickIn(s, d, classes.Shards), meta.FullBrickIn(s, d, classes.Copies)); why != "" {
+		return job.NoSpace(why)
 	}
 	return nil
 }

@@ -1,0 +1,51 @@
+package admin
+
+import (
+	"maps"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// twoClasses returns a cluster with two nodes of class ssd, three of class hdd, and the disks fast, slow and tiered.
+func twoClasses(t *testing.T) func(...*metapb.Command) *meta.State {
+	agree := stateMachine(t)
+	agree(start(1), join("n2"), start(2), join("n3"), start(3), join("n4"), start(4), join("n5"), start(5))
+	for node, class := range map[string]string{"n1": "ssd", "n2": "ssd", "n3": "hdd", "n4": "hdd", "n5": "hdd"} {
+		agree(meta.Command(&metapb.SetBrickClass{Node: node, Class: class}))
+	}
+	in := func(copies, shards placement.Class, c *metapb.Command) *metapb.Command {
+		c.GetCreateDisk().Classes = meta.EncodeClasses(placement.Classes{Copies: copies, Shards: shards})
+		return c
+	}
+	agree(in("ssd", "ssd", create("fast", 1, "mirror")), in("hdd", "hdd", create("slow", 2, "stripe")), in("ssd", "hdd", create("tiered", 3, "parity:2+1")))
+	return agree
+}
+
+// TestTrashByClass checks that an entry of the trash counts as free space only in the class that holds its data.
+func TestTrashByClass(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		remove := func(name string) *metapb.Command { return meta.Command(&metapb.DeleteDisk{Name: name}) }
+		s := twoClasses(t)(meta.Command(&metapb.SetTrash{KeepS: 3600}), remove("fast"), remove("slow"), remove("tiered"))
+		all := meta.Trash(s)
+		got := reclaimableOf(s, map[*meta.Disk]uint64{all[0]: 1, all[1]: 10, all[2]: 200})
+		if want := map[placement.Class]uint64{"ssd": 2, "hdd": 310}; !maps.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
+	})
+}
+
+// TestHintNamesFullClass checks that the hint for a copy that does not fit adds a drive to the class that is full.
+func TestHintNamesFullClass(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		err := noSpaceForCopy(twoClasses(t)(), "fast", cluster.DiskSpec{Classes: &placement.Classes{Copies: "ssd", Shards: "hdd"}}, 0)
+		if hint := meta.HintOf(err); !strings.Contains(hint, "`petal brick add --drive DRIVE --class hdd`") {
+			t.Errorf("the hint is %q", hint)
+		}
+	})
+}
