@@ -65,7 +65,7 @@ func openMap(fsys pebblefs.FS, dir string, readOnly bool, cache int64, files int
 	}()
 	defer recoverFatal(&err)
 	o := &pebble.Options{
-		FS:                          fsys,
+		FS:                          orderedFS{fsys},
 		Cache:                       m.cache,
 		DisableWAL:                  true,
 		ReadOnly:                    readOnly,

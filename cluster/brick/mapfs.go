@@ -1,7 +1,9 @@
 package brick
 
 import (
+	"errors"
 	"os"
+	"strings"
 	"time"
 
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
@@ -39,6 +41,25 @@ func borrowed(f pebblefs.File, name string, err error) (pebblefs.File, error) {
 
 func (f realMapFile) ReadAt(p []byte, off int64) (int, error) { return f.own.ReadAt(p, off) }
 func (f realMapFile) SyncData() error                         { return f.own.Sync() }
+
+// orderedFS syncs the map's directory before Pebble creates a marker, the file whose name says which manifest is current.
+// Pebble syncs the directory only afterwards, so a crash could keep the marker and lose the name of the new manifest.
+type orderedFS struct{ pebblefs.FS }
+
+func (o orderedFS) Unwrap() pebblefs.FS { return o.FS }
+
+func (o orderedFS) Create(name string, c pebblefs.DiskWriteCategory) (pebblefs.File, error) {
+	if strings.HasPrefix(o.PathBase(name), "marker.manifest.") {
+		dir, err := o.OpenDir(o.PathDir(name))
+		if err != nil {
+			return nil, err
+		}
+		if err := errors.Join(dir.Sync(), dir.Close()); err != nil {
+			return nil, err
+		}
+	}
+	return o.FS.Create(name, c)
+}
 
 // retryFS is the map's file system while a brick is open. It retries any operation that fails for lack of
 // space or file descriptors, because Pebble cannot recover from a failed write of its manifest and the brick
