@@ -36,7 +36,11 @@ func (n *State) placementFor(scheme string, classes placement.Classes, links int
 		return nil, err
 	}
 	if kind.Seals() && len(ring) < kind.Width() { // even if a placement with that scheme exists
-		return nil, n.tooFewNodes(kind, classes.Shards, kind.Width(), ring)
+		flag := "--class"
+		if classes.Tiered() {
+			flag = "--sealed-class"
+		}
+		return nil, n.tooFewNodes(kind, classes.Shards, flag, kind.Width(), ring)
 	}
 	nodes, err := nodesForNewDisk(n, kind, classes.Copies, kind.Copies())
 	if err != nil {
@@ -63,7 +67,7 @@ func (n *State) placementFor(scheme string, classes placement.Classes, links int
 	}
 	switch {
 	case errors.Is(err, placement.ErrTooFewServers):
-		return nil, n.tooFewNodes(kind, classes.Copies, kind.Copies(), nodes)
+		return nil, n.tooFewNodes(kind, classes.Copies, "--class", kind.Copies(), nodes)
 	case err != nil:
 		return nil, refuse(ErrInvalid, "scheme "+kind.String(), err.Error(), "")
 	}
@@ -181,8 +185,9 @@ func (n *State) newFamily(g *placement.GMap) placement.Family {
 }
 
 // tooFewNodes returns the error for a scheme that has more copies or shards than there are nodes for them. The
-// scheme needs the given number of nodes in the class, but only the present ones accept its data.
-func (n *State) tooFewNodes(kind placement.Scheme, class placement.Class, need int, present []*Node) error {
+// scheme needs the given number of nodes in the class, but only the present ones accept its data. The flag is
+// the one that chooses the class.
+func (n *State) tooFewNodes(kind placement.Scheme, class placement.Class, flag string, need int, present []*Node) error {
 	why := fmt.Sprintf("it needs %d nodes that hold data%s, but the cluster has %d", need, InClass(n, class), len(present))
 	fewer := "choose fewer copies: --scheme stripe (one)"
 	if kind.Copies() > 2 && len(present) >= 2 {
@@ -194,7 +199,7 @@ func (n *State) tooFewNodes(kind placement.Scheme, class placement.Class, need i
 		fewer = "choose --scheme mirror"
 	}
 	if InClass(n, class) != "" {
-		fewer = fmt.Sprintf("add drives to other nodes (`petal brick add --class %s`), choose another class with --class, or %s", class, fewer)
+		fewer = fmt.Sprintf("add drives to other nodes (`petal brick add --class %s`), choose another class with %s, or %s", class, flag, fewer)
 	}
 	var gone []string
 	for _, v := range NodesWith(n.DataNodes(), class) {

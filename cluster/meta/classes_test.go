@@ -72,7 +72,7 @@ func TestNewDisksHaveClasses(t *testing.T) {
 	}
 	refused(t, s, classedDisk("x", 9, "mirror", "nvme", "nvme"), ErrNotFound, "nvme", "classes ssd and hdd")
 	refused(t, s, classedDisk("x", 9, "mirror", "ssd", "hdd"), ErrInvalid, "only a disk with parity")
-	refused(t, s, classedDisk("x", 9, "parity:2+2", "hdd", "ssd"), ErrInvalid, "4 nodes that hold data of class ssd", "has 3")
+	refused(t, s, classedDisk("x", 9, "parity:2+2", "hdd", "ssd"), ErrInvalid, "4 nodes that hold data of class ssd", "has 3", "class with --sealed-class")
 	refused(t, s.with(t, classOf("n1", 0, "nvme")), classedDisk("x", 9, "parity:2+1", "nvme", "hdd"), ErrInvalid, "2 nodes that hold data of class nvme")
 	refused(t, s, diskAt("x", 9, "mirror", 4), ErrInvalid, "no brick of class ssd")
 	refused(t, s, classOf("n1", 0, "fast one"), ErrInvalid, "not the name of a class")

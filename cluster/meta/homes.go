@@ -129,7 +129,7 @@ func placementAtHome(n *State, scheme string, classes placement.Classes, home pl
 	}
 	g, err := placement.NewAtHome(n.nextGMap, kind, placesOf(nodes), home)
 	if errors.Is(err, placement.ErrTooFewServers) {
-		return nil, n.tooFewNodes(kind, classes.Copies, kind.Copies(), nodes)
+		return nil, n.tooFewNodes(kind, classes.Copies, "--class", kind.Copies(), nodes)
 	} else if err != nil {
 		return nil, refuse(ErrInvalid, "scheme "+kind.String(), err.Error(), "")
 	}
