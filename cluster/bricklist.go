@@ -200,6 +200,9 @@ func (l *brickList) status(s *storage) (out []BrickStatus) {
 				x.Kept = x.Total - min(x.Total, b.space(l.State()).Total)
 			}
 		}
+		if lost := (*brick.JournalError)(nil); errors.As(x.Failed, &lost) {
+			x.JournalFailed, x.JournalDir = true, lost.Dir
+		}
 		out = append(out, x)
 	}
 	return out

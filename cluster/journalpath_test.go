@@ -1,11 +1,19 @@
 package cluster
 
 import (
+	"bytes"
 	"errors"
+	"fmt"
+	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"petal/cluster/brick"
+	"petal/cluster/meta"
+	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
+	"petal/placement"
 )
 
 // TestJournalWaitsForItsDrive checks that a journal moves only once CheckJournalPath allows it.
@@ -27,4 +35,142 @@ func TestJournalWaitsForItsDrive(t *testing.T) {
 			}
 		}
 	})
+}
+
+// withSSD is a cluster whose first node has two bricks, and keeps the journal of one of them on an SSD.
+type withSSD struct {
+	*memCluster
+	ssd     *vfs.Memory
+	brick   int
+	refusal error // the result of CheckJournalPath
+}
+
+func newWithSSD(t *testing.T, nodes, number int) *withSSD {
+	c := &withSSD{ssd: vfs.NewMemory(1 << 30), brick: number}
+	c.memCluster = newMemClusterWith(t, nodes, 1, func(i int, o *Options) {
+		if i > 0 {
+			return
+		}
+		secondBrick(i, o)
+		o.Bricks[number].JournalPath, o.Bricks[number].CheckJournalPath = "/ssd", func() error { return c.refusal }
+		o.brick = func(o *brick.Options) {
+			o.SegmentBytes, o.OpenPath = 1<<20, func(string) (vfs.FS, error) { return c.ssd, nil }
+		}
+	})
+	return c
+}
+
+// status returns the status of the brick, once the node has started.
+func (c *withSSD) status() BrickStatus {
+	<-c.nodes[0].Ready()
+	return c.nodes[0].Status().Bricks[c.brick]
+}
+
+// TestUnmountedJournal checks that the journal of an unmounted drive is not given up, that a reload finds it once the
+// drive is mounted, and that an event then resolves the alert.
+func TestUnmountedJournal(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c := newWithSSD(t, 1, 1)
+		l, s := newLoad(c.memCluster), c.nodes[0]
+		l.during(l.some)
+		c.kill(0)
+		mounted := c.ssd.Crash(1)
+		c.ssd, c.refusal, s.opt.Bricks[1].AcceptLoss = vfs.NewMemory(1<<30), errors.New("it is not mounted"), true
+		c.start(0)
+		if b := c.status(); !b.JournalFailed || !strings.HasSuffix(fmt.Sprint(b.Failed), "is missing: it is not mounted") {
+			t.Fatalf("the brick is %+v", b)
+		}
+		eventually(t, s.Node, func(s *meta.State) bool { return !s.Node(1).Brick(1).Failed.IsZero() })
+		_, _, err := planBrickReplacement(s.Node, BrickReplacement{Old: "/second", Check: true})
+		if hint := meta.HintOf(err); !strings.Contains(hint, "only the brick's journal has failed") {
+			t.Errorf("a replacement: %v (%s)", err, hint)
+		}
+		c.ssd, c.refusal = mounted, nil
+		s.AddBricksIn(s.opt.Bricks, func(*BrickOptions) BrickEnv { return c.env(s).Bricks[1] })
+		eventually(t, s.Node, func(s *meta.State) bool {
+			return slices.ContainsFunc(s.Events(), func(e *meta.Event) bool { return e.Code == meta.BrickResponds })
+		})
+		l.check("the drive is mounted")
+		if !s.State().Disk("data").LostSince.IsZero() {
+			t.Error("the disk is marked as having lost data")
+		}
+	})
+}
+
+// TestLostJournalIsGivenUp loses a journal in a power cut of all nodes, so that the brick is still listed as in sync. The
+// disk without a second copy must keep its older writes and be marked, and the mirror must lose nothing.
+func TestLostJournalIsGivenUp(t *testing.T) {
+	for number := range 2 { // different commands register the first brick and the others
+		t.Run(fmt.Sprint("brick ", number), func(t *testing.T) { virtual(t, func(t *testing.T) { lostJournalIsGivenUp(t, number) }) })
+	}
+}
+
+func lostJournalIsGivenUp(t *testing.T, number int) {
+	const chunks = 256
+	c := newWithSSD(t, 3, number)
+	each := func(block uint64, f func(off uint64, data []byte)) {
+		for i := range uint64(chunks) {
+			f(i*placement.ChunkSize+block*placement.BlockSize, volumetest.Pattern(2*i+block, placement.BlockSize))
+		}
+	}
+	write := func(disk string, block uint64) {
+		each(block, func(off uint64, data []byte) {
+			if err := <-volumetest.Write(c.volume(0, disk), off, data, false); err != nil {
+				t.Fatal(err)
+			}
+		})
+	}
+	wrong := func(disk string, block uint64) (n int) {
+		each(block, func(off uint64, data []byte) {
+			if !bytes.Equal(readAt(t, c.volume(0, disk), off, len(data)), data) {
+				n++
+			}
+		})
+		return n
+	}
+	for _, scheme := range []string{"stripe", "mirror"} {
+		spec := DiskSpec{Name: scheme, Scheme: scheme, Size: chunks * placement.ChunkSize, BlockSize: 4096}
+		if _, err := c.nodes[0].CreateDisk(t.Context(), spec); err != nil {
+			t.Fatal(err)
+		}
+		write(scheme, 0)
+	}
+	<-time.After(time.Minute) // the maps are flushed, in virtual time
+	write("stripe", 1)
+	write("mirror", 1)
+	for i := range c.nodes {
+		c.kill(i)
+	}
+	former := c.ssd.Crash(1)
+	c.ssd, c.nodes[0].opt.Bricks[number].AcceptLoss = vfs.NewMemory(1<<30), true
+	for i := range c.nodes {
+		c.open(i)
+	}
+	check := func(when string) {
+		t.Helper()
+		c.leased(0)
+		if b := c.status(); b.Failed != nil {
+			t.Fatalf("%s: %v", when, b.Failed)
+		}
+		c.whole(0)
+		if s := c.nodes[0].State(); s.Disk("stripe").LostSince.IsZero() || !s.Disk("mirror").LostSince.IsZero() {
+			t.Errorf("%s: the losses are %v and %v", when, s.Disk("stripe").Loss, s.Disk("mirror").Loss)
+		}
+		if old, last, mirror := wrong("stripe", 0), wrong("stripe", 1), wrong("mirror", 0)+wrong("mirror", 1); old > 0 || last == 0 || mirror > 0 {
+			t.Errorf("%s: the stripe lacks %d older and %d last writes, and the mirror %d", when, old, last, mirror)
+		}
+	}
+	check("the loss is accepted")
+
+	c.kill(0)
+	current := c.ssd
+	c.ssd, c.nodes[0].opt.Bricks[number].AcceptLoss = former, false
+	c.start(0)
+	if b := c.status(); !b.JournalFailed {
+		t.Errorf("with the former SSD, the brick is %+v", b)
+	}
+	c.kill(0)
+	c.ssd = current.Crash(1)
+	c.open(0)
+	check("after a restart")
 }

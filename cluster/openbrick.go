@@ -32,6 +32,9 @@ type openingBrick struct {
 	unreadable error
 	newer      error // set if the brick is newer than the cluster state (R14), and explains how
 
+	givesUpJournal bool // see acceptJournalLoss; set together with super
+	hadFailed      bool // the cluster state lists the brick as failed until it is registered
+
 	id          brick.Identity
 	incarnation uint64
 	done        chan struct{} // closed by finish, when the brick serves or has failed
@@ -65,7 +68,9 @@ func (x *openingBrick) examine() {
 		return
 	}
 	if x.super = super; x.own() {
-		x.newer = checkNotOlder(x.n.State(), x.n.brickOptions(x.configuredBrick, 0), super)
+		o := x.n.brickOptions(x.configuredBrick, 0)
+		x.newer = checkNotOlder(x.n.State(), o, super)
+		x.acceptJournalLoss(o)
 	}
 }
 
@@ -175,6 +180,10 @@ func registerBricks(list []*openingBrick, then func()) {
 	if x.super != nil {
 		cmd.Witnessed, cmd.Links = uint64(x.super.Incarnation), seenLinks(x.super)
 	}
+	if node := n.State().Node(n.self); node != nil {
+		b, _ := node.BrickWithID(x.id.Brick)
+		x.hadFailed = !b.Failed.IsZero()
+	}
 	n.proposeUntilDecided(meta.Command(cmd), func(s *meta.State, err error) {
 		if err != nil {
 			x.fail(err)
@@ -239,6 +248,10 @@ func (x *openingBrick) open(number uint32) error {
 			x.fail(err)
 			return
 		}
+		if x.hadFailed { // this resolves the alert; the number keeps the event from being dropped as a repetition
+			text := fmt.Sprintf("brick %s of node %s is back in service (start number %d)", x.Path, n.State().NameOf(n.self), x.incarnation)
+			n.logEvent(meta.BrickResponds, text, nil)
+		}
 		n.run(func() {
 			serve()
 			x.finish()
@@ -283,8 +296,7 @@ const openingLate = 5 * time.Second
 func (x *openingBrick) openAndRecordStart(o brick.Options) (*brick.Brick, *brick.Recovery, error) {
 	log := x.n.opt.Log
 	late := x.n.env.Clock.AfterFunc(openingLate, func() { log.Info("a brick is taking a long time to open", "path", o.Path) })
-	x.placeJournal(o)
-	b, rec, err := brick.Open(o)
+	b, rec, err := x.openWithJournal(o)
 	late.Stop()
 	if err != nil {
 		return nil, nil, err

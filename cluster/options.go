@@ -105,7 +105,8 @@ type BrickOptions struct {
 	// is empty, the journal is in the brick's directory.
 	JournalPath string
 
-	// CheckJournalPath, if not nil, is called whenever the brick is opened. An error keeps the journal where it is.
+	// CheckJournalPath, if not nil, is called whenever the brick is opened. An error keeps the journal where it is,
+	// and keeps AcceptLoss from giving up a missing journal.
 	CheckJournalPath func() error
 
 	// Class is the name of the brick's class. It is applied once, and again whenever it changes. If it is empty, the

@@ -34,6 +34,7 @@ type BrickStatus struct {
 	Kept                         uint64 // part of Total that is reserved for writes in flight
 	JournalUsed, JournalCapacity uint64
 	JournalDir                   string // empty if the journal is in the brick's directory
+	JournalFailed                bool   // the brick has failed because the journal in JournalDir is missing, or its drive has failed
 	JournalUnmoved               error  // why the journal is not where the configuration wants it
 	ChecksumErrors               uint64 // blocks read that failed their checksum, since the start
 	DamageOver                   bool   // all blocks that failed their checksum were deleted, or a later scrub found them intact

@@ -136,7 +136,7 @@ type Options struct {
 	Capacity int64 // bytes of all segments, default 1 GiB, at least four segments; each is created shortly before it is needed
 	Create   bool  // create a new journal; fails with fs.ErrExist if one exists
 
-	Known      LSN  // highest LSN that the owner knows to have been durable; 0 if unknown
+	Known      LSN  // highest LSN that the owner knows to have been durable; 0 if unknown. A new journal begins after it.
 	AcceptLoss bool // open the journal despite ErrGone; Recovery.Gone describes the loss
 
 	// LazyInterval is how long Lazy records may wait, default 100 ms.

@@ -91,8 +91,10 @@ func Open(opts Options) (*Journal, *Recovery, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	rec := &Recovery{First: 1}
+	rec := &Recovery{First: opts.Known + 1, Last: opts.Known}
 	if opts.Create {
+		j.base, j.next, j.trim = rec.First, rec.First, rec.First
+		j.durable.Store(uint64(rec.Last))
 		err = j.create(found)
 	} else {
 		rec, err = j.recover(found)

@@ -240,6 +240,7 @@ type Brick struct {
 	JournalUsed     uint64  `json:"journal_used" doc:"bytes"`
 	JournalCapacity uint64  `json:"journal_capacity" doc:"bytes"`
 	JournalDir      string  `json:"journal_dir,omitempty" doc:"the directory of its journal, if that is on another device"`
+	JournalFailed   bool    `json:"journal_failed,omitempty" doc:"it has failed because the journal in journal_dir is missing, or that device has failed"`
 	Drives          []Drive `json:"drives,omitempty" doc:"the physical drives under it, if they are known"`
 	ChecksumErrors  uint64  `json:"checksum_errors" doc:"blocks that failed their checksum when read, since the node started"`
 }

@@ -11,7 +11,7 @@ import (
 
 // brickFixes returns the fixes for a brick that has failed or is missing.
 func brickFixes(s *meta.State, brick api.Subject) []api.Fix {
-	restart, node := restartNode(brick.Node, "if the drive works again"), s.NodeByName(brick.Node)
+	restart, node := reopenBrick(s, brick, "if the drive works again"), s.NodeByName(brick.Node)
 	path := phrase.ShellWord(brick.Name)
 	if node == nil || brick.Name == "" || !s.Supports(meta.EqualBricks) {
 		command := "petal serve --accept-loss" // a node that runs petal 0.1 has only one brick, and does not report the brick's path
@@ -31,6 +31,8 @@ func brickFixes(s *meta.State, brick api.Subject) []api.Fix {
 		return []api.Fix{unlock(node.Name)}
 	case !known:
 		return []api.Fix{restart, remove, replace}
+	case b.JournalFailed:
+		return journalFixes(s, brick, placement.Brick{Server: node.ID, Number: b.Number})
 	case len(s.PartsOn(node.ID, b.Number)) > 0 || len(meta.AllDisks(s)) == 0:
 	case len(node.AllBricks()) > 1: // the brick's data was given up or rebuilt elsewhere, so a restart would bring nothing back
 		replace.Description = "or replace its drive"
@@ -44,6 +46,47 @@ func brickFixes(s *meta.State, brick api.Subject) []api.Fix {
 		replace.Command, replace.LosesData = replace.Command+" --accept-loss", true
 	}
 	return []api.Fix{restart, replace}
+}
+
+// reopenBrick returns the fix that makes a node open a failed brick again. A reload suffices if the brick could not be
+// opened. The parameter when is the beginning of the fix's description.
+func reopenBrick(s *meta.State, brick api.Subject, when string) api.Fix {
+	if node := s.NodeByName(brick.Node); node != nil {
+		if b, known := node.BrickAt(brick.Name); known && !b.Failed.IsZero() && node.Absent(b.Number) {
+			return fixOn(node.Name, when+", reload "+node.Name, "systemctl reload petal")
+		}
+	}
+	return restartNode(brick.Node, when)
+}
+
+// onlyJournalFailed reports whether a brick of a running node is out of service because of its journal on another device.
+func onlyJournalFailed(s *meta.State, at placement.Brick) bool {
+	node := s.Node(at.Server)
+	return node != nil && node.Down.IsZero() && node.Brick(at.Number).JournalFailed
+}
+
+const ifJournalLost = "if the journal's drive is lost, unmount it, and mount an empty one there or remove journal_path from petal.toml; then "
+
+// journalFixes returns the fixes for a brick whose journal on another device is missing or has failed. None of them
+// gives up the brick's own drive while that has the only copy of some data.
+func journalFixes(s *meta.State, brick api.Subject, at placement.Brick) []api.Fix {
+	reopen, path := reopenBrick(s, brick, "if the journal's drive is mounted and works again"), phrase.ShellWord(brick.Name)
+	if len(meta.OnlyOnBrick(s, at)) > 0 {
+		return []api.Fix{reopen, giveUpJournal(s, at)}
+	}
+	refill := look(ifJournalLost+"empty the directory "+path+", whose data has other copies, and run this on "+brick.Node, "petal brick replace "+path)
+	replace := fixOn(brick.Node, "or move the brick to another drive, together with its journal", "petal brick replace "+path+" --drive DRIVE --journal-path=")
+	replace.Needs = api.NeedsDrive
+	return []api.Fix{reopen, refill, replace}
+}
+
+// giveUpJournal returns the fix that opens a brick without its lost journal.
+func giveUpJournal(s *meta.State, at placement.Brick) api.Fix {
+	node := s.Node(at.Server)
+	keep := lossyFix(ifJournalLost+"stop "+node.Name+" and start it once by hand, which keeps the brick's data without its last writes",
+		"petal serve --accept-loss-of "+phrase.ShellWord(node.Brick(at.Number).Path))
+	keep.Node = node.Name
+	return keep
 }
 
 // addDrive returns the fix that gives a node one more brick.

@@ -1,7 +1,9 @@
 package health
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -107,4 +109,34 @@ func TestRepairFailureBlamesNoDrive(t *testing.T) {
 			t.Errorf("%s has the fix %q", found[0].Code, f)
 		}
 	}
+}
+
+// TestFixesForALostJournal checks that a brick with the only copy is kept, and that a reload is advised where it suffices.
+func TestFixesForALostJournal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agree := agreeing(t)
+		fails := func(incarnation uint64) *metapb.Command {
+			return meta.Command(&metapb.BrickFailed{Node: 2, Incarnation: incarnation, JournalFailed: true})
+		}
+		expect := func(s *meta.State, lacks string, has ...string) {
+			t.Helper()
+			facts := Facts{Self: 2, Cluster: working, Bricks: []Brick{{Path: "/b", Failed: errors.New("test")}}}
+			events := s.Events()
+			text := fmt.Sprint(Problems(s, facts), events[len(events)-1].Text)
+			if d := s.Disk("one"); d != nil {
+				text += fmt.Sprint(NewDisks(s, true).Of(d).Fix)
+			}
+			if strings.Contains(text, lacks) || slices.ContainsFunc(has, func(x string) bool { return !strings.Contains(text, x) }) {
+				t.Errorf("want %q without %q in: %s", has, lacks, text)
+			}
+		}
+		agree(start(1), join("n2"), start(2), create("one", 1, "stripe"), meta.Command(&metapb.BrickSpace{Node: 2, Incarnation: 1, Path: "/b"}))
+		expect(agree(fails(1)), "cluster accept-loss")
+		expect(agree(fails(1)), "brick replace", "`systemctl restart petal`", "`petal serve --accept-loss-of /b`", "is restarted")
+
+		again := start(2)
+		again.GetStart().BricksFollow = true
+		expect(agree(again, meta.Command(&metapb.DeleteDisk{Name: "one"}), fails(2)), "restart",
+			"`systemctl reload petal`", "`petal brick replace /b --drive DRIVE --journal-path=`", "is reloaded")
+	})
 }

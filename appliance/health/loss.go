@@ -29,10 +29,14 @@ func Lost(s *meta.State) (out []api.LostData) {
 	return out
 }
 
-// acceptLoss returns the fix that gives up bricks that are out of service.
+// acceptLoss returns the fix that gives up bricks that are out of service. If one of them lacks only its journal, the fix
+// gives up no more than that.
 func acceptLoss(s *meta.State, bricks []placement.Brick) api.Fix {
 	var nodes []string
 	for _, b := range bricks {
+		if onlyJournalFailed(s, b) {
+			return giveUpJournal(s, b)
+		}
 		nodes = append(nodes, s.NameOf(b.Server))
 	}
 	slices.Sort(nodes)

@@ -212,7 +212,7 @@ func (c *checker) checkBricks() {
 			if errors.Is(b.Failed, meta.ErrNotFound) { // the refusal's own hint has a command that omits --accept-loss; brickFixes has the right one
 				hint = "mount the drive that holds the data, or correct the path in the configuration"
 			}
-			if hint != "" {
+			if hint != "" && !onlyJournalFailed(c.s, placement.Brick{Server: c.Self, Number: b.Number}) { // for a journal, brickFixes says it all
 				fixes = slices.Insert(fixes, 0, fix(hint, ""))
 			}
 			c.add(BrickFailed, subject, fmt.Sprintf("brick %s has failed and serves nothing: %v", b.named(), b.Failed), fixes...)
@@ -226,7 +226,7 @@ func (c *checker) checkBricks() {
 		}
 		if b.Failed == nil && b.JournalUnmoved != nil {
 			c.add(configIgnored, subject, b.JournalUnmoved.Error(),
-				restartNode(c.self.Name, "after you have corrected journal_path, or made room on that drive"))
+				restartNode(c.self.Name, "after you have mounted that drive, made room on it, or corrected journal_path"))
 		}
 		if b.ChecksumErrors > 0 {
 			c.add(brickChecksums, subject, fmt.Sprintf("brick %s has returned %s with a wrong checksum since the node started",

@@ -34,6 +34,8 @@ func (w *simWorld) Run(node string, words ...string) Result {
 	case line.Is("systemctl restart petal"):
 		m.kill()
 		err = w.start(m)
+	case line.Is("systemctl reload petal") && m.running():
+		m.Node().AddBricksIn(w.brickOptions(m.paths), m.BrickEnv)
 	case line.Is("timedatectl set-ntp true"):
 		m.SetClock(0)
 	case line.Is("petal config peers"):

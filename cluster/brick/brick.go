@@ -240,7 +240,7 @@ func (b *Brick) Failed() error {
 // fail takes the brick out of service permanently. After a failed write or sync the drive's contents are
 // unknown, and a retry could report success for data that is lost.
 func (b *Brick) fail(cause error) {
-	err := fmt.Errorf("%w: %w", ErrFailed, cause)
+	err := fmt.Errorf("%w: %w", ErrFailed, b.o.blameJournal(cause))
 	if !b.failure.CompareAndSwap(nil, &err) {
 		return
 	}

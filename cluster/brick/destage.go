@@ -100,7 +100,7 @@ func (b *Brick) flushMap() error {
 	if b.o.OnCheckpoint != nil {
 		b.o.OnCheckpoint(applied)
 	}
-	return nil
+	return b.o.checkJournalExists()
 }
 
 // flushAndGiveBack flushes the map and returns unneeded space to the file system.

@@ -38,6 +38,14 @@ type journalPlace struct {
 
 var ownJournal = journalPlace{Dir: "journal"}
 
+// external returns the whole path of a directory on another device, or "" for the brick's own directory.
+func (p journalPlace) external() string {
+	if p.Path == "" {
+		return ""
+	}
+	return filepath.Join(p.Path, p.Dir)
+}
+
 // journalPlaces is the contents of journal.json.
 type journalPlaces struct {
 	Format int           `json:"format"`
@@ -111,11 +119,16 @@ func (o *Options) holdsJournal(p journalPlace) (vfs.FS, error) {
 	if err != nil {
 		return nil, err
 	}
-	names, err := fsys.List(p.Dir)
+	return fsys, hasFiles(fsys, p.Dir)
+}
+
+// hasFiles returns fs.ErrNotExist if a directory is missing or empty.
+func hasFiles(fsys vfs.FS, dir string) error {
+	names, err := fsys.List(dir)
 	if err == nil && len(names) == 0 {
-		err = fs.ErrNotExist
+		return fs.ErrNotExist
 	}
-	return fsys, err
+	return err
 }
 
 // findJournal sets the fields of o that say where the brick's journal is.
@@ -125,21 +138,14 @@ func (o *Options) findJournal() error {
 		return err
 	}
 	if o.journalFS, err = o.holdsJournal(p.Now); err != nil && p.Now.Path != "" { // journal.Open reports a missing own journal
-		return &FormatError{ErrCorrupt, "journal", fmt.Sprintf("it should be in %s, on another device: %v", filepath.Join(p.Now.Path, p.Now.Dir), err),
-			"mount the journal's drive, or correct journal_path, and reload the node; a brick cannot be opened without its journal, " +
-				"so if that drive is lost, replace the brick with `petal brick replace`"}
+		return &JournalError{o.Path, p.Now.external(), err}
 	}
 	o.journalAt = p.Now
 	return nil
 }
 
 // JournalDir returns the directory of a brick's journal, or "" if the journal is in the brick's own directory.
-func JournalDir(b *Brick) string {
-	if b.o.journalAt.Path == "" {
-		return ""
-	}
-	return filepath.Join(b.o.journalAt.Path, b.o.journalAt.Dir)
-}
+func JournalDir(b *Brick) string { return b.o.journalAt.external() }
 
 // MoveJournal moves the journal of a closed brick into the existing directory path, or back into the brick's own
 // directory if path is empty. It does nothing if the journal is there already. If the journal's drive is merely mounted

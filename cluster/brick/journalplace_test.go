@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -128,8 +129,11 @@ func TestJournalMissing(t *testing.T) {
 	}
 
 	g.devices["/a"], g.devices["/b"] = g.devices["/b"], g.devices["/a"]
-	if _, _, err := Open(g.o); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "it should be in /a/journal-") {
+	if _, _, err := Open(g.o); errors.Is(err, ErrCorrupt) || !regexp.MustCompile(`^its journal /a/journal-\S+ is missing$`).MatchString(fmt.Sprint(err)) {
 		t.Errorf("with an empty mount point: %v", err)
+	}
+	if !JournalMissing(g.o, "/a") || JournalMissing(g.o, "/b") || GiveUpJournal(g.o, "/b") != nil {
+		t.Error("a journal at a new mount point counts as missing, or one that is gone does not")
 	}
 	if MoveJournal(g.o, "") == nil || MoveJournal(g.o, "/b") != nil {
 		t.Error("a missing journal is moved, or the journal is not found at its new mount point")

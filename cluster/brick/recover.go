@@ -94,8 +94,8 @@ type LostRange struct{ From, To journal.LSN }
 
 // Open locks the brick in a directory exclusively and recovers it. Afterwards every block has the contents of
 // the last record that was committed on this brick. Unless HoldPrepared is set, Open also commits the prepared
-// records. If the directory does not hold a usable brick, the error is ErrNoBrick, ErrNewer, ErrCorrupt or
-// ErrForeign.
+// records. If the directory does not hold a usable brick, the error is ErrNoBrick, ErrNewer, ErrCorrupt,
+// ErrForeign or a JournalError.
 func Open(o Options) (*Brick, *Recovery, error) {
 	o.setDefaults()
 	began := time.Now()
@@ -114,7 +114,7 @@ func Open(o Options) (*Brick, *Recovery, error) {
 	rec := &Recovery{}
 	if err := b.open(rec); err != nil {
 		b.abandonOpen()
-		return nil, nil, err
+		return nil, nil, b.o.blameJournal(err)
 	}
 	b.bookmark.load(b)
 	rec.Took = time.Since(began)

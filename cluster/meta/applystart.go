@@ -50,10 +50,10 @@ func (n *State) start(c *metapb.Start) error {
 		}
 	}
 	node.Incarnation++
-	node.Failed, node.FirstLocked, node.FirstDraining = unixMs(0), false, node.FirstDraining && past != empty
+	node.Failed, node.FirstLocked, node.FirstJournalFailed, node.FirstDraining = unixMs(0), false, false, node.FirstDraining && past != empty
 	node.Further = slices.Clone(node.Further)
 	for i := range node.Further {
-		node.Further[i].Failed, node.Further[i].Locked = unixMs(0), false
+		node.Further[i].Failed, node.Further[i].Locked, node.Further[i].JournalFailed = unixMs(0), false, false
 	}
 	if node.BricksFollow = c.BricksFollow; !c.BricksFollow {
 		node.Bricks, node.NoFirst = bricks, node.NoFirst && len(bricks) == 0
@@ -231,10 +231,10 @@ func (n *State) brickFailed(c *metapb.BrickFailed) error {
 		return err
 	}
 	b, err := node.knownBrick(c.Brick)
-	if err != nil || !b.Failed.IsZero() && b.Locked == c.Locked {
+	if err != nil || !b.Failed.IsZero() && b.Locked == c.Locked && (b.JournalFailed || !c.JournalFailed) {
 		return err
 	}
-	b.Failed, b.Locked = cmp.Or(b.Failed, unixMs(max(n.now, 1))), c.Locked
+	b.Failed, b.Locked, b.JournalFailed = cmp.Or(b.Failed, unixMs(max(n.now, 1))), c.Locked, c.JournalFailed
 	node.setBrick(b)
 	n.nodes[node.ID] = node
 	if c.Locked {
@@ -244,6 +244,8 @@ func (n *State) brickFailed(c *metapb.BrickFailed) error {
 	until := "the node is restarted"
 	if c.Stalled {
 		until = "its drive responds normally"
+	} else if node.Absent(b.Number) { // a reload opens the bricks that are not open
+		until = "the cause is removed and the node is reloaded"
 	}
 	n.event(BrickFailed, AboutBrick(node.ID, b.Number, b.Path),
 		"%s of node %s has failed and is out of service until %s: %s", node.inEvent(&b), n.NameOf(node.ID), until, c.Why)

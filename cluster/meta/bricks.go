@@ -25,6 +25,8 @@ type Brick struct {
 	Encrypted bool      // all its drives were encrypted when it was last open
 	Locked    bool      // Failed is set because its drive has not been unlocked
 
+	JournalFailed bool // Failed is set because its journal on another device is missing or has failed; its own drive may be intact
+
 	Class           placement.Class
 	ConfiguredClass string // the name that the node last reported from its configuration; see applyConfiguredClass
 }
@@ -48,7 +50,7 @@ func (v *Node) AllBricks() []Brick {
 
 func (v *Node) firstBrick() Brick {
 	first := Brick{Path: v.BrickPath, Confirmed: v.Confirmed, Failed: v.Failed, Full: v.Full, Capacity: v.Capacity, Draining: v.FirstDraining,
-		Encrypted: v.FirstEncrypted, Locked: v.FirstLocked, Class: v.FirstClass, ConfiguredClass: v.FirstConfiguredClass}
+		Encrypted: v.FirstEncrypted, Locked: v.FirstLocked, JournalFailed: v.FirstJournalFailed, Class: v.FirstClass, ConfiguredClass: v.FirstConfiguredClass}
 	if len(v.Bricks) > 0 {
 		first.ID = v.Bricks[0]
 	}
@@ -143,6 +145,7 @@ func (v *Node) setBrick(b Brick) {
 	}
 	v.BrickPath, v.Confirmed, v.Failed, v.Full, v.Capacity, v.FirstDraining = b.Path, b.Confirmed, b.Failed, b.Full, b.Capacity, b.Draining
 	v.FirstEncrypted, v.FirstLocked, v.FirstClass, v.FirstConfiguredClass = b.Encrypted, b.Locked, b.Class, b.ConfiguredClass
+	v.FirstJournalFailed = b.JournalFailed
 	if b.ID != v.firstBrick().ID {
 		v.Bricks = []ID{b.ID}
 	}
@@ -255,7 +258,7 @@ func (n *State) openBrick(c *metapb.OpenBrick) error {
 	case c.Witnessed < b.Confirmed:
 		past = setBack
 	}
-	b.ID, b.Path, b.Failed, b.Locked = id, c.Path, unixMs(0), false
+	b.ID, b.Path, b.Failed, b.Locked, b.JournalFailed = id, c.Path, unixMs(0), false, false
 	node.setBrick(b)
 	if past != asKnown {
 		if err := n.blankBrick(node, b.Number, past, c.AcceptLoss); err != nil {
@@ -406,14 +409,14 @@ func (n *State) onAllBricks(g *placement.GMap, nodes []*Node) bool {
 func (b Brick) encode() *metapb.Brick {
 	return &metapb.Brick{Number: b.Number, Id: b.ID[:], Path: b.Path, Confirmed: b.Confirmed, FailedMs: toMs(b.Failed),
 		FullPercent: uint32(b.Full), Bytes: b.Capacity, Draining: b.Draining, Encrypted: b.Encrypted, Locked: b.Locked,
-		Class: string(b.Class), ConfiguredClass: b.ConfiguredClass}
+		Class: string(b.Class), ConfiguredClass: b.ConfiguredClass, JournalFailed: b.JournalFailed}
 }
 
 func brickOf(p *metapb.Brick) (Brick, error) {
 	id, err := idOf(p.Id, "brick id")
 	return Brick{Number: p.Number, ID: id, Path: p.Path, Confirmed: p.Confirmed, Failed: unixMs(p.FailedMs),
 		Full: int(p.FullPercent), Capacity: p.Bytes, Draining: p.Draining, Encrypted: p.Encrypted, Locked: p.Locked,
-		Class: placement.Class(p.Class), ConfiguredClass: p.ConfiguredClass}, err
+		Class: placement.Class(p.Class), ConfiguredClass: p.ConfiguredClass, JournalFailed: p.JournalFailed}, err
 }
 
 // absent reports whether a member's node is live but has not opened the member's brick.

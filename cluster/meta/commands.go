@@ -158,7 +158,7 @@ func releaseOfFields(msg proto.Message) uint32 {
 	case *metapb.RemoveBrick:
 		in4 = c.MayBeFirst
 	case *metapb.BrickFailed:
-		in4 = c.Stalled || c.Locked
+		in4 = c.Stalled || c.Locked || c.JournalFailed
 	case *metapb.Confirm:
 		in4 = c.Encrypted != nil || c.Class != ""
 	case *metapb.BrickSpace:

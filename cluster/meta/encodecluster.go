@@ -32,7 +32,7 @@ func (s *State) encodeCluster(p *metapb.State) {
 			BrickBytes: v.Capacity, BrickPath: v.BrickPath, FirstDraining: v.FirstDraining, Numbered: v.Numbered, Hosts: v.Hosts}
 		node.Generation, node.Evicting = v.Generation, v.Evicting
 		node.BricksFollow, node.NoFirst = v.BricksFollow, v.NoFirst
-		node.FirstEncrypted, node.FirstLocked = v.FirstEncrypted, v.FirstLocked
+		node.FirstEncrypted, node.FirstLocked, node.FirstJournalFailed = v.FirstEncrypted, v.FirstLocked, v.FirstJournalFailed
 		node.FirstClass, node.FirstConfiguredClass = string(v.FirstClass), v.FirstConfiguredClass
 		p.Nodes = append(p.Nodes, node)
 	}
@@ -99,7 +99,7 @@ func (s *State) decodeCluster(p *metapb.State) error {
 			BrickPath: v.BrickPath, FirstDraining: v.FirstDraining, Numbered: v.Numbered, Hosts: v.Hosts}
 		node.Generation, node.Evicting = v.Generation, v.Evicting
 		node.BricksFollow, node.NoFirst = v.BricksFollow, v.NoFirst
-		node.FirstEncrypted, node.FirstLocked = v.FirstEncrypted, v.FirstLocked
+		node.FirstEncrypted, node.FirstLocked, node.FirstJournalFailed = v.FirstEncrypted, v.FirstLocked, v.FirstJournalFailed
 		node.FirstClass, node.FirstConfiguredClass = placement.Class(v.FirstClass), v.FirstConfiguredClass
 		var err error
 		if node.Bricks, err = idsOf(v.Bricks, "brick id"); err != nil {

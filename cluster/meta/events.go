@@ -52,6 +52,7 @@ const (
 	BrickResponds       EventCode = "brick.responds"
 	BrickReplaced       EventCode = "brick.replaced"
 	BrickRemoved        EventCode = "brick.removed"
+	JournalGivenUp      EventCode = "brick.journal-given-up"
 	BrickNotOpened      EventCode = "brick.not-opened"
 	EncryptionOff       EventCode = "cluster.encryption-off"
 	SpaceLow            EventCode = "space.low"

@@ -54,6 +54,8 @@ type Node struct {
 	FirstEncrypted bool // Brick.Encrypted of its first brick
 	FirstLocked    bool // Brick.Locked of its first brick
 
+	FirstJournalFailed bool // Brick.JournalFailed of its first brick
+
 	FirstClass           placement.Class // Brick.Class of its first brick
 	FirstConfiguredClass string          // Brick.ConfiguredClass of its first brick
 

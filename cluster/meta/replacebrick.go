@@ -44,9 +44,13 @@ func CheckReplaceable(s *State, at placement.Brick) error {
 		return nil
 	}
 	node := s.Node(at.Server)
-	return refuse(ErrInUse, brickThing(node, new(node.Brick(at.Number))),
-		fmt.Sprintf("it holds data of %s that has no other copy in service", phrase.Named("disk", disks)),
-		"start the nodes that are down, or bring the drive back and restart the node; if that is impossible, give up the data with --accept-loss")
+	b := node.Brick(at.Number)
+	advice := "start the nodes that are down, or bring the drive back and restart the node; if that is impossible, give up the data with --accept-loss"
+	if b.JournalFailed {
+		advice = "only the brick's journal has failed, and `petal status` shows how to keep the other data; --accept-loss gives up all of it"
+	}
+	return refuse(ErrInUse, brickThing(node, &b),
+		fmt.Sprintf("it holds data of %s that has no other copy in service", phrase.Named("disk", disks)), advice)
 }
 
 func replaceBrick(n *State, c *metapb.ReplaceBrick) error {

@@ -2751,6 +2751,7 @@ type Node struct {
 	FirstLocked          bool                   `protobuf:"varint,441,opt,name=first_locked,json=firstLocked,proto3" json:"first_locked,omitempty"`                             // Brick.locked of its first brick
 	FirstClass           string                 `protobuf:"bytes,500,opt,name=first_class,json=firstClass,proto3" json:"first_class,omitempty"`                                 // Brick.class of its first brick
 	FirstConfiguredClass string                 `protobuf:"bytes,501,opt,name=first_configured_class,json=firstConfiguredClass,proto3" json:"first_configured_class,omitempty"` // Brick.configured_class of its first brick
+	FirstJournalFailed   bool                   `protobuf:"varint,510,opt,name=first_journal_failed,json=firstJournalFailed,proto3" json:"first_journal_failed,omitempty"`      // Brick.journal_failed of its first brick
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -3002,6 +3003,13 @@ func (x *Node) GetFirstConfiguredClass() string {
 	return ""
 }
 
+func (x *Node) GetFirstJournalFailed() bool {
+	if x != nil {
+		return x.FirstJournalFailed
+	}
+	return false
+}
+
 // Brick is a node's brick other than the first.
 type Brick struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -3017,6 +3025,7 @@ type Brick struct {
 	Locked          bool                   `protobuf:"varint,441,opt,name=locked,proto3" json:"locked,omitempty"`                                         // it has failed because its drive was not unlocked
 	Class           string                 `protobuf:"bytes,500,opt,name=class,proto3" json:"class,omitempty"`                                            // empty: the class default
 	ConfiguredClass string                 `protobuf:"bytes,501,opt,name=configured_class,json=configuredClass,proto3" json:"configured_class,omitempty"` // the name that the node last reported from its configuration
+	JournalFailed   bool                   `protobuf:"varint,510,opt,name=journal_failed,json=journalFailed,proto3" json:"journal_failed,omitempty"`      // it has failed because of its journal on another device
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -3133,6 +3142,13 @@ func (x *Brick) GetConfiguredClass() string {
 		return x.ConfiguredClass
 	}
 	return ""
+}
+
+func (x *Brick) GetJournalFailed() bool {
+	if x != nil {
+		return x.JournalFailed
+	}
+	return false
 }
 
 // Link is the configuration of one link.
@@ -13354,9 +13370,10 @@ type BrickFailed struct {
 	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
 	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	Why           string                 `protobuf:"bytes,3,opt,name=why,proto3" json:"why,omitempty"`
-	Brick         uint32                 `protobuf:"varint,90,opt,name=brick,proto3" json:"brick,omitempty"`      // its number; 0: the first
-	Stalled       bool                   `protobuf:"varint,310,opt,name=stalled,proto3" json:"stalled,omitempty"` // its drive hangs or is far too slow, and may recover
-	Locked        bool                   `protobuf:"varint,440,opt,name=locked,proto3" json:"locked,omitempty"`   // its drive is encrypted and has not been unlocked
+	Brick         uint32                 `protobuf:"varint,90,opt,name=brick,proto3" json:"brick,omitempty"`                                       // its number; 0: the first
+	Stalled       bool                   `protobuf:"varint,310,opt,name=stalled,proto3" json:"stalled,omitempty"`                                  // its drive hangs or is far too slow, and may recover
+	Locked        bool                   `protobuf:"varint,440,opt,name=locked,proto3" json:"locked,omitempty"`                                    // its drive is encrypted and has not been unlocked
+	JournalFailed bool                   `protobuf:"varint,510,opt,name=journal_failed,json=journalFailed,proto3" json:"journal_failed,omitempty"` // its journal on another device is missing, or that device has failed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -13429,6 +13446,13 @@ func (x *BrickFailed) GetStalled() bool {
 func (x *BrickFailed) GetLocked() bool {
 	if x != nil {
 		return x.Locked
+	}
+	return false
+}
+
+func (x *BrickFailed) GetJournalFailed() bool {
+	if x != nil {
+		return x.JournalFailed
 	}
 	return false
 }
@@ -16945,7 +16969,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x14\n" +
 	"\x05floor\x18\x03 \x01(\x04R\x05floor\x12\x18\n" +
-	"\anumbers\x18\x04 \x03(\x04R\anumbers\"\xd8\a\n" +
+	"\anumbers\x18\x04 \x03(\x04R\anumbers\"\x8b\b\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -16983,7 +17007,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\ffirst_locked\x18\xb9\x03 \x01(\bR\vfirstLocked\x12 \n" +
 	"\vfirst_class\x18\xf4\x03 \x01(\tR\n" +
 	"firstClass\x125\n" +
-	"\x16first_configured_class\x18\xf5\x03 \x01(\tR\x14firstConfiguredClass\"\xce\x02\n" +
+	"\x16first_configured_class\x18\xf5\x03 \x01(\tR\x14firstConfiguredClass\x121\n" +
+	"\x14first_journal_failed\x18\xfe\x03 \x01(\bR\x12firstJournalFailed\"\xf6\x02\n" +
 	"\x05Brick\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x12\n" +
@@ -16996,7 +17021,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\tencrypted\x18\xb8\x03 \x01(\bR\tencrypted\x12\x17\n" +
 	"\x06locked\x18\xb9\x03 \x01(\bR\x06locked\x12\x15\n" +
 	"\x05class\x18\xf4\x03 \x01(\tR\x05class\x12*\n" +
-	"\x10configured_class\x18\xf5\x03 \x01(\tR\x0fconfiguredClass\"\xff\x02\n" +
+	"\x10configured_class\x18\xf5\x03 \x01(\tR\x0fconfiguredClass\x12&\n" +
+	"\x0ejournal_failed\x18\xfe\x03 \x01(\bR\rjournalFailed\"\xff\x02\n" +
 	"\x04Link\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x10\n" +
@@ -17884,14 +17910,15 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x10AdvanceTimeScale\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\x04R\x04step\"\x1d\n" +
 	"\x05Hosts\x12\x14\n" +
-	"\x05names\x18\x01 \x03(\tR\x05names\"\x9f\x01\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\"\xc7\x01\n" +
 	"\vBrickFailed\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x10\n" +
 	"\x03why\x18\x03 \x01(\tR\x03why\x12\x14\n" +
 	"\x05brick\x18Z \x01(\rR\x05brick\x12\x19\n" +
 	"\astalled\x18\xb6\x02 \x01(\bR\astalled\x12\x17\n" +
-	"\x06locked\x18\xb8\x03 \x01(\bR\x06locked\"\xee\x01\n" +
+	"\x06locked\x18\xb8\x03 \x01(\bR\x06locked\x12&\n" +
+	"\x0ejournal_failed\x18\xfe\x03 \x01(\bR\rjournalFailed\"\xee\x01\n" +
 	"\n" +
 	"BrickSpace\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
