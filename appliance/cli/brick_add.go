@@ -121,12 +121,18 @@ func beginNewBrick(c *call, dir string) (x *newBrick, err error) {
 // add mounts the drive, if one is named, and puts the brick into service.
 func (x *newBrick) add() error {
 	if drive := x.c.String("drive"); drive != "" {
+		if err := x.checkJournal(); err != nil { // before the drive is formatted
+			return err
+		}
 		if err := x.mount(drive); err != nil {
 			return err
 		}
 	}
 	if x.Path == x.replaces {
 		return config.WithHint(fmt.Errorf("that is the old drive, which holds the brick %s", x.Path), "name the new drive")
+	}
+	if err := x.checkJournal(); err != nil {
+		return err
 	}
 	if x.machine.DryRun {
 		x.machine.progress("add the brick " + x.Path + " to " + x.file.name)
@@ -217,7 +223,11 @@ func (x *newBrick) list() (edited bool, err error) {
 func (x *newBrick) use() error {
 	ctx, cancel := x.c.within(openTimeout)
 	defer cancel()
-	return useBrick(ctx, x.node, x.Path)
+	err := useBrick(ctx, x.node, x.Path)
+	if err == nil && x.JournalPath != "" {
+		x.warnOfJournal()
+	}
+	return err
 }
 
 // checkNewBrick refuses a new brick while any node runs a version that supports only one brick per node. It

@@ -31,6 +31,9 @@ data is moved.
 The new drive is encrypted if the node has a key, or with --encrypt. So this command also
 converts a brick that is not encrypted; then run "petal brick erase" on the old drive.
 
+The new brick keeps its journal where the old one did, unless that journal is lost or you
+give --journal-path. An empty value keeps the journal in the new brick.
+
 The command updates petal.toml, and unmounts the old drive if petal has mounted it. Run it
 as root on the node's machine. If it is interrupted, run it again.`,
 	flags: newBrickFlags(
@@ -72,10 +75,18 @@ func runBrickReplace(c *call) error {
 	}
 	// The new brick must open in the class of the old one. Otherwise data of the class default could move to it.
 	var class string
+	var journalLost bool
 	if st, err := x.node.Status(c.ctx()); err == nil {
+		journalLost = slices.ContainsFunc(st.Bricks, func(b api.Brick) bool { return b.Path == old && b.JournalFailed })
 		if b, err := findBrick(c.ctx(), x.node, st.Node, old); err == nil {
 			x.Class, class = b.Class, cmp.Or(b.Class, api.DefaultClass)
 		}
+	}
+	// The directory may be a bare mount point, which looks like a new drive.
+	if journalLost && x.JournalPath != "" && !c.IsSet("journal-path") && r.New != old {
+		return c.misuse(fmt.Sprintf("the old brick has lost its journal in %s, so the new brick needs --journal-path", x.JournalPath),
+			"name a directory on a drive that works, or write --journal-path= to keep the journal in the new brick; "+
+				"`petal status` shows how to keep the old brick's drive instead")
 	}
 	if listed >= 0 && r.New == old {
 		if err := x.checkKeptTable(x.conf.Bricks[listed], class); err != nil {
@@ -124,8 +135,8 @@ func (x *newBrick) prepareInPlace() error {
 	if _, err := os.Stat(filepath.Join(x.Path, "super")); err == nil {
 		return config.WithHint(fmt.Errorf("%s still holds a brick", x.Path), "name a new drive with --drive, or an empty directory with --with")
 	}
-	if x.machine.DryRun {
-		return nil
+	if err := x.checkJournal(); err != nil || x.machine.DryRun {
+		return err
 	}
 	_, err := x.list()
 	return err

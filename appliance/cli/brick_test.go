@@ -103,3 +103,30 @@ func TestReplaceBrickProgress(t *testing.T) {
 		t.Errorf("petal.toml has become %s, %v", now, err)
 	}
 }
+
+// TestJournalPathIsRefused checks that a new brick does not get a journal that is too large, or the path of a lost one.
+func TestJournalPathIsRefused(t *testing.T) {
+	dir, ssd := t.TempDir(), t.TempDir()
+	file, old, fresh := filepath.Join(dir, "petal.toml"), filepath.Join(dir, "old"), filepath.Join(dir, "new")
+	text := fmt.Sprintf("[node]\ndir = %q\n[[brick]]\npath = %q\njournal_path = %q\n", dir, old, ssd)
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	socket := answering(t, map[string]string{
+		"GET /v1/status":          fmt.Sprintf(`{"node":"n1","config":%q,"bricks":[{"path":%q,"state":"failed","journal_failed":true}]}`, file, old),
+		"GET /v1/nodes":           fmt.Sprintf(`[{"name":"n1","self":true,"bricks":[{"number":0,"path":%q}]}]`, old),
+		"POST /v1/bricks/replace": `{}`,
+	})
+	for want, args := range map[string][]string{
+		"the 2 journals there need":          {"add", fresh, "--journal-path", ssd, "--journal", "1024TiB"},
+		"the new brick needs --journal-path": {"replace", old, "--with", fresh},
+		"but the journal needs":              {"replace", old, "--with", fresh, "--journal-path", ssd, "--journal", "1024TiB"},
+		"":                                   {"replace", old, "--with", fresh, "--journal-path="},
+	} {
+		var out, stderr bytes.Buffer
+		status := Run(append([]string{"petal", "--admin", socket, "brick"}, append(args, "--dry-run")...), strings.NewReader(""), &out, &stderr)
+		if (status == 0) != (want == "") || !strings.Contains(stderr.String(), want) {
+			t.Errorf("%s: exit status %d\n%s%s", args, status, &out, &stderr)
+		}
+	}
+}

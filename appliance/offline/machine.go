@@ -52,7 +52,7 @@ func CheckMachine(conf *config.Config) (warnings config.Errors, err error) {
 			continue
 		}
 		if b.JournalPath != "" { // only a warning, because the node starts with its other bricks
-			if problem, advice := checkJournalPath(b, owner, known); problem != "" {
+			if problem, advice := checkJournalPath(conf, b.JournalPath, configuredJournals(conf)); problem != "" {
 				warnings = append(warnings, conf.Source.Blame(fmt.Sprintf("brick[%d].journal_path", i), b.JournalPath, problem, advice))
 			}
 		} else if free, ok := freeForBrick(b.Path); ok && free < uint64(b.Journal) {

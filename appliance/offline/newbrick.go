@@ -44,15 +44,14 @@ func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 	if len(names) > 0 && !slices.ContainsFunc(names, func(e fs.DirEntry) bool { return e.Name() == "super" }) {
 		return refuse(fmt.Sprintf("the directory is not empty: %s", names[0].Name()), "name an empty directory, or one that petal can create")
 	}
-	if free, ok := freeForBrick(b.Path); ok && free < uint64(max(b.Journal, config.MinJournal)) {
+	needed := max(b.Journal, config.MinJournal)
+	if b.JournalPath != "" { // the journal is created in the brick, and moves before it has grown
+		needed = config.MinJournal
+	}
+	if free, ok := freeForBrick(b.Path); ok && free < uint64(needed) {
 		return refuse(fmt.Sprintf("only %s is free there", phrase.Size(free)), "free some space, or choose a smaller --journal")
 	}
 	owner, known := ownerOf(conf.Node.Dir)
-	if b.JournalPath != "" {
-		if why, advice := checkJournalPath(b, owner, known); why != "" {
-			return refuse("the journal cannot be in "+b.JournalPath+": "+why, advice)
-		}
-	}
 	nearest, _, _ := nearestExisting(b.Path)
 	if known && os.Geteuid() == 0 && owner.Uid != 0 && len(names) == 0 && !mayWrite(nearest, owner) {
 		if err := createOwned(b.Path, owner); err != nil {
@@ -63,17 +62,6 @@ func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 		return refuse(why, advice)
 	}
 	return nil
-}
-
-// checkJournalPath explains why a brick's journal cannot be at its JournalPath. The results are empty if it can.
-func checkJournalPath(b config.Brick, owner *syscall.Stat_t, known bool) (problem, advice string) {
-	if at, err := checkMounted(b.JournalPath); err != nil {
-		return err.Error(), fmt.Sprintf("run `mount %s`", at)
-	}
-	if info, err := os.Stat(b.JournalPath); errors.Is(err, fs.ErrNotExist) || err == nil && !info.IsDir() {
-		return "there is no such directory", "mount the drive, create the directory, and give it to the user that runs the node"
-	}
-	return checkAccess(b.JournalPath, owner, known)
 }
 
 func createOwned(dir string, owner *syscall.Stat_t) error {
@@ -100,7 +88,8 @@ func checkMounted(dir string) (at string, err error) {
 	return at, err
 }
 
-// unmounted returns a mount point at or above path that fstab lists but that is not mounted, or "".
+// unmounted returns a mount point at or above path that fstab lists but that is not mounted, or "". The path and fstab may
+// use symbolic links, whereas the kernel lists mounts without them.
 func unmounted(path, fstab, mounts string) string {
 	mounted, spaced := map[string]bool{}, strings.NewReplacer(`\040`, " ")
 	for line := range strings.Lines(mounts) {
@@ -113,11 +102,21 @@ func unmounted(path, fstab, mounts string) string {
 		if len(f) < 2 || strings.HasPrefix(f[0], "#") || !filepath.IsAbs(f[1]) {
 			continue
 		}
-		if at := filepath.Clean(spaced.Replace(f[1])); !mounted[at] && (path == at || strings.HasPrefix(path, at+"/")) {
+		// Only an entry above the path is resolved, because another one may be on a drive that hangs.
+		at := filepath.Clean(spaced.Replace(f[1]))
+		if !mounted[at] && (strings.HasPrefix(path+"/", at+"/") || strings.HasPrefix(resolved(path)+"/", at+"/")) && !mounted[resolved(at)] {
 			return at
 		}
 	}
 	return ""
+}
+
+// resolved returns a path without symbolic links, or the path itself if it does not exist.
+func resolved(path string) string {
+	if target, err := filepath.EvalSymlinks(path); err == nil {
+		return target
+	}
+	return path
 }
 
 // sameFileSystem reports whether two directories, which need not exist, are on the same file system.

@@ -26,6 +26,36 @@ func TestUnmounted(t *testing.T) {
 	}
 }
 
+// TestUnmountedBehindLink checks paths and entries of fstab with symbolic links, which the kernel's list never has.
+func TestUnmountedBehindLink(t *testing.T) {
+	ssd, link := resolved(t.TempDir()), filepath.Join(t.TempDir(), "link")
+	if err := os.Symlink(ssd, link); err != nil {
+		t.Fatal(err)
+	}
+	if got := unmounted(link, "UUID=1 "+link+" xfs\n", "30 22 8:2 / "+ssd+" rw - xfs /dev/sdb rw\n"); got != "" {
+		t.Errorf("%q is mounted, but was reported", got)
+	}
+	if got := unmounted(link, "UUID=1 "+ssd+" xfs\n", ""); got != ssd {
+		t.Errorf("%q should be mounted, want %q", got, ssd)
+	}
+}
+
+// TestRoomForJournals checks that journals on one file system must fit together, and that their present sizes count as room.
+func TestRoomForJournals(t *testing.T) {
+	ssd := t.TempDir()
+	first := filepath.Join(ssd, "journal-00-1")
+	if err := errors.Join(os.Mkdir(first, 0o700), os.WriteFile(filepath.Join(first, "000000.seg"), make([]byte, 1024), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	conf := config.Default(t.TempDir())
+	conf.Bricks = []config.Brick{{Journal: 4096, JournalPath: ssd}, {Journal: 2048, JournalPath: ssd}, {Journal: 1 << 30}}
+	for free, want := range map[uint64]bool{5120: false, 5119: true} {
+		if why, _ := configuredJournals(conf).checkRoom(ssd, free); strings.Contains(why, "the 2 journals there need") != want || !want && why != "" {
+			t.Errorf("with %d bytes free: %q", free, why)
+		}
+	}
+}
+
 // TestPrepareBrick checks that unsuitable directories are refused.
 func TestPrepareBrick(t *testing.T) {
 	dir := t.TempDir()

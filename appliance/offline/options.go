@@ -45,8 +45,11 @@ func BrickOptions(b config.Brick, log *slog.Logger) cluster.BrickOptions {
 	case <-checked:
 	case <-time.After(time.Second): // stop waiting, so that a drive that hangs does not block a start or a reload
 	}
-	return cluster.BrickOptions{Path: b.Path, Journal: b.Journal, JournalPath: b.JournalPath, Capacity: b.Capacity, Class: b.Class,
-		CheckJournalPath: func() error { _, err := checkMounted(b.JournalPath); return err }}
+	o := cluster.BrickOptions{Path: b.Path, Journal: b.Journal, JournalPath: b.JournalPath, Capacity: b.Capacity, Class: b.Class}
+	if b.JournalPath != "" {
+		o.CheckJournalPath = func() error { _, err := checkMounted(b.JournalPath); return err }
+	}
+	return o
 }
 
 // ExplainOpen adds a hint to the common errors of opening a node's directories.
