@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petal/cluster/brick"
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
@@ -16,23 +17,47 @@ import (
 // TestLongSteps checks that sealing, scrubbing and moving shards send the drives long requests, except on a node that
 // serves hosts. That node refuses the long runs of the other heads, which must then continue with short ones.
 func TestLongSteps(t *testing.T) {
-	t.Run("idle", func(t *testing.T) { virtual(t, func(t *testing.T) { longSteps(t, false) }) })
-	t.Run("hosts on one node", func(t *testing.T) { virtual(t, func(t *testing.T) { longSteps(t, true) }) })
+	t.Run("idle", func(t *testing.T) { virtual(t, func(t *testing.T) { longSteps(t, 4, nil) }) })
+	t.Run("hosts on one node", func(t *testing.T) { virtual(t, func(t *testing.T) { longSteps(t, 4, copyToRead) }) })
+	t.Run("hosts read a shard", func(t *testing.T) { virtual(t, func(t *testing.T) { longSteps(t, 5, shardToRead) }) })
 }
 
-func longSteps(t *testing.T, hosts bool) {
+// copyToRead creates the disk "other", and returns the offset of a block and the node that has its only copy.
+func copyToRead(d *modelled) (off uint64, at *memMachine) {
+	d.propose(&metapb.CreateDisk{Id: []byte{15: 2}, Name: "other", Size: 1 << 20, BlockSize: 512, Scheme: "stripe"})
+	v := d.volume(0, "other")
+	d.must(<-volumetest.Write(v, 0, make([]byte, 512), false))
+	<-time.After(time.Second)
+	d.must((<-volumetest.Read(v, 0, 512)).Err)
+	return 0, d.nodes[slices.IndexFunc(d.nodes, func(s *memMachine) bool { return s.storage.Load().replica.HostsActive() })]
+}
+
+// shardToRead creates the disk "other", and returns the offset of a sealed block and the node that has its shard. That node
+// is no member of the block's link, like a node that has only hard disks when the copies are on SSDs.
+func shardToRead(d *modelled) (off uint64, at *memMachine) {
+	const k = 4
+	s := d.propose(&metapb.CreateDisk{Id: []byte{15: 2}, Name: "other", Size: 1 << 20, BlockSize: 512, Scheme: "parity:4+1", Links: modelledLinks})
+	family := s.Family(s.Disk("other").Family)
+	d.must(<-volumetest.Write(d.volume(0, "other"), 0, volumetest.Pattern(1, k*placement.ChunkSize), false))
+	<-time.After(time.Second)
+	frozen := d.propose(&metapb.Freeze{Family: uint32(family.ID)}).Family(family.ID).Frozen
+	d.reaches("sealed links", modelledLinks, func(s *memMachine) int { return s.SealedLinks(family.ID, frozen) })
+	link := s.GMap(family.GMap).LinkOf(placement.BucketOf(family.ID, 0))
+	places := s.Shards(link).Places[:k]
+	i := slices.IndexFunc(places, func(p meta.ShardPlace) bool { return !slices.Contains(s.LinkNodes(link), p.At.Server) })
+	return uint64(i) * placement.ChunkSize, d.nodes[places[i].At.Server-1]
+}
+
+func longSteps(t *testing.T, nodes int, toRead func(*modelled) (off uint64, at *memMachine)) {
 	const run = 3 << 20 // the shards of one place; more than a brick would put in one batch of short runs
 	const size = 2 * run * modelledLinks
-	d := newModelled(t, 4, "parity:2+1", size, 0)
+	d := newModelled(t, nodes, "parity:2+1", size, 0)
 	d.takes(2*size, 0)
-	watched := d.nodes[0]
+	watched, hosts := d.nodes[0], toRead != nil
 	if hosts {
-		d.propose(&metapb.CreateDisk{Id: []byte{15: 2}, Name: "other", Size: 1 << 20, BlockSize: 512, Scheme: "stripe"})
+		var off uint64
+		off, watched = toRead(d)
 		v, stop, stopped := d.volume(0, "other"), make(chan struct{}), make(chan struct{})
-		d.must(<-volumetest.Write(v, 0, make([]byte, 512), false))
-		<-time.After(time.Second)
-		d.must((<-volumetest.Read(v, 0, 512)).Err)
-		watched = d.nodes[slices.IndexFunc(d.nodes, func(s *memMachine) bool { return s.storage.Load().replica.HostsActive() })]
 		go func() {
 			defer close(stopped)
 			for {
@@ -40,7 +65,7 @@ func longSteps(t *testing.T, hosts bool) {
 				case <-stop:
 					return
 				case <-time.After(50 * time.Millisecond):
-					<-volumetest.Read(v, 0, 512)
+					<-volumetest.Read(v, off, 512)
 				}
 			}
 		}()
@@ -66,7 +91,7 @@ func longSteps(t *testing.T, hosts bool) {
 	scrub := func(rate int64, repaired uint64, wantLong bool) {
 		d.propose(&metapb.SetScrub{Rate: &rate})
 		longReads.Store(0)
-		if read := d.scrub(repaired); read/placement.ChunkSize != size*3/2/placement.ChunkSize { // the other disk has one block
+		if read := d.scrub(repaired); read>>20 != size*3/2>>20 { // the other disk has less than a MiB
 			t.Errorf("the scrub at %d bytes/s has read %d bytes", rate, read)
 		}
 		if n := longReads.Load(); (n > 0) != wantLong {

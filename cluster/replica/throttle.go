@@ -170,6 +170,9 @@ func (s *Server) hostActive(now time.Duration) {
 	}
 }
 
+// NoteHostRead records that this node serves a host's read for a member on any node, as the holder of a shard does.
+func (s *Server) NoteHostRead() { s.hostActive(s.now()) }
+
 // HostsActive reports whether this node has served host I/O very recently.
 func (s *Server) HostsActive() bool {
 	last := s.lastHostIO.Load()

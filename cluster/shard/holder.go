@@ -193,7 +193,9 @@ func (h *holder) call(from placement.NodeID, m *wire.Message) {
 	}
 }
 
+// read serves a host. This node may have no copy of the disk, and then learns of the host only here.
 func (r *request) read() {
+	r.h.s.c.NoteHostRead()
 	if r.op == nil {
 		r.op = &brick.ReadOp{Lineage: make([]placement.Epoch, 1), Done: r.sendRead}
 	}

@@ -34,6 +34,8 @@ type Config struct {
 	Run func(f func())
 	// HostsActive is replica.Server.HostsActive.
 	HostsActive func() bool
+	// NoteHostRead is replica.Server.NoteHostRead.
+	NoteHostRead func()
 	// Repair is replica.Server.Repair.
 	Repair func(link placement.LinkID, brick uint32, key placement.Key, bad placement.Mask, done func())
 }

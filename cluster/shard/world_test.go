@@ -95,11 +95,12 @@ func newWorld(t testing.TB) *world {
 		w.addBrick(placement.Brick{Server: self})
 		s := New(Config{
 			Self: self, Incarnation: 1, Pool: w.pool, Clock: &w.clock, Times: times.Default(), Wall: func() time.Time { return time.Unix(1e9, 0).Add(w.now) },
-			State:       func() *meta.State { return state },
-			Brick:       func(n uint32) *brick.Brick { return w.bricks[placement.Brick{Server: self, Number: n}] },
-			Run:         func(f func()) { f() },
-			HostsActive: func() bool { return false },
-			Repair:      func(_ placement.LinkID, _ uint32, _ placement.Key, _ placement.Mask, done func()) { done() },
+			State:        func() *meta.State { return state },
+			Brick:        func(n uint32) *brick.Brick { return w.bricks[placement.Brick{Server: self, Number: n}] },
+			Run:          func(f func()) { f() },
+			HostsActive:  func() bool { return false },
+			NoteHostRead: func() {},
+			Repair:       func(_ placement.LinkID, _ uint32, _ placement.Key, _ placement.Mask, done func()) { done() },
 			Send: func(to placement.NodeID, m *wire.Message) bool {
 				if err := m.Check(); err != nil {
 					panic(err)
