@@ -100,21 +100,27 @@ func TestSealedReadAhead(t *testing.T) {
 	}
 }
 
-// TestLateShardOnHardDisk checks that a read waits for a busy hard disk, and uses parity if the drive takes far longer.
+// TestLateShardOnHardDisk checks that a read waits for a busy hard disk, and uses parity if the drive takes far longer. If
+// the drive hangs, only the first reads wait that long.
 func TestLateShardOnHardDisk(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		f := &figures{newMixedCluster(t, onSharedSSD)}
 		v := f.sealedDisk(4<<20, 4, "hdd")
-		for _, latency := range []time.Duration{700 * time.Millisecond, 3 * time.Second} {
+		load := hostLoad{bytes: 1 << 20, depth: 4, span: 4 << 20}
+		longestRead := func() time.Duration { return slices.Max(load.run(t, v, func(n int) bool { return n < 4 })) }
+		for _, latency := range []time.Duration{700 * time.Millisecond, 8 * time.Second} {
 			f.rest()
 			slow := f.hdds[0]
 			slow.mu.Lock()
 			slow.latency = latency
 			slow.mu.Unlock()
-			took := hostLoad{bytes: 1 << 20, depth: 4, span: 4 << 20}.run(t, v, func(n int) bool { return n < 4 })
-			if longest := took[len(took)-1]; longest < 700*time.Millisecond || longest > 2*time.Second {
+			if longest := longestRead(); longest < 700*time.Millisecond || longest > 2*time.Second {
 				t.Errorf("with a drive that takes %v, the longest read took %v", latency, longest)
 			}
+		}
+		load.run(t, v, during(4*time.Second)) // each member must notice by itself that the drive hangs
+		if longest := longestRead(); longest > 500*time.Millisecond {
+			t.Errorf("a read took %v although the drive has long been hanging", longest)
 		}
 	})
 }

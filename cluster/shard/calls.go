@@ -132,7 +132,7 @@ func (l Link) callWith(at placement.Brick, code uint8, key placement.Key, c *cal
 	m := l.message(wire.Call, at)
 	defer recycle(m)
 	m.Code, m.Key, m.Body = code, key, appendBody(m.Body)
-	if c.to, c.limit = at.Server, l.s.c.Times.Current().Barrier; code == codeRead {
+	if c.to, c.limit = at, l.s.c.Times.Current().Barrier; code == codeRead {
 		c.limit = l.s.c.Times.Current().Command
 	}
 	if l.s.begin(c, m) {
@@ -165,7 +165,7 @@ func (l Link) Put(h Holder, f placement.Family, stripes []*Stripe, done func(wir
 	}
 	m := l.message(wire.Put, h.Brick)
 	defer recycle(m)
-	more := l.s.begin(&call{to: h.Server, limit: l.s.c.Times.Current().Barrier, done: statusTo(done)}, m)
+	more := l.s.begin(&call{to: h.Brick, limit: l.s.c.Times.Current().Barrier, done: statusTo(done)}, m)
 	for n := 0; more && n < len(stripes); n++ {
 		b := &stripes[n].Shard[h.Place]
 		m.Key, m.Index, m.Mask, m.Sum, m.Flags = l.Key(f, stripes[n].Seal, h.Place), uint64(n), b.Have, b.sums(), wire.FlagMore

@@ -65,7 +65,7 @@ func (s *Service) DegradedReads() uint64 { return s.degraded.Load() }
 
 // call is a request awaiting its answer. The goroutine that removes it from Service.calls completes it.
 type call struct {
-	to    placement.NodeID
+	to    placement.Brick
 	since time.Duration
 	limit time.Duration
 	done  func(status wire.Status, body []byte)
@@ -140,7 +140,7 @@ func (s *Service) Receive(from placement.NodeID, m *wire.Message) {
 func (s *Service) answer(from placement.NodeID, m *wire.Message) {
 	s.mu.Lock()
 	c, status := s.calls[m.Op.Number], m.Status
-	if c == nil || c.to != from || m.Op.Incarnation != uint32(s.c.Incarnation) {
+	if c == nil || c.to.Server != from || m.Op.Incarnation != uint32(s.c.Incarnation) {
 		s.mu.Unlock()
 		return
 	}
@@ -176,14 +176,22 @@ func (s *Service) keepTicking() {
 }
 
 // tick reports late calls and fails those that have timed out.
+//
+// A brick on which a host's read has used up half of its time probably hangs. Its node does not notice that while the
+// drive has only reads, so the later reads get no allowance for the queue of a hard disk.
 func (s *Service) tick() {
-	now := s.c.Clock.Now()
+	now, soonest := s.c.Clock.Now(), s.c.Times.Current().Renewal
 	var late []func()
+	hangs := map[placement.Brick]bool{}
 	s.failCalls(func(c *call) bool {
-		if c.late != nil && now-c.since >= c.lateAfter {
+		age := now - c.since
+		if c.lateAfter > 0 && age >= c.limit/2 {
+			hangs[c.to] = true
+		}
+		if c.late != nil && (age >= c.lateAfter || age >= soonest && hangs[c.to]) {
 			late, c.late = append(late, c.late), nil
 		}
-		return now-c.since >= c.limit
+		return age >= c.limit
 	})
 	for _, f := range late {
 		f()
@@ -213,7 +221,7 @@ func (s *Service) failCalls(which func(*call) bool) {
 // Down reports that the connection to a node is lost, along with all messages in flight.
 func (s *Service) Down(peer placement.NodeID) {
 	s.holder.dropRuns(func(id placement.OpID) bool { return id.Coordinator == uint32(peer) })
-	s.failCalls(func(c *call) bool { return c.to == peer })
+	s.failCalls(func(c *call) bool { return c.to.Server == peer })
 }
 
 // Close fails all outstanding and future calls. The transport must be closed first.
