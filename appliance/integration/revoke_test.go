@@ -3,6 +3,7 @@ package integration
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -15,6 +16,9 @@ func TestTokensSurviveRemoval(t *testing.T) { tokensSurvive(t, binary) }
 
 // TestUpgradeKeepsTokens is TestTokensSurviveRemoval with a token and a client of petal 0.2.
 func TestUpgradeKeepsTokens(t *testing.T) { tokensSurvive(t, releasedBinary(t, release3)) }
+
+// otherCluster matches the message of this client, and that of petal 0.2, for a server with another certificate authority.
+var otherCluster = regexp.MustCompile(`(does not belong to|has no certificate of) the cluster`)
 
 // tokensSurvive runs the test on a cluster that program has created. program is also the remote client.
 func tokensSurvive(t *testing.T, program string) {
@@ -71,7 +75,7 @@ func tokensSurvive(t *testing.T, program string) {
 		t.Errorf("petal cluster revoke: status %d\n%s%s", o.status, o.stdout, o.stderr)
 	}
 	for node := 1; node <= 2; node++ {
-		if o := remote(node); o.status == 0 || !strings.Contains(o.stderr, "does not belong to the cluster") {
+		if o := remote(node); o.status != 4 || !otherCluster.MatchString(o.stderr) {
 			t.Errorf("after the revocation, n%d answers: status %d\n%s", node, o.status, o.stderr)
 		}
 	}

@@ -88,6 +88,7 @@ func upgradeAll(t *testing.T, from string, end func(*demo, int), leaderFirst boo
 				d.refusesRelease3(order[0], order[3])
 			} else {
 				d.halfUpgradedSnapshots(order[0], order[3])
+				d.halfUpgradedParity(order[0])
 			}
 		}
 	}
@@ -161,6 +162,24 @@ func (d *demo) halfUpgradedSnapshots(upgraded, older int) {
 	if o := d.at(upgraded, "snapshot", "clone", "locked@half", "exposed"); o.status == 0 || !strings.Contains(o.stderr, "finish the upgrade") {
 		d.t.Errorf("a clone of a disk with CHAP: status %d\n%s%s", o.status, o.stdout, o.stderr)
 	}
+}
+
+// halfUpgradedParity seals, scrubs and reads a parity disk whose heads and shards are on nodes of both releases.
+func (d *demo) halfUpgradedParity(node int) {
+	d.t.Helper()
+	d.want(node, "", "disk", "create", "coded", "--size", "128MiB", "--scheme", "parity:2+1")
+	url := "iscsi://" + d.portal(node) + "/iqn.2026-11.petal:coded/0"
+	awaitLogin(d.t, url)
+	state := filepath.Join(d.t.TempDir(), "state")
+	bench := func(args ...string) {
+		if o := run(d.t, runLimit, binary, append([]string{"bench", url, "--state", state, "--quiet"}, args...)...); o.status != 0 {
+			d.t.Fatalf("petal bench %v: status %d\n%s%s", args, o.status, o.stdout, o.stderr)
+		}
+	}
+	bench("--verify", "--new", "--fill", "--read", "100", "--time", "100ms")
+	d.want(node, "", "disk", "seal", "coded")
+	d.want(node, "", "scrub", "now", "--wait")
+	bench("--check")
 }
 
 // refusesRelease3 checks that commands that need petal 0.2 on all nodes report that.
