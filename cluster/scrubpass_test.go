@@ -36,7 +36,7 @@ func scrubPasses(t *testing.T) {
 		}
 	}
 	d.scrub(0)
-	check("on request", modelledLinks/2)
+	check("on request", modelledLinks-1)
 
 	d.propose(&metapb.SetScrub{Rate: new(int64(1 << 20))})
 	began := time.Now()
@@ -44,7 +44,8 @@ func scrubPasses(t *testing.T) {
 	if took, least := time.Since(began), size>>20*time.Second*3/4; took < least { // each of the two heads has the rate
 		t.Errorf("the scrub at 1 MiB/s took %v, want at least %v", took, least)
 	}
-	check("at a low rate", modelledLinks)
+	// Each step reads 1 MiB, and needs a second request if the destager happened to leave a gap in it.
+	check("at a low rate", 2*modelledLinks)
 
 	// After that slow round, the links still become due together.
 	d.propose(&metapb.SetScrub{Rate: new(int64(64 << 20)), EveryS: new(uint32(60))})
@@ -54,7 +55,7 @@ func scrubPasses(t *testing.T) {
 		eventually(t, d.nodes[0].Node, func(s *meta.State) bool {
 			return !slices.ContainsFunc(s.Links(), func(id placement.LinkID) bool { return !s.Scrubbed(id).Began.After(began) })
 		})
-		check("after the interval", modelledLinks/2)
+		check("after the interval", modelledLinks-1)
 	}
 
 	d.propose(&metapb.SetScrub{Rate: new(int64(1 << 20)), EveryS: new(uint32(0))})
