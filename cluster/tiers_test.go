@@ -16,12 +16,8 @@ import (
 	"petal/placement"
 )
 
-// TestFullTiers writes to a tiered disk until both classes are full. Sealing must make room in the fast class long before the next
-// periodic freeze, and must name the slow class when that is full.
-func TestFullTiers(t *testing.T) { virtual(t, fullTiers) }
-
-func fullTiers(t *testing.T) {
-	const piece = 1 << 20
+// newTiered returns a cluster with the classes ssd and hdd, and the tiered disk "data". No periodic freeze occurs.
+func newTiered(t *testing.T) *memCluster {
 	c := newMemClusterWith(t, 3, 1, func(_ int, o *Options) {
 		o.ColdAfter = 1000 * time.Hour
 		o.Bricks = []BrickOptions{{Path: "/ssd", Class: "ssd", Journal: 16 << 20, Capacity: 112 << 20},
@@ -35,6 +31,16 @@ func fullTiers(t *testing.T) {
 	if _, err := c.nodes[0].Propose(t.Context(), meta.Command(create)); err != nil {
 		t.Fatal(err)
 	}
+	return c
+}
+
+// TestFullTiers writes to a tiered disk until both classes are full. Sealing must make room in the fast class long before the next
+// periodic freeze, and must name the slow class when that is full.
+func TestFullTiers(t *testing.T) { virtual(t, fullTiers) }
+
+func fullTiers(t *testing.T) {
+	const piece = 1 << 20
+	c := newTiered(t)
 	v, written := c.volume(0, "data"), uint64(0)
 	for ; ; written += piece {
 		<-time.After(3 * time.Second)
@@ -58,5 +64,55 @@ func fullTiers(t *testing.T) {
 	}
 	if text := strings.Join(said, "\n"); !strings.Contains(text, "brick /hdd of node") || !strings.Contains(text, "has no room for shards of class hdd") {
 		t.Errorf("sealing reports: %.1000s", text)
+	}
+}
+
+// TestFastClassStaysFull checks that a link whose last pass has found nothing to seal makes no further pass over all its data
+// after each few writes, and that it resumes when the brick fills further.
+func TestFastClassStaysFull(t *testing.T) { virtual(t, fastClassStaysFull) }
+
+func fastClassStaysFull(t *testing.T) {
+	const stripe = 2 * placement.ChunkSize
+	c := newTiered(t)
+	create := &metapb.CreateDisk{Id: []byte{15: 2}, Name: "hot", Size: 1 << 30, BlockSize: placement.BlockSize, Scheme: "mirror3", Links: 16,
+		Classes: meta.EncodeClasses(placement.OneClass("ssd"))}
+	if _, err := c.nodes[0].Propose(t.Context(), meta.Command(create)); err != nil {
+		t.Fatal(err)
+	}
+	write := func(disk string, off uint64, n int) {
+		if err := <-volumetest.Write(c.volume(0, disk), off, volumetest.Pattern(off, n), false); err != nil {
+			t.Fatal(err)
+		}
+	}
+	filled := uint64(0)
+	fillTo := func(percent uint64) {
+		for ; ; filled += stripe {
+			if used, _, total := c.nodes[0].brickAt(0).Space(); used > replica.Shared(total)/100*percent {
+				return
+			}
+			write("hot", filled, stripe)
+		}
+	}
+	sealedSoon := func() (bytes uint64) {
+		<-time.After(30 * time.Second)
+		for _, s := range c.nodes {
+			bytes += s.storage.Load().keeper.Stats().Sealed
+		}
+		return bytes
+	}
+	fillTo(86)
+	write("data", 0, placement.BlockSize) // too little to be sealed
+	sealedSoon()
+	write("data", stripe, stripe)
+	if got := sealedSoon(); got != 0 {
+		t.Errorf("a few writes have caused another pass, which has sealed %d bytes", got)
+	}
+	fillTo(88)
+	if got := sealedSoon(); got != stripe {
+		t.Errorf("the brick has filled further, and %d bytes are sealed", got)
+	}
+	write("data", 2*stripe, stripe)
+	if got := sealedSoon(); got != 2*stripe {
+		t.Errorf("after a pass that was worthwhile, %d bytes are sealed", got)
 	}
 }

@@ -110,7 +110,7 @@ func (w *work) sealItem() job.Item {
 	w.mu.Lock()
 	maps.DeleteFunc(w.notes.families, func(f placement.Family, _ pass) bool { return w.state.FamilyGone(f) })
 	w.mu.Unlock()
-	freeze, seals := w.lastFreeze(), w.maySeal()
+	freeze, seals := w.lastFreezes(), w.maySeal()
 	due := slices.ContainsFunc(w.families(), func(f *meta.Family) bool {
 		p := w.plan(f, freeze, seals)
 		return p.walks || p.frozen && seals
@@ -124,7 +124,7 @@ func (w *work) sealLink() (first error) {
 	if !w.knowsSeals() || w.tallyDue() {
 		return job.ErrInterrupted
 	}
-	freeze, seals, families := w.lastFreeze(), w.maySeal(), w.families()
+	freeze, seals, families := w.lastFreezes(), w.maySeal(), w.families()
 	if seals {
 		if first = reseal(w, families); first == job.ErrInterrupted {
 			return first
@@ -147,7 +147,7 @@ func (w *work) setTallied(s situation) {
 	w.notes.tallied = s
 }
 
-// When a brick is more than crowdedPercent full, the interval between freezes (see lastFreeze) is divided by
+// When a brick is more than crowdedPercent full, the interval between freezes (see lastFreezes) is divided by
 // crowdedFreezes.
 const (
 	crowdedPercent = 80
@@ -157,25 +157,38 @@ const (
 // When a brick is more than urgentPercent full, its tiered links have a freeze every urgentLeases lease times, because
 // hosts can fill the rest of a fast class within minutes. The threshold is below meta.TrashPercent, so that sealing makes
 // room before the trash has to. It is above crowdedPercent, because each freeze costs a pass over all data of the link.
+//
+// On a large disk, such passes would never end while the brick stays that full. A pass is therefore fruitless if it has
+// listed more than entriesPerShard map entries for each shard that it has stored. The family then ignores the urgent
+// freezes until the brick has filled by another percent.
 const (
-	urgentPercent = 85
-	urgentLeases  = 5
+	urgentPercent   = 85
+	urgentLeases    = 5
+	entriesPerShard = 256
 )
 
-// lastFreeze returns the time of the last periodic freeze, at which existing data became due for sealing.
+// freezes holds the times at which existing data last became due for sealing.
+type freezes struct {
+	periodic, urgent time.Time // equal unless the brick is nearly full
+	used, percent    uint64    // the bytes that the brick uses, and a hundredth of its size
+}
+
+// lastFreezes returns the latest freezes.
 // Freezes occur when the wall clock reaches a multiple of the interval. The nodes therefore need not agree on
 // them, and a restart does not postpone the next one.
-func (w *work) lastFreeze() time.Time {
+func (w *work) lastFreezes() freezes {
 	every := w.c.ColdAfter
 	used, _, total := w.store.Space()
 	percent := replica.Shared(total) / 100
 	if used > percent*crowdedPercent {
 		every /= crowdedFreezes
 	}
+	urgent := every
 	if used > percent*urgentPercent && w.state.GMap(w.ID.GMap).Classes.Tiered() {
-		every = min(every, urgentLeases*w.c.Times.Current().Lease)
+		urgent = min(every, urgentLeases*w.c.Times.Current().Lease)
 	}
-	return w.c.Wall().Truncate(every)
+	wall := w.c.Wall()
+	return freezes{wall.Truncate(every), wall.Truncate(urgent), used, percent}
 }
 
 // version changes whenever a family is written in a link.
@@ -196,31 +209,39 @@ type pass struct {
 	// the epochs to which disks still write.
 	freeze, frozen time.Time
 	at             version
+	fruitless      bool   // see entriesPerShard
+	leastUsed      uint64 // the brick's lowest usage since the pass began, in bytes
 }
 
 // plan describes the work that is due in one family of a link.
 type plan struct {
 	last    pass
 	at      version
-	frozen  bool // there has been a freeze since the last pass
-	written bool // like frozen, but the family has also been written since that pass
-	walks   bool // the family needs a pass
+	freeze  time.Time // the latest freeze that applies to the family
+	frozen  bool      // there has been a freeze since the last pass
+	written bool      // like frozen, but the family has also been written since that pass
+	walks   bool      // the family needs a pass
 }
 
 // plan returns the work that is due in a family. A pass is due in three cases: the family was written before
-// the latest freeze, its epochs have changed, or parts of it were unmapped. The argument freeze is the result
-// of lastFreeze, and seals is the result of maySeal.
-func (w *work) plan(f *meta.Family, freeze time.Time, seals bool) plan {
+// the latest freeze, its epochs have changed, or parts of it were unmapped. The argument x is the result
+// of lastFreezes, and seals is the result of maySeal.
+func (w *work) plan(f *meta.Family, x freezes, seals bool) plan {
 	at, wall := version{w.head.Ver, w.head.Changes(f.ID)}, w.c.Wall()
 	w.mu.Lock()
 	last, known := w.notes.families[f.ID]
 	if !known { // existing data waits for the next freeze
-		last.freeze = freeze
-		w.notes.families[f.ID] = last
+		last.freeze = x.urgent
 	}
+	last.leastUsed = min(last.leastUsed, x.used)
+	w.notes.families[f.ID] = last
 	w.mu.Unlock()
+	freeze := x.urgent
+	if last.fruitless && x.used < last.leastUsed+x.percent {
+		freeze = x.periodic
+	}
 	asked := f.Frozen.After(last.frozen) && wall.Sub(f.Frozen) < w.c.ColdAfter // a periodic freeze supersedes an older request
-	p := plan{last: last, at: at, frozen: asked || freeze.After(last.freeze) || last.freeze.After(wall)}
+	p := plan{last: last, at: at, freeze: freeze, frozen: asked || freeze.After(last.freeze) || last.freeze.After(wall)}
 	p.written = p.frozen && at != last.at
 	unmapped := at.Zeros != last.zeros && w.c.Clock.Now() >= last.quiet
 	p.walks = last.family != f || unmapped || seals && (p.written || !last.sealed)
@@ -228,13 +249,16 @@ func (w *work) plan(f *meta.Family, freeze time.Time, seals bool) plan {
 }
 
 // keepFamily seals and tallies a family if that is due, and records the pass.
-func (w *work) keepFamily(f *meta.Family, freeze time.Time, seals bool) (err error) {
-	due, began := w.plan(f, freeze, seals), w.task.Now()
+func (w *work) keepFamily(f *meta.Family, x freezes, seals bool) (err error) {
+	due, began := w.plan(f, x, seals), w.task.Now()
 	p := due.last
-	w.skipped = false
+	w.skipped, w.walked, w.stored = false, 0, 0
 	if due.walks {
 		if seals {
 			err = w.seal(f, due.written)
+		}
+		if seals && due.written {
+			p.fruitless, p.leastUsed = w.walked > entriesPerShard*w.stored, x.used
 		}
 		if err == job.ErrInterrupted {
 			return err
@@ -250,7 +274,7 @@ func (w *work) keepFamily(f *meta.Family, freeze time.Time, seals bool) (err err
 		p.quiet = w.task.Now() + min(max(4*w.c.Times.Current().Lease, 10*(w.task.Now()-began)), w.c.Times.Current().Replace)
 	}
 	if due.frozen && seals {
-		p.freeze, p.frozen, p.at = freeze, f.Frozen, due.at
+		p.freeze, p.frozen, p.at = due.freeze, f.Frozen, due.at
 	}
 	if w.skipped {
 		p.at = version{}

@@ -31,6 +31,8 @@ type work struct {
 	accompanied bool // the attempt was extra when it began
 	mostStripes int  // the most stripes that were due at any long step; see widen
 
+	walked, stored int // map entries that were listed, and shards that were stored; see pass.fruitless
+
 	// skipped means that sealing has left out chunks, which must be considered again after the next freeze.
 	skipped bool
 	// resealing means that a group is sealed even if some of its blocks cannot be read. Those keep their old seals.
@@ -165,7 +167,7 @@ func walkBy(w *work, family placement.Family, most int, which func(group) bool, 
 			}
 			after = page[len(page)-1].Key
 		}
-		left = append(left, page...)
+		left, w.walked = append(left, page...), w.walked+len(page)
 		slices.SortStableFunc(left, func(a, b brick.Listed) int {
 			return cmp.Or(cmp.Compare(a.Key.Chunk/k, b.Key.Chunk/k), cmp.Compare(a.Key.Node, b.Key.Node))
 		})
@@ -261,6 +263,7 @@ func (w *work) put(f placement.Family, stripes []*shard.Stripe, to func(n int) s
 	if at := full.Load(); at != nil && err != job.ErrInterrupted {
 		err = job.NoSpace(brickName(w.state, *at) + " has no room for shards" + meta.InClass(w.state, w.state.GMap(w.ID.GMap).Classes.Shards))
 	}
+	w.stored += int(count.Load())
 	return int(count.Load()), shard.Holders(bad.Load()), err
 }
 
