@@ -2,6 +2,7 @@ package health
 
 import (
 	"fmt"
+	"slices"
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
@@ -81,7 +82,23 @@ func journalFixes(s *meta.State, brick api.Subject, at placement.Brick) []api.Fi
 }
 
 // giveUpJournal returns the fix that opens a brick without its lost journal.
+//
+// Giving up a journal invalidates the brick's copy in each link that has another complete copy. If that other copy is on a node
+// that never returns, nothing would be left. In that case the fix gives up the other copy first.
 func giveUpJournal(s *meta.State, at placement.Brick) api.Fix {
+	var others []placement.Brick
+	for _, id := range s.LinksOn(at.Server, at.Number) {
+		awaited, l := meta.AwaitedBy(s, id), s.LinkInfo(id)
+		for m, b := range s.LinkBricks(id) {
+			if b.Server != at.Server && (l.InSync &^ l.Filling).Has(placement.Member(m)) && !onlyJournalFailed(s, b) &&
+				slices.Contains(awaited, b) && slices.Contains(awaited, at) && !slices.Contains(others, b) {
+				others = append(others, b)
+			}
+		}
+	}
+	if len(others) > 0 {
+		return acceptLoss(s, others)
+	}
 	node := s.Node(at.Server)
 	keep := lossyFix(ifJournalLost+"stop "+node.Name+" and start it once by hand, which keeps the brick's data without its last writes",
 		"petal serve --accept-loss-of "+phrase.ShellWord(node.Brick(at.Number).Path))

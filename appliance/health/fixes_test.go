@@ -140,3 +140,21 @@ func TestFixesForALostJournal(t *testing.T) {
 			"`systemctl reload petal`", "`petal brick replace /b --drive DRIVE --journal-path=`", "is reloaded")
 	})
 }
+
+// TestLostJournalBesideLostNode checks that a journal is not given up while the other copy is on a node that may never return.
+func TestLostJournalBesideLostNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agree := agreeing(t)
+		agree(start(1), join("n2"), start(2), create("one", 1, "mirror"), meta.Command(&metapb.BrickSpace{Node: 2, Incarnation: 1, Path: "/b"}),
+			meta.Command(&metapb.BrickFailed{Node: 2, Incarnation: 1, JournalFailed: true}))
+		advises := func(s *meta.State, want, not string) {
+			t.Helper()
+			if text := fmt.Sprint(Problems(s, Facts{Self: 2, Cluster: working, Bricks: []Brick{{Path: "/b", Failed: errors.New("test")}}}),
+				NewDisks(s, true).Of(s.Disk("one")).Fix); !strings.Contains(text, want) || strings.Contains(text, not) {
+				t.Errorf("want %q without %q in: %s", want, not, text)
+			}
+		}
+		advises(agree(meta.Command(&metapb.BrickFailed{Node: 1, Incarnation: 1})), "petal cluster accept-loss n1`", "--accept-loss-of")
+		advises(agree(meta.Command(meta.AcceptLoss([]placement.Brick{{Server: 1}}))), "--accept-loss-of /b", "cluster accept-loss")
+	})
+}
