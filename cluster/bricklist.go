@@ -19,6 +19,8 @@ type configuredBrick struct {
 	BrickOptions
 	env BrickEnv
 
+	mayLoseJournal bool // the loss was accepted for this brick in particular, not by Options.AcceptLoss
+
 	// The following fields are protected by brickList.mu.
 	unlisted bool    // the configuration has been reloaded without it
 	tried    bool    // an attempt to open the brick has begun
@@ -44,8 +46,9 @@ type brickList struct {
 func newBrickList(b *base) *brickList {
 	l := &brickList{base: b}
 	for i, o := range b.opt.Bricks {
-		o.AcceptLoss = o.AcceptLoss || b.opt.AcceptLoss
-		l.list = append(l.list, &configuredBrick{BrickOptions: o, env: b.env.Bricks[i]})
+		c := &configuredBrick{BrickOptions: o, env: b.env.Bricks[i], mayLoseJournal: o.AcceptLoss}
+		c.AcceptLoss = o.AcceptLoss || b.opt.AcceptLoss
+		l.list = append(l.list, c)
 	}
 	return l
 }

@@ -51,7 +51,8 @@ func describeBricks(s *meta.State, cmd *metapb.Start, bricks []*openingBrick) er
 //
 //   - Some node runs petal 0.2, which assumes that a running node serves its brick 0.
 //   - The node is new, so an unusable directory is a mistake in its configuration.
-//   - The administrator has accepted the loss of that brick for this start, and is waiting for the outcome.
+//   - The administrator has accepted the loss of that brick for this start, and is waiting for the outcome. This does
+//     not apply to a lost journal, which only the command OpenBrick can report.
 func startsWithFirstBrick(s *meta.State, first *openingBrick) bool {
 	node := s.Node(first.n.self)
 	switch {
@@ -59,8 +60,13 @@ func startsWithFirstBrick(s *meta.State, first *openingBrick) bool {
 		return true
 	case node.NoFirst:
 		return false
+	case !node.BricksFollow && (node.Confirmed == 0 || node.BrickPath == ""):
+		return true
+	case !first.AcceptLoss || first.Path != node.BrickPath:
+		return false
 	}
-	return !node.BricksFollow && (node.Confirmed == 0 || node.BrickPath == "") || first.AcceptLoss && first.Path == node.BrickPath
+	first.await(first.examined)
+	return !isClosed(first.examined) || !first.givesUpJournal
 }
 
 // describeFirstBrick adds the first brick's ID and recorded versions to cmd, and creates the brick if the node is

@@ -24,7 +24,7 @@ func (o *BrickOptions) journalPathProblem() error {
 // without another copy are marked as having lost data. Nothing changes on the drive until the cluster has recorded that.
 func (x *openingBrick) acceptJournalLoss(o brick.Options) {
 	node := x.n.State().Node(x.n.self)
-	if !x.AcceptLoss || node == nil || x.journalPathProblem() != nil {
+	if !x.mayLoseJournal || node == nil || x.journalPathProblem() != nil {
 		return
 	}
 	if b, _ := node.BrickWithID(x.super.Brick); b.Confirmed > 0 && brick.JournalMissing(o, x.JournalPath) {

@@ -80,12 +80,18 @@ func TestUnmountedJournal(t *testing.T) {
 		if b := c.status(); !b.JournalFailed || !strings.HasSuffix(fmt.Sprint(b.Failed), "is missing: it is not mounted") {
 			t.Fatalf("the brick is %+v", b)
 		}
+		c.kill(0)
+		c.refusal, s.opt.Bricks[1].AcceptLoss, s.opt.AcceptLoss = nil, false, true
+		c.start(0)
+		if b := c.status(); !b.JournalFailed {
+			t.Fatalf("with a drive that /etc/fstab does not list, and a loss that was accepted for no particular brick: %+v", b)
+		}
 		eventually(t, s.Node, func(s *meta.State) bool { return !s.Node(1).Brick(1).Failed.IsZero() })
 		_, _, err := planBrickReplacement(s.Node, BrickReplacement{Old: "/second", Check: true})
 		if hint := meta.HintOf(err); !strings.Contains(hint, "only the brick's journal has failed") {
 			t.Errorf("a replacement: %v (%s)", err, hint)
 		}
-		c.ssd, c.refusal = mounted, nil
+		c.ssd = mounted
 		s.AddBricksIn(s.opt.Bricks, func(*BrickOptions) BrickEnv { return c.env(s).Bricks[1] })
 		eventually(t, s.Node, func(s *meta.State) bool {
 			return slices.ContainsFunc(s.Events(), func(e *meta.Event) bool { return e.Code == meta.BrickResponds })
@@ -173,4 +179,123 @@ func lostJournalIsGivenUp(t *testing.T, number int) {
 	c.ssd = current.Crash(1)
 	c.open(0)
 	check("after a restart")
+}
+
+// loseSSD replaces the SSD of the first node, which is down, and starts that node with the loss accepted.
+func (c *withSSD) loseSSD() {
+	c.t.Helper()
+	c.ssd, c.nodes[0].opt.Bricks[c.brick].AcceptLoss = vfs.NewMemory(1<<30), true
+	began := time.Now()
+	c.start(0)
+	eventually(c.t, c.nodes[0].Node, func(s *meta.State) bool { return !s.Node(1).Absent(uint32(c.brick)) })
+	if took := time.Since(began); took < c.nodes[0].opt.Times.Guard {
+		c.t.Errorf("the brick serves after %v, while a member that it has excluded may still have an old lease", took)
+	}
+}
+
+// flushedDisk returns a filled disk whose data is in the flushed maps.
+func (c *withSSD) flushedDisk(scheme string) *modelled {
+	d := modelledIn(c.memCluster, scheme, modelledLinks<<20)
+	<-time.After(time.Minute)
+	return d
+}
+
+// TestLostJournalBesideOutdatedCopy checks that a brick which was opened only once is not mistaken for an empty one. The node
+// would refuse to start, and advise the use of the outdated copy.
+func TestLostJournalBesideOutdatedCopy(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c := newWithSSD(t, 3, 0)
+		d := c.flushedDisk("mirror")
+		d.die(1)
+		d.without(1)
+		d.write(0, len(d.want))
+		<-time.After(time.Minute)
+		d.kill(0)
+		c.loseSSD()
+		d.start(1)
+		d.until("all copies are complete", whole)
+		d.holds("data", d.want)
+	})
+}
+
+// TestLostJournalDuringAMove checks that a brick keeps its data although a new member has received a part of it.
+func TestLostJournalDuringAMove(t *testing.T) {
+	for number := range 2 {
+		virtual(t, func(t *testing.T) {
+			c := newWithSSD(t, 3, number)
+			d := c.flushedDisk("stripe")
+			for _, s := range d.nodes {
+				s.SetResyncRate(1)
+			}
+			d.drain("n1", true)
+			d.until("a new member is in sync", func(s *meta.State) bool {
+				return slices.ContainsFunc(s.LinksOn(1, uint32(number)), func(id placement.LinkID) bool {
+					return s.LinkInfo(id).Coming&s.Link(id).InSync != 0
+				})
+			})
+			d.kill(0)
+			c.loseSSD()
+			for _, s := range d.nodes {
+				s.SetResyncRate(-1)
+			}
+			d.until("the node is empty", func(s *meta.State) bool { return len(s.PartsOf(1)) == 0 })
+			d.holds("data", d.want)
+			if d.nodes[0].State().Disk("data").LostSince.IsZero() {
+				t.Error("the disk is not marked as having lost data")
+			}
+		})
+	}
+}
+
+// TestLostJournalAndLostNode follows the advice for a mirror whose other node is lost too: that node is given up first.
+func TestLostJournalAndLostNode(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c := newWithSSD(t, 3, 0)
+		d := c.flushedDisk("mirror")
+		d.kill(0)
+		d.kill(1)
+		c.ssd = vfs.NewMemory(1 << 30)
+		d.start(0)
+		d.until("the node is down", func(s *meta.State) bool { return !s.Node(2).Down.IsZero() })
+		d.propose(meta.AcceptLoss([]placement.Brick{{Server: 2}}))
+		d.kill(0)
+		c.loseSSD()
+		d.holds("data", d.want)
+	})
+}
+
+// TestLostJournalOfParityDisk loses the records of writes, seals, shards and a merge. The other nodes return only after the
+// journal was given up, and after one more crash.
+func TestLostJournalOfParityDisk(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c := newWithSSD(t, 3, 0)
+		d := c.flushedDisk("parity:2+1")
+		d.snapshot("first")
+		d.seal()
+		<-time.After(time.Minute)
+		d.write(0, len(d.want)/2)
+		d.snapshot("second")
+		second := slices.Clone(d.want)
+		d.write(len(d.want)/4, len(d.want)/2)
+		d.seal()
+		d.deleteSnapshots("first")
+		d.hasEpochs(2)
+		d.kill(0)
+		d.kill(1)
+		c.loseSSD()
+		d.kill(0)
+		c.ssd, d.nodes[0].opt.Bricks[0].AcceptLoss = c.ssd.Crash(1), false
+		d.start(0)
+		d.start(1)
+		d.until("all copies and shards are complete", func(s *meta.State) bool {
+			return whole(s) && !slices.ContainsFunc(s.Links(), func(id placement.LinkID) bool {
+				return slices.ContainsFunc(s.Shards(id).Places, func(p meta.ShardPlace) bool { return p.Lacks })
+			})
+		})
+		d.die(2)
+		d.holds("data", d.want)
+		if runs, _ := d.unreadable("second", second); len(runs) > 0 || !d.nodes[0].State().Disk("data").LostSince.IsZero() {
+			t.Errorf("the disk is marked as having lost data, or the snapshot has lost %v", runs)
+		}
+	})
 }

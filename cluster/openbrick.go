@@ -170,13 +170,26 @@ func (x *openingBrick) identify() bool {
 
 // registerBricks records the bricks in the cluster state, one after the other, and begins to open each. When
 // all are recorded, it calls the given function.
+//
+// A brick that gives up its journal may exclude other members of its links. They must first have learned of this node's
+// start, or have lost their leases (R6).
 func registerBricks(list []*openingBrick, then func()) {
+	if !slices.ContainsFunc(list, func(x *openingBrick) bool { return x.givesUpJournal }) {
+		registerInTurn(list, then)
+		return
+	}
+	n := list[0].n
+	n.env.Clock.AfterFunc(n.times.Longest().Guard, func() { registerInTurn(list, then) })
+}
+
+func registerInTurn(list []*openingBrick, then func()) {
 	if len(list) == 0 {
 		then()
 		return
 	}
 	x, n := list[0], list[0].n
 	cmd := &metapb.OpenBrick{Node: uint32(n.self), Incarnation: x.incarnation, Id: x.id.Brick[:], Path: x.Path, AcceptLoss: x.AcceptLoss}
+	cmd.JournalLost = x.givesUpJournal && n.State().Supports(meta.DriveClasses)
 	if x.super != nil {
 		cmd.Witnessed, cmd.Links = uint64(x.super.Incarnation), seenLinks(x.super)
 	}
@@ -196,7 +209,7 @@ func registerBricks(list []*openingBrick, then func()) {
 				}
 			})
 		}
-		registerBricks(list[1:], then)
+		registerInTurn(list[1:], then)
 	})
 }
 

@@ -99,7 +99,9 @@ type BrickOptions struct {
 	Segment  int64  // size of a journal segment in bytes; 0 selects the default
 	Capacity int64  // maximum bytes of data; 0 means as much as the file system holds
 
-	AcceptLoss bool // like Options.AcceptLoss, for this brick only
+	// AcceptLoss is like Options.AcceptLoss, for this brick only. It also gives up a journal on another device that is
+	// missing. Options.AcceptLoss does not, because that device may only be unmounted.
+	AcceptLoss bool
 
 	// JournalPath is an existing directory on another device, to which the journal moves when the brick is opened. If it
 	// is empty, the journal is in the brick's directory.

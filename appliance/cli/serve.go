@@ -36,10 +36,11 @@ everything below DIR. Unless --portal is given, it listens on ` + config.Default
 To use several nodes, see "petal setup", or "petal cluster init" and "petal node join".`,
 	flags: configFlags(
 		&cli.BoolFlag{Name: "accept-loss",
-			Usage: "start even if acknowledged writes have been lost; needed if a journal is damaged or lost, " +
+			Usage: "start even if acknowledged writes have been lost; needed if a journal is damaged, " +
 				"or if an empty or outdated brick had the only current copy of some data"},
 		&cli.StringSliceFlag{Name: "accept-loss-of",
-			Usage: "like --accept-loss, but only for the brick at `PATH` (may be repeated); other missing bricks are not recreated"},
+			Usage: "like --accept-loss, but only for the brick at `PATH` (may be repeated); other missing bricks are not recreated; " +
+				"only this flag gives up a lost journal on another device"},
 	),
 	run: runServe,
 }

@@ -79,9 +79,10 @@ func (n *State) start(c *metapb.Start) error {
 type brickHistory uint8
 
 const (
-	asKnown brickHistory = iota
-	setBack              // the same brick, restored to an older state
-	empty                // a different brick, or one that never served; it has none of the data
+	asKnown     brickHistory = iota
+	setBack                  // the same brick, restored to an older state
+	journalLost              // like setBack, but the brick lacks only its last writes
+	empty                    // a different brick, or one that never served; it has none of the data
 )
 
 // compareHistory compares the history that the bricks have recorded with the state (R14). If their history
@@ -142,6 +143,11 @@ func (n *State) blankBrick(node *Node, brick uint32, past brickHistory, acceptLo
 		switch {
 		case was == self && past == empty && twin != 0:
 			l.force(twin.First()) // the loss was accepted, and this is the remaining copy
+			n.links.set(id, &l)
+		case past == journalLost && was&^l.Coming == self:
+			// A new member may have only a small part of the data. It serves nothing, because the link cannot
+			// open without this brick, and the leases from before the node's start have expired (R6).
+			l.force(m)
 			n.links.set(id, &l)
 		case was == self:
 			// The other copies are older and belong to a different history, so they are invalid.

@@ -157,6 +157,8 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in4 = c.Awaited > 0
 	case *metapb.RemoveBrick:
 		in4 = c.MayBeFirst
+	case *metapb.OpenBrick:
+		in4 = c.JournalLost
 	case *metapb.BrickFailed:
 		in4 = c.Stalled || c.Locked || c.JournalFailed
 	case *metapb.Confirm:

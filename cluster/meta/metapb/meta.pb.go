@@ -10091,7 +10091,8 @@ type OpenBrick struct {
 	Path          string                 `protobuf:"bytes,4,opt,name=path,proto3" json:"path,omitempty"`
 	Witnessed     uint64                 `protobuf:"varint,5,opt,name=witnessed,proto3" json:"witnessed,omitempty"` // highest incarnation that it has stored; 0 if it is new
 	Links         []*SeenLink            `protobuf:"bytes,6,rep,name=links,proto3" json:"links,omitempty"`
-	AcceptLoss    bool                   `protobuf:"varint,7,opt,name=accept_loss,json=acceptLoss,proto3" json:"accept_loss,omitempty"` // accept the loss if it replaces another brick at its path, or was set back
+	AcceptLoss    bool                   `protobuf:"varint,7,opt,name=accept_loss,json=acceptLoss,proto3" json:"accept_loss,omitempty"`      // accept the loss if it replaces another brick at its path, or was set back
+	JournalLost   bool                   `protobuf:"varint,510,opt,name=journal_lost,json=journalLost,proto3" json:"journal_lost,omitempty"` // it was set back only by the loss of its journal, and a guard time has passed since Start
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10171,6 +10172,13 @@ func (x *OpenBrick) GetLinks() []*SeenLink {
 func (x *OpenBrick) GetAcceptLoss() bool {
 	if x != nil {
 		return x.AcceptLoss
+	}
+	return false
+}
+
+func (x *OpenBrick) GetJournalLost() bool {
+	if x != nil {
+		return x.JournalLost
 	}
 	return false
 }
@@ -17642,7 +17650,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\tencrypted\x18\xb8\x03 \x01(\bH\x00R\tencrypted\x88\x01\x01\x12\x15\n" +
 	"\x05class\x18\xf4\x03 \x01(\tR\x05classB\f\n" +
 	"\n" +
-	"_encrypted\"\xd0\x01\n" +
+	"_encrypted\"\xf4\x01\n" +
 	"\tOpenBrick\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x0e\n" +
@@ -17651,7 +17659,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\twitnessed\x18\x05 \x01(\x04R\twitnessed\x12*\n" +
 	"\x05links\x18\x06 \x03(\v2\x14.petal.meta.SeenLinkR\x05links\x12\x1f\n" +
 	"\vaccept_loss\x18\a \x01(\bR\n" +
-	"acceptLoss\"H\n" +
+	"acceptLoss\x12\"\n" +
+	"\fjournal_lost\x18\xfe\x03 \x01(\bR\vjournalLost\"H\n" +
 	"\n" +
 	"DrainBrick\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
