@@ -2,6 +2,7 @@ package health
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -74,6 +75,33 @@ func TestFullClass(t *testing.T) {
 		wantWords(t, []string{found[lockedSpace]}, "disk slow")
 		for _, code := range []Code{brickFilling, brickFull, resyncLacksSpace} {
 			wantWords(t, []string{found[code]}, "(class hdd) is", "move a disk to another class", "--drive DRIVE --class hdd")
+		}
+	})
+}
+
+// TestNoWaitOnFullBrick checks that the administrator is told to make room, and not to wait, if the brick that lacks data is full.
+func TestNoWaitOnFullBrick(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agree := agreeing(t)
+		agree(start(1), join("n2"), start(2), meta.Command(&metapb.RenameClass{From: "default", To: "hdd"}))
+		for percent, want := range map[uint32]string{80: "wait", 95: "--drive DRIVE --class hdd"} {
+			s := agree(meta.Command(&metapb.BrickSpace{Node: 2, Incarnation: 1, FullPercent: percent}))
+			second := func(m memberView) memberView { return m.withSpaceOf(s, placement.Brick{Server: 2}) }
+			up := memberView{name: "n1", inSync: true}
+			filling := second(memberView{name: "n2", inSync: true, filling: true})
+			shards := shardsView{data: 1, places: []placeView{{memberView: up}, {memberView: filling}}}
+			for name, l := range map[string]linkView{
+				"missed writes": {copies: 2, members: []memberView{up, second(memberView{name: "n2"})}},
+				"copying":       {copies: 2, members: []memberView{up, filling}},
+				"a new copy":    {copies: 2, members: []memberView{up, second(memberView{name: "n2", coming: true, blank: true})}},
+				"shards":        {copies: 1, members: []memberView{up}, shards: shards},
+			} {
+				l.buckets = placement.Buckets
+				fixes := fmt.Sprint(healthOf([]linkView{l}, true).Fix)
+				if !strings.Contains(fixes, want) || strings.Contains(fixes, "wait") != (want == "wait") {
+					t.Errorf("%s on a brick that is %d%% full: %s", name, percent, fixes)
+				}
+			}
 		}
 	})
 }

@@ -172,9 +172,10 @@ func viewLinks(s *meta.State, gmap uint32) []linkView {
 		v.degraded, v.copies, v.shards, v.makeRoom = l.Degraded, g.Copies, viewShards(s, v.id, forShards), makeRoom
 		v.shards.makeRoom = roomForShards
 		for m, id := range l.Members() {
-			view := viewBrick(s, placement.Brick{Server: id, Number: l.Bricks[m]})
+			at := placement.Brick{Server: id, Number: l.Bricks[m]}
+			view := viewBrick(s, at)
 			view.inSync, view.filling, view.blank, view.coming = l.InSync.Has(m), l.Filling.Has(m), l.Blank.Has(m), l.Coming.Has(m)
-			v.members = append(v.members, view)
+			v.members = append(v.members, view.withSpaceOf(s, at))
 		}
 		if awaited := meta.AwaitedBy(s, v.id); len(awaited) > 0 && s.Supports(meta.ExactLoss) {
 			v.giveUp = acceptLoss(s, awaited)

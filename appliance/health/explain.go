@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -73,7 +74,11 @@ func explain(links []linkView) (all findings) {
 			fixes = append(fixes, l.giveUp)
 		case l.waits():
 		case slices.ContainsFunc(l.members, func(m memberView) bool { return m.coming && m.up() }):
-			fixes = append(fixes, fix("wait: the missing copies are being made", ""))
+			for _, m := range l.members {
+				if m.coming && m.up() {
+					fixes = union(fixes, []api.Fix{cmp.Or(m.freeSpace, fix("wait: the missing copies are being made", ""))})
+				}
+			}
 		case len(coming) == 0 && missing && !l.spare && l.hasSource():
 			fixes = append(fixes, l.makeRoom)
 		}
@@ -105,6 +110,8 @@ func (all *findings) explainMember(l *linkView, m memberView) {
 		all.add(m.outage(l.hasSource() && l.shards.isServed(""), l.spare && !l.waits()), 0)
 	case !m.inSync && !l.hasSource():
 		all.add(nodeCatchingUp.of(m.node, m.name+" is up but has missed writes, and all nodes that have those writes are down"), 0)
+	case m.freeSpace != api.Fix{} && l.isServed("") && !l.waits():
+		all.add(nodeCatchingUp.of(m.node, m.name+" is up but has missed writes, and its brick may be too full to copy them", m.freeSpace), 0)
 	case !m.inSync:
 		all.add(nodeCatchingUp.of(m.node, m.name+" is up but has missed writes, and is about to copy them", progress), 0)
 	case m.filling && l.isServed("") && !l.waits():
@@ -220,7 +227,7 @@ func (all *findings) explainShards(l *linkView) {
 		if l.waits() {
 			fixes = []api.Fix{l.giveUp}
 		} else if p.up() || p.to != "" {
-			fixes = union(fixes, []api.Fix{rebuild})
+			fixes = union(fixes, []api.Fix{cmp.Or(p.freeSpace, rebuild)})
 		} else if p.gone() && !v.spare {
 			fixes = union(fixes, []api.Fix{v.makeRoom})
 		}

@@ -66,6 +66,8 @@ type memberView struct {
 	filling bool // in sync, but blocks are missing
 	coming  bool // added to the link, and has never had all data
 	blank   bool // has no usable data
+
+	freeSpace api.Fix // the fix that frees space on the brick; set only if the member lacks data and its brick is nearly full
 }
 
 // up reports whether the member's node and brick work.
@@ -78,6 +80,15 @@ func (m memberView) gone() bool { return !m.down.IsZero() || m.lost }
 func (m memberView) isComplete() bool { return m.inSync && !m.filling }
 
 func (m memberView) serves() bool { return m.isComplete() && m.up() }
+
+// withSpaceOf returns the view with its field freeSpace set. Only the member's own node knows for certain that it has no
+// room, so the other nodes go by the fullness of the brick b in the cluster state.
+func (m memberView) withSpaceOf(s *meta.State, b placement.Brick) memberView {
+	if m.up() && !m.isComplete() && s.NearlyFull(b) {
+		m.freeSpace = freeSpace(s, b.Server, b.Number)
+	}
+	return m
+}
 
 // viewBrick returns a view in which the fields about the node and the brick are set.
 func viewBrick(s *meta.State, b placement.Brick) memberView {

@@ -35,6 +35,7 @@ func viewShards(s *meta.State, id placement.LinkID, destinations []*meta.Node) (
 	for _, p := range x.Places {
 		view := placeView{memberView: viewBrick(s, p.At)}
 		view.inSync, view.filling = true, p.Lacks
+		view.memberView = view.withSpaceOf(s, p.At)
 		if p.At.Server == 0 {
 			view.name = ""
 		}
