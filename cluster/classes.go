@@ -18,7 +18,8 @@ func (c *configuredBrick) classNews(s *meta.State, self placement.NodeID, number
 }
 
 // ClassSpace returns the space that each node has in a class. It leaves out the nodes that do not answer before ctx
-// ends. Only the fields Used, Available and Total of the results are meaningful.
+// ends. Only the fields Used, Available and Total of the results are meaningful. Available and Total leave out the
+// bricks that offer no space. Used includes them, because their data needs space elsewhere in the class.
 func ClassSpace(ctx context.Context, n *Node, class placement.Class) map[placement.NodeID]query.CopyProgress {
 	if !n.State().Supports(meta.DriveClasses) { // all bricks are in one class
 		return n.Copying(ctx)
@@ -32,8 +33,11 @@ func ClassSpace(ctx context.Context, n *Node, class placement.Class) map[placeme
 func ownClassSpace(n *Node, class string) (c query.CopyProgress) {
 	node := n.State().Node(n.self)
 	for _, b := range n.Status().Bricks {
-		if node != nil && node.Brick(b.Number).Class.String() == class {
-			c.Used, c.Available, c.Total = c.Used+b.Used, c.Available+b.Available, c.Total+b.Total
+		if node == nil || node.Brick(b.Number).Class.String() != class {
+			continue
+		}
+		if c.Used += b.Used; node.Brick(b.Number).OffersSpace() {
+			c.Available, c.Total = c.Available+b.Available, c.Total+b.Total
 		}
 	}
 	return c

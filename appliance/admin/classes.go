@@ -61,7 +61,10 @@ func (a classes) checkLeavesClass(ctx context.Context, s *meta.State, member *me
 				return nil
 			}
 		}
-		left := total - min(total, b.Capacity)
+		left := total
+		if b.OffersSpace() {
+			left -= min(total, b.Capacity)
+		}
 		if used <= left/100*meta.FullPercent+a.api.trash.reclaimable(ctx, s)[b.Class] {
 			return nil
 		}

@@ -344,13 +344,16 @@ func (v *Node) brickForNextLink(s *State, class placement.Class, held map[placem
 // share a file system, each brick counts all the free space of that file system as its own.
 func similarCapacity(least, most uint64) bool { return least == 0 || most-most/4 <= least }
 
+// OffersSpace reports whether the brick counts as space for new data. A brick that has failed or is drained does not.
+func (b Brick) OffersSpace() bool { return b.Failed.IsZero() && !b.Draining }
+
 // Takes reports whether a brick of the node accepts new data.
 func (v *Node) Takes(b *Brick) bool { return v.takes() && v.unsuitability(*b) == 0 }
 
 // unsuitability rates a brick as a destination for new data; 0 is best.
 func (v *Node) unsuitability(b Brick) int {
 	switch {
-	case !b.Failed.IsZero() || v.Absent(b.Number) || b.Draining:
+	case !b.OffersSpace() || v.Absent(b.Number):
 		return 2
 	case b.Full >= FullPercent, v.Maintenance && !v.Down.IsZero():
 		return 1
