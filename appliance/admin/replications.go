@@ -15,6 +15,7 @@ import (
 	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/placement"
 )
 
 // replications manages replication to other clusters, and fails disks over.
@@ -56,6 +57,9 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 		return api.Replication{}, err
 	}
 	x := meta.Replication{Names: n.Names, Every: time.Duration(n.Every) * time.Second, Keep: n.Keep, Scheme: n.Scheme}
+	if x.Class, x.SealedClass, err = replicaClasses(n); err != nil {
+		return api.Replication{}, err
+	}
 	for _, to := range n.To {
 		x.To = append(x.To, api.WithPort(to, api.DefaultPort))
 	}
@@ -77,6 +81,25 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 		return health.Replication(state, now, time.Now()), nil
 	}
 	return api.Replication{}, noReplication(n.Disks[0]) // removed concurrently
+}
+
+// replicaClasses returns the canonical names of the classes in a request. Only the other cluster knows whether they exist.
+func replicaClasses(n api.NewReplication) (class, sealed string, _ error) {
+	for _, name := range []*string{&n.Class, &n.SealedClass} {
+		if *name == "" {
+			continue
+		}
+		c, err := placement.ParseClass(*name)
+		if err != nil {
+			return "", "", &api.Error{Kind: api.Invalid, Message: err.Error(), Advice: "run `petal class list` in the other cluster"}
+		}
+		*name = c.String()
+	}
+	if n.SealedClass != "" && n.SealedClass != n.Class && !strings.HasPrefix(n.Scheme, api.AnyParity) {
+		return "", "", &api.Error{Kind: api.Invalid, Message: "only a replica with parity can have a sealed class, because other disks are never sealed",
+			Advice: "add --scheme parity, or omit --sealed-class"}
+	}
+	return n.Class, n.SealedClass, nil
 }
 
 func noReplication(disk string) error {

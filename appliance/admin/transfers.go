@@ -45,6 +45,10 @@ func (a transfers) Changes(ctx context.Context, disk string, of api.Contents, ea
 }
 
 func (a transfers) Reached(ctx context.Context, disk string, of api.Reached) (api.Offset, error) {
+	// Check that the classes exist. Parity permits any two, and the empty context discards the warnings about that scheme.
+	if _, _, err := a.layout(context.Background(), nil, api.AnyParity, of.Class, of.SealedClass); err != nil {
+		return api.Offset{}, err
+	}
 	sender := ""
 	if who := server.CallerOf(ctx); who.Role == api.Replica {
 		sender = who.Access
@@ -94,7 +98,8 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 // receiveFromSender is Receive for a token with the role replica. The stream may add a snapshot to a replica. It
 // changes the access rules of an existing replica only if the token's settings allow that.
 func (a transfers) receiveFromSender(ctx context.Context, name, sender string, ask api.Receive, g *cluster.Guard, s *stream.Reader) (api.Disk, error) {
-	if !reflect.DeepEqual(ask, api.Receive{Replica: true, Scheme: ask.Scheme, Keep: ask.Keep}) || s.Header.Snapshot == "" {
+	allowed := api.Receive{Replica: true, Scheme: ask.Scheme, Class: ask.Class, SealedClass: ask.SealedClass, Keep: ask.Keep}
+	if !reflect.DeepEqual(ask, allowed) || s.Header.Snapshot == "" {
 		return api.Disk{}, &api.Error{Kind: api.Forbidden, Message: "a token with the role replica can only send snapshots to replicas",
 			Advice: "use the token with `petal replicate set`, or use a token with the role operator"}
 	}

@@ -43,6 +43,14 @@ func (d Disk) HasClasses(class, sealedClass string) bool {
 	return matches(class, cmp.Or(d.Class, DefaultClass)) && matches(sealedClass, cmp.Or(d.SealedClass, d.Class, DefaultClass))
 }
 
+// ClassText returns the class of the disk, and its sealed class if it has one, as text for people.
+func (d Disk) ClassText() string {
+	if d.SealedClass != "" {
+		return d.Class + ", sealed on " + d.SealedClass
+	}
+	return cmp.Or(d.Class, DefaultClass)
+}
+
 // ClassChoice is a request that names a class.
 type ClassChoice struct {
 	Class string `json:"class" scope:"-" doc:"a word such as ssd or hdd, or default"`

@@ -16,6 +16,9 @@ type NewReplication struct {
 	Token string   `json:"token" doc:"token of the other cluster with the role replica; default: the existing replication's token"`
 
 	Scheme string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"for new replicas; default: as for any new disk"`
+
+	Class       string `json:"class,omitempty" doc:"class of the other cluster's bricks for new replicas; default: as for any new disk"`
+	SealedClass string `json:"sealed_class,omitempty" doc:"class of the other cluster's bricks for the sealed data of new replicas with parity"`
 }
 
 // Replication is the state of the replication of some disks. It never contains the token.
@@ -26,6 +29,9 @@ type Replication struct {
 	Every  uint64   `json:"every_seconds,omitempty"`
 	Keep   int      `json:"keep"`
 	Scheme string   `json:"scheme,omitempty" doc:"scheme of new replicas"`
+
+	Class       string `json:"class,omitempty" doc:"class of new replicas"`
+	SealedClass string `json:"sealed_class,omitempty" doc:"class of the sealed data of new replicas"`
 
 	Snapshot string     `json:"snapshot,omitempty" doc:"the latest snapshot that has reached the other cluster for every disk"`
 	Made     *time.Time `json:"made,omitempty" doc:"creation time of that snapshot; later writes are not replicated yet"`
@@ -65,6 +71,9 @@ type Switched struct {
 type Reached struct {
 	ID    string `query:"id" scope:"-" doc:"contents ID of the snapshot that is being sent"`
 	Since string `query:"since" scope:"-" doc:"contents ID of the stream's base snapshot; default: a full stream"`
+
+	Class       string `query:"class" scope:"-" doc:"class of a new replica; it must exist, and data in another class does not count"`
+	SealedClass string `query:"sealed_class" scope:"-" doc:"the same for the class of its sealed data"`
 }
 
 // Offset is the position at which a stream can resume.
@@ -117,5 +126,9 @@ func (c *Client) Yield(ctx context.Context, y Yield) (Switched, error) {
 
 // Reached returns the position at which a stream to a disk can resume.
 func (c *Client) Reached(ctx context.Context, disk string, r Reached) (Offset, error) {
-	return get[Offset](ctx, c, "GET", diskPath(disk)+"/reached?id="+url.QueryEscape(r.ID)+"&since="+url.QueryEscape(r.Since), nil)
+	query := url.Values{"id": {r.ID}, "since": {r.Since}}
+	if r.Class+r.SealedClass != "" {
+		query["class"], query["sealed_class"] = []string{r.Class}, []string{r.SealedClass}
+	}
+	return get[Offset](ctx, c, "GET", diskPath(disk)+"/reached?"+query.Encode(), nil)
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -99,12 +98,4 @@ func checkClasses(c *call) error {
 		return errNoClasses
 	}
 	return err
-}
-
-// classText returns the class of a disk, and its sealed class if it has one.
-func classText(d api.Disk) string {
-	if d.SealedClass != "" {
-		return d.Class + ", sealed on " + d.SealedClass
-	}
-	return cmp.Or(d.Class, api.DefaultClass)
 }

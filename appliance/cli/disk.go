@@ -32,7 +32,7 @@ func showDisk(w io.Writer, d api.Disk) {
 		"sessions", fmt.Sprintf("%d at this node", d.Sessions),
 	}
 	if d.Class != "" {
-		lines = append(lines, "class", classText(d))
+		lines = append(lines, "class", d.ClassText())
 	}
 	if d.Home != "" {
 		lines = append(lines, "home", homeText(d))
@@ -146,7 +146,7 @@ func showDisks(w io.Writer, disks []api.Disk) {
 		}
 		rows[i] = []string{d.Name, size(d.Size), size(d.Used), d.Scheme, cache, diskWord(d), exportsOf(d)}
 		if withClasses {
-			rows[i] = append(rows[i], classText(d))
+			rows[i] = append(rows[i], d.ClassText())
 		}
 		if withHomes {
 			rows[i] = append(rows[i], orDash(homeText(d)))

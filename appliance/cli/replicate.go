@@ -40,13 +40,16 @@ To change a replication, repeat the whole command. The token may then be omitted
 		&cli.StringFlag{Name: "every", Usage: "create and send a snapshot every `TIME`, such as 15m, 1h or 1d; at least 1m"},
 		&cli.IntFlag{Name: "keep", Usage: "keep the newest `N` snapshots in the other cluster", Value: 7},
 		&cli.StringFlag{Name: "scheme", Usage: "for new replicas, " + schemeUsage, DefaultText: "the other cluster's default"},
+		&cli.StringFlag{Name: "class", Usage: "keep new replicas on the other cluster's bricks of this `CLASS`, such as hdd",
+			DefaultText: "its class for new disks"},
+		&cli.StringFlag{Name: "sealed-class", Usage: "for new replicas with parity, move the data to bricks of this `CLASS` when it is sealed"},
 	),
 	run: runReplicateSet,
 }
 
 func runReplicateSet(c *call) (err error) {
 	req := api.NewReplication{Disks: config.Words(c.Args().Slice()...), Names: config.Words(c.String("as")),
-		To: config.Words(c.String("to")), Keep: c.Int("keep"), Scheme: c.String("scheme")}
+		To: config.Words(c.String("to")), Keep: c.Int("keep"), Scheme: c.String("scheme"), Class: c.String("class"), SealedClass: c.String("sealed-class")}
 	if err := checkScheme(c); err != nil {
 		return err
 	}
@@ -134,6 +137,15 @@ func showReplication(w io.Writer, x api.Replication) {
 		"to", strings.Join(x.To, " "),
 		"snapshots", fmt.Sprintf("%s; the other cluster keeps %d", when, x.Keep),
 		"state", replicationState(x),
+	}
+	var layout []string
+	for _, setting := range [][2]string{{"scheme", x.Scheme}, {"class", x.Class}, {"sealed class", x.SealedClass}} {
+		if setting[1] != "" {
+			layout = append(layout, setting[0]+" "+setting[1])
+		}
+	}
+	if layout != nil {
+		lines = append(lines, "new replicas", strings.Join(layout, ", "))
 	}
 	if x.Made != nil {
 		lines = append(lines, "latest sent",

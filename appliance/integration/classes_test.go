@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"crypto/rand"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"petal/appliance/api"
+	"petal/appliance/stream"
 )
 
 // randomImage returns a file of random data, and its contents.
@@ -74,6 +76,77 @@ func TestClasses(t *testing.T) {
 	d.well("disk", "set", "data", "--scheme", "mirror")
 	awaitUsed("the mirror is on the fast class", func(ssd, hdd uint64) bool { return ssd >= 2*size && hdd == 0 })
 	wantContents(t, d.well, data)
+}
+
+// TestReplicaClass chooses the class of replicas with a token of the role replica, and then drains a brick of that class.
+func TestReplicaClass(t *testing.T) {
+	bricks := ""
+	for _, class := range []string{"ssd", "hdd", "hdd"} {
+		bricks += fmt.Sprintf("[[brick]]\npath = %q\nclass = %q\ncapacity = \"1GiB\"\njournal = \"256MiB\"\n", t.TempDir(), class)
+	}
+	first, second, ctx := startSite(t), startSiteWith(t, bricks), t.Context()
+	c := second.newToken("far --role replica")
+	set := func(flags, warning string) {
+		t.Helper()
+		o := first.do("replicate set data --to " + second.address + " --to-token-file " + second.token + " " + flags)
+		if !strings.Contains(o.stderr, warning) || warning == "" && o.stderr != "" {
+			t.Errorf("with %s, the warning is %q, want %q", flags, o.stderr, warning)
+		}
+	}
+	arrivesIn := func(name, class string) {
+		t.Helper()
+		first.do("replicate now data")
+		if d, err := c.Disk(ctx, name); err != nil || d.Class != class {
+			t.Fatalf("replica %s is in class %q, want %s: %v", name, d.Class, class, err)
+		}
+	}
+	first.do("disk create data --size 1MiB")
+	for _, bad := range []api.NewReplication{{Class: "a b"}, {SealedClass: "hdd"}} {
+		bad.Disks, bad.To, bad.Keep = []string{"data"}, []string{second.address}, 1
+		bad.Token = second.do("access create other" + bad.SealedClass + " --role replica").stdout
+		if _, err := first.client().SetReplication(ctx, bad); !api.IsKind(err, api.Invalid) || !strings.Contains(err.Error(), "class") {
+			t.Errorf("class %q and sealed class %q: %v", bad.Class, bad.SealedClass, err)
+		}
+	}
+	set("--class tape", `the other cluster: class "tape": not found`)
+	set("--class HDD", "")
+	arrivesIn("data", "hdd")
+	second.do("class rename hdd slow")
+	arrivesIn("data", "slow")
+	set("--class ssd", "stays in class slow")
+	arrivesIn("data", "slow")
+	set("--class ssd --as fast", "")
+	arrivesIn("fast", "ssd")
+
+	// An interrupted first transfer resumes only in the requested class.
+	const size = 48 << 20
+	_, data := randomImage(t, size)
+	clear(data[:1<<20]) // a stream resumes only at the beginning of a range of data
+	whole := func() io.Reader { return streamOf(t, stream.Header{Snapshot: "one", ID: "one", Size: size}, data) }
+	if _, err := c.Receive(ctx, "cut", api.Receive{Replica: true}, io.LimitReader(whole(), size-1<<20)); err == nil {
+		t.Fatal("an incomplete stream was accepted")
+	}
+	for class, resumes := range map[string]bool{"": true, "ssd": true, "slow": false} {
+		if at, err := c.Reached(ctx, "cut", api.Reached{ID: "one", Class: class}); err != nil || (at.Offset > 0) != resumes {
+			t.Errorf("in class %q the stream resumes at %d: %v", class, at.Offset, err)
+		}
+	}
+	if d, err := c.Receive(ctx, "cut", api.Receive{Replica: true, Class: "slow"}, whole()); err != nil || d.Class != "slow" {
+		t.Errorf("the replica is in class %q: %v", d.Class, err)
+	}
+
+	room := func() api.Capacity {
+		space, err := second.client().Space(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return space.CapacityIn("slow", "")[0]
+	}
+	before := room()
+	second.do("brick drain 1 2")
+	if after := room(); after.Total != before.Total/2 || after.Available > after.Total {
+		t.Errorf("the room was %+v, and is %+v with one of two bricks drained", before, after)
+	}
 }
 
 // TestJournalPath moves the journal of a node that was killed to another directory, and back.

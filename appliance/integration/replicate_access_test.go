@@ -19,9 +19,12 @@ type site struct {
 	address, token string
 }
 
-func startSite(t *testing.T) site {
-	s := site{node: startNode(t, ""), t: t, address: fmt.Sprintf("127.0.0.1:%d", freePort(t)), token: filepath.Join(t.TempDir(), "token")}
-	s.edit(t, "", "listen = \""+s.address+"\"\n") // appended to [admin], the last table
+func startSite(t *testing.T) site { return startSiteWith(t, "") }
+
+// startSiteWith starts a site with the given tables of bricks.
+func startSiteWith(t *testing.T, bricks string) site {
+	s := site{node: startNode(t, bricks), t: t, address: fmt.Sprintf("127.0.0.1:%d", freePort(t)), token: filepath.Join(t.TempDir(), "token")}
+	s.edit(t, "[admin]\n", "[admin]\nlisten = \""+s.address+"\"\n")
 	if err := s.client().Reload(t.Context()); err != nil {
 		t.Fatal(err)
 	}

@@ -97,8 +97,8 @@ func streamOf(t *testing.T, h stream.Header, data []byte) io.Reader {
 	var b bytes.Buffer
 	h.BlockSize = 512
 	w, err := stream.NewWriter(&b, h)
-	if err == nil {
-		err = w.Add(stream.Pack(slices.Collect(stream.Split(0, data))))
+	for at := 0; at < len(data) && err == nil; at += 1 << 20 {
+		err = w.Add(stream.Pack(slices.Collect(stream.Split(uint64(at), data[at:min(len(data), at+1<<20)]))))
 	}
 	if err != nil || w.End() != nil {
 		t.Fatal(err)

@@ -85,14 +85,32 @@ func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 }
 
 // mustStartOver reports whether the part that an earlier attempt has left is unusable. part may be nil. There
-// are three possible reasons:
+// are four possible reasons:
 //   - Another sender has written the part, and its data cannot be trusted.
 //   - The base snapshot has moved to another family since the part was cloned from it. The requested disk can
 //     only take over a snapshot from its own family.
 //   - The part has lost data since its creation, and so has a gap. A gap is listed as if it held data, so the
 //     stream would resume at too high an offset.
+//   - The part would become a replica in another class than the sender now requests. A replica cannot change its class.
 func (in *receiving) mustStartOver(part *meta.Disk) bool {
-	return part != nil && (part.Sender != in.sender || in.base != nil && part.Family != in.base.Family || part.Gaps.Hide(part.FirstEpoch))
+	return part != nil && (part.Sender != in.sender || in.base != nil && part.Family != in.base.Family || part.Gaps.Hide(part.FirstEpoch) ||
+		in.hasOtherClass(part))
+}
+
+// hasOtherClass reports whether the part of a new replica is outside the requested classes.
+func (in *receiving) hasOtherClass(part *meta.Disk) bool {
+	s := in.Node.State()
+	family := s.Family(part.Family)
+	if !in.ask.Replica || family == nil || s.Disk(in.name) != nil {
+		return false
+	}
+	has := s.GMap(family.GMap).Classes
+	return !isIn(api.Disk{Class: has.Copies.String(), SealedClass: has.Shards.String()}, in.ask)
+}
+
+// isIn reports whether a disk is in the classes that a request names. Without a sealed class, the class applies to all data.
+func isIn(d api.Disk, ask api.Receive) bool {
+	return d.HasClasses(ask.Class, cmp.Or(ask.SealedClass, ask.Class))
 }
 
 func (in *receiving) resizePart(ctx context.Context, size uint64) error {
@@ -115,7 +133,8 @@ func (in *receiving) partGone() error {
 // Reached returns the offset at which the sender of an interrupted stream can resume.
 func (r *Receiver) Reached(ctx context.Context, disk, sender string, of api.Reached) (api.Offset, error) {
 	h, state := stream.Header{ID: of.ID, SinceID: of.Since}, r.Node.State()
-	in := &receiving{Receiver: r, name: disk, sender: sender, part: PartName(disk, h), h: h}
+	in := &receiving{Receiver: r, name: disk, sender: sender, part: PartName(disk, h), h: h,
+		ask: api.Receive{Replica: true, Class: of.Class, SealedClass: of.SealedClass}}
 	part, d := state.Disk(in.part), state.Disk(disk)
 	if of.Since != "" && d != nil {
 		in.base = in.findBase(state, d)

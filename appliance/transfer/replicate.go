@@ -58,7 +58,12 @@ func (r replicator) items() (items []job.Item) {
 
 // settingsOf returns the settings of a replication as a comparable value.
 func settingsOf(x *meta.Replication) string {
-	return fmt.Sprintf("%x %q %q %x %d %q", x.Disks, x.Names, x.To, x.Token, x.Keep, x.Scheme)
+	return fmt.Sprintf("%x %q %q %x %d %q %q %q", x.Disks, x.Names, x.To, x.Token, x.Keep, x.Scheme, x.Class, x.SealedClass)
+}
+
+// requestOf returns the options with which a replication sends its streams.
+func requestOf(x *meta.Replication) api.Receive {
+	return api.Receive{Replica: true, Scheme: x.Scheme, Class: x.Class, SealedClass: x.SealedClass, Keep: x.Keep}
 }
 
 // unsentCut returns the latest snapshots that were taken of all of a replication's disks at the same moment.
@@ -109,10 +114,13 @@ func (r replicator) send(t *job.Task, x *meta.Replication, cut []*meta.Snapshot)
 	if err != nil {
 		return err
 	}
-	ask := api.Receive{Replica: true, Scheme: x.Scheme, Keep: x.Keep}
 	for i, snapshot := range cut {
 		progress := progressOf(t, cut, i)
-		if err := sendSnapshot(ctx, r.node, remote, snapshot, x.Names[i], ask, progress); err != nil {
+		replica, err := findReplica(ctx, remote, status, x.Names[i], requestOf(x))
+		if err == nil {
+			err = sendSnapshot(ctx, r.node, remote, snapshot, x.Names[i], replica != nil, requestOf(x), progress)
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -171,19 +179,17 @@ func WithStrongTokens(ctx context.Context, node *cluster.Node) []*meta.Replicati
 
 // sendSnapshot updates a replica to snapshot x. It sends the changes since the latest common snapshot, or all
 // data if the replica does not exist.
-func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x *meta.Snapshot, name string, ask api.Receive, progress func(uint64)) error {
+func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x *meta.Snapshot, name string, exists bool, ask api.Receive,
+	progress func(uint64)) (err error) {
 	state := node.State()
 	d := state.DiskByID(x.Disk)
 	if d == nil {
 		return apierr.NoDisk(name)
 	}
 	of, since := api.Contents{Snapshot: x.Name}, ""
-	found, err := hasReplica(ctx, remote, name)
-	if err != nil {
-		return err
-	}
 	var has []api.Snapshot
-	if found {
+	if exists {
+		ask.Class, ask.SealedClass = "", "" // the replica keeps its classes, and the requested ones may have been renamed
 		if has, err = remote.Snapshots(ctx, name); err != nil {
 			return err
 		}
@@ -196,7 +202,7 @@ func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x
 			of.Since, since = base.Name, ContentsID(base)
 		}
 	}
-	from, err := remote.Reached(ctx, name, api.Reached{ID: ContentsID(x), Since: since})
+	from, err := remote.Reached(ctx, name, api.Reached{ID: ContentsID(x), Since: since, Class: ask.Class, SealedClass: ask.SealedClass})
 	if err != nil {
 		return err
 	}
@@ -206,20 +212,37 @@ func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x
 	return explainUsedName(pipe(ctx, remote, name, ask, send), has, x)
 }
 
-// hasReplica reports whether the other cluster has the replica. It fails if the name belongs to an ordinary
-// disk.
-func hasReplica(ctx context.Context, remote *api.Client, name string) (bool, error) {
+// findReplica returns a replica in the other cluster, or nil if it does not exist yet. It fails if the name belongs to an
+// ordinary disk, or if that cluster cannot give a new replica the requested classes.
+func findReplica(ctx context.Context, remote *api.Client, status api.Status, name string, ask api.Receive) (*api.Disk, error) {
 	d, err := remote.Disk(ctx, name)
 	switch {
 	case errorKind(err) == api.NotFound:
-		return false, nil
+		return nil, checkClasses(ctx, remote, status, name, ask)
 	case err != nil:
-		return false, err
+		return nil, err
 	case !d.Replica:
 		err := meta.RefuseTaken(name)
-		return false, &api.Error{Kind: api.InUse, Message: "the other cluster: " + err.Error(), Advice: meta.HintOf(err)}
+		return nil, &api.Error{Kind: api.InUse, Message: "the other cluster: " + err.Error(), Advice: meta.HintOf(err)}
 	}
-	return true, nil
+	return &d, nil
+}
+
+// checkClasses returns an error unless the other cluster has the classes that are requested for a new replica.
+func checkClasses(ctx context.Context, remote *api.Client, status api.Status, name string, ask api.Receive) error {
+	if ask.Class+ask.SealedClass == "" {
+		return nil
+	}
+	if !meta.DriveClasses.In(status.Cluster.Release) { // it would ignore the request
+		return &api.Error{Kind: api.Invalid, Message: "the other cluster has nodes older than petal 0.3, so it cannot put a replica into a class",
+			Advice: "upgrade all its nodes, or repeat `petal replicate set` without --class and --sealed-class"}
+	}
+	_, err := remote.Reached(ctx, name, api.Reached{Class: ask.Class, SealedClass: ask.SealedClass})
+	if errorKind(err) == api.NotFound {
+		return &api.Error{Kind: api.NotFound, Message: "the other cluster: " + err.Error(),
+			Advice: "add bricks of that class there, or repeat `petal replicate set` with a class that `petal class list` shows there"}
+	}
+	return err
 }
 
 func hasContents(list []api.Snapshot, x *meta.Snapshot) bool {
@@ -302,7 +325,8 @@ func pruneReplica(ctx context.Context, remote *api.Client, name string, keep int
 	return nil
 }
 
-// CheckReplication checks that the other cluster is reachable and would accept the replicas.
+// CheckReplication checks that the other cluster is reachable and would accept the replicas. It warns of replicas that
+// exist in other classes than the requested ones.
 func CheckReplication(ctx context.Context, node *cluster.Node, x *meta.Replication) error {
 	remote, status, err := connect(ctx, node, x)
 	if err != nil {
@@ -316,8 +340,13 @@ func CheckReplication(ctx context.Context, node *cluster.Node, x *meta.Replicati
 			"use a token from `petal access create NAME --role replica`")
 	}
 	for _, name := range x.Names {
-		if _, err := hasReplica(ctx, remote, name); err != nil {
+		d, err := findReplica(ctx, remote, status, name, requestOf(x))
+		if err != nil {
 			return err
+		}
+		if d != nil && !isIn(*d, requestOf(x)) {
+			api.Warn(ctx, fmt.Sprintf("the replica %q exists already, and stays in class %s: "+
+				"to start a new replica in the requested class, repeat the command with --as NEW-NAME", name, d.ClassText()))
 		}
 	}
 	return nil

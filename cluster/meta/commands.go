@@ -145,6 +145,8 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in4 = hasLimits(c) || c.Role == ReplicaRole
 	case *metapb.Schedule:
 		in4 = c.AtS != 0 || c.Zone != "" || c.LockS != 0
+	case *metapb.Replication:
+		in4 = c.Class != "" || c.SealedClass != ""
 	case *metapb.Note:
 		in3 = len(c.Lost) > 0
 	case *metapb.SetCA:

@@ -354,7 +354,9 @@ func (n *State) CheckSwitch(d, to *Disk) error {
 	case to.ID == d.ID:
 		return refuse(ErrInvalid, diskThing(d.Name), "it cannot replace itself", "name a copy of the disk as the replacement")
 	case d.Replica:
-		return RefuseReplica(d)
+		return refuse(ErrInUse, diskThing(d.Name), "it is a replica, so petal cannot convert it",
+			"in the cluster that sends it, start a new replica with `petal replicate set ... --as NEW-NAME` and --scheme or --class; "+
+				fmt.Sprintf("or take over the replica: `petal replicate takeover %s`", d.Name))
 	case to.Replica:
 		return RefuseReplica(to)
 	case to.Size < d.Size || to.Size > d.Size && !to.converts(d.ID) || to.BlockSize != d.BlockSize:

@@ -162,6 +162,7 @@ func (d drawn) replicateCommand() *metapb.Command {
 			Now: &metapb.Replicated{Sent: d.id(), SentMs: 5, Sending: d.id(), Failed: []string{"", "why"}[d.n(0, 1, "failed")]}})
 	}
 	c := &metapb.Replication{To: []string{"there"}, EncryptedToken: []byte{1}, EveryS: uint64(d.n(0, 1, "every") * 60), Keep: uint32(d.n(0, 3, "keep"))}
+	c.Class, c.SealedClass = []string{"", "ssd"}[d.n(0, 1, "class")], []string{"", "hdd"}[d.n(0, 1, "sealed class")]
 	for i := range d.n(1, 3, "disks") {
 		c.Disks, c.Names = append(c.Disks, d.id()), append(c.Names, fmt.Sprint("r", i))
 	}

@@ -20,6 +20,10 @@ type Replication struct {
 	Every  time.Duration
 	Keep   int    // snapshots of each disk to keep in the other cluster
 	Scheme string // scheme for new replicas; empty for the other cluster's default
+
+	// Class and SealedClass name classes of the other cluster for new replicas. If they are empty, that cluster chooses.
+	Class, SealedClass string
+
 	Replicated
 }
 
@@ -244,7 +248,7 @@ func RefuseTaken(name string) error {
 
 func (x *Replication) encode() *metapb.Replication {
 	return &metapb.Replication{Disks: encodeIDs(x.Disks), Names: x.Names, To: x.To, EncryptedToken: x.Token,
-		EveryS: uint64(x.Every / time.Second), Keep: uint32(x.Keep), Scheme: x.Scheme, Now: x.Replicated.encode()}
+		EveryS: uint64(x.Every / time.Second), Keep: uint32(x.Keep), Scheme: x.Scheme, Class: x.Class, SealedClass: x.SealedClass, Now: x.Replicated.encode()}
 }
 
 // Command returns the command that creates or changes the replication. The command omits the progress,
@@ -288,7 +292,7 @@ func replicatedOf(p *metapb.Replicated) (r Replicated, err error) {
 }
 
 func replicationOf(p *metapb.Replication) (*Replication, error) {
-	x := &Replication{Names: p.Names, To: p.To, Token: p.EncryptedToken, Keep: int(p.Keep), Scheme: p.Scheme,
+	x := &Replication{Names: p.Names, To: p.To, Token: p.EncryptedToken, Keep: int(p.Keep), Scheme: p.Scheme, Class: p.Class, SealedClass: p.SealedClass,
 		Every: time.Duration(min(p.EveryS, uint64(2*maxEvery/time.Second))) * time.Second}
 	var err error
 	if x.Replicated, err = replicatedOf(p.Now); err != nil {

@@ -77,6 +77,9 @@ func TestReplicationKeeps(t *testing.T) {
 	drop := func(name string) *metapb.Command {
 		return Command(&metapb.DeleteSnapshot{Disk: "a", Name: name})
 	}
+	classed := set(a, b)
+	classed.GetSetReplication().Class = "hdd"
+	refused(t, atRelease(s, 3), classed, ErrInvalid, "needs petal 0.3")
 	s = s.with(t, set(a, b))
 	note := s.Replication(b).Note(Replicated{Sent: ID{15: 2}, Sending: ID{15: 3}})
 	s = s.with(t, Command(note), drop("one"))

@@ -5346,7 +5346,9 @@ type Replication struct {
 	EveryS         uint64                 `protobuf:"varint,5,opt,name=every_s,json=everyS,proto3" json:"every_s,omitempty"`                        // interval of its snapshots; 0 means that it sends existing snapshots
 	Keep           uint32                 `protobuf:"varint,6,opt,name=keep,proto3" json:"keep,omitempty"`                                          // snapshots of each disk to keep in the other cluster
 	Now            *Replicated            `protobuf:"bytes,7,opt,name=now,proto3" json:"now,omitempty"`
-	Scheme         string                 `protobuf:"bytes,8,opt,name=scheme,proto3" json:"scheme,omitempty"` // for new replicas; empty means the other cluster's default
+	Scheme         string                 `protobuf:"bytes,8,opt,name=scheme,proto3" json:"scheme,omitempty"`                                // for new replicas; empty means the other cluster's default
+	Class          string                 `protobuf:"bytes,520,opt,name=class,proto3" json:"class,omitempty"`                                // likewise; the name of a class of the other cluster. Since petal 0.3.
+	SealedClass    string                 `protobuf:"bytes,521,opt,name=sealed_class,json=sealedClass,proto3" json:"sealed_class,omitempty"` // likewise; empty means the same as class. Since petal 0.3.
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -5433,6 +5435,20 @@ func (x *Replication) GetNow() *Replicated {
 func (x *Replication) GetScheme() string {
 	if x != nil {
 		return x.Scheme
+	}
+	return ""
+}
+
+func (x *Replication) GetClass() string {
+	if x != nil {
+		return x.Class
+	}
+	return ""
+}
+
+func (x *Replication) GetSealedClass() string {
+	if x != nil {
+		return x.SealedClass
 	}
 	return ""
 }
@@ -17231,7 +17247,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x18\n" +
 	"\ahistory\x18\x03 \x01(\fR\ahistory\x12\x14\n" +
 	"\x05alarm\x18\x04 \x01(\tR\x05alarm\x12\x18\n" +
-	"\adismiss\x18\x05 \x01(\bR\adismiss\"\xe1\x01\n" +
+	"\adismiss\x18\x05 \x01(\bR\adismiss\"\x9c\x02\n" +
 	"\vReplication\x12\x14\n" +
 	"\x05disks\x18\x01 \x03(\fR\x05disks\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x0e\n" +
@@ -17240,7 +17256,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aevery_s\x18\x05 \x01(\x04R\x06everyS\x12\x12\n" +
 	"\x04keep\x18\x06 \x01(\rR\x04keep\x12(\n" +
 	"\x03now\x18\a \x01(\v2\x16.petal.meta.ReplicatedR\x03now\x12\x16\n" +
-	"\x06scheme\x18\b \x01(\tR\x06scheme\"\xbc\x01\n" +
+	"\x06scheme\x18\b \x01(\tR\x06scheme\x12\x15\n" +
+	"\x05class\x18\x88\x04 \x01(\tR\x05class\x12\"\n" +
+	"\fsealed_class\x18\x89\x04 \x01(\tR\vsealedClass\"\xbc\x01\n" +
 	"\n" +
 	"Replicated\x12\x12\n" +
 	"\x04sent\x18\x01 \x01(\fR\x04sent\x12\x17\n" +
