@@ -48,8 +48,8 @@ func (all *findings) addPart(code Code, l *linkView, message string, fixes ...ap
 	}
 }
 
-// union returns the fixes of a, followed by those of b that a lacks. It does not modify a.
-func union(a, b []api.Fix) []api.Fix {
+// union returns the elements of a, followed by those of b that a lacks. It does not modify a.
+func union[T comparable](a, b []T) []T {
 	for _, f := range b {
 		if !slices.Contains(a, f) {
 			a = append(slices.Clip(a), f)

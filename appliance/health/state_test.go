@@ -110,6 +110,10 @@ func healthOfAState(t *testing.T) {
 	says(s, well, "quorum-at-risk", "only n1 is a voter: its loss would stop the whole cluster")
 	says(s, api.Cluster{}, "no-lease no-quorum", "`petal config peers ADDRESSES && systemctl restart petal`")
 	says(s, api.Cluster{CutOff: []string{"n2", "n3"}}, "no-lease no-quorum node-cut-off", "n1 (h1:1)")
+	changing := s.ApplyConf(s.Term(), s.Index()+1, meta.Conf{Voters: []placement.NodeID{1, 2, 3}, Outgoing: []placement.NodeID{1}}, nil)
+	if needed := NeededVoters(changing); !slices.Equal(needed, []string{"n1"}) {
+		t.Errorf("while the only voter is joined by two others, the needed nodes are %v", needed)
+	}
 	healthy(s, "healthy", 100, "", "n1 100")
 	if !spareVoters(s) {
 		t.Error("no node could take over a vote")

@@ -10,6 +10,7 @@ import (
 	"petal/appliance/api"
 	"petal/cluster/meta"
 	"petal/cluster/phrase"
+	"petal/placement"
 )
 
 type voteView struct {
@@ -18,12 +19,14 @@ type voteView struct {
 }
 
 // viewVotes returns the voters. A node that runs alone has none, because it needs no agreement.
-func viewVotes(s *meta.State) []voteView {
+func viewVotes(s *meta.State) []voteView { return viewVotesOf(s, s.Conf().Voters) }
+
+func viewVotesOf(s *meta.State, voters []placement.NodeID) []voteView {
 	if len(s.Nodes()) < 2 {
 		return nil
 	}
 	var out []voteView
-	for _, id := range s.Conf().Voters {
+	for _, id := range voters {
 		node := s.Node(id)
 		out = append(out, voteView{s.NameOf(id), node == nil || !node.Down.IsZero()})
 	}
@@ -158,5 +161,8 @@ func voterAddresses(s *meta.State) string {
 	return strings.Join(out, ", ")
 }
 
-// NeededVoters returns the nodes that the cluster cannot lose without losing its majority.
-func NeededVoters(s *meta.State) []string { return pivotal(viewVotes(s)) }
+// NeededVoters returns the nodes that the cluster cannot lose without losing its majority. During a change of voters, it
+// also needs a majority of the outgoing ones.
+func NeededVoters(s *meta.State) []string {
+	return union(pivotal(viewVotes(s)), pivotal(viewVotesOf(s, s.Conf().Outgoing)))
+}

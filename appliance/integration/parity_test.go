@@ -60,10 +60,13 @@ func TestParity(t *testing.T) {
 	t.Logf("longest stall %v, %d sectors judged", stall(r), r.Verified.SectorsJudged)
 }
 
-// awaitVoters waits until the given number of voters are up.
+// awaitVoters waits until the given number of voters are up, and the first three nodes know that the change of voters is
+// complete. Before that, the loss of the first node stops the cluster.
 func (d *demo) awaitVoters(want int) {
 	d.t.Helper()
-	eventually(d.t, healLimit, fmt.Sprintf("%d nodes vote", want), func() bool {
-		return len(slices.DeleteFunc(d.nodes(1), func(n api.Node) bool { return n.Vote != "voter" || n.State != "up" })) == want
-	})
+	for node := 1; node <= 3; node++ {
+		eventually(d.t, healLimit, fmt.Sprintf("n%d knows %d voters", node, want), func() bool {
+			return len(slices.DeleteFunc(d.nodes(node), func(n api.Node) bool { return n.Vote != "voter" || n.State != "up" || n.Needed })) == want
+		})
+	}
 }
