@@ -107,6 +107,8 @@ func (d *demo) changeDiskByForms(b *browser) {
 
 // replaceNodeBySpare adds the node n4, kills n3, and takes it out of the cluster by following the buttons of the alarm.
 func (d *demo) replaceNodeBySpare(b *browser) {
+	// The page waits for all planned moves. At this time scale, moves that only even out the nodes start 150 s after a join.
+	d.well("cluster", "rebalance", "off")
 	b.choose("Nodes")
 	b.send("Add a node", "Show the command for the new machine", "petal setup --token -")
 	b.says("#stages", "Waiting for the command")
