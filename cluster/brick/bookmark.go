@@ -3,11 +3,8 @@ package brick
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"sync"
 	"sync/atomic"
-
-	"petal/journal/vfs"
 )
 
 // The file "scrub" holds the bookmark, which says how far a scrub has read the brick. The brick does not interpret it. The
@@ -61,17 +58,10 @@ func writeBookmark(b *Brick, data []byte) error {
 	if len(data) > MaxBookmark {
 		return fmt.Errorf("it has %d bytes, and the limit is %d", len(data), MaxBookmark)
 	}
-	f, err := b.o.FS.Open(bookmarkName, vfs.Direct|vfs.DSync)
-	created := errors.Is(err, fs.ErrNotExist)
-	if created {
-		f, err = b.o.FS.Create(bookmarkName, vfs.Direct|vfs.DSync)
-	}
+	f, err := openStateFile(b.o.FS, bookmarkName)
 	if err != nil {
 		return err
 	}
 	_, err = f.WriteAt((&stateRecord{kind: stateWhole, data: data}).encode(b.id.Brick), 0)
-	if created {
-		err = errors.Join(err, b.o.FS.SyncDir("."))
-	}
 	return errors.Join(err, f.Close())
 }

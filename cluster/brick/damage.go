@@ -18,6 +18,11 @@ type damageLog struct {
 // damageMax is the number of chunks that are tracked individually.
 const damageMax = 1024
 
+// WithoutEpoch returns the key under which damage is remembered for a chunk in any epoch.
+func WithoutEpoch(k placement.Key) placement.Key {
+	return placement.Key{Family: k.Family, Chunk: k.Chunk}
+}
+
 func (x *damageLog) add(k placement.Key, now time.Time) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -27,7 +32,7 @@ func (x *damageLog) add(k placement.Key, now time.Time) {
 	if _, known := x.seen[k]; !known && len(x.seen) >= damageMax {
 		k = placement.Key{}
 	}
-	x.seen[k], x.chunks[placement.Key{Family: k.Family, Chunk: k.Chunk}] = now, true
+	x.seen[k], x.chunks[WithoutEpoch(k)] = now, true
 }
 
 // Damage returns, for each chunk, when a read last found a bad block in it since Open. Chunks beyond the
@@ -44,5 +49,5 @@ func (b *Brick) Damage() map[placement.Key]time.Time {
 func MayBeDamaged(b *Brick, k placement.Key) bool {
 	b.damage.mu.Lock()
 	defer b.damage.mu.Unlock()
-	return b.damage.chunks[placement.Key{Family: k.Family, Chunk: k.Chunk}] || b.damage.chunks[placement.Key{}]
+	return b.damage.chunks[WithoutEpoch(k)] || b.damage.chunks[placement.Key{}]
 }

@@ -3,7 +3,6 @@ package brick
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"sync/atomic"
 	"time"
 
@@ -241,18 +240,11 @@ func (c *stateCopy) grow(file int, size int64) error {
 }
 
 func (c *stateCopy) open(file int) error {
-	fsys := c.b.o.FS
-	f, err := fsys.Open(stateNames[file], vfs.Direct|vfs.DSync)
-	if errors.Is(err, fs.ErrNotExist) {
-		f, err = fsys.Create(stateNames[file], vfs.Direct|vfs.DSync)
-	}
+	f, err := openStateFile(c.b.o.FS, stateNames[file])
 	if err != nil {
 		return err
 	}
 	size, err := f.Size()
-	if err == nil {
-		err = fsys.SyncDir(".")
-	}
 	if err != nil {
 		f.Close()
 		return err

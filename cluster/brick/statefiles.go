@@ -131,6 +131,22 @@ func (c *StateCopy) add(file int, records []stateRecord) {
 	}
 }
 
+// openStateFile opens a state file for durable writes, and creates it if necessary. Its name is durable on return.
+func openStateFile(fsys vfs.FS, name string) (vfs.File, error) {
+	f, err := fsys.Open(name, vfs.Direct|vfs.DSync)
+	if errors.Is(err, fs.ErrNotExist) {
+		f, err = fsys.Create(name, vfs.Direct|vfs.DSync)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := fsys.SyncDir("."); err != nil {
+		f.Close()
+		return nil, err
+	}
+	return f, nil
+}
+
 // readStateFile returns up to limit bytes of a state file, or nil if there is no such file.
 func readStateFile(fsys vfs.FS, name string, limit int64) ([]byte, error) {
 	f, err := fsys.Open(name, vfs.Direct)

@@ -32,10 +32,6 @@ func newPass(b *brick.Brick, now time.Duration) *pass {
 	return &pass{b: b, began: now, saved: now, families: map[placement.Family]*progress{}, damaged: map[placement.Key]bool{}}
 }
 
-func withoutEpoch(k placement.Key) placement.Key {
-	return placement.Key{Family: k.Family, Chunk: k.Chunk}
-}
-
 // passLinks is the number of links that a pass should have; it may have almost twice as many. A larger pass has
 // longer ranges on the drive, but its links wait longer for their results.
 const passLinks = 16
@@ -187,5 +183,5 @@ func (x *passes) vouches(r *request) bool {
 		return false
 	}
 	at := m.families[r.key.Family.Disks()]
-	return at != nil && at.done && !slices.ContainsFunc(r.marks, func(mark wire.Mark) bool { return m.damaged[withoutEpoch(mark.Key)] })
+	return at != nil && at.done && !slices.ContainsFunc(r.marks, func(mark wire.Mark) bool { return m.damaged[brick.WithoutEpoch(mark.Key)] })
 }

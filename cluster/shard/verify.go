@@ -133,7 +133,7 @@ func (r *request) endStep(p *pass, at *progress, read []placement.Key, bytes int
 	r.h.passes.mu.Lock()
 	for _, k := range read {
 		if brick.MayBeDamaged(r.b, k) {
-			p.damaged[withoutEpoch(k)] = true
+			p.damaged[brick.WithoutEpoch(k)] = true
 		}
 	}
 	waiting, done := at.waiting, st == wire.OK && at.order.Done()
