@@ -117,7 +117,7 @@ bench: build ## compare petal with tgtd and gotgt (BENCHTIME=10s per job; NODES=
 	go run ./appliance/benchtab -petal bin/petal -time $(BENCHTIME) -nodes $(NODES) $(if $(ONLY),-only '$(ONLY)') $(if $(BEFORE),-before '$(BEFORE)')
 
 soak: build ## run long upgrade and fault tests under verified load (SOAKTIME=1h each), then test and trial on a fresh Debian
-	packaging/released.sh 46ce3d5 && packaging/released.sh 430552f # the tests have no network to download modules
+	for commit in 46ce3d5 430552f bb2eeb9c; do packaging/released.sh $$commit || exit; done # the tests have no network to download modules
 	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=$(SOAKTIME) go test -count=1 -timeout 0 -v -run 'TestUpgrade|TestDowngrade|TestNodeDeath|TestWithoutQuorum|TestKillUnderLoad|TestKills$$|TestSlowDisk|TestParity|TestNodesComeAndGo|TestReplaceInPair|TestHome|TestKernelHome|TestLargeMachines|TestAddressesChange|TestTimeScale|TestChains|TestModel$$|TestLimits|TestHostProfiles|OnePath|TestShared|TestManyDisks|TestManyClones|TestPrometheus|TellsOfDeath|TestDashboard(Pages|Forms|ReplacesNode)|TestCSISoak|TestAttach|TestLibvirt|TestClasses|Figures' ./appliance/integration
 	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=1 go test -count=1 -timeout 0 -v -parallel 5 -run TestOperator ./appliance/integration
 	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run 'TestBackup(SenderKilled|OfReplica|Large)|TestGuards' ./appliance/integration

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Prints petal's version and the time of its commit (seconds since 1970). A commit after
-# v0.2 is 0.3~dev<time>.<commit>, which dpkg and rpm sort between 0.2 and 0.3.
+# v0.3 is 0.4~dev<time>.<commit>, which dpkg and rpm sort between 0.3 and 0.4.
 set -eu
 cd "$(dirname "$0")/.."
 # `git archive` fills this in: a source archive knows its version without git.
@@ -21,7 +21,7 @@ esac
 read -r commit seconds tag <<.
 $facts
 .
-tag=${tag:-v0.2-0-g} # petal 0.1 (46ce3d5) and 0.2 (430552f) have no tags
+tag=${tag:-v0.3-0-g} # petal 0.1 (46ce3d5), 0.2 (430552f) and 0.3 (bb2eeb9c) have no tags
 version=${tag#v}
 case $version in
 *-*-g*)

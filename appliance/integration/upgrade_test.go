@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -23,6 +22,7 @@ import (
 const (
 	release2 = "46ce3d5"
 	release3 = "430552f"
+	release4 = "bb2eeb9c"
 )
 
 // releasedBinary returns the path of a released petal, which is built from the history.
@@ -43,9 +43,10 @@ func releasedBinary(t *testing.T, commit string) string {
 // nothing. While the cluster is half upgraded, the commands of the earlier release work at every node.
 // After the upgrade, the disk gets a home while the host still uses it, and that home is drained.
 func TestUpgrade(t *testing.T) {
-	t.Run("stopped, the leader first", func(t *testing.T) { upgradeAll(t, release3, stopped, true) })
-	t.Run("killed, the leader last", func(t *testing.T) { upgradeAll(t, release3, killed, false) })
-	t.Run("a release is skipped", func(t *testing.T) { upgradeAll(t, release2, stopped, true) })
+	t.Run("stopped, the leader first", func(t *testing.T) { upgradeAll(t, release4, stopped, true) })
+	t.Run("killed, the leader last", func(t *testing.T) { upgradeAll(t, release4, killed, false) })
+	t.Run("a release is skipped", func(t *testing.T) { upgradeAll(t, release3, killed, false) })
+	t.Run("two releases are skipped", func(t *testing.T) { upgradeAll(t, release2, stopped, true) })
 }
 
 func upgradeAll(t *testing.T, from string, end func(*demo, int), leaderFirst bool) {
@@ -69,26 +70,37 @@ func upgradeAll(t *testing.T, from string, end func(*demo, int), leaderFirst boo
 	access := []string{"--initiator", host, "--user", "host", "--secret-file", secret}
 	state := filepath.Join(t.TempDir(), "state")
 	l := loadAtOnce(t, url, append(access, "--portals", d.portal(2)+","+d.portal(3)+","+d.portal(4), "--sessions", "4", "--new", "--state", state)...)
-	restarts := order
-	if from == release2 {
-		restarts = slices.Concat(order, order[:3])
-	}
-	for i, node := range restarts {
-		if i == len(order) {
-			eventually(t, healLimit, "the status asks for restarts", func() bool {
-				return strings.Contains(d.at(node, "cluster", "status").stdout, "restart the others once more")
-			})
-		}
+	restart := func(node int) {
 		end(d, node)
 		d.play("start", node)
 		eventually(t, healLimit, "petal cluster status is well", func() bool { return d.at(node, "cluster", "status").status == 0 })
-		if i == 1 {
-			d.halfUpgraded(order[0], order[3])
-			if from == release2 {
-				d.refusesRelease3(order[0], order[3])
-			} else {
-				d.halfUpgradedSnapshots(order[0], order[3])
-				d.halfUpgradedParity(order[0])
+	}
+	for i, node := range order {
+		restart(node)
+		if i != 1 {
+			continue
+		}
+		d.halfUpgraded(order[0], order[3])
+		if from == release2 {
+			d.refusesRelease3(order[0], order[3])
+			continue
+		}
+		d.halfUpgradedSnapshots(order[0], order[3])
+		d.halfUpgradedParity(order[0])
+		if from == release3 {
+			d.refusesRelease4(order[0], order[3])
+		}
+	}
+	for range map[string]int{release2: 2, release3: 1}[from] { // one more round for each release that is skipped
+		var names string
+		eventually(t, healLimit, "the status asks for restarts", func() (asked bool) {
+			_, names, asked = strings.Cut(d.at(1, "cluster", "status").stdout, "restart the others once more, one at a time:")
+			return asked
+		})
+		names, _, _ = strings.Cut(names, "\n")
+		for _, node := range order {
+			if strings.Contains(names, fmt.Sprintf("n%d", node)) {
+				restart(node)
 			}
 		}
 	}
@@ -151,6 +163,11 @@ func (d *demo) halfUpgradedSnapshots(upgraded, older int) {
 		d.want(n.there, "", "disk", "delete", name)
 		d.want(n.there, "", "snapshot", "delete", "locked@"+name)
 	}
+}
+
+// refusesRelease4 checks that commands that need petal 0.3 on all nodes report that.
+func (d *demo) refusesRelease4(upgraded, older int) {
+	d.t.Helper()
 	d.refuses(upgraded, 5, []string{"upgrade"}, "disk", "set", "locked", "--home", "n4")
 	d.refuses(upgraded, 5, []string{"upgrade"}, "disk", "create", "early", "--size", "1MiB", "--home", "auto")
 	// A clone inherits an access list. One that would need CHAP is refused, and not left open.
@@ -229,7 +246,7 @@ func (d *demo) want(node int, said string, args ...string) {
 // TestDowngrade checks that earlier versions refuse the data that this one has written, and leave it
 // unharmed.
 func TestDowngrade(t *testing.T) {
-	earlier := []string{releasedBinary(t, release2), releasedBinary(t, release3)}
+	earlier := []string{releasedBinary(t, release2), releasedBinary(t, release3), releasedBinary(t, release4)}
 	dir, ctx, data := t.TempDir(), context.Background(), bytes.Repeat([]byte("petal..."), 512)
 	d := startDemo(t, dir)
 	disk := d.open(d.url, initiator.Options{})

@@ -36,7 +36,7 @@ func TestEveryCommandHasARow(t *testing.T) {
 
 // TestVersion checks the names of known and unknown releases.
 func TestVersion(t *testing.T) {
-	for release, want := range map[uint32]string{1: "pre-0.1", 2: "0.1", 3: "0.2", 4: "0.3", 9: "post-0.3 (release 9)"} {
+	for release, want := range map[uint32]string{1: "pre-0.1", 2: "0.1", 3: "0.2", 4: "0.3", 5: "0.4", 9: "post-0.4 (release 9)"} {
 		if got := Version(release); got != want {
 			t.Errorf("release %d is called %q, want %q", release, got, want)
 		}

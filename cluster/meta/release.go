@@ -15,11 +15,12 @@ import (
 //	2  petal 0.1: several nodes: members, links, leases, barriers
 //	3  petal 0.2: cluster-wide SCSI state, recovery from a lost majority, data moves, parity, scrubs
 //	4  petal 0.3: inherited access rules, failures of background work, the callers of events
+//	5  petal 0.4
 //
 // The result of applying a command never changes, because logs that older releases wrote are replayed. New
 // behaviour needs a new field in the command, which proposers set only if State.Supports reports that all
 // nodes know it.
-const Release = 4
+const Release = 5
 
 // ReleaseToAnnounce returns the release that node self announces when it starts. Normally that is Release. If
 // another member is more than one release behind, the result is the newest release that the other member accepts.
@@ -36,7 +37,7 @@ func ReleaseToAnnounce(s *State, self placement.NodeID) uint32 {
 
 // Version returns the version of petal that people know a release by, such as "0.2".
 func Version(release uint32) string {
-	versions := [Release + 1]string{"pre-0.1", "pre-0.1", "0.1", "0.2", "0.3"}
+	versions := [Release + 1]string{"pre-0.1", "pre-0.1", "0.1", "0.2", "0.3", "0.4"}
 	if release > Release {
 		return fmt.Sprintf("post-%s (release %d)", versions[Release], release)
 	}
@@ -100,6 +101,11 @@ const (
 	DiskHomes          Feature = 4 // one node can head all links of a disk
 	JobLists           Feature = 4 // a node answers which background jobs it runs
 	Records            Feature = 4 // a node answers with its history, its audit records and the growth of its bricks
+)
+
+// The features of petal 0.4.
+const (
+	FencedChanges Feature = 5 // a node answers when its hosts' older commands can no longer take effect
 )
 
 // In reports whether a release has the feature.

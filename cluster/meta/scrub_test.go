@@ -44,7 +44,7 @@ func TestWhenToScrub(t *testing.T) {
 		{"the window opens", cmds{disk, night}, 22 * time.Hour, false, false},
 		{"it spans midnight", cmds{disk, night}, 6*time.Hour - 1, false, false},
 		{"it closes", cmds{disk, night}, 6 * time.Hour, false, true},
-		{"it is of an older release", cmds{older, disk, start(2)}, 0, true, false},
+		{"it is of an older release", cmds{older, disk, startOf(2, 4)}, 0, true, false},
 		{"which a node still runs", cmds{older, disk}, 0, false, false},
 	} {
 		s, at := atRelease(clusterOf(t, 2), 3).with(t, x.cmds...), made.Add(x.after)
