@@ -130,7 +130,7 @@ var commands = commandTable(
 // that msg sets are as old as the command itself. The command must not be accepted until all nodes run that
 // release, because an older node would ignore the new field and reach a different state.
 func releaseOfFields(msg proto.Message) uint32 {
-	var in3, in4 bool
+	var in3, in4, in5 bool
 	switch c := msg.(type) {
 	case *metapb.CreateDisk:
 		in3 = len(c.Acl) > 0 || c.Copy || strings.HasPrefix(c.Scheme, "parity")
@@ -144,9 +144,15 @@ func releaseOfFields(msg proto.Message) uint32 {
 	case *metapb.Access:
 		in4 = hasLimits(c) || c.Role == ReplicaRole
 	case *metapb.Schedule:
-		in4 = c.AtS != 0 || c.Zone != "" || c.LockS != 0
+		in4, in5 = c.AtS != 0 || c.Zone != "" || c.LockS != 0, c.Charged || c.Shortens
+	case *metapb.LockSnapshot:
+		in5 = c.Charged
+	case *metapb.SetAcl:
+		in5 = c.IfVersion != ""
+	case *metapb.MaskLun:
+		in5 = c.IfVersion != ""
 	case *metapb.Replication:
-		in4 = c.Class != "" || c.SealedClass != ""
+		in4, in5 = c.Class != "" || c.SealedClass != "", c.NextKeep != 0
 	case *metapb.Note:
 		in3 = len(c.Lost) > 0
 	case *metapb.SetCA:
@@ -173,6 +179,8 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in3 = c.Hosts != nil
 	}
 	switch {
+	case in5:
+		return 5
 	case in4:
 		return 4
 	case in3:

@@ -4475,6 +4475,7 @@ type DiskSnapshot struct {
 	Gaps          []*Gap                 `protobuf:"bytes,320,rep,name=gaps,proto3" json:"gaps,omitempty"`
 	ArrivedMs     int64                  `protobuf:"varint,400,opt,name=arrived_ms,json=arrivedMs,proto3" json:"arrived_ms,omitempty"` // when a token with the role replica delivered it
 	Expires       *Deadline              `protobuf:"bytes,401,opt,name=expires,proto3" json:"expires,omitempty"`                       // present if that token has released it
+	Charged       bool                   `protobuf:"varint,660,opt,name=charged,proto3" json:"charged,omitempty"`                      // its lock counts against quotas
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4621,6 +4622,13 @@ func (x *DiskSnapshot) GetExpires() *Deadline {
 	return nil
 }
 
+func (x *DiskSnapshot) GetCharged() bool {
+	if x != nil {
+		return x.Charged
+	}
+	return false
+}
+
 // Schedule creates snapshots periodically and deletes old ones.
 type Schedule struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -4637,6 +4645,8 @@ type Schedule struct {
 	AtS           uint32 `protobuf:"varint,9,opt,name=at_s,json=atS,proto3" json:"at_s,omitempty"`
 	Zone          string `protobuf:"bytes,10,opt,name=zone,proto3" json:"zone,omitempty"`
 	LockS         uint64 `protobuf:"varint,420,opt,name=lock_s,json=lockS,proto3" json:"lock_s,omitempty"` // each snapshot is locked for this time; since petal 0.3
+	Charged       bool   `protobuf:"varint,660,opt,name=charged,proto3" json:"charged,omitempty"`          // its locks count against quotas; since petal 0.4
+	Shortens      bool   `protobuf:"varint,661,opt,name=shortens,proto3" json:"shortens,omitempty"`        // in a command: the change shortens the retention, and must wait; since petal 0.4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4746,6 +4756,20 @@ func (x *Schedule) GetLockS() uint64 {
 		return x.LockS
 	}
 	return 0
+}
+
+func (x *Schedule) GetCharged() bool {
+	if x != nil {
+		return x.Charged
+	}
+	return false
+}
+
+func (x *Schedule) GetShortens() bool {
+	if x != nil {
+		return x.Shortens
+	}
+	return false
 }
 
 // Clock counts elapsed time, independently of the nodes' calendars.
@@ -4937,6 +4961,7 @@ type LockSnapshot struct {
 	Disk          string                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	ForS          uint64                 `protobuf:"varint,3,opt,name=for_s,json=forS,proto3" json:"for_s,omitempty"`
+	Charged       bool                   `protobuf:"varint,660,opt,name=charged,proto3" json:"charged,omitempty"` // the lock counts against quotas; since petal 0.4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4992,6 +5017,13 @@ func (x *LockSnapshot) GetForS() uint64 {
 	return 0
 }
 
+func (x *LockSnapshot) GetCharged() bool {
+	if x != nil {
+		return x.Charged
+	}
+	return false
+}
+
 // SetLockLimit sets the longest lock that may be requested.
 type SetLockLimit struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5043,6 +5075,7 @@ type PendingSchedule struct {
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	To            *Schedule              `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"` // absent if the schedule will be deleted
 	Due           *Deadline              `protobuf:"bytes,3,opt,name=due,proto3" json:"due,omitempty"`
+	Shortens      bool                   `protobuf:"varint,660,opt,name=shortens,proto3" json:"shortens,omitempty"` // see Schedule
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5096,6 +5129,13 @@ func (x *PendingSchedule) GetDue() *Deadline {
 		return x.Due
 	}
 	return nil
+}
+
+func (x *PendingSchedule) GetShortens() bool {
+	if x != nil {
+		return x.Shortens
+	}
+	return false
 }
 
 // AutoLock locks the snapshots of a disk when hosts overwrite much more of its data than usual.
@@ -5349,6 +5389,8 @@ type Replication struct {
 	Scheme         string                 `protobuf:"bytes,8,opt,name=scheme,proto3" json:"scheme,omitempty"`                                // for new replicas; empty means the other cluster's default
 	Class          string                 `protobuf:"bytes,520,opt,name=class,proto3" json:"class,omitempty"`                                // likewise; the name of a class of the other cluster. Since petal 0.3.
 	SealedClass    string                 `protobuf:"bytes,521,opt,name=sealed_class,json=sealedClass,proto3" json:"sealed_class,omitempty"` // likewise; empty means the same as class. Since petal 0.3.
+	NextKeep       uint32                 `protobuf:"varint,660,opt,name=next_keep,json=nextKeep,proto3" json:"next_keep,omitempty"`         // replaces keep after a delay; 0: no change is pending. Since petal 0.4.
+	NextFrom       *Deadline              `protobuf:"bytes,661,opt,name=next_from,json=nextFrom,proto3" json:"next_from,omitempty"`          // the end of that delay; ignored in a command
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -5451,6 +5493,20 @@ func (x *Replication) GetSealedClass() string {
 		return x.SealedClass
 	}
 	return ""
+}
+
+func (x *Replication) GetNextKeep() uint32 {
+	if x != nil {
+		return x.NextKeep
+	}
+	return 0
+}
+
+func (x *Replication) GetNextFrom() *Deadline {
+	if x != nil {
+		return x.NextFrom
+	}
+	return nil
 }
 
 // Replicated is the progress of a replication or a backup plan.
@@ -7184,6 +7240,7 @@ type MaskLun struct {
 	Number        uint32                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
 	Disk          []byte                 `protobuf:"bytes,3,opt,name=disk,proto3" json:"disk,omitempty"` // the disk that the proposer expects at that LUN
 	Mask          []string               `protobuf:"bytes,4,rep,name=mask,proto3" json:"mask,omitempty"`
+	IfVersion     string                 `protobuf:"bytes,660,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"` // see SetAcl
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7244,6 +7301,13 @@ func (x *MaskLun) GetMask() []string {
 		return x.Mask
 	}
 	return nil
+}
+
+func (x *MaskLun) GetIfVersion() string {
+	if x != nil {
+		return x.IfVersion
+	}
+	return ""
 }
 
 type SetChapUser struct {
@@ -15524,7 +15588,8 @@ type SetAcl struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Target        string                 `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
 	Acl           []string               `protobuf:"bytes,2,rep,name=acl,proto3" json:"acl,omitempty"`
-	Text          bool                   `protobuf:"varint,3,opt,name=text,proto3" json:"text,omitempty"` // allow any lower-case names, not only iqn., eui. and naa.
+	Text          bool                   `protobuf:"varint,3,opt,name=text,proto3" json:"text,omitempty"`                             // allow any lower-case names, not only iqn., eui. and naa.
+	IfVersion     string                 `protobuf:"bytes,660,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"` // refuse the command unless the target has this version; since petal 0.4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -15578,6 +15643,13 @@ func (x *SetAcl) GetText() bool {
 		return x.Text
 	}
 	return false
+}
+
+func (x *SetAcl) GetIfVersion() string {
+	if x != nil {
+		return x.IfVersion
+	}
+	return ""
 }
 
 // SetChap sets the shared account of a target, or that of discovery if target is empty. Without chap it
@@ -17169,7 +17241,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06family\x18\x02 \x01(\rR\x06family\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\rR\x05epoch\x12\x12\n" +
 	"\x04vver\x18\x04 \x01(\x04R\x04vver\x123\n" +
-	"\treference\x18\x05 \x01(\v2\x15.petal.meta.ReferenceR\treference\"\xbe\x03\n" +
+	"\treference\x18\x05 \x01(\v2\x15.petal.meta.ReferenceR\treference\"\xd9\x03\n" +
 	"\fDiskSnapshot\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -17189,7 +17261,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04gaps\x18\xc0\x02 \x03(\v2\x0f.petal.meta.GapR\x04gaps\x12\x1e\n" +
 	"\n" +
 	"arrived_ms\x18\x90\x03 \x01(\x03R\tarrivedMs\x12/\n" +
-	"\aexpires\x18\x91\x03 \x01(\v2\x14.petal.meta.DeadlineR\aexpires\"\x80\x02\n" +
+	"\aexpires\x18\x91\x03 \x01(\v2\x14.petal.meta.DeadlineR\aexpires\x12\x19\n" +
+	"\acharged\x18\x94\x05 \x01(\bR\acharged\"\xb8\x02\n" +
 	"\bSchedule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05disks\x18\x02 \x03(\fR\x05disks\x12\x17\n" +
@@ -17202,7 +17275,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04at_s\x18\t \x01(\rR\x03atS\x12\x12\n" +
 	"\x04zone\x18\n" +
 	" \x01(\tR\x04zone\x12\x16\n" +
-	"\x06lock_s\x18\xa4\x03 \x01(\x04R\x05lockS\"p\n" +
+	"\x06lock_s\x18\xa4\x03 \x01(\x04R\x05lockS\x12\x19\n" +
+	"\acharged\x18\x94\x05 \x01(\bR\acharged\x12\x1b\n" +
+	"\bshortens\x18\x95\x05 \x01(\bR\bshortens\"p\n" +
 	"\x05Clock\x12\x19\n" +
 	"\bcount_ms\x18\x01 \x01(\x03R\acountMs\x12\x17\n" +
 	"\astep_ms\x18\x02 \x01(\x03R\x06stepMs\x12\x14\n" +
@@ -17216,17 +17291,19 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\fAdvanceClock\x12\x14\n" +
 	"\x05steps\x18\x01 \x01(\x04R\x05steps\x12 \n" +
 	"\fnext_step_ms\x18\x02 \x01(\x04R\n" +
-	"nextStepMs\"K\n" +
+	"nextStepMs\"f\n" +
 	"\fLockSnapshot\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x13\n" +
-	"\x05for_s\x18\x03 \x01(\x04R\x04forS\"'\n" +
+	"\x05for_s\x18\x03 \x01(\x04R\x04forS\x12\x19\n" +
+	"\acharged\x18\x94\x05 \x01(\bR\acharged\"'\n" +
 	"\fSetLockLimit\x12\x17\n" +
-	"\alimit_s\x18\x01 \x01(\x04R\x06limitS\"s\n" +
+	"\alimit_s\x18\x01 \x01(\x04R\x06limitS\"\x90\x01\n" +
 	"\x0fPendingSchedule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12$\n" +
 	"\x02to\x18\x02 \x01(\v2\x14.petal.meta.ScheduleR\x02to\x12&\n" +
-	"\x03due\x18\x03 \x01(\v2\x14.petal.meta.DeadlineR\x03due\"\x96\x02\n" +
+	"\x03due\x18\x03 \x01(\v2\x14.petal.meta.DeadlineR\x03due\x12\x1b\n" +
+	"\bshortens\x18\x94\x05 \x01(\bR\bshortens\"\x96\x02\n" +
 	"\bAutoLock\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x13\n" +
 	"\x05for_s\x18\x02 \x01(\x04R\x04forS\x12\x15\n" +
@@ -17247,7 +17324,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x18\n" +
 	"\ahistory\x18\x03 \x01(\fR\ahistory\x12\x14\n" +
 	"\x05alarm\x18\x04 \x01(\tR\x05alarm\x12\x18\n" +
-	"\adismiss\x18\x05 \x01(\bR\adismiss\"\x9c\x02\n" +
+	"\adismiss\x18\x05 \x01(\bR\adismiss\"\xee\x02\n" +
 	"\vReplication\x12\x14\n" +
 	"\x05disks\x18\x01 \x03(\fR\x05disks\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x0e\n" +
@@ -17258,7 +17335,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x03now\x18\a \x01(\v2\x16.petal.meta.ReplicatedR\x03now\x12\x16\n" +
 	"\x06scheme\x18\b \x01(\tR\x06scheme\x12\x15\n" +
 	"\x05class\x18\x88\x04 \x01(\tR\x05class\x12\"\n" +
-	"\fsealed_class\x18\x89\x04 \x01(\tR\vsealedClass\"\xbc\x01\n" +
+	"\fsealed_class\x18\x89\x04 \x01(\tR\vsealedClass\x12\x1c\n" +
+	"\tnext_keep\x18\x94\x05 \x01(\rR\bnextKeep\x122\n" +
+	"\tnext_from\x18\x95\x05 \x01(\v2\x14.petal.meta.DeadlineR\bnextFrom\"\xbc\x01\n" +
 	"\n" +
 	"Replicated\x12\x12\n" +
 	"\x04sent\x18\x01 \x01(\fR\x04sent\x12\x17\n" +
@@ -17434,12 +17513,14 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05Texts\x12\x10\n" +
 	"\x03all\x18\x01 \x03(\tR\x03all\x1a\x1b\n" +
 	"\aNumbers\x12\x10\n" +
-	"\x03all\x18\x01 \x03(\rR\x03all\"a\n" +
+	"\x03all\x18\x01 \x03(\rR\x03all\"\x81\x01\n" +
 	"\aMaskLun\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
 	"\x04disk\x18\x03 \x01(\fR\x04disk\x12\x12\n" +
-	"\x04mask\x18\x04 \x03(\tR\x04mask\"e\n" +
+	"\x04mask\x18\x04 \x03(\tR\x04mask\x12\x1e\n" +
+	"\n" +
+	"if_version\x18\x94\x05 \x01(\tR\tifVersion\"e\n" +
 	"\vSetChapUser\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12(\n" +
 	"\x04user\x18\x02 \x01(\v2\x14.petal.meta.ChapUserR\x04user\x12\x14\n" +
@@ -18132,11 +18213,13 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\bUnmapLun\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x15\n" +
-	"\x06in_use\x18\x03 \x01(\bR\x05inUse\"F\n" +
+	"\x06in_use\x18\x03 \x01(\bR\x05inUse\"f\n" +
 	"\x06SetAcl\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x10\n" +
 	"\x03acl\x18\x02 \x03(\tR\x03acl\x12\x12\n" +
-	"\x04text\x18\x03 \x01(\bR\x04text\"G\n" +
+	"\x04text\x18\x03 \x01(\bR\x04text\x12\x1e\n" +
+	"\n" +
+	"if_version\x18\x94\x05 \x01(\tR\tifVersion\"G\n" +
 	"\aSetChap\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12$\n" +
 	"\x04chap\x18\x02 \x01(\v2\x10.petal.meta.ChapR\x04chap\"o\n" +
@@ -18510,191 +18593,192 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	55,  // 67: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
 	55,  // 68: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
 	64,  // 69: petal.meta.Replication.now:type_name -> petal.meta.Replicated
-	65,  // 70: petal.meta.SetBackupStore.store:type_name -> petal.meta.BackupStore
-	64,  // 71: petal.meta.BackupPlan.now:type_name -> petal.meta.Replicated
-	69,  // 72: petal.meta.BackupPlan.last:type_name -> petal.meta.BackupResult
-	64,  // 73: petal.meta.NoteBackup.now:type_name -> petal.meta.Replicated
-	69,  // 74: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
-	75,  // 75: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
-	74,  // 76: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	166, // 77: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
-	106, // 78: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
-	76,  // 79: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
-	77,  // 80: petal.meta.Target.luns:type_name -> petal.meta.Lun
-	78,  // 81: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	82,  // 82: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	190, // 83: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
-	78,  // 84: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	191, // 85: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	192, // 86: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	192, // 87: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
-	82,  // 88: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
-	89,  // 89: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
-	89,  // 90: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
-	93,  // 91: petal.meta.Command.init:type_name -> petal.meta.Init
-	94,  // 92: petal.meta.Command.start:type_name -> petal.meta.Start
-	151, // 93: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	163, // 94: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	164, // 95: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	171, // 96: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	172, // 97: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	173, // 98: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	174, // 99: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	175, // 100: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	176, // 101: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	177, // 102: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	178, // 103: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	96,  // 104: petal.meta.Command.join:type_name -> petal.meta.Join
-	99,  // 105: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	100, // 106: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	112, // 107: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	113, // 108: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	115, // 109: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	116, // 110: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	117, // 111: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	118, // 112: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	130, // 113: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	131, // 114: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	132, // 115: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	134, // 116: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	135, // 117: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	139, // 118: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	140, // 119: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	150, // 120: petal.meta.Command.note:type_name -> petal.meta.Note
-	148, // 121: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	149, // 122: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	119, // 123: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	120, // 124: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	127, // 125: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	129, // 126: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	128, // 127: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	101, // 128: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	102, // 129: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	103, // 130: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	104, // 131: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
-	105, // 132: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
-	44,  // 133: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	136, // 134: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	137, // 135: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
-	138, // 136: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
-	72,  // 137: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	154, // 138: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	155, // 139: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	162, // 140: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	161, // 141: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
-	51,  // 142: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
-	53,  // 143: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	158, // 144: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	56,  // 145: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
-	57,  // 146: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
-	58,  // 147: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
-	61,  // 148: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
-	62,  // 149: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
-	63,  // 150: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	159, // 151: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	160, // 152: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	66,  // 153: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
-	67,  // 154: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
-	68,  // 155: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
-	70,  // 156: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
-	71,  // 157: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
-	152, // 158: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	121, // 159: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	122, // 160: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	123, // 161: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	124, // 162: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	125, // 163: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	83,  // 164: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	84,  // 165: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	85,  // 166: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	86,  // 167: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	87,  // 168: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	88,  // 169: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
-	81,  // 170: petal.meta.Command.change_host:type_name -> petal.meta.ChangeHost
-	12,  // 171: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
-	107, // 172: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
-	109, // 173: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
-	108, // 174: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
-	26,  // 175: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
-	27,  // 176: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	145, // 177: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
-	143, // 178: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
-	144, // 179: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
-	141, // 180: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	146, // 181: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
-	20,  // 182: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
-	21,  // 183: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
-	22,  // 184: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
-	23,  // 185: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
-	24,  // 186: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
-	25,  // 187: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
-	14,  // 188: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
-	15,  // 189: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
-	167, // 190: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
-	168, // 191: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
-	169, // 192: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
-	170, // 193: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
-	28,  // 194: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	97,  // 195: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	153, // 196: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
-	0,   // 197: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	95,  // 198: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 199: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	96,  // 200: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	98,  // 201: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	95,  // 202: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	38,  // 203: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	110, // 204: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	111, // 205: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	112, // 206: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	114, // 207: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	115, // 208: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	116, // 209: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	117, // 210: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	118, // 211: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	119, // 212: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	120, // 213: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	38,  // 214: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	121, // 215: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	42,  // 216: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	126, // 217: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	1,   // 218: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	133, // 219: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	32,  // 220: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	147, // 221: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	95,  // 222: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	46,  // 223: petal.meta.Note.about:type_name -> petal.meta.About
-	3,   // 224: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	27,  // 225: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	142, // 226: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
-	156, // 227: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	157, // 228: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 229: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	64,  // 230: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	74,  // 231: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	55,  // 232: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
-	55,  // 233: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
-	4,   // 234: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
-	3,   // 235: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	27,  // 236: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	78,  // 237: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	181, // 238: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	182, // 239: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	183, // 240: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	184, // 241: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	185, // 242: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	186, // 243: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	187, // 244: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	188, // 245: petal.meta.Message.release:type_name -> petal.meta.Release
-	189, // 246: petal.meta.Message.death:type_name -> petal.meta.Death
-	180, // 247: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	78,  // 248: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
-	3,   // 249: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
-	250, // [250:250] is the sub-list for method output_type
-	250, // [250:250] is the sub-list for method input_type
-	250, // [250:250] is the sub-list for extension type_name
-	250, // [250:250] is the sub-list for extension extendee
-	0,   // [0:250] is the sub-list for field type_name
+	55,  // 70: petal.meta.Replication.next_from:type_name -> petal.meta.Deadline
+	65,  // 71: petal.meta.SetBackupStore.store:type_name -> petal.meta.BackupStore
+	64,  // 72: petal.meta.BackupPlan.now:type_name -> petal.meta.Replicated
+	69,  // 73: petal.meta.BackupPlan.last:type_name -> petal.meta.BackupResult
+	64,  // 74: petal.meta.NoteBackup.now:type_name -> petal.meta.Replicated
+	69,  // 75: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
+	75,  // 76: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
+	74,  // 77: petal.meta.Disk.limits:type_name -> petal.meta.Limits
+	166, // 78: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
+	106, // 79: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
+	76,  // 80: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
+	77,  // 81: petal.meta.Target.luns:type_name -> petal.meta.Lun
+	78,  // 82: petal.meta.Target.chap:type_name -> petal.meta.Chap
+	82,  // 83: petal.meta.Target.users:type_name -> petal.meta.ChapUser
+	190, // 84: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
+	78,  // 85: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
+	191, // 86: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	192, // 87: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	192, // 88: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	82,  // 89: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
+	89,  // 90: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
+	89,  // 91: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
+	93,  // 92: petal.meta.Command.init:type_name -> petal.meta.Init
+	94,  // 93: petal.meta.Command.start:type_name -> petal.meta.Start
+	151, // 94: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	163, // 95: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	164, // 96: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	171, // 97: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	172, // 98: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	173, // 99: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	174, // 100: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	175, // 101: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	176, // 102: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	177, // 103: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	178, // 104: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	96,  // 105: petal.meta.Command.join:type_name -> petal.meta.Join
+	99,  // 106: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	100, // 107: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	112, // 108: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	113, // 109: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	115, // 110: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	116, // 111: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	117, // 112: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	118, // 113: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	130, // 114: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	131, // 115: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	132, // 116: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	134, // 117: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	135, // 118: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	139, // 119: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	140, // 120: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	150, // 121: petal.meta.Command.note:type_name -> petal.meta.Note
+	148, // 122: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	149, // 123: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	119, // 124: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	120, // 125: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	127, // 126: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	129, // 127: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	128, // 128: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	101, // 129: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	102, // 130: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	103, // 131: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	104, // 132: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
+	105, // 133: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
+	44,  // 134: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	136, // 135: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	137, // 136: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
+	138, // 137: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
+	72,  // 138: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	154, // 139: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	155, // 140: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	162, // 141: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	161, // 142: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	51,  // 143: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	53,  // 144: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	158, // 145: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	56,  // 146: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
+	57,  // 147: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
+	58,  // 148: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
+	61,  // 149: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
+	62,  // 150: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
+	63,  // 151: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	159, // 152: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	160, // 153: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	66,  // 154: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
+	67,  // 155: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
+	68,  // 156: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
+	70,  // 157: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
+	71,  // 158: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
+	152, // 159: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	121, // 160: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	122, // 161: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	123, // 162: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	124, // 163: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	125, // 164: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	83,  // 165: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	84,  // 166: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	85,  // 167: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	86,  // 168: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	87,  // 169: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	88,  // 170: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
+	81,  // 171: petal.meta.Command.change_host:type_name -> petal.meta.ChangeHost
+	12,  // 172: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
+	107, // 173: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
+	109, // 174: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
+	108, // 175: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
+	26,  // 176: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
+	27,  // 177: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
+	145, // 178: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
+	143, // 179: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
+	144, // 180: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
+	141, // 181: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	146, // 182: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	20,  // 183: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
+	21,  // 184: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
+	22,  // 185: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
+	23,  // 186: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
+	24,  // 187: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
+	25,  // 188: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
+	14,  // 189: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
+	15,  // 190: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
+	167, // 191: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
+	168, // 192: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
+	169, // 193: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
+	170, // 194: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
+	28,  // 195: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	97,  // 196: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	153, // 197: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
+	0,   // 198: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	95,  // 199: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 200: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	96,  // 201: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	98,  // 202: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	95,  // 203: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	38,  // 204: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	110, // 205: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	111, // 206: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	112, // 207: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	114, // 208: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	115, // 209: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	116, // 210: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	117, // 211: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	118, // 212: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	119, // 213: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	120, // 214: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	38,  // 215: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	121, // 216: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	42,  // 217: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	126, // 218: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	1,   // 219: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	133, // 220: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	32,  // 221: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	147, // 222: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	95,  // 223: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	46,  // 224: petal.meta.Note.about:type_name -> petal.meta.About
+	3,   // 225: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	27,  // 226: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	142, // 227: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
+	156, // 228: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	157, // 229: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 230: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	64,  // 231: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	74,  // 232: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	55,  // 233: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
+	55,  // 234: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
+	4,   // 235: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
+	3,   // 236: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	27,  // 237: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	78,  // 238: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	181, // 239: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	182, // 240: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	183, // 241: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	184, // 242: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	185, // 243: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	186, // 244: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	187, // 245: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	188, // 246: petal.meta.Message.release:type_name -> petal.meta.Release
+	189, // 247: petal.meta.Message.death:type_name -> petal.meta.Death
+	180, // 248: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	78,  // 249: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
+	3,   // 250: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
+	251, // [251:251] is the sub-list for method output_type
+	251, // [251:251] is the sub-list for method input_type
+	251, // [251:251] is the sub-list for extension type_name
+	251, // [251:251] is the sub-list for extension extendee
+	0,   // [0:251] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
