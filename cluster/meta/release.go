@@ -106,6 +106,7 @@ const (
 // The features of petal 0.4.
 const (
 	FencedChanges    Feature = 5 // a node answers when its hosts' older commands can no longer take effect
+	PassedFlushes    Feature = 5 // a node passes a flush to the node that caches the disk's writes
 	ChargedLocks     Feature = 5 // the locks that a token sets count against its quota
 	DelayedRetention Feature = 5 // a shorter retention of a schedule or a replication waits for WeakeningDelay
 	ListVersions     Feature = 5 // a change of an access list or a mask can depend on the version of its target
