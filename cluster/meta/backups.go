@@ -23,12 +23,17 @@ type BackupPlan struct {
 	Created time.Time
 	Replicated
 	Last BackupResult // of the cut Sent
+
+	// ExpiryPaused is the time before which the plan deletes no backups. After a change that lets backups expire
+	// earlier, it gives the administrators WeakeningDelay to undo the change.
+	ExpiryPaused Deadline
 }
 
 // BackupResult describes the backups of one cut.
 type BackupResult struct {
 	Bytes uint64 // stored for all disks
 	Full  bool   // at least one disk began a new chain
+	Loss  string // describes the lost data in the backups; empty if they are whole
 }
 
 const (
@@ -41,6 +46,9 @@ const (
 	// until it, or a later one, has been backed up.
 	FullBackupLabel = "backup=full"
 )
+
+// BackupChainBroken is the event for backups that are found to lack files.
+const BackupChainBroken EventCode = "backup.chain-broken"
 
 // BackupPlans returns all plans, sorted by ID.
 func BackupPlans(s *State) []*BackupPlan { return s.backupPlans.values() }
@@ -119,7 +127,7 @@ func setBackupPlan(n *State, c *metapb.BackupPlan) error {
 	if err := x.check(n); err != nil {
 		return err
 	}
-	x.Created, x.Replicated, x.Last = unixMs(n.now), Replicated{}, BackupResult{}
+	x.Created, x.Replicated, x.Last, x.ExpiryPaused = unixMs(n.now), Replicated{}, BackupResult{}, Deadline{}
 	replaced := slices.DeleteFunc(BackupPlans(n), func(old *BackupPlan) bool {
 		return old.Store != x.Store || !slices.ContainsFunc(old.Disks, func(id ID) bool { return slices.Contains(x.Disks, id) })
 	})
@@ -143,7 +151,15 @@ func setBackupPlan(n *State, c *metapb.BackupPlan) error {
 		} else {
 			n.event(BackupPlanRemoved, old.About(n), "the plan that backed up %s is now part of another plan", old.text(n))
 		}
+		x.ExpiryPaused = x.ExpiryPaused.latest(old.ExpiryPaused)
 		n.backupPlans.remove(old.ID)
+	}
+	shorter := slices.ContainsFunc(replaced, func(old *BackupPlan) bool { return x.KeepFor < old.KeepFor })
+	switch {
+	case c.Expiry == metapb.ExpiryRule_RESUME_EXPIRY:
+		x.ExpiryPaused = Deadline{}
+	case c.Expiry == metapb.ExpiryRule_PAUSE_EXPIRY, c.Expiry == metapb.ExpiryRule_PAUSE_IF_SHORTER && shorter:
+		x.ExpiryPaused = newDeadline(n, WeakeningDelay)
 	}
 	if n.backupPlans.len() >= MaxBackupPlans {
 		return refuse(ErrInUse, "backup plans", fmt.Sprintf("the limit of %d is reached", MaxBackupPlans), "name several disks in one plan")
@@ -273,16 +289,16 @@ func (x *BackupPlan) Note(now Replicated, result BackupResult) *metapb.NoteBacku
 }
 
 func (r BackupResult) encode() *metapb.BackupResult {
-	return &metapb.BackupResult{Bytes: r.Bytes, Full: r.Full}
+	return &metapb.BackupResult{Bytes: r.Bytes, Full: r.Full, Loss: r.Loss}
 }
 
 func backupResultOf(p *metapb.BackupResult) BackupResult {
-	return BackupResult{p.GetBytes(), p.GetFull()}
+	return BackupResult{p.GetBytes(), p.GetFull(), truncate(p.GetLoss())}
 }
 
 func backupPlanOf(p *metapb.BackupPlan) (x *BackupPlan, err error) {
 	x = &BackupPlan{Store: p.Store, Lock: p.Lock, Created: unixMs(p.CreatedMs), Last: backupResultOf(p.Last),
-		KeepFor: time.Duration(min(p.KeepS, uint64(2*maxBackupKeep/time.Second))) * time.Second}
+		KeepFor: durationOf(p.KeepS, time.Second, 2*maxBackupKeep), ExpiryPaused: deadlineOf(p.ExpiryPaused)}
 	if x.ID, err = idOf(p.Id, "plan id"); err != nil {
 		return nil, err
 	}
@@ -297,7 +313,7 @@ func encodeBackups(s *State, p *metapb.State) {
 	p.BackupStores = mapAll(BackupStores(s), (*BackupStore).encode)
 	for _, x := range s.backupPlans.all() {
 		m := x.Command()
-		m.CreatedMs, m.Now, m.Last = toMs(x.Created), x.Replicated.encode(), x.Last.encode()
+		m.CreatedMs, m.Now, m.Last, m.ExpiryPaused = toMs(x.Created), x.Replicated.encode(), x.Last.encode(), x.ExpiryPaused.encode()
 		p.BackupPlans = append(p.BackupPlans, m)
 	}
 }

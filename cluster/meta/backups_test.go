@@ -109,3 +109,53 @@ func TestBackupHoldsSnapshots(t *testing.T) {
 	}
 	s.with(t, Command(x.Note(Replicated{Sent: ID{5}}, BackupResult{})), remove("base"), remove("sending"), remove("full"))
 }
+
+// TestExpiryPause checks that a pause lasts for WeakeningDelay, survives other changes and the merging of plans, and can be ended.
+func TestExpiryPause(t *testing.T) {
+	s := withStores(t)
+	plan := func(id byte, keep uint64, rule metapb.ExpiryRule, disks ...string) *metapb.Command {
+		cmd := planCmd(s, id, "near", false, disks...)
+		cmd.GetSetBackupPlan().KeepS, cmd.GetSetBackupPlan().Expiry = keep, rule
+		return cmd
+	}
+	const ifShorter = metapb.ExpiryRule_PAUSE_IF_SHORTER
+	s = s.with(t, plan(1, 600, ifShorter, "a"), plan(1, 900, ifShorter, "a"), plan(1, 60, metapb.ExpiryRule_EXPIRY_UNCHANGED, "a"),
+		plan(2, 600, ifShorter, "b"), plan(2, 60, ifShorter, "b"))
+	if !BackupPlanByID(s, ID{1}).ExpiryPaused.IsZero() {
+		t.Error("a new plan, a longer time or a command of petal 0.3 has paused the expiry")
+	}
+	want := BackupPlanByID(s, ID{2}).ExpiryPaused
+	if want.length != WeakeningDelay || want.Passed(s, want.At) || !ClockNeeded(s) {
+		t.Fatalf("the pause is %+v, and must not end by the calendar alone", want)
+	}
+	s, err := decode(s.with(t, plan(3, 60, ifShorter, "a", "b")).encode())
+	if err != nil || BackupPlanByID(s, ID{1}).ExpiryPaused != want {
+		t.Fatalf("the merged plan lacks the pause: %v", err)
+	}
+	if s = s.with(t, plan(3, 60, metapb.ExpiryRule_RESUME_EXPIRY, "a", "b")); !BackupPlanByID(s, ID{1}).ExpiryPaused.IsZero() {
+		t.Error("the pause has not ended")
+	}
+}
+
+// TestReceivedLoss checks that a snapshot and its disk follow the loss of their source, but keep a loss of this cluster.
+func TestReceivedLoss(t *testing.T) {
+	s := withStores(t).clone()
+	receive := func(name string, ms int64, want bool) {
+		t.Helper()
+		if err := s.cutDisk(new(*s.Disk("a")), &metapb.CutDisk{Snapshot: name, SourceLostMs: &ms}, ID{name[0]}, nil); err != nil {
+			t.Fatal(err)
+		}
+		again, err := decode(s.encode())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if d := again.Disk("a"); d.MayBeOld(0) != want || again.Snapshot(d.ID, name).MayBeOld(0) != want {
+			t.Errorf("after snapshot %s, the loss is %+v", name, d.Loss)
+		}
+	}
+	receive("marked", 1000, true)
+	receive("cleared", 0, false)
+	receive("again", 2000, true)
+	s.recordLoss(s.Links()...)
+	receive("local", 0, true)
+}

@@ -161,6 +161,11 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in4 = c.TakeAddresses || c.BricksFollow || c.FirstPath != ""
 	case *metapb.Cut:
 		in4 = slices.ContainsFunc(c.Disks, (*metapb.CutDisk).GetBeforeShrink)
+		in5 = slices.ContainsFunc(c.Disks, func(d *metapb.CutDisk) bool { return d.SourceLostMs != nil })
+	case *metapb.BackupPlan:
+		in5 = c.Expiry != metapb.ExpiryRule_EXPIRY_UNCHANGED
+	case *metapb.NoteBackup:
+		in5 = c.Result.GetLoss() != ""
 	case *metapb.Scrubbed:
 		in4 = c.Awaited > 0
 	case *metapb.RemoveBrick:

@@ -8,10 +8,11 @@ import (
 	"petal/placement"
 )
 
-// Loss records which links of a disk or snapshot have permanently lost acknowledged writes.
+// Loss records which links of a disk or snapshot have permanently lost acknowledged writes. If the data was
+// received from a disk that had such a loss, LostSince is set although no link of this cluster has lost anything.
 type Loss struct {
 	Lost      placement.Positions // links in which reads succeed but may return old data, so hosts cannot detect the loss
-	LostSince time.Time           // zero if Lost is empty
+	LostSince time.Time           // zero unless reads may return old data
 	Gaps      *Gaps               // parts in which reads fail
 }
 
@@ -60,6 +61,33 @@ func (n *State) inheritLoss(d *Disk, from *Snapshot) {
 	for _, l := range n.LinksIn(n.families.get(d.Family).GMap) {
 		d.Lost.Add(l.Position)
 	}
+}
+
+// LossReceived is the event for a snapshot that had lost data before it was received.
+const LossReceived EventCode = "loss.received"
+
+// followSource records when the source of received data has lost writes. The time is zero if the source has no such
+// loss, or no longer has it. A loss in this cluster stays, because the source knows nothing of it.
+func (l *Loss) followSource(since time.Time) {
+	if l.Lost == (placement.Positions{}) {
+		l.LostSince = since
+	}
+}
+
+// MayBeOld reports whether reads in a link may return zeros or older data without an error.
+func (l *Loss) MayBeOld(position uint32) bool {
+	return l.Lost.Has(position) || !l.LostSince.IsZero() && l.Lost == placement.Positions{}
+}
+
+// ClearedSince returns the links that have a loss in base, an earlier snapshot of the same disk, but not in l. Their
+// blocks can differ from base, or from a copy that was made of base before the loss, although no host has written them.
+func (l *Loss) ClearedSince(base *Loss) (links placement.Positions) {
+	for p := range uint32(len(links) * 8) {
+		if base.Lost.Has(p) && !l.Lost.Has(p) || base.Gaps.In(p) != nil && l.Gaps.In(p) == nil {
+			links.Add(p)
+		}
+	}
+	return links
 }
 
 func (n *State) clearLoss(d *Disk) {

@@ -105,6 +105,8 @@ const (
 
 // The features of petal 0.4.
 const (
+	TravellingLoss   Feature = 5 // received snapshots and backup plans record the losses of their sources
+	ExpiryPauses     Feature = 5 // a backup plan can pause the deletion of expired backups
 	FencedChanges    Feature = 5 // a node answers when its hosts' older commands can no longer take effect
 	PassedFlushes    Feature = 5 // a node passes a flush to the node that caches the disk's writes
 	ChargedLocks     Feature = 5 // the locks that a token sets count against its quota

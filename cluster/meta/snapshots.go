@@ -358,6 +358,9 @@ func (n *State) cutDisk(d *Disk, c *metapb.CutDisk, cut ID, labels []string) err
 			return err
 		}
 	}
+	if c.SourceLostMs != nil {
+		d.followSource(unixMs(*c.SourceLostMs))
+	}
 	if cause := discardedBy(n, d, c); cause != "" {
 		return endEpochIntoTrash(n, d, c, cut, cause)
 	}

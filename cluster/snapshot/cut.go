@@ -29,6 +29,9 @@ type CutDisk struct {
 	// from another disk or cluster. They are zero for a new snapshot.
 	OfCut   meta.ID
 	Created time.Time
+
+	// SourceLost, if not nil, is meta.Loss.LostSince of the source of a received snapshot. It needs meta.TravellingLoss.
+	SourceLost *time.Time
 }
 
 // Take takes snapshots of disks, all at the same moment, or rolls disks back. Meanwhile, writes to the disks
@@ -119,6 +122,11 @@ func (x CutDisk) encode(s *meta.State) (*metapb.CutDisk, error) {
 	}
 	if x.OfCut != (meta.ID{}) {
 		p.OfCut, p.CreatedMs = x.OfCut[:], x.Created.UnixMilli()
+	}
+	if since := x.SourceLost; since != nil {
+		if p.SourceLostMs = new(int64(0)); !since.IsZero() {
+			*p.SourceLostMs = max(since.UnixMilli(), 1)
+		}
 	}
 	return p, s.CheckCut(owner, "", x.BackTo)
 }

@@ -71,6 +71,60 @@ func (NodeKind) EnumDescriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{0}
 }
 
+// BackupResult describes the backups of one cut.
+// ExpiryRule determines whether a change of a backup plan pauses the deletion of its backups.
+type ExpiryRule int32
+
+const (
+	ExpiryRule_EXPIRY_UNCHANGED ExpiryRule = 0 // a pause in progress continues
+	ExpiryRule_PAUSE_IF_SHORTER ExpiryRule = 1 // a pause also begins if the plan keeps backups for a shorter time than before
+	ExpiryRule_PAUSE_EXPIRY     ExpiryRule = 2
+	ExpiryRule_RESUME_EXPIRY    ExpiryRule = 3
+)
+
+// Enum value maps for ExpiryRule.
+var (
+	ExpiryRule_name = map[int32]string{
+		0: "EXPIRY_UNCHANGED",
+		1: "PAUSE_IF_SHORTER",
+		2: "PAUSE_EXPIRY",
+		3: "RESUME_EXPIRY",
+	}
+	ExpiryRule_value = map[string]int32{
+		"EXPIRY_UNCHANGED": 0,
+		"PAUSE_IF_SHORTER": 1,
+		"PAUSE_EXPIRY":     2,
+		"RESUME_EXPIRY":    3,
+	}
+)
+
+func (x ExpiryRule) Enum() *ExpiryRule {
+	p := new(ExpiryRule)
+	*p = x
+	return p
+}
+
+func (x ExpiryRule) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ExpiryRule) Descriptor() protoreflect.EnumDescriptor {
+	return file_cluster_meta_metapb_meta_proto_enumTypes[1].Descriptor()
+}
+
+func (ExpiryRule) Type() protoreflect.EnumType {
+	return &file_cluster_meta_metapb_meta_proto_enumTypes[1]
+}
+
+func (x ExpiryRule) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ExpiryRule.Descriptor instead.
+func (ExpiryRule) EnumDescriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{1}
+}
+
 type ScrubFindingKind int32
 
 const (
@@ -104,11 +158,11 @@ func (x ScrubFindingKind) String() string {
 }
 
 func (ScrubFindingKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_cluster_meta_metapb_meta_proto_enumTypes[1].Descriptor()
+	return file_cluster_meta_metapb_meta_proto_enumTypes[2].Descriptor()
 }
 
 func (ScrubFindingKind) Type() protoreflect.EnumType {
-	return &file_cluster_meta_metapb_meta_proto_enumTypes[1]
+	return &file_cluster_meta_metapb_meta_proto_enumTypes[2]
 }
 
 func (x ScrubFindingKind) Number() protoreflect.EnumNumber {
@@ -117,7 +171,7 @@ func (x ScrubFindingKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ScrubFindingKind.Descriptor instead.
 func (ScrubFindingKind) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{1}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{2}
 }
 
 // ReplicaRule states whether a cut is meant for a replica, and whether the disk is a replica afterwards.
@@ -157,11 +211,11 @@ func (x ReplicaRule) String() string {
 }
 
 func (ReplicaRule) Descriptor() protoreflect.EnumDescriptor {
-	return file_cluster_meta_metapb_meta_proto_enumTypes[2].Descriptor()
+	return file_cluster_meta_metapb_meta_proto_enumTypes[3].Descriptor()
 }
 
 func (ReplicaRule) Type() protoreflect.EnumType {
-	return &file_cluster_meta_metapb_meta_proto_enumTypes[2]
+	return &file_cluster_meta_metapb_meta_proto_enumTypes[3]
 }
 
 func (x ReplicaRule) Number() protoreflect.EnumNumber {
@@ -170,7 +224,7 @@ func (x ReplicaRule) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReplicaRule.Descriptor instead.
 func (ReplicaRule) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{2}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{3}
 }
 
 // LunRule controls the reuse of a LUN that another disk has had.
@@ -207,11 +261,11 @@ func (x LunRule) String() string {
 }
 
 func (LunRule) Descriptor() protoreflect.EnumDescriptor {
-	return file_cluster_meta_metapb_meta_proto_enumTypes[3].Descriptor()
+	return file_cluster_meta_metapb_meta_proto_enumTypes[4].Descriptor()
 }
 
 func (LunRule) Type() protoreflect.EnumType {
-	return &file_cluster_meta_metapb_meta_proto_enumTypes[3]
+	return &file_cluster_meta_metapb_meta_proto_enumTypes[4]
 }
 
 func (x LunRule) Number() protoreflect.EnumNumber {
@@ -220,7 +274,7 @@ func (x LunRule) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LunRule.Descriptor instead.
 func (LunRule) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{3}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{4}
 }
 
 type EmptyTrash_Reason int32
@@ -256,11 +310,11 @@ func (x EmptyTrash_Reason) String() string {
 }
 
 func (EmptyTrash_Reason) Descriptor() protoreflect.EnumDescriptor {
-	return file_cluster_meta_metapb_meta_proto_enumTypes[4].Descriptor()
+	return file_cluster_meta_metapb_meta_proto_enumTypes[5].Descriptor()
 }
 
 func (EmptyTrash_Reason) Type() protoreflect.EnumType {
-	return &file_cluster_meta_metapb_meta_proto_enumTypes[4]
+	return &file_cluster_meta_metapb_meta_proto_enumTypes[5]
 }
 
 func (x EmptyTrash_Reason) Number() protoreflect.EnumNumber {
@@ -5827,10 +5881,12 @@ type BackupPlan struct {
 	Zone   string                 `protobuf:"bytes,6,opt,name=zone,proto3" json:"zone,omitempty"`
 	KeepS  uint64                 `protobuf:"varint,7,opt,name=keep_s,json=keepS,proto3" json:"keep_s,omitempty"`
 	Lock   bool                   `protobuf:"varint,8,opt,name=lock,proto3" json:"lock,omitempty"`
+	Expiry ExpiryRule             `protobuf:"varint,540,opt,name=expiry,proto3,enum=petal.meta.ExpiryRule" json:"expiry,omitempty"` // only in the command; since petal 0.4
 	// The command ignores the remaining fields.
 	CreatedMs     int64         `protobuf:"varint,9,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
 	Now           *Replicated   `protobuf:"bytes,10,opt,name=now,proto3" json:"now,omitempty"`
 	Last          *BackupResult `protobuf:"bytes,11,opt,name=last,proto3" json:"last,omitempty"`
+	ExpiryPaused  *Deadline     `protobuf:"bytes,541,opt,name=expiry_paused,json=expiryPaused,proto3" json:"expiry_paused,omitempty"` // no backup is deleted before this
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5921,6 +5977,13 @@ func (x *BackupPlan) GetLock() bool {
 	return false
 }
 
+func (x *BackupPlan) GetExpiry() ExpiryRule {
+	if x != nil {
+		return x.Expiry
+	}
+	return ExpiryRule_EXPIRY_UNCHANGED
+}
+
 func (x *BackupPlan) GetCreatedMs() int64 {
 	if x != nil {
 		return x.CreatedMs
@@ -5942,11 +6005,18 @@ func (x *BackupPlan) GetLast() *BackupResult {
 	return nil
 }
 
-// BackupResult describes the backups of one cut.
+func (x *BackupPlan) GetExpiryPaused() *Deadline {
+	if x != nil {
+		return x.ExpiryPaused
+	}
+	return nil
+}
+
 type BackupResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Bytes         uint64                 `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"` // stored for all disks
 	Full          bool                   `protobuf:"varint,2,opt,name=full,proto3" json:"full,omitempty"`   // at least one disk began a new chain
+	Loss          string                 `protobuf:"bytes,540,opt,name=loss,proto3" json:"loss,omitempty"`  // describes the lost data in the backups; empty if they are whole
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5993,6 +6063,13 @@ func (x *BackupResult) GetFull() bool {
 		return x.Full
 	}
 	return false
+}
+
+func (x *BackupResult) GetLoss() string {
+	if x != nil {
+		return x.Loss
+	}
+	return ""
 }
 
 type RemoveBackupPlan struct {
@@ -14276,9 +14353,10 @@ type CutDisk struct {
 	TakenFrom     []byte                 `protobuf:"bytes,4,opt,name=taken_from,json=takenFrom,proto3" json:"taken_from,omitempty"` // another disk of the family from which the snapshot back_to is transferred
 	Become        []byte                 `protobuf:"bytes,5,opt,name=become,proto3" json:"become,omitempty"`                        // switch to the data of this other disk, which is deleted
 	Replica       ReplicaRule            `protobuf:"varint,140,opt,name=replica,proto3,enum=petal.meta.ReplicaRule" json:"replica,omitempty"`
-	OfCut         []byte                 `protobuf:"bytes,141,opt,name=of_cut,json=ofCut,proto3" json:"of_cut,omitempty"`                       // for a snapshot from another cluster, its original cut
-	CreatedMs     int64                  `protobuf:"varint,142,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`          // and its original time
-	BeforeShrink  bool                   `protobuf:"varint,410,opt,name=before_shrink,json=beforeShrink,proto3" json:"before_shrink,omitempty"` // the epoch that ends goes into the trash, if that is on
+	OfCut         []byte                 `protobuf:"bytes,141,opt,name=of_cut,json=ofCut,proto3" json:"of_cut,omitempty"`                               // for a snapshot from another cluster, its original cut
+	CreatedMs     int64                  `protobuf:"varint,142,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`                  // and its original time
+	BeforeShrink  bool                   `protobuf:"varint,410,opt,name=before_shrink,json=beforeShrink,proto3" json:"before_shrink,omitempty"`         // the epoch that ends goes into the trash, if that is on
+	SourceLostMs  *int64                 `protobuf:"varint,540,opt,name=source_lost_ms,json=sourceLostMs,proto3,oneof" json:"source_lost_ms,omitempty"` // for a received snapshot, Disk.lost_ms of its source; 0 if that has no loss
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -14374,6 +14452,13 @@ func (x *CutDisk) GetBeforeShrink() bool {
 		return x.BeforeShrink
 	}
 	return false
+}
+
+func (x *CutDisk) GetSourceLostMs() int64 {
+	if x != nil && x.SourceLostMs != nil {
+		return *x.SourceLostMs
+	}
+	return 0
 }
 
 type GMapVersions struct {
@@ -17365,7 +17450,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05store\x18\x01 \x01(\v2\x17.petal.meta.BackupStoreR\x05store\x12\x1a\n" +
 	"\breplaces\x18\x02 \x01(\fR\breplaces\"'\n" +
 	"\x11RemoveBackupStore\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\xaa\x02\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x97\x03\n" +
 	"\n" +
 	"BackupPlan\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x14\n" +
@@ -17375,15 +17460,18 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04at_s\x18\x05 \x01(\rR\x03atS\x12\x12\n" +
 	"\x04zone\x18\x06 \x01(\tR\x04zone\x12\x15\n" +
 	"\x06keep_s\x18\a \x01(\x04R\x05keepS\x12\x12\n" +
-	"\x04lock\x18\b \x01(\bR\x04lock\x12\x1d\n" +
+	"\x04lock\x18\b \x01(\bR\x04lock\x12/\n" +
+	"\x06expiry\x18\x9c\x04 \x01(\x0e2\x16.petal.meta.ExpiryRuleR\x06expiry\x12\x1d\n" +
 	"\n" +
 	"created_ms\x18\t \x01(\x03R\tcreatedMs\x12(\n" +
 	"\x03now\x18\n" +
 	" \x01(\v2\x16.petal.meta.ReplicatedR\x03now\x12,\n" +
-	"\x04last\x18\v \x01(\v2\x18.petal.meta.BackupResultR\x04last\"8\n" +
+	"\x04last\x18\v \x01(\v2\x18.petal.meta.BackupResultR\x04last\x12:\n" +
+	"\rexpiry_paused\x18\x9d\x04 \x01(\v2\x14.petal.meta.DeadlineR\fexpiryPaused\"M\n" +
 	"\fBackupResult\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\x12\x12\n" +
-	"\x04full\x18\x02 \x01(\bR\x04full\"\"\n" +
+	"\x04full\x18\x02 \x01(\bR\x04full\x12\x13\n" +
+	"\x04loss\x18\x9c\x04 \x01(\tR\x04loss\"\"\n" +
 	"\x10RemoveBackupPlan\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\"x\n" +
 	"\n" +
@@ -18098,7 +18186,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05disks\x18\x02 \x03(\v2\x13.petal.meta.CutDiskR\x05disks\x124\n" +
 	"\bversions\x18\x03 \x03(\v2\x18.petal.meta.GMapVersionsR\bversions\x12\x16\n" +
 	"\x06labels\x18\x04 \x03(\tR\x06labels\x12\x17\n" +
-	"\ahold_on\x18\x05 \x01(\bR\x06holdOn\"\x9b\x02\n" +
+	"\ahold_on\x18\x05 \x01(\bR\x06holdOn\"\xda\x02\n" +
 	"\aCutDisk\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x1a\n" +
 	"\bsnapshot\x18\x02 \x01(\tR\bsnapshot\x12\x17\n" +
@@ -18110,7 +18198,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06of_cut\x18\x8d\x01 \x01(\fR\x05ofCut\x12\x1e\n" +
 	"\n" +
 	"created_ms\x18\x8e\x01 \x01(\x03R\tcreatedMs\x12$\n" +
-	"\rbefore_shrink\x18\x9a\x03 \x01(\bR\fbeforeShrink\"4\n" +
+	"\rbefore_shrink\x18\x9a\x03 \x01(\bR\fbeforeShrink\x12*\n" +
+	"\x0esource_lost_ms\x18\x9c\x04 \x01(\x03H\x00R\fsourceLostMs\x88\x01\x01B\x11\n" +
+	"\x0f_source_lost_ms\"4\n" +
 	"\fGMapVersions\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x10\n" +
 	"\x03sum\x18\x02 \x01(\x04R\x03sum\"$\n" +
@@ -18296,7 +18386,13 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation*!\n" +
 	"\bNodeKind\x12\b\n" +
 	"\x04DATA\x10\x00\x12\v\n" +
-	"\aWITNESS\x10\x01*9\n" +
+	"\aWITNESS\x10\x01*]\n" +
+	"\n" +
+	"ExpiryRule\x12\x14\n" +
+	"\x10EXPIRY_UNCHANGED\x10\x00\x12\x14\n" +
+	"\x10PAUSE_IF_SHORTER\x10\x01\x12\x10\n" +
+	"\fPAUSE_EXPIRY\x10\x02\x12\x11\n" +
+	"\rRESUME_EXPIRY\x10\x03*9\n" +
 	"\x10ScrubFindingKind\x12\b\n" +
 	"\x04LOST\x10\x00\x12\v\n" +
 	"\aDIFFERS\x10\x01\x12\x0e\n" +
@@ -18325,460 +18421,463 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 	return file_cluster_meta_metapb_meta_proto_rawDescData
 }
 
-var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
+var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
 var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 188)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
-	(ScrubFindingKind)(0),       // 1: petal.meta.ScrubFindingKind
-	(ReplicaRule)(0),            // 2: petal.meta.ReplicaRule
-	(LunRule)(0),                // 3: petal.meta.LunRule
-	(EmptyTrash_Reason)(0),      // 4: petal.meta.EmptyTrash.Reason
-	(*Record)(nil),              // 5: petal.meta.Record
-	(*Hard)(nil),                // 6: petal.meta.Hard
-	(*LogEntry)(nil),            // 7: petal.meta.LogEntry
-	(*Mark)(nil),                // 8: petal.meta.Mark
-	(*Proposal)(nil),            // 9: petal.meta.Proposal
-	(*Snapshot)(nil),            // 10: petal.meta.Snapshot
-	(*State)(nil),               // 11: petal.meta.State
-	(*Delivery)(nil),            // 12: petal.meta.Delivery
-	(*Destination)(nil),         // 13: petal.meta.Destination
-	(*SetDestination)(nil),      // 14: petal.meta.SetDestination
-	(*DropDestination)(nil),     // 15: petal.meta.DropDestination
-	(*People)(nil),              // 16: petal.meta.People
-	(*User)(nil),                // 17: petal.meta.User
-	(*LoginLink)(nil),           // 18: petal.meta.LoginLink
-	(*OpenID)(nil),              // 19: petal.meta.OpenID
-	(*AddUser)(nil),             // 20: petal.meta.AddUser
-	(*ChangeUser)(nil),          // 21: petal.meta.ChangeUser
-	(*RemoveUser)(nil),          // 22: petal.meta.RemoveUser
-	(*CreateLoginLink)(nil),     // 23: petal.meta.CreateLoginLink
-	(*UseLoginLink)(nil),        // 24: petal.meta.UseLoginLink
-	(*SetOpenID)(nil),           // 25: petal.meta.SetOpenID
-	(*Trouble)(nil),             // 26: petal.meta.Trouble
-	(*Guard)(nil),               // 27: petal.meta.Guard
-	(*RenameSnapshot)(nil),      // 28: petal.meta.RenameSnapshot
-	(*Recovered)(nil),           // 29: petal.meta.Recovered
-	(*Former)(nil),              // 30: petal.meta.Former
-	(*Trust)(nil),               // 31: petal.meta.Trust
-	(*NodeKey)(nil),             // 32: petal.meta.NodeKey
-	(*Conf)(nil),                // 33: petal.meta.Conf
-	(*Session)(nil),             // 34: petal.meta.Session
-	(*Node)(nil),                // 35: petal.meta.Node
-	(*Brick)(nil),               // 36: petal.meta.Brick
-	(*Link)(nil),                // 37: petal.meta.Link
-	(*LinkMember)(nil),          // 38: petal.meta.LinkMember
-	(*Shards)(nil),              // 39: petal.meta.Shards
-	(*ShardPlace)(nil),          // 40: petal.meta.ShardPlace
-	(*Scrub)(nil),               // 41: petal.meta.Scrub
-	(*ScrubWindow)(nil),         // 42: petal.meta.ScrubWindow
-	(*Token)(nil),               // 43: petal.meta.Token
-	(*Access)(nil),              // 44: petal.meta.Access
-	(*Event)(nil),               // 45: petal.meta.Event
-	(*About)(nil),               // 46: petal.meta.About
-	(*GMap)(nil),                // 47: petal.meta.GMap
-	(*Family)(nil),              // 48: petal.meta.Family
-	(*Epoch)(nil),               // 49: petal.meta.Epoch
-	(*Reference)(nil),           // 50: petal.meta.Reference
-	(*AddReference)(nil),        // 51: petal.meta.AddReference
-	(*DiskSnapshot)(nil),        // 52: petal.meta.DiskSnapshot
-	(*Schedule)(nil),            // 53: petal.meta.Schedule
-	(*Clock)(nil),               // 54: petal.meta.Clock
-	(*Deadline)(nil),            // 55: petal.meta.Deadline
-	(*AdvanceClock)(nil),        // 56: petal.meta.AdvanceClock
-	(*LockSnapshot)(nil),        // 57: petal.meta.LockSnapshot
-	(*SetLockLimit)(nil),        // 58: petal.meta.SetLockLimit
-	(*PendingSchedule)(nil),     // 59: petal.meta.PendingSchedule
-	(*AutoLock)(nil),            // 60: petal.meta.AutoLock
-	(*SetAutoLock)(nil),         // 61: petal.meta.SetAutoLock
-	(*RecordRewrites)(nil),      // 62: petal.meta.RecordRewrites
-	(*Replication)(nil),         // 63: petal.meta.Replication
-	(*Replicated)(nil),          // 64: petal.meta.Replicated
-	(*BackupStore)(nil),         // 65: petal.meta.BackupStore
-	(*SetBackupStore)(nil),      // 66: petal.meta.SetBackupStore
-	(*RemoveBackupStore)(nil),   // 67: petal.meta.RemoveBackupStore
-	(*BackupPlan)(nil),          // 68: petal.meta.BackupPlan
-	(*BackupResult)(nil),        // 69: petal.meta.BackupResult
-	(*RemoveBackupPlan)(nil),    // 70: petal.meta.RemoveBackupPlan
-	(*NoteBackup)(nil),          // 71: petal.meta.NoteBackup
-	(*Hold)(nil),                // 72: petal.meta.Hold
-	(*Disk)(nil),                // 73: petal.meta.Disk
-	(*Limits)(nil),              // 74: petal.meta.Limits
-	(*DiskCopy)(nil),            // 75: petal.meta.DiskCopy
-	(*Conversion)(nil),          // 76: petal.meta.Conversion
-	(*Lun)(nil),                 // 77: petal.meta.Lun
-	(*Chap)(nil),                // 78: petal.meta.Chap
-	(*Target)(nil),              // 79: petal.meta.Target
-	(*InitiatorGroup)(nil),      // 80: petal.meta.InitiatorGroup
-	(*ChangeHost)(nil),          // 81: petal.meta.ChangeHost
-	(*ChapUser)(nil),            // 82: petal.meta.ChapUser
-	(*ChangeGroup)(nil),         // 83: petal.meta.ChangeGroup
-	(*LimitTarget)(nil),         // 84: petal.meta.LimitTarget
-	(*MaskLun)(nil),             // 85: petal.meta.MaskLun
-	(*SetChapUser)(nil),         // 86: petal.meta.SetChapUser
-	(*RenameTarget)(nil),        // 87: petal.meta.RenameTarget
-	(*Reencrypt)(nil),           // 88: petal.meta.Reencrypt
-	(*Reencrypted)(nil),         // 89: petal.meta.Reencrypted
-	(*Reservation)(nil),         // 90: petal.meta.Reservation
-	(*Retired)(nil),             // 91: petal.meta.Retired
-	(*Command)(nil),             // 92: petal.meta.Command
-	(*Init)(nil),                // 93: petal.meta.Init
-	(*Start)(nil),               // 94: petal.meta.Start
-	(*SeenLink)(nil),            // 95: petal.meta.SeenLink
-	(*Join)(nil),                // 96: petal.meta.Join
-	(*ReplaceNode)(nil),         // 97: petal.meta.ReplaceNode
-	(*FoundBrick)(nil),          // 98: petal.meta.FoundBrick
-	(*Leave)(nil),               // 99: petal.meta.Leave
-	(*Confirm)(nil),             // 100: petal.meta.Confirm
-	(*OpenBrick)(nil),           // 101: petal.meta.OpenBrick
-	(*DrainBrick)(nil),          // 102: petal.meta.DrainBrick
-	(*RemoveBrick)(nil),         // 103: petal.meta.RemoveBrick
-	(*ReplaceBrick)(nil),        // 104: petal.meta.ReplaceBrick
-	(*BrickResponds)(nil),       // 105: petal.meta.BrickResponds
-	(*Gap)(nil),                 // 106: petal.meta.Gap
-	(*AcceptLoss)(nil),          // 107: petal.meta.AcceptLoss
-	(*SealsRestored)(nil),       // 108: petal.meta.SealsRestored
-	(*LostBlocks)(nil),          // 109: petal.meta.LostBlocks
-	(*LostPart)(nil),            // 110: petal.meta.LostPart
-	(*OverwrittenGap)(nil),      // 111: petal.meta.OverwrittenGap
-	(*Reopen)(nil),              // 112: petal.meta.Reopen
-	(*Reconfigure)(nil),         // 113: petal.meta.Reconfigure
-	(*LinkChange)(nil),          // 114: petal.meta.LinkChange
-	(*Fence)(nil),               // 115: petal.meta.Fence
-	(*FenceConfirm)(nil),        // 116: petal.meta.FenceConfirm
-	(*Rejoined)(nil),            // 117: petal.meta.Rejoined
-	(*Filled)(nil),              // 118: petal.meta.Filled
-	(*AddMember)(nil),           // 119: petal.meta.AddMember
-	(*DropMember)(nil),          // 120: petal.meta.DropMember
-	(*MoveShards)(nil),          // 121: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 122: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 123: petal.meta.Freeze
-	(*SetScrub)(nil),            // 124: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 125: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 126: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 127: petal.meta.Drain
-	(*Maintain)(nil),            // 128: petal.meta.Maintain
-	(*Rebalance)(nil),           // 129: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 130: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 131: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 132: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 133: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 134: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 135: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 136: petal.meta.RemoveAccess
-	(*ChangeAccess)(nil),        // 137: petal.meta.ChangeAccess
-	(*NoteArrival)(nil),         // 138: petal.meta.NoteArrival
-	(*SetCA)(nil),               // 139: petal.meta.SetCA
-	(*UpdateNode)(nil),          // 140: petal.meta.UpdateNode
-	(*SetTimeScale)(nil),        // 141: petal.meta.SetTimeScale
-	(*Classes)(nil),             // 142: petal.meta.Classes
-	(*SetBrickClass)(nil),       // 143: petal.meta.SetBrickClass
-	(*RenameClass)(nil),         // 144: petal.meta.RenameClass
-	(*RequireEncryption)(nil),   // 145: petal.meta.RequireEncryption
-	(*AdvanceTimeScale)(nil),    // 146: petal.meta.AdvanceTimeScale
-	(*Hosts)(nil),               // 147: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 148: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 149: petal.meta.BrickSpace
-	(*Note)(nil),                // 150: petal.meta.Note
-	(*CreateDisk)(nil),          // 151: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 152: petal.meta.StepCopy
-	(*AdvanceConversion)(nil),   // 153: petal.meta.AdvanceConversion
-	(*ReleaseHold)(nil),         // 154: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 155: petal.meta.Cut
-	(*CutDisk)(nil),             // 156: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 157: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 158: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 159: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 160: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 161: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 162: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 163: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 164: petal.meta.DeleteDisk
-	(*Trash)(nil),               // 165: petal.meta.Trash
-	(*TrashEntry)(nil),          // 166: petal.meta.TrashEntry
-	(*SetTrash)(nil),            // 167: petal.meta.SetTrash
-	(*ShortenTrash)(nil),        // 168: petal.meta.ShortenTrash
-	(*RestoreTrash)(nil),        // 169: petal.meta.RestoreTrash
-	(*EmptyTrash)(nil),          // 170: petal.meta.EmptyTrash
-	(*FamilyFreed)(nil),         // 171: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 172: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 173: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 174: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 175: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 176: petal.meta.SetAcl
-	(*SetChap)(nil),             // 177: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 178: petal.meta.SwapReservation
-	(*Message)(nil),             // 179: petal.meta.Message
-	(*Forgot)(nil),              // 180: petal.meta.Forgot
-	(*Renew)(nil),               // 181: petal.meta.Renew
-	(*Grant)(nil),               // 182: petal.meta.Grant
-	(*Propose)(nil),             // 183: petal.meta.Propose
-	(*Refused)(nil),             // 184: petal.meta.Refused
-	(*Piece)(nil),               // 185: petal.meta.Piece
-	(*PieceAck)(nil),            // 186: petal.meta.PieceAck
-	(*Complaint)(nil),           // 187: petal.meta.Complaint
-	(*Release)(nil),             // 188: petal.meta.Release
-	(*Death)(nil),               // 189: petal.meta.Death
-	(*ChangeHost_Gift)(nil),     // 190: petal.meta.ChangeHost.Gift
-	(*LimitTarget_Texts)(nil),   // 191: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 192: petal.meta.LimitTarget.Numbers
+	(ExpiryRule)(0),             // 1: petal.meta.ExpiryRule
+	(ScrubFindingKind)(0),       // 2: petal.meta.ScrubFindingKind
+	(ReplicaRule)(0),            // 3: petal.meta.ReplicaRule
+	(LunRule)(0),                // 4: petal.meta.LunRule
+	(EmptyTrash_Reason)(0),      // 5: petal.meta.EmptyTrash.Reason
+	(*Record)(nil),              // 6: petal.meta.Record
+	(*Hard)(nil),                // 7: petal.meta.Hard
+	(*LogEntry)(nil),            // 8: petal.meta.LogEntry
+	(*Mark)(nil),                // 9: petal.meta.Mark
+	(*Proposal)(nil),            // 10: petal.meta.Proposal
+	(*Snapshot)(nil),            // 11: petal.meta.Snapshot
+	(*State)(nil),               // 12: petal.meta.State
+	(*Delivery)(nil),            // 13: petal.meta.Delivery
+	(*Destination)(nil),         // 14: petal.meta.Destination
+	(*SetDestination)(nil),      // 15: petal.meta.SetDestination
+	(*DropDestination)(nil),     // 16: petal.meta.DropDestination
+	(*People)(nil),              // 17: petal.meta.People
+	(*User)(nil),                // 18: petal.meta.User
+	(*LoginLink)(nil),           // 19: petal.meta.LoginLink
+	(*OpenID)(nil),              // 20: petal.meta.OpenID
+	(*AddUser)(nil),             // 21: petal.meta.AddUser
+	(*ChangeUser)(nil),          // 22: petal.meta.ChangeUser
+	(*RemoveUser)(nil),          // 23: petal.meta.RemoveUser
+	(*CreateLoginLink)(nil),     // 24: petal.meta.CreateLoginLink
+	(*UseLoginLink)(nil),        // 25: petal.meta.UseLoginLink
+	(*SetOpenID)(nil),           // 26: petal.meta.SetOpenID
+	(*Trouble)(nil),             // 27: petal.meta.Trouble
+	(*Guard)(nil),               // 28: petal.meta.Guard
+	(*RenameSnapshot)(nil),      // 29: petal.meta.RenameSnapshot
+	(*Recovered)(nil),           // 30: petal.meta.Recovered
+	(*Former)(nil),              // 31: petal.meta.Former
+	(*Trust)(nil),               // 32: petal.meta.Trust
+	(*NodeKey)(nil),             // 33: petal.meta.NodeKey
+	(*Conf)(nil),                // 34: petal.meta.Conf
+	(*Session)(nil),             // 35: petal.meta.Session
+	(*Node)(nil),                // 36: petal.meta.Node
+	(*Brick)(nil),               // 37: petal.meta.Brick
+	(*Link)(nil),                // 38: petal.meta.Link
+	(*LinkMember)(nil),          // 39: petal.meta.LinkMember
+	(*Shards)(nil),              // 40: petal.meta.Shards
+	(*ShardPlace)(nil),          // 41: petal.meta.ShardPlace
+	(*Scrub)(nil),               // 42: petal.meta.Scrub
+	(*ScrubWindow)(nil),         // 43: petal.meta.ScrubWindow
+	(*Token)(nil),               // 44: petal.meta.Token
+	(*Access)(nil),              // 45: petal.meta.Access
+	(*Event)(nil),               // 46: petal.meta.Event
+	(*About)(nil),               // 47: petal.meta.About
+	(*GMap)(nil),                // 48: petal.meta.GMap
+	(*Family)(nil),              // 49: petal.meta.Family
+	(*Epoch)(nil),               // 50: petal.meta.Epoch
+	(*Reference)(nil),           // 51: petal.meta.Reference
+	(*AddReference)(nil),        // 52: petal.meta.AddReference
+	(*DiskSnapshot)(nil),        // 53: petal.meta.DiskSnapshot
+	(*Schedule)(nil),            // 54: petal.meta.Schedule
+	(*Clock)(nil),               // 55: petal.meta.Clock
+	(*Deadline)(nil),            // 56: petal.meta.Deadline
+	(*AdvanceClock)(nil),        // 57: petal.meta.AdvanceClock
+	(*LockSnapshot)(nil),        // 58: petal.meta.LockSnapshot
+	(*SetLockLimit)(nil),        // 59: petal.meta.SetLockLimit
+	(*PendingSchedule)(nil),     // 60: petal.meta.PendingSchedule
+	(*AutoLock)(nil),            // 61: petal.meta.AutoLock
+	(*SetAutoLock)(nil),         // 62: petal.meta.SetAutoLock
+	(*RecordRewrites)(nil),      // 63: petal.meta.RecordRewrites
+	(*Replication)(nil),         // 64: petal.meta.Replication
+	(*Replicated)(nil),          // 65: petal.meta.Replicated
+	(*BackupStore)(nil),         // 66: petal.meta.BackupStore
+	(*SetBackupStore)(nil),      // 67: petal.meta.SetBackupStore
+	(*RemoveBackupStore)(nil),   // 68: petal.meta.RemoveBackupStore
+	(*BackupPlan)(nil),          // 69: petal.meta.BackupPlan
+	(*BackupResult)(nil),        // 70: petal.meta.BackupResult
+	(*RemoveBackupPlan)(nil),    // 71: petal.meta.RemoveBackupPlan
+	(*NoteBackup)(nil),          // 72: petal.meta.NoteBackup
+	(*Hold)(nil),                // 73: petal.meta.Hold
+	(*Disk)(nil),                // 74: petal.meta.Disk
+	(*Limits)(nil),              // 75: petal.meta.Limits
+	(*DiskCopy)(nil),            // 76: petal.meta.DiskCopy
+	(*Conversion)(nil),          // 77: petal.meta.Conversion
+	(*Lun)(nil),                 // 78: petal.meta.Lun
+	(*Chap)(nil),                // 79: petal.meta.Chap
+	(*Target)(nil),              // 80: petal.meta.Target
+	(*InitiatorGroup)(nil),      // 81: petal.meta.InitiatorGroup
+	(*ChangeHost)(nil),          // 82: petal.meta.ChangeHost
+	(*ChapUser)(nil),            // 83: petal.meta.ChapUser
+	(*ChangeGroup)(nil),         // 84: petal.meta.ChangeGroup
+	(*LimitTarget)(nil),         // 85: petal.meta.LimitTarget
+	(*MaskLun)(nil),             // 86: petal.meta.MaskLun
+	(*SetChapUser)(nil),         // 87: petal.meta.SetChapUser
+	(*RenameTarget)(nil),        // 88: petal.meta.RenameTarget
+	(*Reencrypt)(nil),           // 89: petal.meta.Reencrypt
+	(*Reencrypted)(nil),         // 90: petal.meta.Reencrypted
+	(*Reservation)(nil),         // 91: petal.meta.Reservation
+	(*Retired)(nil),             // 92: petal.meta.Retired
+	(*Command)(nil),             // 93: petal.meta.Command
+	(*Init)(nil),                // 94: petal.meta.Init
+	(*Start)(nil),               // 95: petal.meta.Start
+	(*SeenLink)(nil),            // 96: petal.meta.SeenLink
+	(*Join)(nil),                // 97: petal.meta.Join
+	(*ReplaceNode)(nil),         // 98: petal.meta.ReplaceNode
+	(*FoundBrick)(nil),          // 99: petal.meta.FoundBrick
+	(*Leave)(nil),               // 100: petal.meta.Leave
+	(*Confirm)(nil),             // 101: petal.meta.Confirm
+	(*OpenBrick)(nil),           // 102: petal.meta.OpenBrick
+	(*DrainBrick)(nil),          // 103: petal.meta.DrainBrick
+	(*RemoveBrick)(nil),         // 104: petal.meta.RemoveBrick
+	(*ReplaceBrick)(nil),        // 105: petal.meta.ReplaceBrick
+	(*BrickResponds)(nil),       // 106: petal.meta.BrickResponds
+	(*Gap)(nil),                 // 107: petal.meta.Gap
+	(*AcceptLoss)(nil),          // 108: petal.meta.AcceptLoss
+	(*SealsRestored)(nil),       // 109: petal.meta.SealsRestored
+	(*LostBlocks)(nil),          // 110: petal.meta.LostBlocks
+	(*LostPart)(nil),            // 111: petal.meta.LostPart
+	(*OverwrittenGap)(nil),      // 112: petal.meta.OverwrittenGap
+	(*Reopen)(nil),              // 113: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 114: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 115: petal.meta.LinkChange
+	(*Fence)(nil),               // 116: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 117: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 118: petal.meta.Rejoined
+	(*Filled)(nil),              // 119: petal.meta.Filled
+	(*AddMember)(nil),           // 120: petal.meta.AddMember
+	(*DropMember)(nil),          // 121: petal.meta.DropMember
+	(*MoveShards)(nil),          // 122: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 123: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 124: petal.meta.Freeze
+	(*SetScrub)(nil),            // 125: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 126: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 127: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 128: petal.meta.Drain
+	(*Maintain)(nil),            // 129: petal.meta.Maintain
+	(*Rebalance)(nil),           // 130: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 131: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 132: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 133: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 134: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 135: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 136: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 137: petal.meta.RemoveAccess
+	(*ChangeAccess)(nil),        // 138: petal.meta.ChangeAccess
+	(*NoteArrival)(nil),         // 139: petal.meta.NoteArrival
+	(*SetCA)(nil),               // 140: petal.meta.SetCA
+	(*UpdateNode)(nil),          // 141: petal.meta.UpdateNode
+	(*SetTimeScale)(nil),        // 142: petal.meta.SetTimeScale
+	(*Classes)(nil),             // 143: petal.meta.Classes
+	(*SetBrickClass)(nil),       // 144: petal.meta.SetBrickClass
+	(*RenameClass)(nil),         // 145: petal.meta.RenameClass
+	(*RequireEncryption)(nil),   // 146: petal.meta.RequireEncryption
+	(*AdvanceTimeScale)(nil),    // 147: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 148: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 149: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 150: petal.meta.BrickSpace
+	(*Note)(nil),                // 151: petal.meta.Note
+	(*CreateDisk)(nil),          // 152: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 153: petal.meta.StepCopy
+	(*AdvanceConversion)(nil),   // 154: petal.meta.AdvanceConversion
+	(*ReleaseHold)(nil),         // 155: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 156: petal.meta.Cut
+	(*CutDisk)(nil),             // 157: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 158: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 159: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 160: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 161: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 162: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 163: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 164: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 165: petal.meta.DeleteDisk
+	(*Trash)(nil),               // 166: petal.meta.Trash
+	(*TrashEntry)(nil),          // 167: petal.meta.TrashEntry
+	(*SetTrash)(nil),            // 168: petal.meta.SetTrash
+	(*ShortenTrash)(nil),        // 169: petal.meta.ShortenTrash
+	(*RestoreTrash)(nil),        // 170: petal.meta.RestoreTrash
+	(*EmptyTrash)(nil),          // 171: petal.meta.EmptyTrash
+	(*FamilyFreed)(nil),         // 172: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 173: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 174: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 175: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 176: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 177: petal.meta.SetAcl
+	(*SetChap)(nil),             // 178: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 179: petal.meta.SwapReservation
+	(*Message)(nil),             // 180: petal.meta.Message
+	(*Forgot)(nil),              // 181: petal.meta.Forgot
+	(*Renew)(nil),               // 182: petal.meta.Renew
+	(*Grant)(nil),               // 183: petal.meta.Grant
+	(*Propose)(nil),             // 184: petal.meta.Propose
+	(*Refused)(nil),             // 185: petal.meta.Refused
+	(*Piece)(nil),               // 186: petal.meta.Piece
+	(*PieceAck)(nil),            // 187: petal.meta.PieceAck
+	(*Complaint)(nil),           // 188: petal.meta.Complaint
+	(*Release)(nil),             // 189: petal.meta.Release
+	(*Death)(nil),               // 190: petal.meta.Death
+	(*ChangeHost_Gift)(nil),     // 191: petal.meta.ChangeHost.Gift
+	(*LimitTarget_Texts)(nil),   // 192: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 193: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
-	6,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
-	7,   // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
-	8,   // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
-	92,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
-	11,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
-	35,  // 5: petal.meta.State.nodes:type_name -> petal.meta.Node
-	47,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
-	48,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
-	73,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
-	79,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
-	78,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
-	90,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
-	91,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
-	37,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
-	33,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
-	34,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
-	43,  // 16: petal.meta.State.tokens:type_name -> petal.meta.Token
-	45,  // 17: petal.meta.State.events:type_name -> petal.meta.Event
-	31,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
-	29,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
-	30,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
-	91,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
-	44,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
-	80,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
-	52,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
-	72,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
-	53,  // 26: petal.meta.State.schedules:type_name -> petal.meta.Schedule
-	54,  // 27: petal.meta.State.clock:type_name -> petal.meta.Clock
-	59,  // 28: petal.meta.State.pending_schedules:type_name -> petal.meta.PendingSchedule
-	60,  // 29: petal.meta.State.auto_locks:type_name -> petal.meta.AutoLock
-	63,  // 30: petal.meta.State.replications:type_name -> petal.meta.Replication
-	65,  // 31: petal.meta.State.backup_stores:type_name -> petal.meta.BackupStore
-	68,  // 32: petal.meta.State.backup_plans:type_name -> petal.meta.BackupPlan
-	39,  // 33: petal.meta.State.shards:type_name -> petal.meta.Shards
-	41,  // 34: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	125, // 35: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
-	12,  // 36: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
-	16,  // 37: petal.meta.State.people:type_name -> petal.meta.People
-	13,  // 38: petal.meta.State.destinations:type_name -> petal.meta.Destination
-	26,  // 39: petal.meta.State.troubles:type_name -> petal.meta.Trouble
-	165, // 40: petal.meta.State.trash:type_name -> petal.meta.Trash
-	27,  // 41: petal.meta.State.guards:type_name -> petal.meta.Guard
-	109, // 42: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
-	17,  // 43: petal.meta.People.users:type_name -> petal.meta.User
-	18,  // 44: petal.meta.People.links:type_name -> petal.meta.LoginLink
-	19,  // 45: petal.meta.People.provider:type_name -> petal.meta.OpenID
-	19,  // 46: petal.meta.SetOpenID.provider:type_name -> petal.meta.OpenID
-	46,  // 47: petal.meta.Trouble.about:type_name -> petal.meta.About
-	79,  // 48: petal.meta.Guard.target:type_name -> petal.meta.Target
-	32,  // 49: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
+	7,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
+	8,   // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
+	9,   // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
+	93,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
+	12,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
+	36,  // 5: petal.meta.State.nodes:type_name -> petal.meta.Node
+	48,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
+	49,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
+	74,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
+	80,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
+	79,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
+	91,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
+	92,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
+	38,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
+	34,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
+	35,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
+	44,  // 16: petal.meta.State.tokens:type_name -> petal.meta.Token
+	46,  // 17: petal.meta.State.events:type_name -> petal.meta.Event
+	32,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
+	30,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
+	31,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
+	92,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
+	45,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
+	81,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
+	53,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
+	73,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
+	54,  // 26: petal.meta.State.schedules:type_name -> petal.meta.Schedule
+	55,  // 27: petal.meta.State.clock:type_name -> petal.meta.Clock
+	60,  // 28: petal.meta.State.pending_schedules:type_name -> petal.meta.PendingSchedule
+	61,  // 29: petal.meta.State.auto_locks:type_name -> petal.meta.AutoLock
+	64,  // 30: petal.meta.State.replications:type_name -> petal.meta.Replication
+	66,  // 31: petal.meta.State.backup_stores:type_name -> petal.meta.BackupStore
+	69,  // 32: petal.meta.State.backup_plans:type_name -> petal.meta.BackupPlan
+	40,  // 33: petal.meta.State.shards:type_name -> petal.meta.Shards
+	42,  // 34: petal.meta.State.scrub:type_name -> petal.meta.Scrub
+	126, // 35: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	13,  // 36: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
+	17,  // 37: petal.meta.State.people:type_name -> petal.meta.People
+	14,  // 38: petal.meta.State.destinations:type_name -> petal.meta.Destination
+	27,  // 39: petal.meta.State.troubles:type_name -> petal.meta.Trouble
+	166, // 40: petal.meta.State.trash:type_name -> petal.meta.Trash
+	28,  // 41: petal.meta.State.guards:type_name -> petal.meta.Guard
+	110, // 42: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
+	18,  // 43: petal.meta.People.users:type_name -> petal.meta.User
+	19,  // 44: petal.meta.People.links:type_name -> petal.meta.LoginLink
+	20,  // 45: petal.meta.People.provider:type_name -> petal.meta.OpenID
+	20,  // 46: petal.meta.SetOpenID.provider:type_name -> petal.meta.OpenID
+	47,  // 47: petal.meta.Trouble.about:type_name -> petal.meta.About
+	80,  // 48: petal.meta.Guard.target:type_name -> petal.meta.Target
+	33,  // 49: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
 	0,   // 50: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
-	36,  // 51: petal.meta.Node.further:type_name -> petal.meta.Brick
-	38,  // 52: petal.meta.Link.members:type_name -> petal.meta.LinkMember
-	40,  // 53: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
-	38,  // 54: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
-	38,  // 55: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
-	42,  // 56: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
-	46,  // 57: petal.meta.Event.about:type_name -> petal.meta.About
-	142, // 58: petal.meta.GMap.classes:type_name -> petal.meta.Classes
-	49,  // 59: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
-	50,  // 60: petal.meta.Epoch.references:type_name -> petal.meta.Reference
-	50,  // 61: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
-	55,  // 62: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
-	106, // 63: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
-	55,  // 64: petal.meta.DiskSnapshot.expires:type_name -> petal.meta.Deadline
-	53,  // 65: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
-	55,  // 66: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
-	55,  // 67: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
-	55,  // 68: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
-	64,  // 69: petal.meta.Replication.now:type_name -> petal.meta.Replicated
-	55,  // 70: petal.meta.Replication.next_from:type_name -> petal.meta.Deadline
-	65,  // 71: petal.meta.SetBackupStore.store:type_name -> petal.meta.BackupStore
-	64,  // 72: petal.meta.BackupPlan.now:type_name -> petal.meta.Replicated
-	69,  // 73: petal.meta.BackupPlan.last:type_name -> petal.meta.BackupResult
-	64,  // 74: petal.meta.NoteBackup.now:type_name -> petal.meta.Replicated
-	69,  // 75: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
-	75,  // 76: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
-	74,  // 77: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	166, // 78: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
-	106, // 79: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
-	76,  // 80: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
-	77,  // 81: petal.meta.Target.luns:type_name -> petal.meta.Lun
-	78,  // 82: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	82,  // 83: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	190, // 84: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
-	78,  // 85: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	191, // 86: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	192, // 87: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	192, // 88: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
-	82,  // 89: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
-	89,  // 90: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
-	89,  // 91: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
-	93,  // 92: petal.meta.Command.init:type_name -> petal.meta.Init
-	94,  // 93: petal.meta.Command.start:type_name -> petal.meta.Start
-	151, // 94: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	163, // 95: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	164, // 96: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	171, // 97: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	172, // 98: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	173, // 99: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	174, // 100: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	175, // 101: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	176, // 102: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	177, // 103: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	178, // 104: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	96,  // 105: petal.meta.Command.join:type_name -> petal.meta.Join
-	99,  // 106: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	100, // 107: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	112, // 108: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	113, // 109: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	115, // 110: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	116, // 111: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	117, // 112: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	118, // 113: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	130, // 114: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	131, // 115: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	132, // 116: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	134, // 117: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	135, // 118: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	139, // 119: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	140, // 120: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	150, // 121: petal.meta.Command.note:type_name -> petal.meta.Note
-	148, // 122: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	149, // 123: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	119, // 124: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	120, // 125: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	127, // 126: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	129, // 127: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	128, // 128: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	101, // 129: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	102, // 130: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	103, // 131: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	104, // 132: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
-	105, // 133: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
-	44,  // 134: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	136, // 135: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	137, // 136: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
-	138, // 137: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
-	72,  // 138: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	154, // 139: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	155, // 140: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	162, // 141: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	161, // 142: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
-	51,  // 143: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
-	53,  // 144: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	158, // 145: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	56,  // 146: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
-	57,  // 147: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
-	58,  // 148: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
-	61,  // 149: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
-	62,  // 150: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
-	63,  // 151: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	159, // 152: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	160, // 153: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	66,  // 154: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
-	67,  // 155: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
-	68,  // 156: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
-	70,  // 157: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
-	71,  // 158: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
-	152, // 159: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	121, // 160: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	122, // 161: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	123, // 162: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	124, // 163: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	125, // 164: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	83,  // 165: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	84,  // 166: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	85,  // 167: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	86,  // 168: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	87,  // 169: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	88,  // 170: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
-	81,  // 171: petal.meta.Command.change_host:type_name -> petal.meta.ChangeHost
-	12,  // 172: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
-	107, // 173: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
-	109, // 174: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
-	108, // 175: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
-	26,  // 176: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
-	27,  // 177: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	145, // 178: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
-	143, // 179: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
-	144, // 180: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
-	141, // 181: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	146, // 182: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
-	20,  // 183: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
-	21,  // 184: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
-	22,  // 185: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
-	23,  // 186: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
-	24,  // 187: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
-	25,  // 188: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
-	14,  // 189: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
-	15,  // 190: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
-	167, // 191: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
-	168, // 192: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
-	169, // 193: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
-	170, // 194: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
-	28,  // 195: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	97,  // 196: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	153, // 197: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
-	0,   // 198: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	95,  // 199: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 200: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	96,  // 201: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	98,  // 202: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	95,  // 203: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	38,  // 204: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	110, // 205: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	111, // 206: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	112, // 207: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	114, // 208: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	115, // 209: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	116, // 210: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	117, // 211: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	118, // 212: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	119, // 213: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	120, // 214: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	38,  // 215: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	121, // 216: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	42,  // 217: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	126, // 218: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	1,   // 219: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	133, // 220: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	32,  // 221: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	147, // 222: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	95,  // 223: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	46,  // 224: petal.meta.Note.about:type_name -> petal.meta.About
-	3,   // 225: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	27,  // 226: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	142, // 227: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
-	156, // 228: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	157, // 229: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 230: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	64,  // 231: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	74,  // 232: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	55,  // 233: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
-	55,  // 234: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
-	4,   // 235: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
-	3,   // 236: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	27,  // 237: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	78,  // 238: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	181, // 239: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	182, // 240: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	183, // 241: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	184, // 242: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	185, // 243: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	186, // 244: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	187, // 245: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	188, // 246: petal.meta.Message.release:type_name -> petal.meta.Release
-	189, // 247: petal.meta.Message.death:type_name -> petal.meta.Death
-	180, // 248: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	78,  // 249: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
-	3,   // 250: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
-	251, // [251:251] is the sub-list for method output_type
-	251, // [251:251] is the sub-list for method input_type
-	251, // [251:251] is the sub-list for extension type_name
-	251, // [251:251] is the sub-list for extension extendee
-	0,   // [0:251] is the sub-list for field type_name
+	37,  // 51: petal.meta.Node.further:type_name -> petal.meta.Brick
+	39,  // 52: petal.meta.Link.members:type_name -> petal.meta.LinkMember
+	41,  // 53: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
+	39,  // 54: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
+	39,  // 55: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
+	43,  // 56: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
+	47,  // 57: petal.meta.Event.about:type_name -> petal.meta.About
+	143, // 58: petal.meta.GMap.classes:type_name -> petal.meta.Classes
+	50,  // 59: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
+	51,  // 60: petal.meta.Epoch.references:type_name -> petal.meta.Reference
+	51,  // 61: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
+	56,  // 62: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
+	107, // 63: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
+	56,  // 64: petal.meta.DiskSnapshot.expires:type_name -> petal.meta.Deadline
+	54,  // 65: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
+	56,  // 66: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
+	56,  // 67: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
+	56,  // 68: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
+	65,  // 69: petal.meta.Replication.now:type_name -> petal.meta.Replicated
+	56,  // 70: petal.meta.Replication.next_from:type_name -> petal.meta.Deadline
+	66,  // 71: petal.meta.SetBackupStore.store:type_name -> petal.meta.BackupStore
+	1,   // 72: petal.meta.BackupPlan.expiry:type_name -> petal.meta.ExpiryRule
+	65,  // 73: petal.meta.BackupPlan.now:type_name -> petal.meta.Replicated
+	70,  // 74: petal.meta.BackupPlan.last:type_name -> petal.meta.BackupResult
+	56,  // 75: petal.meta.BackupPlan.expiry_paused:type_name -> petal.meta.Deadline
+	65,  // 76: petal.meta.NoteBackup.now:type_name -> petal.meta.Replicated
+	70,  // 77: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
+	76,  // 78: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
+	75,  // 79: petal.meta.Disk.limits:type_name -> petal.meta.Limits
+	167, // 80: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
+	107, // 81: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
+	77,  // 82: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
+	78,  // 83: petal.meta.Target.luns:type_name -> petal.meta.Lun
+	79,  // 84: petal.meta.Target.chap:type_name -> petal.meta.Chap
+	83,  // 85: petal.meta.Target.users:type_name -> petal.meta.ChapUser
+	191, // 86: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
+	79,  // 87: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
+	192, // 88: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	193, // 89: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	193, // 90: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	83,  // 91: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
+	90,  // 92: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
+	90,  // 93: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
+	94,  // 94: petal.meta.Command.init:type_name -> petal.meta.Init
+	95,  // 95: petal.meta.Command.start:type_name -> petal.meta.Start
+	152, // 96: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	164, // 97: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	165, // 98: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	172, // 99: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	173, // 100: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	174, // 101: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	175, // 102: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	176, // 103: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	177, // 104: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	178, // 105: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	179, // 106: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	97,  // 107: petal.meta.Command.join:type_name -> petal.meta.Join
+	100, // 108: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	101, // 109: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	113, // 110: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	114, // 111: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	116, // 112: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	117, // 113: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	118, // 114: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	119, // 115: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	131, // 116: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	132, // 117: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	133, // 118: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	135, // 119: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	136, // 120: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	140, // 121: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	141, // 122: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	151, // 123: petal.meta.Command.note:type_name -> petal.meta.Note
+	149, // 124: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	150, // 125: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	120, // 126: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	121, // 127: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	128, // 128: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	130, // 129: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	129, // 130: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	102, // 131: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	103, // 132: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	104, // 133: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	105, // 134: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
+	106, // 135: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
+	45,  // 136: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	137, // 137: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	138, // 138: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
+	139, // 139: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
+	73,  // 140: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	155, // 141: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	156, // 142: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	163, // 143: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	162, // 144: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	52,  // 145: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	54,  // 146: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	159, // 147: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	57,  // 148: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
+	58,  // 149: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
+	59,  // 150: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
+	62,  // 151: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
+	63,  // 152: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
+	64,  // 153: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	160, // 154: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	161, // 155: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	67,  // 156: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
+	68,  // 157: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
+	69,  // 158: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
+	71,  // 159: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
+	72,  // 160: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
+	153, // 161: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	122, // 162: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	123, // 163: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	124, // 164: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	125, // 165: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	126, // 166: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	84,  // 167: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	85,  // 168: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	86,  // 169: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	87,  // 170: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	88,  // 171: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	89,  // 172: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
+	82,  // 173: petal.meta.Command.change_host:type_name -> petal.meta.ChangeHost
+	13,  // 174: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
+	108, // 175: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
+	110, // 176: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
+	109, // 177: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
+	27,  // 178: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
+	28,  // 179: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
+	146, // 180: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
+	144, // 181: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
+	145, // 182: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
+	142, // 183: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	147, // 184: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	21,  // 185: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
+	22,  // 186: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
+	23,  // 187: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
+	24,  // 188: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
+	25,  // 189: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
+	26,  // 190: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
+	15,  // 191: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
+	16,  // 192: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
+	168, // 193: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
+	169, // 194: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
+	170, // 195: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
+	171, // 196: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
+	29,  // 197: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	98,  // 198: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	154, // 199: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
+	0,   // 200: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	96,  // 201: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 202: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	97,  // 203: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	99,  // 204: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	96,  // 205: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	39,  // 206: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	111, // 207: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	112, // 208: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	113, // 209: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	115, // 210: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	116, // 211: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	117, // 212: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	118, // 213: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	119, // 214: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	120, // 215: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	121, // 216: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	39,  // 217: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	122, // 218: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	43,  // 219: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	127, // 220: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	2,   // 221: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	134, // 222: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	33,  // 223: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	148, // 224: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	96,  // 225: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	47,  // 226: petal.meta.Note.about:type_name -> petal.meta.About
+	4,   // 227: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	28,  // 228: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	143, // 229: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
+	157, // 230: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	158, // 231: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	3,   // 232: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	65,  // 233: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	75,  // 234: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	56,  // 235: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
+	56,  // 236: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
+	5,   // 237: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
+	4,   // 238: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	28,  // 239: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	79,  // 240: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	182, // 241: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	183, // 242: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	184, // 243: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	185, // 244: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	186, // 245: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	187, // 246: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	188, // 247: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	189, // 248: petal.meta.Message.release:type_name -> petal.meta.Release
+	190, // 249: petal.meta.Message.death:type_name -> petal.meta.Death
+	181, // 250: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	79,  // 251: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
+	4,   // 252: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
+	253, // [253:253] is the sub-list for method output_type
+	253, // [253:253] is the sub-list for method input_type
+	253, // [253:253] is the sub-list for extension type_name
+	253, // [253:253] is the sub-list for extension extendee
+	0,   // [0:253] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -18903,6 +19002,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 	file_cluster_meta_metapb_meta_proto_msgTypes[132].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[135].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[144].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[151].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[158].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[174].OneofWrappers = []any{
 		(*Message_Raft)(nil),
@@ -18922,7 +19022,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
-			NumEnums:      5,
+			NumEnums:      6,
 			NumMessages:   188,
 			NumExtensions: 0,
 			NumServices:   0,
