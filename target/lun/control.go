@@ -87,13 +87,15 @@ func beginLogSense(c *Command) {
 	}
 }
 
-// beginStartStop accepts start, stop, and the power conditions in which a disk is ready. Stop does nothing,
-// because other hosts may be using the disk.
+// beginStartStop accepts start, stop, and the power conditions in which a disk is ready. Stop only flushes the
+// write cache, because other hosts may be using the disk.
 func beginStartStop(c *Command) {
 	const (
 		active    = 0x1
 		luControl = 0x7
+		start     = 0x01
 		loej      = 0x02
+		noFlush   = 0x04
 	)
 	switch power := c.CDB[4] >> 4; power {
 	case 0:
@@ -101,7 +103,9 @@ func beginStartStop(c *Command) {
 			c.badField(4, 1) // not removable
 			return
 		}
-		c.status(scsi.StatusGood)
+		if c.CDB[4]&(start|noFlush) != 0 || !c.path.unit.disk.WriteCache() {
+			c.status(scsi.StatusGood)
+		}
 	case active, luControl:
 		c.status(scsi.StatusGood)
 	default:

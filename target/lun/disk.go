@@ -70,7 +70,7 @@ type Disk interface {
 	// durability as Write.
 	Zero(off uint64, n uint64, unmap bool, done func(error))
 
-	// Flush makes everything durable that was acknowledged before the call.
+	// Flush makes everything durable that was acknowledged before the call, on this node or on any other.
 	Flush(done func(error))
 
 	// Provisioned reports whether the block at off is mapped to space. run is the number of bytes

@@ -29,7 +29,7 @@ func init() {
 		scsi.KindModeSense:         {begin: beginModeSense},
 		scsi.KindModeSelect:        {begin: beginModeSelect, run: runModeSelect},
 		scsi.KindLogSense:          {begin: beginLogSense, run: runLogSense},
-		scsi.KindStartStop:         {begin: beginStartStop},
+		scsi.KindStartStop:         {begin: beginStartStop, run: runSyncCache},
 		scsi.KindReassign:          {begin: beginReassign, run: runReassign},
 		scsi.KindPreventAllow:      {begin: beginPreventAllow},
 		scsi.KindReadDefectData:    {begin: beginReadDefectData},

@@ -106,8 +106,33 @@ func (c *Command) readDone(vec [][]byte, loan any, err error) {
 		return
 	}
 	c.loan = loan
-	c.In, c.InLen = vec, c.n
-	c.succeed(c.moved)
+	if !c.fua {
+		c.In, c.InLen = vec, c.n
+		c.succeed(c.moved)
+		return
+	}
+	c.onMedium(func() {
+		c.In, c.InLen = vec, c.n
+		c.succeed(c.moved)
+	})
+}
+
+// onMedium is for commands that report what the medium holds, and not the cache. It calls then when the data that
+// the command has read is durable, or ends the command with an error. The flush follows the read, because a write may
+// arrive between the two.
+func (c *Command) onMedium(then func()) {
+	disk := c.path.unit.disk
+	if !disk.WriteCache() {
+		then()
+		return
+	}
+	disk.Flush(func(err error) {
+		if err != nil {
+			c.diskError(err)
+			return
+		}
+		then()
+	})
 }
 
 func beginWrite(c *Command) {

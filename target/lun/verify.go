@@ -47,7 +47,14 @@ func runVerify(c *Command) {
 	if !c.gotAll() {
 		return
 	}
-	go func() { c.endCompare(c.compare(c.param)) }()
+	go func() {
+		differs, err := c.compare(c.param)
+		if err != nil {
+			c.end(err)
+			return
+		}
+		c.onMedium(func() { c.endCompare(differs, nil) }) // VERIFY implies FUA
+	}()
 }
 
 // compare reads the command's range and compares it with the buffer want. That buffer holds either the data of the
@@ -175,6 +182,10 @@ func runCompareAndWrite(c *Command) {
 	c.path.unit.disk.CompareAndWrite(c.off, c.param[:c.n], c.param[c.n:], func(differs int, err error) {
 		if err != nil {
 			c.diskError(err)
+			return
+		}
+		if differs >= 0 && c.fua { // a write is always durable, but the data that differs may be in the cache
+			c.onMedium(func() { c.endCompare(int64(differs), nil) })
 			return
 		}
 		c.endCompare(int64(differs), nil)
