@@ -27,7 +27,7 @@ type classes struct {
 
 func newClasses(s *Sim, given Config) *classes {
 	c, rng := &classes{s: s, asked: map[meta.ID]placement.Classes{}}, s.e.rng("classes")
-	if bySeed := rng.IntN(4) == 0 && given.Seed >= classesFrom; given.Bare || !bySeed && !given.Classes {
+	if bySeed := rng.IntN(4) == 0 && given.Seed >= classesFrom; given.Bare || given.WriteBack || !bySeed && !given.Classes {
 		return c
 	}
 	c.rng = rng

@@ -75,6 +75,9 @@ var mutations = []mutation{
 	{"referred-without-second-look", "References", "cluster/snapshot/references.go", "x.done(blank && d != nil", "x.done(d != nil"},
 	{"ended-before-it-is-written", "References", "cluster/snapshot/merge.go", "r.Ending && c < r.End &&", "r.Ending && c < r.End-1 &&"},
 	{"reference-is-no-change", "References", "cluster/replica/mapped.go", "	if epoch&Written != 0 {\n", "	if true {\n"},
+	{"flush-stays-on-its-node", "WriteBack", "cluster/volume/flush.go", "	x := &v.state.Load().caches\n", "	x := &caches{}\n"},
+	{"spread-disk-is-cached", "WriteBack", "cluster/volume/flush.go", "now.here = r.cacher == c.self", "now.here = true"},
+	{"flush-ignores-silence", "WriteBack", "cluster/volume/flush.go", "	case status == wire.OK:\n", "	case status == wire.OK || status == wire.NotReady:\n"},
 	{"revoked-but-resent", "B", "cluster/volume/chunkop.go", "	if st.revoked > p.VVer {", "	if false {"},
 	{"failed-journal-write-counts", "D.4", "journal/commit.go", "	if c.err != nil {\n		j.fail(c.err)", "	if false {\n		j.fail(c.err)"},
 	{"failed-destage-write-counts", "D.4", "cluster/brick/workers.go", "b.writeMany); err != nil {", "b.writeMany); err != nil && false {"},
@@ -155,6 +158,9 @@ func TestMutations(t *testing.T) {
 			cmd := exec.Command(bin, "-test.run="+test, "-test.timeout=0", "-simtime="+mutationTime.String())
 			if m.rule == "Parity" || m.rule == "Scrub" {
 				cmd.Args = append(cmd.Args, "-parity")
+			}
+			if m.rule == "WriteBack" {
+				cmd.Args = append(cmd.Args, "-writeback")
 			}
 			if m.rule == "Classes" {
 				cmd.Args = append(cmd.Args, "-classes")

@@ -26,6 +26,9 @@ const (
 
 // Run runs one simulation.
 func Run(cfg Config) *Report {
+	if isWriteBack(cfg) {
+		return runWriteBack(cfg)
+	}
 	s := newSim(cfg)
 	return s.run(s.form, s.runWorkload, s.quiet, s.heal, s.finishCopy, func() { homeReturns(s) }, s.finishSchedule, s.readAll, s.readSnapshots,
 		s.endReferences, s.deleteSnapshots, s.readAreas, s.upkeep.rest, s.upkeep.scrubAll, s.jobsRecover, s.upkeep.rest, s.audit, s.judge)

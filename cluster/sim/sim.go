@@ -29,6 +29,8 @@ type Config struct {
 	Rescale bool // change the time scale during the faults, whatever the seed
 	Classes bool // the bricks are in two classes, whatever the seed
 
+	WriteBack bool // the run is a write-back run (writeback.go), whatever the seed
+
 	ColdAfter time.Duration // interval between freezes, which make parity data due for sealing
 
 	BrickBytes, JournalBytes int64 // sizes of a brick's drive and journal; the defaults are small
@@ -60,6 +62,7 @@ type Counts struct {
 	Sealed, Resealed, Rebuilt, Collected, Scrubbed                       int // chunks
 	Repaired, DegradedReads, Rescaled                                    int
 	BrickClasses, DiskClasses, Supplied                                  int // changes of class, and drives added to a class
+	Flushes, Strikes                                                     int // successful flushes, and failures of machines just before or after one
 	Sent, Delivered, Lost                                                uint64
 }
 
@@ -231,6 +234,8 @@ func (c *Counts) add(o *Counts) {
 	c.BrickClasses += o.BrickClasses
 	c.DiskClasses += o.DiskClasses
 	c.Supplied += o.Supplied
+	c.Flushes += o.Flushes
+	c.Strikes += o.Strikes
 	c.Sent += o.Sent
 	c.Delivered += o.Delivered
 	c.Lost += o.Lost

@@ -23,6 +23,7 @@ var (
 	schemeFlag = flag.String("scheme", "", "scheme of the disk with -seed; default: by the seed")
 	parityFlag = flag.Bool("parity", false, "every disk has parity")
 	classFlag  = flag.Bool("classes", false, "every cluster has two classes")
+	cacheFlag  = flag.Bool("writeback", false, "every run is a write-back run")
 	faultFlag  = flag.String("faults", "", "names of the faults, with commas; default: by the seed")
 	workerFlag = flag.Int("simworkers", 2, "how many fresh seeds to run at a time")
 	firstFlag  = flag.Uint64("first", 0, "first of the fresh seeds; 0: by the calendar")
@@ -33,7 +34,7 @@ func TestSeed(t *testing.T) {
 	if *seedFlag == 0 {
 		return // no seed was given
 	}
-	cfg := Config{Seed: *seedFlag, Faults: chosen(t), Parity: *parityFlag, Classes: *classFlag}
+	cfg := Config{Seed: *seedFlag, Faults: chosen(t), Parity: *parityFlag, Classes: *classFlag, WriteBack: *cacheFlag}
 	if *schemeFlag != "" {
 		scheme, err := placement.ParseScheme(*schemeFlag)
 		if err != nil {
@@ -99,7 +100,7 @@ func TestFreshSeeds(t *testing.T) {
 				seed := first + uint64(runs)
 				runs++
 				mu.Unlock()
-				r := Run(Config{Seed: seed, Faults: kinds, Parity: *parityFlag, Classes: *classFlag})
+				r := Run(Config{Seed: seed, Faults: kinds, Parity: *parityFlag, Classes: *classFlag, WriteBack: *cacheFlag})
 				mu.Lock()
 				if len(r.Failures) > 0 {
 					logRun(t, r)
