@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"time"
 
 	"petal/cluster/meta"
@@ -102,13 +103,21 @@ type LimitsChange = metapb.Limits
 
 // UpdateDisk changes a disk. It discards the data beyond the end of the disk after shrinking it. It also discards that
 // range before growing a disk, in case a crash interrupted an earlier shrink. Old data therefore never reappears. If
-// another node changes the size meanwhile, the error is meta.ErrStale.
+// another node changes the size meanwhile, the error is meta.ErrStale. After a change to write-through, UpdateDisk
+// returns nil only when the cached writes are durable.
 func (n *Node) UpdateDisk(ctx context.Context, name string, c DiskChange) (*meta.Disk, error) {
 	n.resizing.Lock()
 	defer n.resizing.Unlock()
 	before := n.State().Disk(name)
 	if before != nil && c.Size != nil && *c.Size > before.Size {
 		if err := n.trim(ctx, before); err != nil {
+			return nil, err
+		}
+	}
+	var cached *volume.Volume
+	if before != nil && c.WriteBack != nil && !*c.WriteBack {
+		var err error
+		if cached, err = n.Volume(before.ID); err != nil { // an open volume remembers which nodes have cached
 			return nil, err
 		}
 	}
@@ -123,10 +132,24 @@ func (n *Node) UpdateDisk(ctx context.Context, name string, c DiskChange) (*meta
 		return nil, err
 	}
 	d := s.Disk(cmp.Or(c.Name, name))
-	if before == nil || d.Size >= before.Size {
-		return d, nil
+	if before != nil && d.Size < before.Size {
+		err = n.trim(ctx, d)
 	}
-	return d, n.trim(ctx, d)
+	if err == nil && cached != nil {
+		err = emptyCache(ctx, cached, d.Name)
+	}
+	return d, err
+}
+
+// emptyCache flushes a disk that has become write-through, because its hosts may now stop flushing.
+func emptyCache(ctx context.Context, v *volume.Volume, name string) error {
+	err := await(ctx, v.Flush)
+	if !volume.Unavailable(err) {
+		return err
+	}
+	return &meta.Error{Kind: meta.ErrNotYet, Thing: fmt.Sprintf("disk %q", name),
+		Why:    "it is write-through now, but the node that holds it has not confirmed that the cached writes are durable",
+		Advice: "see `petal status`, and repeat this command when that node and its drives are in service"}
 }
 
 // trim frees the data beyond the end of a disk.

@@ -53,7 +53,7 @@ func (n *Node) Receive(from placement.NodeID, incarnation uint64, m *wire.Messag
 	switch m.Kind {
 	case wire.Raft:
 		group.Receive(from, append([]byte(nil), m.Body...))
-	case wire.Reply, wire.CancelReply, wire.MappedReply:
+	case wire.Reply, wire.CancelReply, wire.MappedReply, wire.FlushReply:
 		n.coord.Receive(from, m)
 	case wire.Ask, wire.Answer, wire.Sessions, wire.SessionsHere, wire.Barrier, wire.BarrierDone:
 		n.queries.Receive(from, m)
@@ -79,6 +79,8 @@ func (n *Node) answerNotReady(from placement.NodeID, m *wire.Message) {
 		reply.Kind = wire.CancelReply
 	case wire.Mapped:
 		reply.Kind = wire.MappedReply
+	case wire.Flush:
+		reply.Kind = wire.FlushReply
 	case wire.Call, wire.Put:
 		reply.Kind = wire.CallDone
 	default:

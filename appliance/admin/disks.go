@@ -214,6 +214,12 @@ func (a disks) ChangeDisk(ctx context.Context, name string, c api.DiskChange) (a
 		return api.Disk{}, err
 	}
 	a.api.trash.warnTrashed(ctx, before, d.ID)
+	if old := before.DiskByID(d.ID); old != nil && !old.WriteBack && d.WriteBack {
+		if _, inUse := a.checkDiskUnused(ctx, d, ""); inUse != nil {
+			api.Warn(ctx, fmt.Sprintf("hosts that are logged in may still take disk %s for write-through and send no flushes, "+
+				"so a crash could lose data that they have synced; attach the disk again on these hosts", d.Name))
+		}
+	}
 	if err := a.rewrite(ctx, d, c); err != nil {
 		return api.Disk{}, err
 	}

@@ -128,8 +128,15 @@ func (r *request) data(m *wire.Message) {
 	m.SetSums()
 }
 
+// flushFor flushes for another node. m.Index is a cluster state that this node must have applied first, because the
+// sender relies on it caching no further writes of some disk.
 func (s *Server) flushFor(from placement.NodeID, m *wire.Message) {
 	reply := wire.Message{Kind: wire.FlushReply, Op: m.Op, Key: m.Key, Link: m.Link, Index: m.Index}
+	if m.Index > 0 && s.State().Index() < m.Index {
+		reply.Status = wire.NotReady
+		s.c.Transport.Send(from, &reply)
+		return
+	}
 	s.Flush(func(err error) {
 		reply.Status = s.statusOf(err)
 		s.c.Transport.Send(from, &reply)

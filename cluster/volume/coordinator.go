@@ -69,6 +69,7 @@ type Coordinator struct {
 	counts   counters
 	messages sync.Pool
 	calls    pendingCalls
+	flushers flushers
 	volumes  volumes
 }
 
@@ -153,15 +154,6 @@ func (c *Coordinator) localReplica() Replica {
 		return h.Replica
 	}
 	return nil
-}
-
-// flush makes this node's lazy writes durable.
-func (c *Coordinator) flush(done func(error)) {
-	if m := c.localReplica(); m != nil {
-		m.Flush(done)
-		return
-	}
-	done(nil)
 }
 
 // opID returns a new op ID. The incarnation is filled in when the op is sent.
@@ -393,8 +385,8 @@ func (c *Coordinator) sendFailed(id placement.OpID, node placement.NodeID) {
 	}
 }
 
-// Receive handles a Reply, CancelReply or MappedReply. The caller may release m's data when Receive returns;
-// Receive takes references to the data that it keeps.
+// Receive handles a Reply, CancelReply, MappedReply or FlushReply. The caller may release m's data when Receive
+// returns; Receive takes references to the data that it keeps.
 func (c *Coordinator) Receive(from placement.NodeID, m *wire.Message) {
 	switch m.Kind {
 	case wire.Reply:
@@ -403,6 +395,8 @@ func (c *Coordinator) Receive(from placement.NodeID, m *wire.Message) {
 		c.cancelEnd(from, m.Op, m.Status, m.Head)
 	case wire.MappedReply:
 		c.receiveMapped(from, m)
+	case wire.FlushReply:
+		c.callEnded(m.Op, from, nil, false, m.Status)
 	}
 }
 

@@ -13,8 +13,8 @@ import (
 // mappedFunc receives the result of replica.Server.Mapped.
 type mappedFunc = func(found []replica.MappedChunk, more bool, status wire.Status)
 
-// pendingCalls holds the outstanding Mapped requests to other nodes. If the connection is lost, the caller
-// asks again.
+// pendingCalls holds the outstanding Mapped and Flush requests to other nodes. If the connection is lost, the
+// caller asks again.
 type pendingCalls struct {
 	mu   sync.Mutex
 	list []*pendingCall // in the order in which they were sent; short

@@ -14,6 +14,10 @@ type routes struct {
 	links []route          // by position
 	sole  placement.NodeID // the node that has the only copy of every link, or 0
 
+	// The nodes that may cache writes to a write-back disk; see flush.go.
+	cacher     placement.NodeID   // normally sole
+	oldCachers []placement.NodeID // nodes of petal 0.3
+
 	slots map[placement.NodeID]int // number of link members on each node
 
 	stream streamRing // nil unless the gmap is a mirror on hard disks
@@ -78,7 +82,9 @@ func newRoutes(s *meta.State, g *placement.GMap) *routes {
 			links[p].data = s.Shards(id).Places[:k]
 		}
 	}
-	return routesOf(g, links)
+	r := routesOf(g, links)
+	r.setCachers(s)
+	return r
 }
 
 // routesOf builds routes from the links and computes the derived fields.
@@ -96,7 +102,7 @@ func routesOf(g *placement.GMap, links []route) *routes {
 			r.sole = 0
 		}
 	}
-	r.stream = newStreamRing(g, r.slots)
+	r.cacher, r.stream = r.sole, newStreamRing(g, r.slots)
 	return r
 }
 
@@ -135,6 +141,9 @@ func (r *routes) adjacent(f placement.Family, c, last placement.Chunk) ([]headLi
 }
 
 func (r *routes) equal(o *routes) bool {
+	if r.cacher != o.cacher || !slices.Equal(r.oldCachers, o.oldCachers) {
+		return false
+	}
 	return slices.Equal(r.stream, o.stream) && slices.EqualFunc(r.links, o.links, func(a, b route) bool {
 		return a.link == b.link && a.Config == b.Config && slices.Equal(a.nodes, b.nodes) && slices.Equal(a.data, b.data)
 	})

@@ -28,10 +28,8 @@ import (
 // is then canceled at the head (R12). Only then does the command fail. The error is ErrBusy if the command's
 // unfinished ops are certain never to take effect. Any other error leaves the outcome unknown.
 //
-// Write-back caching applies only to chunks whose only copy is on this node. All other writes are durable when they
-// are acknowledged, regardless of WriteCache. The reason is that the end of its session is an initiator's only sign
-// that cached writes were lost. If another node cached the writes and crashed, the sessions on this node would
-// continue, and the initiator would not notice the loss.
+// Write-back caching applies only if this node holds the whole disk (see flush.go). All other writes are durable when
+// they are acknowledged, regardless of WriteCache.
 type Volume struct {
 	c         *Coordinator
 	id        meta.ID
@@ -56,6 +54,7 @@ type volumeState struct {
 	size      uint64 // bytes
 	readOnly  bool
 	writeBack bool
+	caches    caches
 	vver      uint64
 	revoked   uint64        // the last disk version that revoked a host's access
 	slowed    time.Duration // delay added to the reply of each write, so that a copy of the disk can catch up
@@ -71,12 +70,17 @@ func newVolume(c *Coordinator, d *meta.Disk, r *routes) *Volume {
 // update applies the disk's entry in a new cluster state. Commands that started earlier complete under the
 // old state, if the nodes still accept them.
 func (v *Volume) update(d *meta.Disk, r *routes) {
-	old := v.state.Swap(&volumeState{
+	var before caches
+	if old := v.state.Load(); old != nil {
+		before = old.caches
+	}
+	now, stopped := before.next(v.c, d, r)
+	v.state.Store(&volumeState{
 		location: location{d.Family, d.FirstEpoch, r}, size: d.Size, readOnly: d.ReadOnly || d.Replica,
-		writeBack: d.WriteBack, vver: d.VVer, revoked: d.Revoked, slowed: d.Slowed,
+		writeBack: d.WriteBack, caches: now, vver: d.VVer, revoked: d.Revoked, slowed: d.Slowed,
 	})
-	if old != nil && old.writeBack && !d.WriteBack {
-		v.c.flush(func(error) {}) // the next Flush reports a failure
+	if stopped {
+		v.Flush(func(error) {}) // the next Flush reports a failure
 	}
 }
 
@@ -94,42 +98,6 @@ func (v *Volume) WriteCache() bool { return v.state.Load().writeBack }
 
 // ReadOnly reports whether writes are refused with syscall.EROFS.
 func (v *Volume) ReadOnly() bool { return v.state.Load().readOnly }
-
-// Flush makes durable all writes that were acknowledged before the call.
-func (v *Volume) Flush(done func(error)) {
-	if !v.commands.begin() {
-		done(ErrClosed)
-		return
-	}
-	if !v.lazy.Load() { // the usual case: all acknowledged writes are durable
-		err := v.flushed()
-		v.commands.end()
-		done(err)
-		return
-	}
-	v.c.flush(func(err error) {
-		if err != nil {
-			err = &unreachableError{err}
-		}
-		v.commands.end()
-		done(err)
-	})
-}
-
-// flushed returns the result of a flush that has nothing to write. That is an error if a brick with the only
-// copy of part of the disk has failed.
-func (v *Volume) flushed() error {
-	h, routes := v.c.localNode.Load(), v.state.Load().routes
-	if h == nil || routes.sole != v.c.self {
-		return nil
-	}
-	for i := range routes.links {
-		if err := h.Failed(routes.links[i].link); err != nil {
-			return &unreachableError{err}
-		}
-	}
-	return nil
-}
 
 // Close waits until all commands in flight have completed and all acknowledged writes are durable. Commands
 // that start after Close is called fail with ErrClosed. Lent memory stays valid until its Release.

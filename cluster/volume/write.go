@@ -24,6 +24,7 @@ type writeOp struct {
 	ops  []*chunkOp // an entry becomes nil when its op is detached (see opOwner)
 	done func(error)
 	lent atomic.Bool
+	lazy bool // the command may use the write cache
 
 	left atomic.Int32 // unfinished ops, plus one while start runs
 	err  atomic.Pointer[error]
@@ -102,7 +103,7 @@ func (v *Volume) Write(loan any, fua bool, done func(error)) {
 		p.checksum()
 	}
 	markWriteRuns(st, op.ops)
-	op.start(st, st.writeBack && !fua)
+	op.start(st, !fua && st.caches.cachesNow(v.c))
 }
 
 // delayed wraps done to delay a write's reply. That throttles the host without reordering its writes.
@@ -127,6 +128,7 @@ func (op *writeOp) endLoan() {
 }
 
 func (op *writeOp) start(st *volumeState, lazy bool) {
+	op.lazy = lazy
 	op.left.Store(int32(len(op.ops)) + 1)
 	for i := range op.ops {
 		op.ops[i].start(st, lazy)
@@ -155,9 +157,12 @@ func (op *writeOp) partDone() {
 		err = clip(*e, op.off)
 	}
 	v := op.v
-	if op.compareDone != nil {
+	switch {
+	case op.compareDone != nil:
 		op.endCompare(err)
-	} else {
+	case op.lazy:
+		v.acknowledge(err, op.done)
+	default:
 		op.done(err)
 	}
 	op.recycle()

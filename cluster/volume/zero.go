@@ -50,7 +50,7 @@ func (v *Volume) Zero(off, n uint64, unmap bool, done func(error)) {
 		off += uint64(s.bytes())
 		n -= uint64(s.bytes())
 	}
-	op.start(st, st.writeBack)
+	op.start(st, st.caches.cachesNow(v.c))
 }
 
 // zeroParts splits a span into a partial first block, whole blocks and a partial last block, because whole
@@ -96,7 +96,10 @@ type longZero struct {
 }
 
 func (v *Volume) zeroLong(st *volumeState, off, n uint64, beyond bool, done func(error)) {
-	z := &longZero{v: v, st: st, off: off, n: n, pastEnd: beyond, lazy: st.writeBack, done: done, since: v.c.clock.Now()}
+	z := &longZero{v: v, st: st, off: off, n: n, pastEnd: beyond, done: done, since: v.c.clock.Now()}
+	if z.lazy = !beyond && st.caches.cachesNow(v.c); z.lazy { // no host flushes after a trim
+		z.done = func(err error) { v.acknowledge(err, done) }
+	}
 	first, last := placement.Chunk(off/placement.ChunkSize), placement.Chunk((off+(n-1))/placement.ChunkSize)
 	v.locks.AcquireLong(placement.Key{Chunk: first}, last, func(l *blocklock.Long) {
 		z.lock = l
