@@ -29,7 +29,7 @@ var methodLimits = map[string]int{
 	"cluster/explore.state":      77,
 	"cluster/keeper.work":        38,
 	"cluster/link.Machine":       126,
-	"cluster/meta.State":         392,
+	"cluster/meta.State":         410,
 	"cluster/peer.bundle":        33,
 	"cluster/replica.Server":     80,
 	"cluster/replica.linkMember": 114,

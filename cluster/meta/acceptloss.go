@@ -99,7 +99,7 @@ func BrickNames(s *State, bricks []placement.Brick) (names []string) {
 }
 
 // AcceptLoss returns the command that gives up the data on some bricks. The command removes the bricks from
-// all links and shard places, and their data is never used again.
+// all links and shard places. If they return nevertheless, their data is kept (see KeptCopy).
 func AcceptLoss(bricks []placement.Brick) *metapb.AcceptLoss {
 	return &metapb.AcceptLoss{Bricks: mapAll(bricks, encodeBrick)}
 }
@@ -118,6 +118,15 @@ func acceptLoss(n *State, c *metapb.AcceptLoss) error {
 	}
 	names := someOf(BrickNames(n, bricks))
 	n.event("member.given-up", About{}, "gave up the data on %s", names)
+	for _, id := range n.Links() {
+		l := n.LinkInfo(id)
+		for _, b := range bricks {
+			m, member := l.memberOn(b)
+			if n.Keeps(id, b) || member && !l.Blank.Has(m) || n.shards.get(id).holds(b) {
+				n.keep(id, b, true)
+			}
+		}
+	}
 	return giveUp(n, bricks, false)
 }
 

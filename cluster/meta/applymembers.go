@@ -119,6 +119,9 @@ func (n *State) dropMember(c *metapb.DropMember) error {
 		n.links.set(l.ID, l)
 		return nil
 	}
+	if at := (placement.Brick{Server: id, Number: l.Bricks[m]}); !l.Blank.Has(m) && !n.Serves(at) {
+		n.keep(l.ID, at, false)
+	}
 	n.vacate(l, placement.Members(0).With(m))
 	n.newVersion(l)
 	n.dropAllFreed()

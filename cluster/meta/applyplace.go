@@ -253,6 +253,7 @@ func (n *State) dropGMap(id uint32) {
 		n.shards.remove(l)
 		n.scrubs.remove(l)
 		n.lostBlocks.remove(l)
+		n.kept.remove(l)
 	}
 	delete(n.gmaps, id)
 }

@@ -99,7 +99,9 @@ func (n *State) shardsChecked(c *metapb.ShardsChecked) error {
 	for i, p := range places {
 		switch bit := uint32(1) << i; {
 		case c.Moved&bit != 0 && p.To.Server != 0:
-			places[i] = ShardPlace{At: p.To}
+			if places[i] = (ShardPlace{At: p.To}); !n.Serves(p.At) {
+				n.keep(l.ID, p.At, false)
+			}
 		case (c.Lacks|c.Whole)&bit != 0 && p.At.Server != 0:
 			places[i].Lacks = c.Lacks&bit != 0
 		}
@@ -194,6 +196,7 @@ func (n *State) forceShards(id placement.LinkID, acceptLoss bool, who string) er
 	var names []string
 	for i := range n.awaitedPlaces(id).All() {
 		names = append(names, n.NameOf(x.Places[i].At.Server))
+		n.keep(id, x.Places[i].At, true)
 		x.Places[i].At, x.Places[i].Lacks = placement.Brick{}, true
 	}
 	lost := "erasure-coded blocks that cannot be rebuilt without node " + strings.Join(names, " and ")

@@ -79,10 +79,11 @@ func (n *State) start(c *metapb.Start) error {
 type brickHistory uint8
 
 const (
-	asKnown     brickHistory = iota
-	setBack                  // the same brick, restored to an older state
-	journalLost              // like setBack, but the brick lacks only its last writes
-	empty                    // a different brick, or one that never served; it has none of the data
+	asKnown        brickHistory = iota
+	setBack                     // the same brick, restored to an older state
+	journalLost                 // like setBack, but the brick lacks only its last writes
+	lastWritesLost              // like journalLost, and the disks record that they lack no more than that
+	empty                       // a different brick, or one that never served; it has none of the data
 )
 
 // compareHistory compares the history that the bricks have recorded with the state (R14). If their history
@@ -140,11 +141,14 @@ func (n *State) blankBrick(node *Node, brick uint32, past brickHistory, acceptLo
 				others[who] = append(others[who], id)
 			}
 		}
+		if past != empty && !l.Blank.Has(m) && was != self {
+			n.keep(id, placement.Brick{Server: node.ID, Number: brick}, false)
+		}
 		switch {
 		case was == self && past == empty && twin != 0:
 			l.force(twin.First()) // the loss was accepted, and this is the remaining copy
 			n.links.set(id, &l)
-		case past == journalLost && was&^l.Coming == self:
+		case (past == journalLost || past == lastWritesLost) && was&^l.Coming == self:
 			// A new member may have only a small part of the data. It serves nothing, because the link cannot
 			// open without this brick, and the leases from before the node's start have expired (R6).
 			l.force(m)
@@ -184,6 +188,10 @@ func (n *State) blankBrick(node *Node, brick uint32, past brickHistory, acceptLo
 				n.disksText(only), someOf(mapAll(only, placement.LinkID.String))),
 			"put back the original drives, or accept the loss with `petal serve --accept-loss`; "+
 				"if `petal link list` shows an older copy on another node, `petal link force` can use that copy instead")
+	case len(only) > 0 && past == lastWritesLost:
+		n.markLost(true, only...)
+		n.event("loss.bricks", AboutNode(node.ID), "the last writes to %s may be lost: their only current copy was in a lost journal of node %s",
+			n.disksText(only), n.NameOf(node.ID))
 	case len(only) > 0:
 		n.recordLoss(only...)
 		n.event("loss.bricks", AboutNode(node.ID), "writes to %s are lost: their only current copy was on a brick of node %s that was replaced or restored "+

@@ -255,6 +255,8 @@ func (n *State) openBrick(c *metapb.OpenBrick) error {
 		if b, past, err = n.numberBrick(node, c, thing); err != nil {
 			return err
 		}
+	case c.JournalLost && c.LastWrites:
+		past = lastWritesLost
 	case c.JournalLost:
 		past = journalLost
 	case c.Witnessed < b.Confirmed:

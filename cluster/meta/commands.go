@@ -124,6 +124,9 @@ var commands = commandTable(
 	row(4, (*State).renameSnapshot),
 	row(4, replaceNode),
 	row(4, advanceConversion),
+
+	row(5, (*State).salvageDisk),
+	row(5, batched((*State).updateKept)),
 )
 
 // releaseOfFields returns the release that introduced the newest field which msg sets. It returns 0 if all fields
@@ -154,7 +157,7 @@ func releaseOfFields(msg proto.Message) uint32 {
 	case *metapb.Replication:
 		in4, in5 = c.Class != "" || c.SealedClass != "", c.NextKeep != 0
 	case *metapb.Note:
-		in3 = len(c.Lost) > 0
+		in3, in5 = len(c.Lost) > 0, c.LastWrites
 	case *metapb.SetCA:
 		in4 = c.Revoke || len(c.AccessCertificate)+len(c.EncryptedAccessKey) > 0
 	case *metapb.Start:
@@ -167,11 +170,11 @@ func releaseOfFields(msg proto.Message) uint32 {
 	case *metapb.NoteBackup:
 		in5 = c.Result.GetLoss() != ""
 	case *metapb.Scrubbed:
-		in4 = c.Awaited > 0
+		in4, in5 = c.Awaited > 0, len(c.Kept) > 0
 	case *metapb.RemoveBrick:
 		in4 = c.MayBeFirst
 	case *metapb.OpenBrick:
-		in4 = c.JournalLost
+		in4, in5 = c.JournalLost, c.LastWrites
 	case *metapb.BrickFailed:
 		in4 = c.Stalled || c.Locked || c.JournalFailed
 	case *metapb.Confirm:
@@ -259,6 +262,9 @@ func unwrap(cmd *metapb.Command) (proto.Message, commandRow) {
 	}
 	msg, r := cmd.ProtoReflect().Get(field).Message().Interface(), commands[field.Message()]
 	r.release = max(r.release, releaseOfFields(msg))
+	if cmd.Keeps {
+		r.release = max(r.release, uint32(KeptCopies))
+	}
 	return msg, r
 }
 
@@ -291,7 +297,7 @@ func (n *State) apply(cmd *metapb.Command) error {
 		// was admitted by force.
 		return refuse(ErrInvalid, "command", "this version of petal does not know it", "upgrade this node")
 	}
-	n.now, n.caller = cmd.UnixMs, cmd.Caller
-	defer func() { n.now, n.caller = 0, "" }()
+	n.now, n.caller, n.keeps = cmd.UnixMs, cmd.Caller, cmd.Keeps
+	defer func() { n.now, n.caller, n.keeps = 0, "", false }()
 	return r.apply(n, msg)
 }

@@ -68,6 +68,9 @@ func (v *Situation) next() *metapb.Command {
 	if r := v.heads(); r != nil {
 		return Command(r)
 	}
+	if r := v.releases(); r != nil {
+		return Command(r)
+	}
 	return v.move()
 }
 

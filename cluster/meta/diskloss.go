@@ -11,15 +11,19 @@ import (
 // Loss records which links of a disk or snapshot have permanently lost acknowledged writes. If the data was
 // received from a disk that had such a loss, LostSince is set although no link of this cluster has lost anything.
 type Loss struct {
-	Lost      placement.Positions // links in which reads succeed but may return old data, so hosts cannot detect the loss
-	LostSince time.Time           // zero unless reads may return old data
-	Gaps      *Gaps               // parts in which reads fail
+	Lost       placement.Positions // links in which reads succeed but may return old data, so hosts cannot detect the loss
+	LostSince  time.Time           // zero unless reads may return old data
+	LastWrites bool                // Lost lacks at most the writes that were in a journal, and perhaps nothing
+	Gaps       *Gaps               // parts in which reads fail
 }
 
 // recordLoss records that the given links have lost writes, in the Loss of every disk and snapshot that uses
 // them. A disk keeps this record until an administrator clears it, or rolls the disk back to a snapshot
 // without a loss. A snapshot keeps the record permanently, because its data cannot be rewritten.
-func (n *State) recordLoss(links ...placement.LinkID) {
+func (n *State) recordLoss(links ...placement.LinkID) { n.markLost(false, links...) }
+
+// markLost is like recordLoss, and sets Loss.LastWrites unless an earlier loss was larger.
+func (n *State) markLost(lastWrites bool, links ...placement.LinkID) {
 	if !n.Supports(LossRecords) { // an older node would not record the loss
 		return
 	}
@@ -27,6 +31,7 @@ func (n *State) recordLoss(links ...placement.LinkID) {
 		now, gmap := old, n.families.get(family).GMap
 		for _, l := range links {
 			if l.GMap == gmap {
+				now.LastWrites = lastWrites && (old.LastWrites || old.LostSince.IsZero())
 				now.Lost.Add(l.Position)
 			}
 		}
@@ -57,7 +62,7 @@ func (n *State) inheritLoss(d *Disk, from *Snapshot) {
 	if from == nil || from.LostSince.IsZero() {
 		return
 	}
-	d.LostSince = from.LostSince
+	d.LostSince, d.LastWrites = from.LostSince, from.LastWrites
 	for _, l := range n.LinksIn(n.families.get(d.Family).GMap) {
 		d.Lost.Add(l.Position)
 	}
@@ -97,19 +102,19 @@ func (n *State) clearLoss(d *Disk) {
 	}
 }
 
-func (l *Loss) encode() (lost []byte, ms int64) {
+func (l *Loss) encode() (lost []byte, ms int64, lastWrites bool) {
 	if l.LostSince.IsZero() {
-		return nil, 0
+		return nil, 0, false
 	}
-	return l.Lost[:], toMs(l.LostSince)
+	return l.Lost[:], toMs(l.LostSince), l.LastWrites
 }
 
-func lossOf(lost []byte, ms int64, gaps []*metapb.Gap) (l Loss, err error) {
+func lossOf(lost []byte, ms int64, lastWrites bool, gaps []*metapb.Gap) (l Loss, err error) {
 	if len(lost) > len(l.Lost) {
 		return l, fmt.Errorf("meta: the list of lost links has an invalid length (%d bytes)", len(lost))
 	}
 	copy(l.Lost[:], lost)
-	l.LostSince = unixMs(ms)
+	l.LostSince, l.LastWrites = unixMs(ms), lastWrites && ms != 0
 	l.Gaps, err = gapsOf(gaps)
 	return l, err
 }

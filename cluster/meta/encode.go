@@ -17,6 +17,7 @@ func (s *State) encode() *metapb.State {
 	s.encodeCluster(p)
 	s.encodeShards(p)
 	s.encodeScrubs(p)
+	s.encodeKept(p)
 	encodeLocks(s, p)
 	p.LostBlocks, p.Trash = s.lostBlocks.values(), encodeTrash(s)
 	for _, f := range s.Families() {
@@ -33,7 +34,7 @@ func (s *State) encode() *metapb.State {
 			ReadOnly: d.ReadOnly, Family: uint32(d.Family), Epoch: uint32(d.Epoch), FirstEpoch: firstEpochOf(d),
 			Vver: d.VVer, Revoked: d.Revoked, Resets: d.Resets, HardResets: d.HardResets, CreatedUnix: d.Created.Unix(),
 			Replica: d.Replica, Copy: d.Copy.encode(), SlowedUs: uint64(d.Slowed.Microseconds()), Limits: d.Limits.encode(), ByMap: d.ByMap}
-		disk.Lost, disk.LostMs = d.Loss.encode()
+		disk.Lost, disk.LostMs, disk.LastWrites = d.Loss.encode()
 		disk.Gaps, disk.Trash = d.Gaps.encode(), d.Trash.encode()
 		disk.Sender, disk.OtherRules = d.Sender, d.OtherRules
 		disk.Labels = d.Labels
@@ -86,7 +87,7 @@ func decode(p *metapb.State) (*State, error) {
 	if err := s.decodeCluster(p); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(s.decodeShards(p), s.decodeScrubs(p), decodeLostBlocks(s, p)); err != nil {
+	if err := errors.Join(s.decodeShards(p), s.decodeScrubs(p), decodeLostBlocks(s, p), s.decodeKept(p)); err != nil {
 		return nil, err
 	}
 	for _, f := range p.Families {
@@ -138,7 +139,7 @@ func (s *State) decodeDisks(p *metapb.State) error {
 		if s.families.get(disk.Family) == nil {
 			return fmt.Errorf("meta: disk %q belongs to no family", d.Name)
 		}
-		if disk.Loss, err = lossOf(d.Lost, d.LostMs, d.Gaps); err != nil {
+		if disk.Loss, err = lossOf(d.Lost, d.LostMs, d.LastWrites, d.Gaps); err != nil {
 			return err
 		}
 		if err := s.decodeCopy(disk, d.Copy); err != nil {

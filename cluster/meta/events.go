@@ -128,7 +128,7 @@ func (n *State) note(c *metapb.Note) error {
 	}
 	n.addEventOnce(Event{Kind: c.Kind, Code: EventCode(truncate(c.Code)), About: aboutOf(c.Node, c.About), Text: n.eventText(c.Text)})
 	for _, l := range c.Lost {
-		n.recordLoss(linkID(l.Gmap, l.Position))
+		n.markLost(c.LastWrites, linkID(l.Gmap, l.Position))
 	}
 	return nil
 }

@@ -77,6 +77,7 @@ func addGaps(n *State, links []placement.LinkID) (names []string) {
 	lost := positionsByGMap(links)
 	for _, id := range links {
 		n.lostBlocks.remove(id)
+		n.changeKept(id, func(k *KeptCopy) { k.Checked = false })
 	}
 	for _, d := range n.Copies() {
 		if _, hit := lost[n.families.get(d.Family).GMap]; hit {

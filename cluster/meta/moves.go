@@ -217,7 +217,7 @@ func (v *Situation) move() *metapb.Command {
 	}
 	adds = slices.DeleteFunc(adds, func(a add) bool {
 		due := a.drained || a.why > forBalance && (v.settled || a.vacant) || a.why == forBalance && calm
-		return !due || !v.Live(a.to.Server)
+		return !due || !v.Live(a.to.Server) || s.Keeps(a.link, a.to) // a new member would erase the kept copy
 	})
 	if now := v.choose(adds, coming); len(now) > 0 {
 		return s.addCommand(now)

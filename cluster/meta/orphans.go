@@ -63,11 +63,20 @@ type mergedPair struct{ from, into placement.Epoch }
 // seconds of a merge. If the brick is out of service, they are updated when it returns.
 const mergesRemembered = 16
 
+// mergesKept replaces mergesRemembered while the family has kept copies, which miss all merges.
+const mergesKept = 256
+
 // rememberMerge records a completed merge in f, which must be a modifiable copy. It does so only if the family has
-// shard labels, because these might still name the child epoch that was merged.
+// shard labels or kept copies, because these might still name the child epoch that was merged.
 func rememberMerge(s *State, f *Family, x Merge) {
-	if s.Supports(ShardLabels) && s.gmaps[f.GMap].Scheme.Seals() {
-		f.merged = append(slices.Clone(f.merged[max(0, len(f.merged)+1-mergesRemembered):]), mergedPair{x.From, x.Into})
+	most := 0
+	if s.keepsAny(f.GMap) {
+		most = mergesKept
+	} else if s.Supports(ShardLabels) && s.gmaps[f.GMap].Scheme.Seals() {
+		most = mergesRemembered
+	}
+	if f.merged = append(slices.Clone(f.merged), mergedPair{x.From, x.Into}); len(f.merged) > most {
+		f.merged = append([]mergedPair(nil), f.merged[len(f.merged)-most:]...)
 	}
 }
 

@@ -89,7 +89,7 @@ func (s *State) ScrubLeavesOut(id placement.LinkID) bool {
 func (s *State) ScrubPaused(id placement.LinkID, now time.Time) bool {
 	x := s.Scrub()
 	opened := now.Add(-x.From).Truncate(day).Add(x.From)
-	return x.From != x.Until && now.Sub(opened) >= (x.Until-x.From+day)%day && x.Asked <= s.Scrubbed(id).Asked
+	return x.From != x.Until && now.Sub(opened) >= (x.Until-x.From+day)%day && x.Asked <= s.Scrubbed(id).Asked && s.Unchecked(id) == nil
 }
 
 // beginScrubs starts the interval until the first scrub of a new placement.
@@ -146,6 +146,11 @@ func (n *State) scrubbed(c *metapb.Scrubbed) error {
 	x := linkScrubOf(c, max(n.now, 1))
 	x.Asked = min(x.Asked, n.scrub.Asked)
 	n.scrubs.set(l.ID, x)
+	if len(c.Kept) > 0 {
+		n.changeKept(l.ID, func(k *KeptCopy) {
+			k.Checked = k.Checked || slices.ContainsFunc(c.Kept, func(id []byte) bool { return slices.Equal(id, k.Brick[:]) })
+		})
+	}
 	report := func(blocks uint64, code EventCode, text string) {
 		if blocks > 0 {
 			n.eventOnce(code, About{}, text+": see `petal scrub status`")

@@ -101,6 +101,11 @@ func (s *State) SealedSurvives(id placement.LinkID, left func(placement.Brick) b
 // next returns a modifiable copy with the next version.
 func (x *Shards) next() *Shards { return &Shards{Ver: x.Ver + 1, Places: slices.Clone(x.Places)} }
 
+// holds reports whether a brick has one of the places. x may be nil.
+func (x *Shards) holds(b placement.Brick) bool {
+	return x != nil && slices.ContainsFunc(x.Places, func(p ShardPlace) bool { return p.At == b })
+}
+
 func (p ShardPlace) has(id placement.NodeID) bool {
 	return id != 0 && (p.At.Server == id || p.To.Server == id)
 }

@@ -494,7 +494,7 @@ func (s *State) encodeSnapshots(p *metapb.State) {
 	for _, x := range s.snapshots.all() {
 		snap := &metapb.DiskSnapshot{Disk: x.Disk[:], Name: x.Name, Epoch: uint32(x.Epoch), Size: x.Size,
 			CreatedMs: toMs(x.Created), Labels: x.Labels, Cut: x.Cut[:], First: uint32(x.First), Ending: x.Ending}
-		snap.Lost, snap.LostMs = x.Loss.encode()
+		snap.Lost, snap.LostMs, snap.LastWrites = x.Loss.encode()
 		snap.Gaps, snap.Lock = x.Gaps.encode(), x.Lock.encode()
 		snap.ArrivedMs, snap.Expires = toMs(x.Arrived), x.Expires.encode()
 		if x.Family != s.disks.get(x.Disk).Family {
@@ -528,7 +528,7 @@ func (s *State) decodeSnapshots(p *metapb.State) error {
 		if s.families.get(family) == nil {
 			return fmt.Errorf("meta: snapshot %q belongs to no family", x.Name)
 		}
-		loss, err := lossOf(x.Lost, x.LostMs, x.Gaps)
+		loss, err := lossOf(x.Lost, x.LostMs, x.LastWrites, x.Gaps)
 		if err != nil {
 			return err
 		}

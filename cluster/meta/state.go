@@ -37,6 +37,7 @@ type State struct {
 	shards      table[placement.LinkID, *Shards, byLink] // of all links with parity
 	scrubs      table[placement.LinkID, *LinkScrub, byLink]
 	lostBlocks  table[placement.LinkID, *metapb.LostBlocks, byLink]
+	kept        table[placement.LinkID, []KeptCopy, byLink]
 	scrub       Scrub // zero means defaultScrub
 	conf        Conf
 	sessions    map[placement.NodeID]Session
@@ -63,6 +64,7 @@ type State struct {
 
 	now          int64  // while a command is applied, the time of its proposal in Unix milliseconds
 	caller       string // while a command is applied, its requester
+	keeps        bool   // while a command is applied, whether it keeps the copies that it takes out of their links
 	families     table[placement.Family, *Family, byNumber]
 	dropped      table[placement.Family, *Family, byNumber] // families that are dropped or have a dropped epoch; derived by setFamily
 	disks        diskTable

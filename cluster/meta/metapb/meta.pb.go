@@ -323,7 +323,7 @@ func (x EmptyTrash_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EmptyTrash_Reason.Descriptor instead.
 func (EmptyTrash_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{169, 0}
 }
 
 // Record is one record of the log. Its parts become durable together.
@@ -785,6 +785,7 @@ type State struct {
 	Guards              []*Guard               `protobuf:"bytes,261,rep,name=guards,proto3" json:"guards,omitempty"`                           // by disk
 	LostBlocks          []*LostBlocks          `protobuf:"bytes,320,rep,name=lost_blocks,json=lostBlocks,proto3" json:"lost_blocks,omitempty"` // by link
 	Encrypted           bool                   `protobuf:"varint,440,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                    // bricks must be encrypted
+	Kept                []*KeptCopies          `protobuf:"bytes,740,rep,name=kept,proto3" json:"kept,omitempty"`                               // by link
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -1195,6 +1196,13 @@ func (x *State) GetEncrypted() bool {
 		return x.Encrypted
 	}
 	return false
+}
+
+func (x *State) GetKept() []*KeptCopies {
+	if x != nil {
+		return x.Kept
+	}
+	return nil
 }
 
 // Delivery records which events have been sent to a receiver of notifications. As a command it replaces the
@@ -4527,9 +4535,10 @@ type DiskSnapshot struct {
 	LostMs        int64                  `protobuf:"varint,11,opt,name=lost_ms,json=lostMs,proto3" json:"lost_ms,omitempty"`
 	Ending        bool                   `protobuf:"varint,12,opt,name=ending,proto3" json:"ending,omitempty"` // it is deleted as soon as nothing refers to it
 	Gaps          []*Gap                 `protobuf:"bytes,320,rep,name=gaps,proto3" json:"gaps,omitempty"`
-	ArrivedMs     int64                  `protobuf:"varint,400,opt,name=arrived_ms,json=arrivedMs,proto3" json:"arrived_ms,omitempty"` // when a token with the role replica delivered it
-	Expires       *Deadline              `protobuf:"bytes,401,opt,name=expires,proto3" json:"expires,omitempty"`                       // present if that token has released it
-	Charged       bool                   `protobuf:"varint,660,opt,name=charged,proto3" json:"charged,omitempty"`                      // its lock counts against quotas
+	ArrivedMs     int64                  `protobuf:"varint,400,opt,name=arrived_ms,json=arrivedMs,proto3" json:"arrived_ms,omitempty"`    // when a token with the role replica delivered it
+	Expires       *Deadline              `protobuf:"bytes,401,opt,name=expires,proto3" json:"expires,omitempty"`                          // present if that token has released it
+	Charged       bool                   `protobuf:"varint,660,opt,name=charged,proto3" json:"charged,omitempty"`                         // its lock counts against quotas
+	LastWrites    bool                   `protobuf:"varint,740,opt,name=last_writes,json=lastWrites,proto3" json:"last_writes,omitempty"` // as in Disk
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4679,6 +4688,13 @@ func (x *DiskSnapshot) GetExpires() *Deadline {
 func (x *DiskSnapshot) GetCharged() bool {
 	if x != nil {
 		return x.Charged
+	}
+	return false
+}
+
+func (x *DiskSnapshot) GetLastWrites() bool {
+	if x != nil {
+		return x.LastWrites
 	}
 	return false
 }
@@ -6266,6 +6282,7 @@ type Disk struct {
 	Sender        string                 `protobuf:"bytes,400,opt,name=sender,proto3" json:"sender,omitempty"`                            // name of the token with the role replica that may update it
 	OtherRules    bool                   `protobuf:"varint,401,opt,name=other_rules,json=otherRules,proto3" json:"other_rules,omitempty"` // the sender's latest stream had other access rules, which were not stored
 	Labels        []string               `protobuf:"bytes,490,rep,name=labels,proto3" json:"labels,omitempty"`                            // "key=value", sorted
+	LastWrites    bool                   `protobuf:"varint,740,opt,name=last_writes,json=lastWrites,proto3" json:"last_writes,omitempty"` // the lost links lack at most the writes that were in a journal
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6480,6 +6497,13 @@ func (x *Disk) GetLabels() []string {
 		return x.Labels
 	}
 	return nil
+}
+
+func (x *Disk) GetLastWrites() bool {
+	if x != nil {
+		return x.LastWrites
+	}
+	return false
 }
 
 // Limits caps the I/O of a disk, summed over all nodes. In a command, absent fields are left unchanged.
@@ -7858,6 +7882,8 @@ type Command struct {
 	//	*Command_RequireEncryption
 	//	*Command_SetBrickClass
 	//	*Command_RenameClass
+	//	*Command_Salvage
+	//	*Command_UpdateKept
 	//	*Command_SetTimeScale
 	//	*Command_AdvanceTimeScale
 	//	*Command_AddUser
@@ -7880,6 +7906,7 @@ type Command struct {
 	// The requester; empty if a node proposes the command by itself. Since petal 0.3. It affects only
 	// Event.caller, so it never makes a command too new for a cluster: proposers omit it instead.
 	Caller        string `protobuf:"bytes,101,opt,name=caller,proto3" json:"caller,omitempty"`
+	Keeps         bool   `protobuf:"varint,740,opt,name=keeps,proto3" json:"keeps,omitempty"` // copies that the command takes out of their links become KeptCopies; since petal 0.4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8722,6 +8749,24 @@ func (x *Command) GetRenameClass() *RenameClass {
 	return nil
 }
 
+func (x *Command) GetSalvage() *Salvage {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_Salvage); ok {
+			return x.Salvage
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetUpdateKept() *UpdateKept {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_UpdateKept); ok {
+			return x.UpdateKept
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetSetTimeScale() *SetTimeScale {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_SetTimeScale); ok {
@@ -8887,6 +8932,13 @@ func (x *Command) GetCaller() string {
 		return x.Caller
 	}
 	return ""
+}
+
+func (x *Command) GetKeeps() bool {
+	if x != nil {
+		return x.Keeps
+	}
+	return false
 }
 
 type isCommand_Kind interface {
@@ -9249,6 +9301,14 @@ type Command_RenameClass struct {
 	RenameClass *RenameClass `protobuf:"bytes,501,opt,name=rename_class,json=renameClass,proto3,oneof"`
 }
 
+type Command_Salvage struct {
+	Salvage *Salvage `protobuf:"bytes,741,opt,name=salvage,proto3,oneof"`
+}
+
+type Command_UpdateKept struct {
+	UpdateKept *UpdateKept `protobuf:"bytes,742,opt,name=update_kept,json=updateKept,proto3,oneof"`
+}
+
 type Command_SetTimeScale struct {
 	SetTimeScale *SetTimeScale `protobuf:"bytes,330,opt,name=set_time_scale,json=setTimeScale,proto3,oneof"`
 }
@@ -9494,6 +9554,10 @@ func (*Command_RequireEncryption) isCommand_Kind() {}
 func (*Command_SetBrickClass) isCommand_Kind() {}
 
 func (*Command_RenameClass) isCommand_Kind() {}
+
+func (*Command_Salvage) isCommand_Kind() {}
+
+func (*Command_UpdateKept) isCommand_Kind() {}
 
 func (*Command_SetTimeScale) isCommand_Kind() {}
 
@@ -10250,6 +10314,7 @@ type OpenBrick struct {
 	Links         []*SeenLink            `protobuf:"bytes,6,rep,name=links,proto3" json:"links,omitempty"`
 	AcceptLoss    bool                   `protobuf:"varint,7,opt,name=accept_loss,json=acceptLoss,proto3" json:"accept_loss,omitempty"`      // accept the loss if it replaces another brick at its path, or was set back
 	JournalLost   bool                   `protobuf:"varint,510,opt,name=journal_lost,json=journalLost,proto3" json:"journal_lost,omitempty"` // it was set back only by the loss of its journal, and a guard time has passed since Start
+	LastWrites    bool                   `protobuf:"varint,740,opt,name=last_writes,json=lastWrites,proto3" json:"last_writes,omitempty"`    // with journal_lost: record the loss as in Disk.last_writes; since petal 0.4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10336,6 +10401,13 @@ func (x *OpenBrick) GetAcceptLoss() bool {
 func (x *OpenBrick) GetJournalLost() bool {
 	if x != nil {
 		return x.JournalLost
+	}
+	return false
+}
+
+func (x *OpenBrick) GetLastWrites() bool {
+	if x != nil {
+		return x.LastWrites
 	}
 	return false
 }
@@ -10776,6 +10848,281 @@ func (x *SealsRestored) GetVer() uint64 {
 	return 0
 }
 
+// KeptCopies lists the bricks that still hold a former copy or former shards of a link.
+type KeptCopies struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Gmap          uint32                 `protobuf:"varint,1,opt,name=gmap,proto3" json:"gmap,omitempty"`
+	Position      uint32                 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
+	Copies        []*KeptCopy            `protobuf:"bytes,3,rep,name=copies,proto3" json:"copies,omitempty"` // oldest first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeptCopies) Reset() {
+	*x = KeptCopies{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeptCopies) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeptCopies) ProtoMessage() {}
+
+func (x *KeptCopies) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeptCopies.ProtoReflect.Descriptor instead.
+func (*KeptCopies) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+}
+
+func (x *KeptCopies) GetGmap() uint32 {
+	if x != nil {
+		return x.Gmap
+	}
+	return 0
+}
+
+func (x *KeptCopies) GetPosition() uint32 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+func (x *KeptCopies) GetCopies() []*KeptCopy {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+type KeptCopy struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
+	Brick         []byte                 `protobuf:"bytes,2,opt,name=brick,proto3" json:"brick,omitempty"`                     // its ID
+	GivenUp       bool                   `protobuf:"varint,3,opt,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"` // by an administrator, so nothing waits for the brick
+	Checked       bool                   `protobuf:"varint,4,opt,name=checked,proto3" json:"checked,omitempty"`                // the link has been scrubbed since the brick returned
+	Salvages      []*Salvage             `protobuf:"bytes,5,rep,name=salvages,proto3" json:"salvages,omitempty"`               // the disks that wait for its blocks
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeptCopy) Reset() {
+	*x = KeptCopy{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeptCopy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeptCopy) ProtoMessage() {}
+
+func (x *KeptCopy) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeptCopy.ProtoReflect.Descriptor instead.
+func (*KeptCopy) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+}
+
+func (x *KeptCopy) GetNode() uint32 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *KeptCopy) GetBrick() []byte {
+	if x != nil {
+		return x.Brick
+	}
+	return nil
+}
+
+func (x *KeptCopy) GetGivenUp() bool {
+	if x != nil {
+		return x.GivenUp
+	}
+	return false
+}
+
+func (x *KeptCopy) GetChecked() bool {
+	if x != nil {
+		return x.Checked
+	}
+	return false
+}
+
+func (x *KeptCopy) GetSalvages() []*Salvage {
+	if x != nil {
+		return x.Salvages
+	}
+	return nil
+}
+
+// Salvage fills the lost blocks of a disk from kept copies, and then clears the disk's loss.
+type Salvage struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
+	Losses        uint32                 `protobuf:"varint,2,opt,name=losses,proto3" json:"losses,omitempty"` // only in the state: Family.losses at the time of the request
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Salvage) Reset() {
+	*x = Salvage{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Salvage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Salvage) ProtoMessage() {}
+
+func (x *Salvage) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Salvage.ProtoReflect.Descriptor instead.
+func (*Salvage) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+}
+
+func (x *Salvage) GetDisk() []byte {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
+}
+
+func (x *Salvage) GetLosses() uint32 {
+	if x != nil {
+		return x.Losses
+	}
+	return 0
+}
+
+// UpdateKept ends a salvage from a kept copy, or releases that copy.
+type UpdateKept struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Gmap          uint32                 `protobuf:"varint,1,opt,name=gmap,proto3" json:"gmap,omitempty"`
+	Position      uint32                 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
+	Brick         []byte                 `protobuf:"bytes,3,opt,name=brick,proto3" json:"brick,omitempty"`                              // its ID
+	Salvaged      []byte                 `protobuf:"bytes,4,opt,name=salvaged,proto3" json:"salvaged,omitempty"`                        // the disk; if empty, the brick may erase the copy
+	AcceptLoss    bool                   `protobuf:"varint,5,opt,name=accept_loss,json=acceptLoss,proto3" json:"accept_loss,omitempty"` // release the copy even if it may be needed
+	More          []*UpdateKept          `protobuf:"bytes,70,rep,name=more,proto3" json:"more,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateKept) Reset() {
+	*x = UpdateKept{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateKept) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateKept) ProtoMessage() {}
+
+func (x *UpdateKept) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateKept.ProtoReflect.Descriptor instead.
+func (*UpdateKept) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+}
+
+func (x *UpdateKept) GetGmap() uint32 {
+	if x != nil {
+		return x.Gmap
+	}
+	return 0
+}
+
+func (x *UpdateKept) GetPosition() uint32 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+func (x *UpdateKept) GetBrick() []byte {
+	if x != nil {
+		return x.Brick
+	}
+	return nil
+}
+
+func (x *UpdateKept) GetSalvaged() []byte {
+	if x != nil {
+		return x.Salvaged
+	}
+	return nil
+}
+
+func (x *UpdateKept) GetAcceptLoss() bool {
+	if x != nil {
+		return x.AcceptLoss
+	}
+	return false
+}
+
+func (x *UpdateKept) GetMore() []*UpdateKept {
+	if x != nil {
+		return x.More
+	}
+	return nil
+}
+
 // LostBlocks is a head's list of the blocks that disks and snapshots have lost in its link.
 type LostBlocks struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10792,7 +11139,7 @@ type LostBlocks struct {
 
 func (x *LostBlocks) Reset() {
 	*x = LostBlocks{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10804,7 +11151,7 @@ func (x *LostBlocks) String() string {
 func (*LostBlocks) ProtoMessage() {}
 
 func (x *LostBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10817,7 +11164,7 @@ func (x *LostBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostBlocks.ProtoReflect.Descriptor instead.
 func (*LostBlocks) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *LostBlocks) GetGmap() uint32 {
@@ -10881,7 +11228,7 @@ type LostPart struct {
 
 func (x *LostPart) Reset() {
 	*x = LostPart{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10893,7 +11240,7 @@ func (x *LostPart) String() string {
 func (*LostPart) ProtoMessage() {}
 
 func (x *LostPart) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10906,7 +11253,7 @@ func (x *LostPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostPart.ProtoReflect.Descriptor instead.
 func (*LostPart) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *LostPart) GetDisk() []byte {
@@ -10949,7 +11296,7 @@ type OverwrittenGap struct {
 
 func (x *OverwrittenGap) Reset() {
 	*x = OverwrittenGap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10961,7 +11308,7 @@ func (x *OverwrittenGap) String() string {
 func (*OverwrittenGap) ProtoMessage() {}
 
 func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10974,7 +11321,7 @@ func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverwrittenGap.ProtoReflect.Descriptor instead.
 func (*OverwrittenGap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *OverwrittenGap) GetDisk() []byte {
@@ -11014,7 +11361,7 @@ type Reopen struct {
 
 func (x *Reopen) Reset() {
 	*x = Reopen{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11026,7 +11373,7 @@ func (x *Reopen) String() string {
 func (*Reopen) ProtoMessage() {}
 
 func (x *Reopen) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11039,7 +11386,7 @@ func (x *Reopen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reopen.ProtoReflect.Descriptor instead.
 func (*Reopen) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Reopen) GetNode() uint32 {
@@ -11097,7 +11444,7 @@ type Reconfigure struct {
 
 func (x *Reconfigure) Reset() {
 	*x = Reconfigure{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11109,7 +11456,7 @@ func (x *Reconfigure) String() string {
 func (*Reconfigure) ProtoMessage() {}
 
 func (x *Reconfigure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11122,7 +11469,7 @@ func (x *Reconfigure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconfigure.ProtoReflect.Descriptor instead.
 func (*Reconfigure) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Reconfigure) GetLinks() []*LinkChange {
@@ -11160,7 +11507,7 @@ type LinkChange struct {
 
 func (x *LinkChange) Reset() {
 	*x = LinkChange{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11172,7 +11519,7 @@ func (x *LinkChange) String() string {
 func (*LinkChange) ProtoMessage() {}
 
 func (x *LinkChange) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11185,7 +11532,7 @@ func (x *LinkChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkChange.ProtoReflect.Descriptor instead.
 func (*LinkChange) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *LinkChange) GetGmap() uint32 {
@@ -11248,7 +11595,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11260,7 +11607,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11273,7 +11620,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Fence) GetGmap() uint32 {
@@ -11339,7 +11686,7 @@ type FenceConfirm struct {
 
 func (x *FenceConfirm) Reset() {
 	*x = FenceConfirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11351,7 +11698,7 @@ func (x *FenceConfirm) String() string {
 func (*FenceConfirm) ProtoMessage() {}
 
 func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11364,7 +11711,7 @@ func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceConfirm.ProtoReflect.Descriptor instead.
 func (*FenceConfirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *FenceConfirm) GetGmap() uint32 {
@@ -11416,7 +11763,7 @@ type Rejoined struct {
 
 func (x *Rejoined) Reset() {
 	*x = Rejoined{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11428,7 +11775,7 @@ func (x *Rejoined) String() string {
 func (*Rejoined) ProtoMessage() {}
 
 func (x *Rejoined) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11441,7 +11788,7 @@ func (x *Rejoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoined.ProtoReflect.Descriptor instead.
 func (*Rejoined) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Rejoined) GetGmap() uint32 {
@@ -11494,7 +11841,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11506,7 +11853,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11519,7 +11866,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -11580,7 +11927,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11592,7 +11939,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11605,7 +11952,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -11666,7 +12013,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11678,7 +12025,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11691,7 +12038,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -11750,7 +12097,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11762,7 +12109,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11775,7 +12122,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *MoveShards) GetGmap() uint32 {
@@ -11829,7 +12176,7 @@ type ShardsChecked struct {
 
 func (x *ShardsChecked) Reset() {
 	*x = ShardsChecked{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11841,7 +12188,7 @@ func (x *ShardsChecked) String() string {
 func (*ShardsChecked) ProtoMessage() {}
 
 func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11854,7 +12201,7 @@ func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
 func (*ShardsChecked) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *ShardsChecked) GetGmap() uint32 {
@@ -11916,7 +12263,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11928,7 +12275,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11941,7 +12288,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Freeze) GetFamily() uint32 {
@@ -11964,7 +12311,7 @@ type SetScrub struct {
 
 func (x *SetScrub) Reset() {
 	*x = SetScrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11976,7 +12323,7 @@ func (x *SetScrub) String() string {
 func (*SetScrub) ProtoMessage() {}
 
 func (x *SetScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11989,7 +12336,7 @@ func (x *SetScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
 func (*SetScrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *SetScrub) GetEveryS() uint32 {
@@ -12036,13 +12383,14 @@ type Scrubbed struct {
 	Findings      []*ScrubFinding        `protobuf:"bytes,11,rep,name=findings,proto3" json:"findings,omitempty"`               // the first 16
 	EndedMs       int64                  `protobuf:"varint,12,opt,name=ended_ms,json=endedMs,proto3" json:"ended_ms,omitempty"` // only in the state: the time of the command
 	Awaited       uint64                 `protobuf:"varint,320,opt,name=awaited,proto3" json:"awaited,omitempty"`               // the part of lost of which a brick out of service may have a good copy
+	Kept          [][]byte               `protobuf:"bytes,740,rep,name=kept,proto3" json:"kept,omitempty"`                      // the bricks with kept copies that were in service when it began; since petal 0.4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Scrubbed) Reset() {
 	*x = Scrubbed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12054,7 +12402,7 @@ func (x *Scrubbed) String() string {
 func (*Scrubbed) ProtoMessage() {}
 
 func (x *Scrubbed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12067,7 +12415,7 @@ func (x *Scrubbed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
 func (*Scrubbed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *Scrubbed) GetGmap() uint32 {
@@ -12161,6 +12509,13 @@ func (x *Scrubbed) GetAwaited() uint64 {
 	return 0
 }
 
+func (x *Scrubbed) GetKept() [][]byte {
+	if x != nil {
+		return x.Kept
+	}
+	return nil
+}
+
 type ScrubFinding struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          ScrubFindingKind       `protobuf:"varint,1,opt,name=kind,proto3,enum=petal.meta.ScrubFindingKind" json:"kind,omitempty"`
@@ -12176,7 +12531,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12188,7 +12543,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12201,7 +12556,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *ScrubFinding) GetKind() ScrubFindingKind {
@@ -12264,7 +12619,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12276,7 +12631,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12289,7 +12644,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Drain) GetName() string {
@@ -12317,7 +12672,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12329,7 +12684,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12342,7 +12697,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *Maintain) GetName() string {
@@ -12371,7 +12726,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12383,7 +12738,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12396,7 +12751,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -12436,7 +12791,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12448,7 +12803,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12461,7 +12816,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -12517,7 +12872,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12529,7 +12884,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12542,7 +12897,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -12572,7 +12927,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12584,7 +12939,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12597,7 +12952,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -12640,7 +12995,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12652,7 +13007,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12665,7 +13020,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -12707,7 +13062,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12719,7 +13074,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12732,7 +13087,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -12765,7 +13120,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12777,7 +13132,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12790,7 +13145,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -12809,7 +13164,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12821,7 +13176,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12834,7 +13189,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -12857,7 +13212,7 @@ type ChangeAccess struct {
 
 func (x *ChangeAccess) Reset() {
 	*x = ChangeAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12869,7 +13224,7 @@ func (x *ChangeAccess) String() string {
 func (*ChangeAccess) ProtoMessage() {}
 
 func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12882,7 +13237,7 @@ func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
 func (*ChangeAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *ChangeAccess) GetName() string {
@@ -12927,7 +13282,7 @@ type NoteArrival struct {
 
 func (x *NoteArrival) Reset() {
 	*x = NoteArrival{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12939,7 +13294,7 @@ func (x *NoteArrival) String() string {
 func (*NoteArrival) ProtoMessage() {}
 
 func (x *NoteArrival) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12952,7 +13307,7 @@ func (x *NoteArrival) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteArrival.ProtoReflect.Descriptor instead.
 func (*NoteArrival) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *NoteArrival) GetDisk() string {
@@ -13007,7 +13362,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13019,7 +13374,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13032,7 +13387,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -13106,7 +13461,7 @@ type UpdateNode struct {
 
 func (x *UpdateNode) Reset() {
 	*x = UpdateNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13118,7 +13473,7 @@ func (x *UpdateNode) String() string {
 func (*UpdateNode) ProtoMessage() {}
 
 func (x *UpdateNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13131,7 +13486,7 @@ func (x *UpdateNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNode.ProtoReflect.Descriptor instead.
 func (*UpdateNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *UpdateNode) GetNode() uint32 {
@@ -13193,7 +13548,7 @@ type SetTimeScale struct {
 
 func (x *SetTimeScale) Reset() {
 	*x = SetTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13205,7 +13560,7 @@ func (x *SetTimeScale) String() string {
 func (*SetTimeScale) ProtoMessage() {}
 
 func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13218,7 +13573,7 @@ func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeScale.ProtoReflect.Descriptor instead.
 func (*SetTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *SetTimeScale) GetPermille() uint32 {
@@ -13239,7 +13594,7 @@ type Classes struct {
 
 func (x *Classes) Reset() {
 	*x = Classes{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13251,7 +13606,7 @@ func (x *Classes) String() string {
 func (*Classes) ProtoMessage() {}
 
 func (x *Classes) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13264,7 +13619,7 @@ func (x *Classes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Classes.ProtoReflect.Descriptor instead.
 func (*Classes) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *Classes) GetCopies() string {
@@ -13292,7 +13647,7 @@ type SetBrickClass struct {
 
 func (x *SetBrickClass) Reset() {
 	*x = SetBrickClass{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13304,7 +13659,7 @@ func (x *SetBrickClass) String() string {
 func (*SetBrickClass) ProtoMessage() {}
 
 func (x *SetBrickClass) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13317,7 +13672,7 @@ func (x *SetBrickClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBrickClass.ProtoReflect.Descriptor instead.
 func (*SetBrickClass) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *SetBrickClass) GetNode() string {
@@ -13352,7 +13707,7 @@ type RenameClass struct {
 
 func (x *RenameClass) Reset() {
 	*x = RenameClass{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13364,7 +13719,7 @@ func (x *RenameClass) String() string {
 func (*RenameClass) ProtoMessage() {}
 
 func (x *RenameClass) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13377,7 +13732,7 @@ func (x *RenameClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameClass.ProtoReflect.Descriptor instead.
 func (*RenameClass) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *RenameClass) GetFrom() string {
@@ -13404,7 +13759,7 @@ type RequireEncryption struct {
 
 func (x *RequireEncryption) Reset() {
 	*x = RequireEncryption{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13416,7 +13771,7 @@ func (x *RequireEncryption) String() string {
 func (*RequireEncryption) ProtoMessage() {}
 
 func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13429,7 +13784,7 @@ func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequireEncryption.ProtoReflect.Descriptor instead.
 func (*RequireEncryption) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *RequireEncryption) GetOff() bool {
@@ -13449,7 +13804,7 @@ type AdvanceTimeScale struct {
 
 func (x *AdvanceTimeScale) Reset() {
 	*x = AdvanceTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13461,7 +13816,7 @@ func (x *AdvanceTimeScale) String() string {
 func (*AdvanceTimeScale) ProtoMessage() {}
 
 func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13474,7 +13829,7 @@ func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceTimeScale.ProtoReflect.Descriptor instead.
 func (*AdvanceTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *AdvanceTimeScale) GetStep() uint64 {
@@ -13494,7 +13849,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13506,7 +13861,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13519,7 +13874,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -13545,7 +13900,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13557,7 +13912,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13570,7 +13925,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *BrickFailed) GetNode() uint32 {
@@ -13639,7 +13994,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13651,7 +14006,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13664,7 +14019,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *BrickSpace) GetNode() uint32 {
@@ -13732,13 +14087,14 @@ type Note struct {
 	Lost          []*SeenLink            `protobuf:"bytes,4,rep,name=lost,proto3" json:"lost,omitempty"` // links that have permanently lost acknowledged writes
 	Code          string                 `protobuf:"bytes,5,opt,name=code,proto3" json:"code,omitempty"` // petal 0.2 ignores this field and the next
 	About         *About                 `protobuf:"bytes,6,opt,name=about,proto3" json:"about,omitempty"`
+	LastWrites    bool                   `protobuf:"varint,740,opt,name=last_writes,json=lastWrites,proto3" json:"last_writes,omitempty"` // record the loss as in Disk.last_writes; since petal 0.4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13750,7 +14106,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13763,7 +14119,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *Note) GetKind() string {
@@ -13808,6 +14164,13 @@ func (x *Note) GetAbout() *About {
 	return nil
 }
 
+func (x *Note) GetLastWrites() bool {
+	if x != nil {
+		return x.LastWrites
+	}
+	return false
+}
+
 type CreateDisk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -13843,7 +14206,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13855,7 +14218,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13868,7 +14231,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -14077,7 +14440,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14089,7 +14452,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14102,7 +14465,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -14173,7 +14536,7 @@ type AdvanceConversion struct {
 
 func (x *AdvanceConversion) Reset() {
 	*x = AdvanceConversion{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14185,7 +14548,7 @@ func (x *AdvanceConversion) String() string {
 func (*AdvanceConversion) ProtoMessage() {}
 
 func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14198,7 +14561,7 @@ func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceConversion.ProtoReflect.Descriptor instead.
 func (*AdvanceConversion) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *AdvanceConversion) GetDisk() []byte {
@@ -14232,7 +14595,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14244,7 +14607,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14257,7 +14620,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -14282,7 +14645,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14294,7 +14657,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14307,7 +14670,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -14363,7 +14726,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14375,7 +14738,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14388,7 +14751,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -14471,7 +14834,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14483,7 +14846,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14496,7 +14859,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -14522,7 +14885,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14534,7 +14897,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14547,7 +14910,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -14566,7 +14929,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14578,7 +14941,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14591,7 +14954,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -14613,7 +14976,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14625,7 +14988,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14638,7 +15001,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -14675,7 +15038,7 @@ type MergeEpoch struct {
 
 func (x *MergeEpoch) Reset() {
 	*x = MergeEpoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14687,7 +15050,7 @@ func (x *MergeEpoch) String() string {
 func (*MergeEpoch) ProtoMessage() {}
 
 func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14700,7 +15063,7 @@ func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
 func (*MergeEpoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *MergeEpoch) GetFamily() uint32 {
@@ -14741,7 +15104,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14753,7 +15116,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14766,7 +15129,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -14804,7 +15167,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14816,7 +15179,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14829,7 +15192,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -14934,7 +15297,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14946,7 +15309,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14959,7 +15322,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -14997,7 +15360,7 @@ type Trash struct {
 
 func (x *Trash) Reset() {
 	*x = Trash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15009,7 +15372,7 @@ func (x *Trash) String() string {
 func (*Trash) ProtoMessage() {}
 
 func (x *Trash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15022,7 +15385,7 @@ func (x *Trash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trash.ProtoReflect.Descriptor instead.
 func (*Trash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *Trash) GetKeepS() uint64 {
@@ -15074,7 +15437,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15086,7 +15449,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15099,7 +15462,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *TrashEntry) GetNumber() uint64 {
@@ -15153,7 +15516,7 @@ type SetTrash struct {
 
 func (x *SetTrash) Reset() {
 	*x = SetTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15165,7 +15528,7 @@ func (x *SetTrash) String() string {
 func (*SetTrash) ProtoMessage() {}
 
 func (x *SetTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15178,7 +15541,7 @@ func (x *SetTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTrash.ProtoReflect.Descriptor instead.
 func (*SetTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *SetTrash) GetKeepS() uint64 {
@@ -15197,7 +15560,7 @@ type ShortenTrash struct {
 
 func (x *ShortenTrash) Reset() {
 	*x = ShortenTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15209,7 +15572,7 @@ func (x *ShortenTrash) String() string {
 func (*ShortenTrash) ProtoMessage() {}
 
 func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15222,7 +15585,7 @@ func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenTrash.ProtoReflect.Descriptor instead.
 func (*ShortenTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{167}
 }
 
 type RestoreTrash struct {
@@ -15236,7 +15599,7 @@ type RestoreTrash struct {
 
 func (x *RestoreTrash) Reset() {
 	*x = RestoreTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15248,7 +15611,7 @@ func (x *RestoreTrash) String() string {
 func (*RestoreTrash) ProtoMessage() {}
 
 func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15261,7 +15624,7 @@ func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrash.ProtoReflect.Descriptor instead.
 func (*RestoreTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *RestoreTrash) GetEntry() uint64 {
@@ -15296,7 +15659,7 @@ type EmptyTrash struct {
 
 func (x *EmptyTrash) Reset() {
 	*x = EmptyTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15308,7 +15671,7 @@ func (x *EmptyTrash) String() string {
 func (*EmptyTrash) ProtoMessage() {}
 
 func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15321,7 +15684,7 @@ func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyTrash.ProtoReflect.Descriptor instead.
 func (*EmptyTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *EmptyTrash) GetEntries() []uint64 {
@@ -15356,7 +15719,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15368,7 +15731,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15381,7 +15744,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{166}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -15414,7 +15777,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15426,7 +15789,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15439,7 +15802,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{167}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -15459,7 +15822,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15471,7 +15834,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15484,7 +15847,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{168}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -15518,7 +15881,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15530,7 +15893,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15543,7 +15906,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{169}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -15620,7 +15983,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15632,7 +15995,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15645,7 +16008,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{170}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -15681,7 +16044,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15693,7 +16056,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15706,7 +16069,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{171}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -15749,7 +16112,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15761,7 +16124,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15774,7 +16137,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{172}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -15803,7 +16166,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15815,7 +16178,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15828,7 +16191,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{173}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -15883,7 +16246,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15895,7 +16258,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15908,7 +16271,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{174}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -16104,7 +16467,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16116,7 +16479,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16129,7 +16492,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{175}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -16153,7 +16516,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16165,7 +16528,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16178,7 +16541,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{176}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -16233,7 +16596,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16245,7 +16608,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16258,7 +16621,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{177}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -16327,7 +16690,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16339,7 +16702,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16352,7 +16715,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{178}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -16377,7 +16740,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16389,7 +16752,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16402,7 +16765,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{179}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -16462,7 +16825,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16474,7 +16837,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16487,7 +16850,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{180}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -16542,7 +16905,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16554,7 +16917,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16567,7 +16930,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{181}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -16599,7 +16962,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16611,7 +16974,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16624,7 +16987,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{182}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -16679,7 +17042,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16691,7 +17054,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16704,7 +17067,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{183}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -16725,7 +17088,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16737,7 +17100,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16750,7 +17113,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{184}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -16779,7 +17142,7 @@ type ChangeHost_Gift struct {
 
 func (x *ChangeHost_Gift) Reset() {
 	*x = ChangeHost_Gift{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16791,7 +17154,7 @@ func (x *ChangeHost_Gift) String() string {
 func (*ChangeHost_Gift) ProtoMessage() {}
 
 func (x *ChangeHost_Gift) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16844,7 +17207,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16856,7 +17219,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16888,7 +17251,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16900,7 +17263,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16957,7 +17320,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12'\n" +
-	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xaf\x13\n" +
+	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xdc\x13\n" +
 	"\x05State\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
@@ -17024,7 +17387,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06guards\x18\x85\x02 \x03(\v2\x11.petal.meta.GuardR\x06guards\x128\n" +
 	"\vlost_blocks\x18\xc0\x02 \x03(\v2\x16.petal.meta.LostBlocksR\n" +
 	"lostBlocks\x12\x1d\n" +
-	"\tencrypted\x18\xb8\x03 \x01(\bR\tencryptedB\x0f\n" +
+	"\tencrypted\x18\xb8\x03 \x01(\bR\tencrypted\x12+\n" +
+	"\x04kept\x18\xe4\x05 \x03(\v2\x16.petal.meta.KeptCopiesR\x04keptB\x0f\n" +
 	"\r_lock_limit_s\"\xb6\x01\n" +
 	"\bDelivery\x12\x1a\n" +
 	"\breceiver\x18\x01 \x01(\tR\breceiver\x12\x12\n" +
@@ -17326,7 +17690,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06family\x18\x02 \x01(\rR\x06family\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\rR\x05epoch\x12\x12\n" +
 	"\x04vver\x18\x04 \x01(\x04R\x04vver\x123\n" +
-	"\treference\x18\x05 \x01(\v2\x15.petal.meta.ReferenceR\treference\"\xd9\x03\n" +
+	"\treference\x18\x05 \x01(\v2\x15.petal.meta.ReferenceR\treference\"\xfb\x03\n" +
 	"\fDiskSnapshot\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -17347,7 +17711,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"arrived_ms\x18\x90\x03 \x01(\x03R\tarrivedMs\x12/\n" +
 	"\aexpires\x18\x91\x03 \x01(\v2\x14.petal.meta.DeadlineR\aexpires\x12\x19\n" +
-	"\acharged\x18\x94\x05 \x01(\bR\acharged\"\xb8\x02\n" +
+	"\acharged\x18\x94\x05 \x01(\bR\acharged\x12 \n" +
+	"\vlast_writes\x18\xe4\x05 \x01(\bR\n" +
+	"lastWrites\"\xb8\x02\n" +
 	"\bSchedule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05disks\x18\x02 \x03(\fR\x05disks\x12\x17\n" +
@@ -17482,7 +17848,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04Hold\x12\x10\n" +
 	"\x03cut\x18\x01 \x01(\fR\x03cut\x12\x14\n" +
 	"\x05disks\x18\x02 \x03(\fR\x05disks\x12\x14\n" +
-	"\x05reads\x18\x03 \x01(\bR\x05reads\"\xf4\x05\n" +
+	"\x05reads\x18\x03 \x01(\bR\x05reads\"\x96\x06\n" +
 	"\x04Disk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -17515,7 +17881,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06sender\x18\x90\x03 \x01(\tR\x06sender\x12 \n" +
 	"\vother_rules\x18\x91\x03 \x01(\bR\n" +
 	"otherRules\x12\x17\n" +
-	"\x06labels\x18\xea\x03 \x03(\tR\x06labels\"\x88\x01\n" +
+	"\x06labels\x18\xea\x03 \x03(\tR\x06labels\x12 \n" +
+	"\vlast_writes\x18\xe4\x05 \x01(\bR\n" +
+	"lastWrites\"\x88\x01\n" +
 	"\x06Limits\x12\x17\n" +
 	"\x04iops\x18\x01 \x01(\x04H\x00R\x04iops\x88\x01\x01\x12!\n" +
 	"\tbandwidth\x18\x02 \x01(\x04H\x01R\tbandwidth\x88\x01\x01\x12\x1e\n" +
@@ -17634,7 +18002,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xcd2\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xd23\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -17742,7 +18110,10 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\tset_guard\x18\x85\x02 \x01(\v2\x11.petal.meta.GuardH\x00R\bsetGuard\x12O\n" +
 	"\x12require_encryption\x18\xb8\x03 \x01(\v2\x1d.petal.meta.RequireEncryptionH\x00R\x11requireEncryption\x12D\n" +
 	"\x0fset_brick_class\x18\xf4\x03 \x01(\v2\x19.petal.meta.SetBrickClassH\x00R\rsetBrickClass\x12=\n" +
-	"\frename_class\x18\xf5\x03 \x01(\v2\x17.petal.meta.RenameClassH\x00R\vrenameClass\x12A\n" +
+	"\frename_class\x18\xf5\x03 \x01(\v2\x17.petal.meta.RenameClassH\x00R\vrenameClass\x120\n" +
+	"\asalvage\x18\xe5\x05 \x01(\v2\x13.petal.meta.SalvageH\x00R\asalvage\x12:\n" +
+	"\vupdate_kept\x18\xe6\x05 \x01(\v2\x16.petal.meta.UpdateKeptH\x00R\n" +
+	"updateKept\x12A\n" +
 	"\x0eset_time_scale\x18\xca\x02 \x01(\v2\x18.petal.meta.SetTimeScaleH\x00R\fsetTimeScale\x12M\n" +
 	"\x12advance_time_scale\x18\xcb\x02 \x01(\v2\x1c.petal.meta.AdvanceTimeScaleH\x00R\x10advanceTimeScale\x121\n" +
 	"\badd_user\x18\xcc\x03 \x01(\v2\x13.petal.meta.AddUserH\x00R\aaddUser\x12:\n" +
@@ -17764,7 +18135,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\freplace_node\x18\xac\x02 \x01(\v2\x17.petal.meta.ReplaceNodeH\x00R\vreplaceNode\x12O\n" +
 	"\x12advance_conversion\x18\xd4\x02 \x01(\v2\x1d.petal.meta.AdvanceConversionH\x00R\x11advanceConversion\x12\x17\n" +
 	"\aunix_ms\x18d \x01(\x03R\x06unixMs\x12\x16\n" +
-	"\x06caller\x18e \x01(\tR\x06callerB\x06\n" +
+	"\x06caller\x18e \x01(\tR\x06caller\x12\x15\n" +
+	"\x05keeps\x18\xe4\x05 \x01(\bR\x05keepsB\x06\n" +
 	"\x04kind\"\x8d\x02\n" +
 	"\x04Init\x12\x1d\n" +
 	"\n" +
@@ -17837,7 +18209,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\tencrypted\x18\xb8\x03 \x01(\bH\x00R\tencrypted\x88\x01\x01\x12\x15\n" +
 	"\x05class\x18\xf4\x03 \x01(\tR\x05classB\f\n" +
 	"\n" +
-	"_encrypted\"\xf4\x01\n" +
+	"_encrypted\"\x96\x02\n" +
 	"\tOpenBrick\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x0e\n" +
@@ -17847,7 +18219,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05links\x18\x06 \x03(\v2\x14.petal.meta.SeenLinkR\x05links\x12\x1f\n" +
 	"\vaccept_loss\x18\a \x01(\bR\n" +
 	"acceptLoss\x12\"\n" +
-	"\fjournal_lost\x18\xfe\x03 \x01(\bR\vjournalLost\"H\n" +
+	"\fjournal_lost\x18\xfe\x03 \x01(\bR\vjournalLost\x12 \n" +
+	"\vlast_writes\x18\xe4\x05 \x01(\bR\n" +
+	"lastWrites\"H\n" +
 	"\n" +
 	"DrainBrick\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
@@ -17880,7 +18254,30 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\rSealsRestored\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x10\n" +
-	"\x03ver\x18\x03 \x01(\x04R\x03ver\"\xe6\x01\n" +
+	"\x03ver\x18\x03 \x01(\x04R\x03ver\"j\n" +
+	"\n" +
+	"KeptCopies\x12\x12\n" +
+	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
+	"\bposition\x18\x02 \x01(\rR\bposition\x12,\n" +
+	"\x06copies\x18\x03 \x03(\v2\x14.petal.meta.KeptCopyR\x06copies\"\x9a\x01\n" +
+	"\bKeptCopy\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x12\x14\n" +
+	"\x05brick\x18\x02 \x01(\fR\x05brick\x12\x19\n" +
+	"\bgiven_up\x18\x03 \x01(\bR\agivenUp\x12\x18\n" +
+	"\achecked\x18\x04 \x01(\bR\achecked\x12/\n" +
+	"\bsalvages\x18\x05 \x03(\v2\x13.petal.meta.SalvageR\bsalvages\"5\n" +
+	"\aSalvage\x12\x12\n" +
+	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x16\n" +
+	"\x06losses\x18\x02 \x01(\rR\x06losses\"\xbb\x01\n" +
+	"\n" +
+	"UpdateKept\x12\x12\n" +
+	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
+	"\bposition\x18\x02 \x01(\rR\bposition\x12\x14\n" +
+	"\x05brick\x18\x03 \x01(\fR\x05brick\x12\x1a\n" +
+	"\bsalvaged\x18\x04 \x01(\fR\bsalvaged\x12\x1f\n" +
+	"\vaccept_loss\x18\x05 \x01(\bR\n" +
+	"acceptLoss\x12*\n" +
+	"\x04more\x18F \x03(\v2\x16.petal.meta.UpdateKeptR\x04more\"\xe6\x01\n" +
 	"\n" +
 	"LostBlocks\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
@@ -17986,7 +18383,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x03now\x18\x04 \x01(\bR\x03nowB\n" +
 	"\n" +
 	"\b_every_sB\a\n" +
-	"\x05_rate\"\xf5\x02\n" +
+	"\x05_rate\"\x8a\x03\n" +
 	"\bScrubbed\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x14\n" +
@@ -18003,7 +18400,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	" \x01(\bR\apartial\x124\n" +
 	"\bfindings\x18\v \x03(\v2\x18.petal.meta.ScrubFindingR\bfindings\x12\x19\n" +
 	"\bended_ms\x18\f \x01(\x03R\aendedMs\x12\x19\n" +
-	"\aawaited\x18\xc0\x02 \x01(\x04R\aawaited\"\xc9\x01\n" +
+	"\aawaited\x18\xc0\x02 \x01(\x04R\aawaited\x12\x13\n" +
+	"\x04kept\x18\xe4\x05 \x03(\fR\x04kept\"\xc9\x01\n" +
 	"\fScrubFinding\x120\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1c.petal.meta.ScrubFindingKindR\x04kind\x12\x16\n" +
 	"\x06family\x18\x02 \x01(\rR\x06family\x12\x14\n" +
@@ -18126,14 +18524,16 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\tencrypted\x18\xb8\x03 \x01(\bH\x00R\tencrypted\x88\x01\x01\x12\x15\n" +
 	"\x05class\x18\xf4\x03 \x01(\tR\x05classB\f\n" +
 	"\n" +
-	"_encrypted\"\xa9\x01\n" +
+	"_encrypted\"\xcb\x01\n" +
 	"\x04Note\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x12\n" +
 	"\x04text\x18\x03 \x01(\tR\x04text\x12(\n" +
 	"\x04lost\x18\x04 \x03(\v2\x14.petal.meta.SeenLinkR\x04lost\x12\x12\n" +
 	"\x04code\x18\x05 \x01(\tR\x04code\x12'\n" +
-	"\x05about\x18\x06 \x01(\v2\x11.petal.meta.AboutR\x05about\"\x88\x06\n" +
+	"\x05about\x18\x06 \x01(\v2\x11.petal.meta.AboutR\x05about\x12 \n" +
+	"\vlast_writes\x18\xe4\x05 \x01(\bR\n" +
+	"lastWrites\"\x88\x06\n" +
 	"\n" +
 	"CreateDisk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
@@ -18422,7 +18822,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 188)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 192)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ExpiryRule)(0),             // 1: petal.meta.ExpiryRule
@@ -18534,90 +18934,94 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*Gap)(nil),                 // 107: petal.meta.Gap
 	(*AcceptLoss)(nil),          // 108: petal.meta.AcceptLoss
 	(*SealsRestored)(nil),       // 109: petal.meta.SealsRestored
-	(*LostBlocks)(nil),          // 110: petal.meta.LostBlocks
-	(*LostPart)(nil),            // 111: petal.meta.LostPart
-	(*OverwrittenGap)(nil),      // 112: petal.meta.OverwrittenGap
-	(*Reopen)(nil),              // 113: petal.meta.Reopen
-	(*Reconfigure)(nil),         // 114: petal.meta.Reconfigure
-	(*LinkChange)(nil),          // 115: petal.meta.LinkChange
-	(*Fence)(nil),               // 116: petal.meta.Fence
-	(*FenceConfirm)(nil),        // 117: petal.meta.FenceConfirm
-	(*Rejoined)(nil),            // 118: petal.meta.Rejoined
-	(*Filled)(nil),              // 119: petal.meta.Filled
-	(*AddMember)(nil),           // 120: petal.meta.AddMember
-	(*DropMember)(nil),          // 121: petal.meta.DropMember
-	(*MoveShards)(nil),          // 122: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 123: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 124: petal.meta.Freeze
-	(*SetScrub)(nil),            // 125: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 126: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 127: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 128: petal.meta.Drain
-	(*Maintain)(nil),            // 129: petal.meta.Maintain
-	(*Rebalance)(nil),           // 130: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 131: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 132: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 133: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 134: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 135: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 136: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 137: petal.meta.RemoveAccess
-	(*ChangeAccess)(nil),        // 138: petal.meta.ChangeAccess
-	(*NoteArrival)(nil),         // 139: petal.meta.NoteArrival
-	(*SetCA)(nil),               // 140: petal.meta.SetCA
-	(*UpdateNode)(nil),          // 141: petal.meta.UpdateNode
-	(*SetTimeScale)(nil),        // 142: petal.meta.SetTimeScale
-	(*Classes)(nil),             // 143: petal.meta.Classes
-	(*SetBrickClass)(nil),       // 144: petal.meta.SetBrickClass
-	(*RenameClass)(nil),         // 145: petal.meta.RenameClass
-	(*RequireEncryption)(nil),   // 146: petal.meta.RequireEncryption
-	(*AdvanceTimeScale)(nil),    // 147: petal.meta.AdvanceTimeScale
-	(*Hosts)(nil),               // 148: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 149: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 150: petal.meta.BrickSpace
-	(*Note)(nil),                // 151: petal.meta.Note
-	(*CreateDisk)(nil),          // 152: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 153: petal.meta.StepCopy
-	(*AdvanceConversion)(nil),   // 154: petal.meta.AdvanceConversion
-	(*ReleaseHold)(nil),         // 155: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 156: petal.meta.Cut
-	(*CutDisk)(nil),             // 157: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 158: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 159: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 160: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 161: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 162: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 163: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 164: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 165: petal.meta.DeleteDisk
-	(*Trash)(nil),               // 166: petal.meta.Trash
-	(*TrashEntry)(nil),          // 167: petal.meta.TrashEntry
-	(*SetTrash)(nil),            // 168: petal.meta.SetTrash
-	(*ShortenTrash)(nil),        // 169: petal.meta.ShortenTrash
-	(*RestoreTrash)(nil),        // 170: petal.meta.RestoreTrash
-	(*EmptyTrash)(nil),          // 171: petal.meta.EmptyTrash
-	(*FamilyFreed)(nil),         // 172: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 173: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 174: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 175: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 176: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 177: petal.meta.SetAcl
-	(*SetChap)(nil),             // 178: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 179: petal.meta.SwapReservation
-	(*Message)(nil),             // 180: petal.meta.Message
-	(*Forgot)(nil),              // 181: petal.meta.Forgot
-	(*Renew)(nil),               // 182: petal.meta.Renew
-	(*Grant)(nil),               // 183: petal.meta.Grant
-	(*Propose)(nil),             // 184: petal.meta.Propose
-	(*Refused)(nil),             // 185: petal.meta.Refused
-	(*Piece)(nil),               // 186: petal.meta.Piece
-	(*PieceAck)(nil),            // 187: petal.meta.PieceAck
-	(*Complaint)(nil),           // 188: petal.meta.Complaint
-	(*Release)(nil),             // 189: petal.meta.Release
-	(*Death)(nil),               // 190: petal.meta.Death
-	(*ChangeHost_Gift)(nil),     // 191: petal.meta.ChangeHost.Gift
-	(*LimitTarget_Texts)(nil),   // 192: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 193: petal.meta.LimitTarget.Numbers
+	(*KeptCopies)(nil),          // 110: petal.meta.KeptCopies
+	(*KeptCopy)(nil),            // 111: petal.meta.KeptCopy
+	(*Salvage)(nil),             // 112: petal.meta.Salvage
+	(*UpdateKept)(nil),          // 113: petal.meta.UpdateKept
+	(*LostBlocks)(nil),          // 114: petal.meta.LostBlocks
+	(*LostPart)(nil),            // 115: petal.meta.LostPart
+	(*OverwrittenGap)(nil),      // 116: petal.meta.OverwrittenGap
+	(*Reopen)(nil),              // 117: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 118: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 119: petal.meta.LinkChange
+	(*Fence)(nil),               // 120: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 121: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 122: petal.meta.Rejoined
+	(*Filled)(nil),              // 123: petal.meta.Filled
+	(*AddMember)(nil),           // 124: petal.meta.AddMember
+	(*DropMember)(nil),          // 125: petal.meta.DropMember
+	(*MoveShards)(nil),          // 126: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 127: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 128: petal.meta.Freeze
+	(*SetScrub)(nil),            // 129: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 130: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 131: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 132: petal.meta.Drain
+	(*Maintain)(nil),            // 133: petal.meta.Maintain
+	(*Rebalance)(nil),           // 134: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 135: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 136: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 137: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 138: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 139: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 140: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 141: petal.meta.RemoveAccess
+	(*ChangeAccess)(nil),        // 142: petal.meta.ChangeAccess
+	(*NoteArrival)(nil),         // 143: petal.meta.NoteArrival
+	(*SetCA)(nil),               // 144: petal.meta.SetCA
+	(*UpdateNode)(nil),          // 145: petal.meta.UpdateNode
+	(*SetTimeScale)(nil),        // 146: petal.meta.SetTimeScale
+	(*Classes)(nil),             // 147: petal.meta.Classes
+	(*SetBrickClass)(nil),       // 148: petal.meta.SetBrickClass
+	(*RenameClass)(nil),         // 149: petal.meta.RenameClass
+	(*RequireEncryption)(nil),   // 150: petal.meta.RequireEncryption
+	(*AdvanceTimeScale)(nil),    // 151: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 152: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 153: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 154: petal.meta.BrickSpace
+	(*Note)(nil),                // 155: petal.meta.Note
+	(*CreateDisk)(nil),          // 156: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 157: petal.meta.StepCopy
+	(*AdvanceConversion)(nil),   // 158: petal.meta.AdvanceConversion
+	(*ReleaseHold)(nil),         // 159: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 160: petal.meta.Cut
+	(*CutDisk)(nil),             // 161: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 162: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 163: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 164: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 165: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 166: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 167: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 168: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 169: petal.meta.DeleteDisk
+	(*Trash)(nil),               // 170: petal.meta.Trash
+	(*TrashEntry)(nil),          // 171: petal.meta.TrashEntry
+	(*SetTrash)(nil),            // 172: petal.meta.SetTrash
+	(*ShortenTrash)(nil),        // 173: petal.meta.ShortenTrash
+	(*RestoreTrash)(nil),        // 174: petal.meta.RestoreTrash
+	(*EmptyTrash)(nil),          // 175: petal.meta.EmptyTrash
+	(*FamilyFreed)(nil),         // 176: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 177: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 178: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 179: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 180: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 181: petal.meta.SetAcl
+	(*SetChap)(nil),             // 182: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 183: petal.meta.SwapReservation
+	(*Message)(nil),             // 184: petal.meta.Message
+	(*Forgot)(nil),              // 185: petal.meta.Forgot
+	(*Renew)(nil),               // 186: petal.meta.Renew
+	(*Grant)(nil),               // 187: petal.meta.Grant
+	(*Propose)(nil),             // 188: petal.meta.Propose
+	(*Refused)(nil),             // 189: petal.meta.Refused
+	(*Piece)(nil),               // 190: petal.meta.Piece
+	(*PieceAck)(nil),            // 191: petal.meta.PieceAck
+	(*Complaint)(nil),           // 192: petal.meta.Complaint
+	(*Release)(nil),             // 193: petal.meta.Release
+	(*Death)(nil),               // 194: petal.meta.Death
+	(*ChangeHost_Gift)(nil),     // 195: petal.meta.ChangeHost.Gift
+	(*LimitTarget_Texts)(nil),   // 196: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 197: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	7,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
@@ -18655,229 +19059,235 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	69,  // 32: petal.meta.State.backup_plans:type_name -> petal.meta.BackupPlan
 	40,  // 33: petal.meta.State.shards:type_name -> petal.meta.Shards
 	42,  // 34: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	126, // 35: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	130, // 35: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
 	13,  // 36: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
 	17,  // 37: petal.meta.State.people:type_name -> petal.meta.People
 	14,  // 38: petal.meta.State.destinations:type_name -> petal.meta.Destination
 	27,  // 39: petal.meta.State.troubles:type_name -> petal.meta.Trouble
-	166, // 40: petal.meta.State.trash:type_name -> petal.meta.Trash
+	170, // 40: petal.meta.State.trash:type_name -> petal.meta.Trash
 	28,  // 41: petal.meta.State.guards:type_name -> petal.meta.Guard
-	110, // 42: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
-	18,  // 43: petal.meta.People.users:type_name -> petal.meta.User
-	19,  // 44: petal.meta.People.links:type_name -> petal.meta.LoginLink
-	20,  // 45: petal.meta.People.provider:type_name -> petal.meta.OpenID
-	20,  // 46: petal.meta.SetOpenID.provider:type_name -> petal.meta.OpenID
-	47,  // 47: petal.meta.Trouble.about:type_name -> petal.meta.About
-	80,  // 48: petal.meta.Guard.target:type_name -> petal.meta.Target
-	33,  // 49: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
-	0,   // 50: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
-	37,  // 51: petal.meta.Node.further:type_name -> petal.meta.Brick
-	39,  // 52: petal.meta.Link.members:type_name -> petal.meta.LinkMember
-	41,  // 53: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
-	39,  // 54: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
-	39,  // 55: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
-	43,  // 56: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
-	47,  // 57: petal.meta.Event.about:type_name -> petal.meta.About
-	143, // 58: petal.meta.GMap.classes:type_name -> petal.meta.Classes
-	50,  // 59: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
-	51,  // 60: petal.meta.Epoch.references:type_name -> petal.meta.Reference
-	51,  // 61: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
-	56,  // 62: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
-	107, // 63: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
-	56,  // 64: petal.meta.DiskSnapshot.expires:type_name -> petal.meta.Deadline
-	54,  // 65: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
-	56,  // 66: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
-	56,  // 67: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
-	56,  // 68: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
-	65,  // 69: petal.meta.Replication.now:type_name -> petal.meta.Replicated
-	56,  // 70: petal.meta.Replication.next_from:type_name -> petal.meta.Deadline
-	66,  // 71: petal.meta.SetBackupStore.store:type_name -> petal.meta.BackupStore
-	1,   // 72: petal.meta.BackupPlan.expiry:type_name -> petal.meta.ExpiryRule
-	65,  // 73: petal.meta.BackupPlan.now:type_name -> petal.meta.Replicated
-	70,  // 74: petal.meta.BackupPlan.last:type_name -> petal.meta.BackupResult
-	56,  // 75: petal.meta.BackupPlan.expiry_paused:type_name -> petal.meta.Deadline
-	65,  // 76: petal.meta.NoteBackup.now:type_name -> petal.meta.Replicated
-	70,  // 77: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
-	76,  // 78: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
-	75,  // 79: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	167, // 80: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
-	107, // 81: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
-	77,  // 82: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
-	78,  // 83: petal.meta.Target.luns:type_name -> petal.meta.Lun
-	79,  // 84: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	83,  // 85: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	191, // 86: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
-	79,  // 87: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	192, // 88: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	193, // 89: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	193, // 90: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
-	83,  // 91: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
-	90,  // 92: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
-	90,  // 93: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
-	94,  // 94: petal.meta.Command.init:type_name -> petal.meta.Init
-	95,  // 95: petal.meta.Command.start:type_name -> petal.meta.Start
-	152, // 96: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	164, // 97: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	165, // 98: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	172, // 99: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	173, // 100: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	174, // 101: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	175, // 102: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	176, // 103: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	177, // 104: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	178, // 105: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	179, // 106: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	97,  // 107: petal.meta.Command.join:type_name -> petal.meta.Join
-	100, // 108: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	101, // 109: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	113, // 110: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	114, // 111: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	116, // 112: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	117, // 113: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	118, // 114: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	119, // 115: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	131, // 116: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	132, // 117: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	133, // 118: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	135, // 119: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	136, // 120: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	140, // 121: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	141, // 122: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	151, // 123: petal.meta.Command.note:type_name -> petal.meta.Note
-	149, // 124: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	150, // 125: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	120, // 126: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	121, // 127: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	128, // 128: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	130, // 129: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	129, // 130: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	102, // 131: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	103, // 132: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	104, // 133: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	105, // 134: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
-	106, // 135: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
-	45,  // 136: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	137, // 137: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	138, // 138: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
-	139, // 139: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
-	73,  // 140: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	155, // 141: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	156, // 142: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	163, // 143: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	162, // 144: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
-	52,  // 145: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
-	54,  // 146: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	159, // 147: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	57,  // 148: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
-	58,  // 149: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
-	59,  // 150: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
-	62,  // 151: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
-	63,  // 152: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
-	64,  // 153: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	160, // 154: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	161, // 155: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	67,  // 156: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
-	68,  // 157: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
-	69,  // 158: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
-	71,  // 159: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
-	72,  // 160: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
-	153, // 161: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	122, // 162: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	123, // 163: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	124, // 164: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	125, // 165: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	126, // 166: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	84,  // 167: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	85,  // 168: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	86,  // 169: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	87,  // 170: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	88,  // 171: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	89,  // 172: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
-	82,  // 173: petal.meta.Command.change_host:type_name -> petal.meta.ChangeHost
-	13,  // 174: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
-	108, // 175: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
-	110, // 176: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
-	109, // 177: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
-	27,  // 178: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
-	28,  // 179: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	146, // 180: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
-	144, // 181: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
-	145, // 182: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
-	142, // 183: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	147, // 184: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
-	21,  // 185: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
-	22,  // 186: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
-	23,  // 187: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
-	24,  // 188: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
-	25,  // 189: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
-	26,  // 190: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
-	15,  // 191: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
-	16,  // 192: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
-	168, // 193: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
-	169, // 194: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
-	170, // 195: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
-	171, // 196: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
-	29,  // 197: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	98,  // 198: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	154, // 199: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
-	0,   // 200: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	96,  // 201: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 202: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	97,  // 203: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	99,  // 204: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	96,  // 205: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	39,  // 206: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	111, // 207: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	112, // 208: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	113, // 209: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	115, // 210: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	116, // 211: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	117, // 212: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	118, // 213: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	119, // 214: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	120, // 215: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	121, // 216: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	39,  // 217: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	122, // 218: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	43,  // 219: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	127, // 220: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	2,   // 221: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	134, // 222: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	33,  // 223: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	148, // 224: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	96,  // 225: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	47,  // 226: petal.meta.Note.about:type_name -> petal.meta.About
-	4,   // 227: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	28,  // 228: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	143, // 229: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
-	157, // 230: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	158, // 231: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	3,   // 232: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	65,  // 233: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	75,  // 234: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	56,  // 235: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
-	56,  // 236: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
-	5,   // 237: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
-	4,   // 238: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	28,  // 239: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	79,  // 240: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	182, // 241: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	183, // 242: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	184, // 243: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	185, // 244: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	186, // 245: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	187, // 246: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	188, // 247: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	189, // 248: petal.meta.Message.release:type_name -> petal.meta.Release
-	190, // 249: petal.meta.Message.death:type_name -> petal.meta.Death
-	181, // 250: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	79,  // 251: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
-	4,   // 252: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
-	253, // [253:253] is the sub-list for method output_type
-	253, // [253:253] is the sub-list for method input_type
-	253, // [253:253] is the sub-list for extension type_name
-	253, // [253:253] is the sub-list for extension extendee
-	0,   // [0:253] is the sub-list for field type_name
+	114, // 42: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
+	110, // 43: petal.meta.State.kept:type_name -> petal.meta.KeptCopies
+	18,  // 44: petal.meta.People.users:type_name -> petal.meta.User
+	19,  // 45: petal.meta.People.links:type_name -> petal.meta.LoginLink
+	20,  // 46: petal.meta.People.provider:type_name -> petal.meta.OpenID
+	20,  // 47: petal.meta.SetOpenID.provider:type_name -> petal.meta.OpenID
+	47,  // 48: petal.meta.Trouble.about:type_name -> petal.meta.About
+	80,  // 49: petal.meta.Guard.target:type_name -> petal.meta.Target
+	33,  // 50: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
+	0,   // 51: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
+	37,  // 52: petal.meta.Node.further:type_name -> petal.meta.Brick
+	39,  // 53: petal.meta.Link.members:type_name -> petal.meta.LinkMember
+	41,  // 54: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
+	39,  // 55: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
+	39,  // 56: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
+	43,  // 57: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
+	47,  // 58: petal.meta.Event.about:type_name -> petal.meta.About
+	147, // 59: petal.meta.GMap.classes:type_name -> petal.meta.Classes
+	50,  // 60: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
+	51,  // 61: petal.meta.Epoch.references:type_name -> petal.meta.Reference
+	51,  // 62: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
+	56,  // 63: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
+	107, // 64: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
+	56,  // 65: petal.meta.DiskSnapshot.expires:type_name -> petal.meta.Deadline
+	54,  // 66: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
+	56,  // 67: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
+	56,  // 68: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
+	56,  // 69: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
+	65,  // 70: petal.meta.Replication.now:type_name -> petal.meta.Replicated
+	56,  // 71: petal.meta.Replication.next_from:type_name -> petal.meta.Deadline
+	66,  // 72: petal.meta.SetBackupStore.store:type_name -> petal.meta.BackupStore
+	1,   // 73: petal.meta.BackupPlan.expiry:type_name -> petal.meta.ExpiryRule
+	65,  // 74: petal.meta.BackupPlan.now:type_name -> petal.meta.Replicated
+	70,  // 75: petal.meta.BackupPlan.last:type_name -> petal.meta.BackupResult
+	56,  // 76: petal.meta.BackupPlan.expiry_paused:type_name -> petal.meta.Deadline
+	65,  // 77: petal.meta.NoteBackup.now:type_name -> petal.meta.Replicated
+	70,  // 78: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
+	76,  // 79: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
+	75,  // 80: petal.meta.Disk.limits:type_name -> petal.meta.Limits
+	171, // 81: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
+	107, // 82: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
+	77,  // 83: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
+	78,  // 84: petal.meta.Target.luns:type_name -> petal.meta.Lun
+	79,  // 85: petal.meta.Target.chap:type_name -> petal.meta.Chap
+	83,  // 86: petal.meta.Target.users:type_name -> petal.meta.ChapUser
+	195, // 87: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
+	79,  // 88: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
+	196, // 89: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	197, // 90: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	197, // 91: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	83,  // 92: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
+	90,  // 93: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
+	90,  // 94: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
+	94,  // 95: petal.meta.Command.init:type_name -> petal.meta.Init
+	95,  // 96: petal.meta.Command.start:type_name -> petal.meta.Start
+	156, // 97: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	168, // 98: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	169, // 99: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	176, // 100: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	177, // 101: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	178, // 102: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	179, // 103: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	180, // 104: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	181, // 105: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	182, // 106: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	183, // 107: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	97,  // 108: petal.meta.Command.join:type_name -> petal.meta.Join
+	100, // 109: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	101, // 110: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	117, // 111: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	118, // 112: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	120, // 113: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	121, // 114: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	122, // 115: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	123, // 116: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	135, // 117: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	136, // 118: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	137, // 119: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	139, // 120: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	140, // 121: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	144, // 122: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	145, // 123: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	155, // 124: petal.meta.Command.note:type_name -> petal.meta.Note
+	153, // 125: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	154, // 126: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	124, // 127: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	125, // 128: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	132, // 129: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	134, // 130: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	133, // 131: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	102, // 132: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	103, // 133: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	104, // 134: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	105, // 135: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
+	106, // 136: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
+	45,  // 137: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	141, // 138: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	142, // 139: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
+	143, // 140: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
+	73,  // 141: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	159, // 142: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	160, // 143: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	167, // 144: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	166, // 145: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	52,  // 146: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	54,  // 147: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	163, // 148: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	57,  // 149: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
+	58,  // 150: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
+	59,  // 151: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
+	62,  // 152: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
+	63,  // 153: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
+	64,  // 154: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	164, // 155: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	165, // 156: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	67,  // 157: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
+	68,  // 158: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
+	69,  // 159: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
+	71,  // 160: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
+	72,  // 161: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
+	157, // 162: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	126, // 163: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	127, // 164: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	128, // 165: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	129, // 166: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	130, // 167: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	84,  // 168: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	85,  // 169: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	86,  // 170: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	87,  // 171: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	88,  // 172: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	89,  // 173: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
+	82,  // 174: petal.meta.Command.change_host:type_name -> petal.meta.ChangeHost
+	13,  // 175: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
+	108, // 176: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
+	114, // 177: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
+	109, // 178: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
+	27,  // 179: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
+	28,  // 180: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
+	150, // 181: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
+	148, // 182: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
+	149, // 183: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
+	112, // 184: petal.meta.Command.salvage:type_name -> petal.meta.Salvage
+	113, // 185: petal.meta.Command.update_kept:type_name -> petal.meta.UpdateKept
+	146, // 186: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	151, // 187: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	21,  // 188: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
+	22,  // 189: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
+	23,  // 190: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
+	24,  // 191: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
+	25,  // 192: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
+	26,  // 193: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
+	15,  // 194: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
+	16,  // 195: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
+	172, // 196: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
+	173, // 197: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
+	174, // 198: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
+	175, // 199: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
+	29,  // 200: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	98,  // 201: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	158, // 202: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
+	0,   // 203: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	96,  // 204: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 205: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	97,  // 206: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	99,  // 207: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	96,  // 208: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	39,  // 209: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	111, // 210: petal.meta.KeptCopies.copies:type_name -> petal.meta.KeptCopy
+	112, // 211: petal.meta.KeptCopy.salvages:type_name -> petal.meta.Salvage
+	113, // 212: petal.meta.UpdateKept.more:type_name -> petal.meta.UpdateKept
+	115, // 213: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	116, // 214: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	117, // 215: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	119, // 216: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	120, // 217: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	121, // 218: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	122, // 219: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	123, // 220: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	124, // 221: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	125, // 222: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	39,  // 223: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	126, // 224: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	43,  // 225: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	131, // 226: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	2,   // 227: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	138, // 228: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	33,  // 229: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	152, // 230: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	96,  // 231: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	47,  // 232: petal.meta.Note.about:type_name -> petal.meta.About
+	4,   // 233: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	28,  // 234: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	147, // 235: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
+	161, // 236: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	162, // 237: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	3,   // 238: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	65,  // 239: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	75,  // 240: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	56,  // 241: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
+	56,  // 242: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
+	5,   // 243: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
+	4,   // 244: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	28,  // 245: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	79,  // 246: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	186, // 247: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	187, // 248: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	188, // 249: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	189, // 250: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	190, // 251: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	191, // 252: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	192, // 253: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	193, // 254: petal.meta.Message.release:type_name -> petal.meta.Release
+	194, // 255: petal.meta.Message.death:type_name -> petal.meta.Death
+	185, // 256: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	79,  // 257: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
+	4,   // 258: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
+	259, // [259:259] is the sub-list for method output_type
+	259, // [259:259] is the sub-list for method input_type
+	259, // [259:259] is the sub-list for extension type_name
+	259, // [259:259] is the sub-list for extension extendee
+	0,   // [0:259] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -18977,6 +19387,8 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_RequireEncryption)(nil),
 		(*Command_SetBrickClass)(nil),
 		(*Command_RenameClass)(nil),
+		(*Command_Salvage)(nil),
+		(*Command_UpdateKept)(nil),
 		(*Command_SetTimeScale)(nil),
 		(*Command_AdvanceTimeScale)(nil),
 		(*Command_AddUser)(nil),
@@ -18996,15 +19408,15 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_AdvanceConversion)(nil),
 	}
 	file_cluster_meta_metapb_meta_proto_msgTypes[95].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[114].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[115].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[118].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[119].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[132].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[135].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[144].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[151].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[158].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[174].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[123].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[136].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[139].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[148].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[155].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[162].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[178].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -19023,7 +19435,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   188,
+			NumMessages:   192,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
