@@ -14,6 +14,9 @@
 //	cold ----------> lent ---------> warm free -------------------------> cold
 //	(no pages)         ^---- Get ----'          MADV_DONTNEED
 //
+// The system takes back only whole pages. If a page is larger than the buffers of a class, as on many arm64
+// machines, it is returned when all its buffers are cold. Until then its cold buffers are resident but not counted.
+//
 // The allocator is for block data only: it lends at most Large bytes at a time, with undefined
 // contents.
 //
@@ -67,6 +70,9 @@ type Pool struct {
 	zero  *Buf
 	class [classes]class
 
+	pageBytes int                // the system's page size
+	discard   func([]byte) error // returns whole pages to the system
+
 	// resident is the memory in bytes that is lent or warm, that is, touched and not returned to the system.
 	// It changes only when a buffer becomes cold or stops being cold, so most calls of Get and Release do not
 	// update it.
@@ -102,14 +108,21 @@ type Buf struct {
 	fixed bool // the shared zero buffer, which has no reference count and is never freed
 	mem   unsafe.Pointer
 	pool  *Pool
-	next  *Buf // free list
+	next  *Buf  // free list
+	page  *page // nil unless the buffer is smaller than a page
+}
+
+// page is a page of the system that several buffers share. It is guarded by the lock of their class.
+type page struct {
+	mem  []byte
+	warm int // number of its buffers that are not cold
 }
 
 // New returns a pool that normally holds at most limit bytes. Get succeeds even beyond the limit, because a
 // partly completed write cannot be refused for lack of memory; Stats.Emergencies counts such calls. While the
 // pool exceeds its limit, released memory is returned to the system immediately.
 func New(limit int64) *Pool {
-	p := &Pool{limit: limit}
+	p := &Pool{limit: limit, pageBytes: unix.Getpagesize(), discard: dontNeed}
 	n := 1
 	for n < 2*runtime.GOMAXPROCS(0) && n < shardsMax {
 		n *= 2
@@ -133,6 +146,8 @@ func mmap(n, prot int) []byte {
 	}
 	return mem
 }
+
+func dontNeed(mem []byte) error { return unix.Madvise(mem, unix.MADV_DONTNEED) }
 
 // Get lends n bytes, 0 < n <= Large, with one reference. The memory is of the smallest class that
 // fits and aligned to 4 KiB; it is not zeroed. Get waits only for short locks and always
@@ -202,7 +217,9 @@ func (p *Pool) warm(c int) *Buf {
 		p.grow(c)
 	}
 	b := cl.cold
-	cl.cold, b.next = b.next, nil
+	if cl.cold, b.next = b.next, nil; b.page != nil {
+		b.page.warm++
+	}
 	cl.mu.Unlock()
 	return b
 }
@@ -218,6 +235,13 @@ func (p *Pool) grow(c int) {
 	p.mapped.Add(arenaBytes)
 	size := classSize[c]
 	bufs := make([]Buf, arenaBytes/size)
+	if size < p.pageBytes {
+		pages := make([]page, arenaBytes/p.pageBytes)
+		for i := range bufs {
+			n := i * size / p.pageBytes
+			bufs[i].page, pages[n].mem = &pages[n], mem[n*p.pageBytes:][:p.pageBytes]
+		}
+	}
 	for i := len(bufs) - 1; i >= 0; i-- { // so that the lowest address is used first
 		b := &bufs[i]
 		b.class, b.pool = uint8(c), p
@@ -252,14 +276,25 @@ func (p *Pool) cool(want int64) (got int64) {
 
 // freeze returns the pages of a free buffer to the system and puts the buffer on the cold list.
 func (p *Pool) freeze(b *Buf) {
-	if err := unix.Madvise(b.full(), unix.MADV_DONTNEED); err != nil {
-		panic(fmt.Sprintf("slab: madvise: %v", err)) // only for bad arguments
+	if b.page == nil {
+		p.mustDiscard(b.full())
 	}
 	p.resident.Add(-int64(classSize[b.class]))
 	cl := &p.class[b.class]
 	cl.mu.Lock()
+	defer cl.mu.Unlock()
+	if b.page != nil {
+		if b.page.warm--; b.page.warm == 0 {
+			p.mustDiscard(b.page.mem) // under the lock, so that no buffer of the page is lent meanwhile
+		}
+	}
 	b.next, cl.cold = cl.cold, b
-	cl.mu.Unlock()
+}
+
+func (p *Pool) mustDiscard(mem []byte) {
+	if err := p.discard(mem); err != nil {
+		panic(fmt.Sprintf("slab: madvise: %v", err)) // only for bad arguments
+	}
 }
 
 // Zero returns the pool's shared buffer of Large zeros. It needs no Release,

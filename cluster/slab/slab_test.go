@@ -3,6 +3,7 @@ package slab
 import (
 	"math/rand/v2"
 	"sync"
+	"syscall"
 	"testing"
 	"unsafe"
 )
@@ -173,6 +174,40 @@ func TestClassesShareMemory(t *testing.T) {
 		}
 		for _, b := range lent {
 			b.Release()
+		}
+	}
+}
+
+// TestLargePages checks, for each page size of Linux on arm64, that freeing a buffer leaves its neighbours intact, and
+// that all memory returns to the system in the end.
+func TestLargePages(t *testing.T) {
+	for _, pageBytes := range []int{4 << 10, 16 << 10, 64 << 10} {
+		for _, size := range classSize {
+			p, returned := newPool(t, 0), 0
+			p.pageBytes = pageBytes
+			p.discard = func(mem []byte) error { // like the kernel, which refuses an unaligned start and rounds the length up
+				arena := p.class[classOf(size)].arenas[0]
+				if off := int(uintptr(unsafe.Pointer(&mem[0])) - uintptr(unsafe.Pointer(&arena[0]))); off%pageBytes == 0 {
+					returned += max(len(mem), pageBytes)
+					clear(arena[off:][:max(len(mem), pageBytes)])
+					return nil
+				}
+				return syscall.EINVAL
+			}
+			bufs := make([]*Buf, 2*Large/size)
+			for i := range bufs {
+				bufs[i] = p.Get(size)
+				bufs[i].Bytes()[0] = 1
+			}
+			for i, b := range bufs {
+				if b.Bytes()[0] != 1 {
+					t.Fatalf("pages of %d bytes: buffer %d of %d bytes was zeroed while it was in use", pageBytes, i, size)
+				}
+				b.Release()
+			}
+			if returned != 2*Large {
+				t.Errorf("pages of %d bytes, buffers of %d: %d bytes were returned, want %d", pageBytes, size, returned, 2*Large)
+			}
 		}
 	}
 }
