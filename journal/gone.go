@@ -24,6 +24,18 @@ import (
 // name only when it has its full size, and it is resized only while it holds nothing that is needed.
 var ErrGone = errors.New("part of the journal is lost, and it is unknown which records it held")
 
+// unreadableRecords is the error for durable records whose groups may lie in unreadable blocks.
+type unreadableRecords struct {
+	blocks int
+	where  []string
+}
+
+func (e unreadableRecords) Error() string {
+	return fmt.Sprintf("%v: the drive fails to read %d blocks, and records in %s were not found", ErrUnreadable, e.blocks, strings.Join(e.where, ", "))
+}
+
+func (unreadableRecords) Unwrap() []error { return []error{ErrUnreadable, ErrGone} }
+
 // gone detects the cases of ErrGone. It returns a message for each lost part, and the segments that must be
 // recreated.
 func (j *Journal) gone(scans []*scan, a *analysis) (losses []string, broken []*segment) {
@@ -72,8 +84,13 @@ func (sc *scan) mayContinue() bool {
 		slices.ContainsFunc(sc.groups, func(g group) bool { return g.block == end })
 }
 
-// accept returns ErrGone if part of the journal is lost, unless Options.AcceptLoss is set.
+// accept returns ErrGone if part of the journal is lost, unless Options.AcceptLoss is set. If read errors may be the
+// only reason why the owner would lack some records, the error is ErrUnreadable too. The next Open may find those records, so their
+// segments must not be reused.
 func (j *Journal) accept(scans []*scan, a *analysis) error {
+	if a.Unreadable > 0 && a.headless > j.opts.Known && !j.opts.AcceptLoss {
+		return unreadableRecords{a.Unreadable, a.Where}
+	}
 	losses, broken := j.gone(scans, a)
 	if len(losses) > 0 && !j.opts.AcceptLoss {
 		return fmt.Errorf("%w: %s", ErrGone, strings.Join(losses, "; "))

@@ -37,8 +37,9 @@
 //	bad or missing    corrupt: it was durable and    torn: it was never durable or
 //	                  is lost; report it in          acknowledged; discard x and
 //	                  Recovery.Rotten and continue   all later records
-//	unreadable (EIO)  corrupt                        Open fails: a read error does
-//	                                                 not prove that x is torn
+//	unreadable (EIO)  like corrupt, if only its      Open fails: a read error does
+//	                  data is unreadable; otherwise  not prove that x is torn
+//	                  Open fails (see AcceptLoss)
 //
 // If a torn record belongs to an AppendAll, recovery discards all records of that call. Corruption is treated
 // differently. The records of one call are in one group and become durable together, so if one of them is
@@ -171,7 +172,7 @@ var (
 	ErrClosed = errors.New("journal: closed")
 	// ErrForeign means that the segments belong to another journal.
 	ErrForeign = errors.New("journal: segment belongs to another journal")
-	// ErrUnreadable means that the drive cannot read the end of the log.
+	// ErrUnreadable means that the drive cannot read a part of the log that Open needs. A later Open may succeed.
 	ErrUnreadable = errors.New("journal: unreadable")
 )
 

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"math"
 	"slices"
+
+	"petal/journal/record"
 )
 
 // analysis holds the conclusions that recovery draws from the scans.
@@ -18,6 +20,7 @@ type analysis struct {
 	known         LSN     // the highest LSN that is known to have been durable
 	last          *scan   // the segment with the last group kept; nil if there is none
 	endsBefore    LSN     // if not 0, the first LSN that the log lacks at its end; only Options.Known shows that it was durable
+	headless      LSN     // the highest LSN that was durable and whose group was not found
 	files         int     // number of segments according to the headers
 	headerOpening uint64  // highest opening number in a segment header
 	groupOpening  uint64  // highest opening number in a group header
@@ -112,6 +115,7 @@ func (a *analysis) findDiscardPoint(scans []*scan) (discardFrom LSN, err error) 
 				if !a.reportMissing(next, g.from-1) {
 					return a.discardAt(next), nil
 				}
+				a.headless = g.from - 1
 				if before == nil || len(sc.damagedHeaders) > 0 {
 					before = sc
 				}
@@ -138,7 +142,7 @@ func (a *analysis) findDiscardPoint(scans []*scan) (discardFrom LSN, err error) 
 	if a.known >= next {
 		a.reportMissing(next, a.known)
 		a.addDamaged(before)
-		a.endsBefore, next = next, a.known+1
+		a.endsBefore, a.headless, next = next, a.known, a.known+1
 	}
 	return next, nil
 }
@@ -225,11 +229,16 @@ func (a *analysis) findEnd(scans []*scan, discardFrom LSN) error {
 }
 
 // checkEndReadable returns an error if the drive cannot read a block where another group might start: the end
-// of the last segment with groups, or the start of a later segment.
+// of the last segment with groups, or the start of a later segment. If a header begins there and does not
+// verify, its further blocks must be readable too.
 func checkEndReadable(scans []*scan, last *scan) error {
 	for _, sc := range scans {
 		after := last == nil || sc.generation > last.generation
-		if block := uint32(sc.seg.end / BlockSize); (after || sc == last) && sc.unreadableIn(block, block+1) {
+		block, span := uint32(sc.seg.end/BlockSize), uint32(1)
+		if slices.Contains(sc.damagedHeaders, block) {
+			span = record.MaxGroup / BlockSize
+		}
+		if (after || sc == last) && sc.unreadableIn(block, block+span) {
 			return sc.fail(fmt.Errorf("%w: block %d, where the log ends", ErrUnreadable, block))
 		}
 	}

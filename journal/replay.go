@@ -43,7 +43,11 @@ func (j *Journal) Replay(from LSN, f func(Entry) error) error {
 			err = record.ErrForeign
 		}
 		if err != nil {
-			return fmt.Errorf("%w since it was opened: segment %s, block %d: %w", ErrCorrupt, segmentName(g.seg.slot), g.block, err)
+			kind := ErrCorrupt
+			if len(w.unreadable) > 0 {
+				kind = ErrUnreadable
+			}
+			return fmt.Errorf("%w since it was opened: segment %s, block %d: %w", kind, segmentName(g.seg.slot), g.block, err)
 		}
 		view.Frames(func(lsn uint64, block int, fr record.Frame) bool {
 			e.LSN = LSN(lsn)

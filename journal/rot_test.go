@@ -417,7 +417,7 @@ func TestUnreadableEndIsNotCut(t *testing.T) {
 		{last.block + last.header + last.data + 1, true, nil},
 	} {
 		f := vfs.NewFault(m.Crash(0), vfs.MustPlan(fmt.Sprintf("read %s at=%d+512 fail EIO", name, c.block*BlockSize)), 1)
-		o.FS = f
+		o.FS, o.AcceptLoss = f, c.lost != nil
 		j, rec, err := Open(o)
 		switch {
 		case !c.open:

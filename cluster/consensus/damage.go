@@ -16,8 +16,12 @@ type damaged struct{ error }
 
 func (d damaged) Unwrap() error { return d.error }
 
-func (damaged) Hint() string {
-	return "if this is the only node, move the subdirectory meta out of the node's directory and run `petal cluster recover`; " +
+func (d damaged) Hint() string {
+	first := ""
+	if errors.Is(d.error, journal.ErrUnreadable) {
+		first = "read errors often pass: check the drive and its connection, and restart the node. Only if the errors persist: "
+	}
+	return first + "if this is the only node, move the subdirectory meta out of the node's directory and run `petal cluster recover`; " +
 		"otherwise run `petal node join --token TOKEN --replace NAME` with this node's name; the data on its bricks is kept"
 }
 
