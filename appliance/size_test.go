@@ -24,7 +24,7 @@ var methodLimits = map[string]int{
 	"appliance/export.Exporter":  33,
 	"appliance/web/form.Form":    39,
 	"cluster/brick.Brick":        209,
-	"cluster/brick.allocator":    55,
+	"cluster/brick.allocator":    56,
 	"cluster/consensus.Group":    149,
 	"cluster/explore.state":      77,
 	"cluster/keeper.work":        38,

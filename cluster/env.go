@@ -44,6 +44,8 @@ type BrickEnv struct {
 	Path  string
 	// OpenPath is brick.Options.OpenPath.
 	OpenPath func(path string) (vfs.FS, error)
+	// PendingBytes is brick.Options.PendingBytes.
+	PendingBytes int64
 	// Works, if set, reports whether the drive of a Manual node currently accepts work.
 	Works func() bool
 	// Encrypted reports whether the directory lies on encrypted drives; nil means that it does not. Only the first

@@ -81,15 +81,19 @@ func (n *Node) requestIncarnation(cmd *metapb.Start, bricks []*openingBrick) {
 
 // brickOptions returns the options for the brick with the given number in the cluster state.
 func (n *Node) brickOptions(b *configuredBrick, number uint32) brick.Options {
-	e := b.env
+	e, bad := b.env, badBlocks{n, number, b.Path}
 	o := brick.Options{
 		FS: e.FS, MapFS: e.MapFS, Path: e.Path, OpenPath: e.OpenPath, Pool: n.pool, Cache: n.cache.Part(number),
 		JournalBytes: b.Journal, SegmentBytes: b.Segment, CapacityBytes: b.Capacity, MapCacheBytes: n.opt.mapCacheBytes(len(n.bricks.all())),
-		AcceptLoss: b.AcceptLoss, HoldPrepared: true, Manual: n.env.Manual, Log: n.opt.Log.With("brick", b.Path),
+		PendingBytes: e.PendingBytes, AcceptLoss: b.AcceptLoss, HoldPrepared: true, Manual: n.env.Manual, Log: n.opt.Log.With("brick", b.Path),
 		DoneFor: func() time.Duration { return 4 * n.times.Longest().Lease },
 		OnLost:  func(rec *brick.Recovery) error { return n.checkJournalLoss(b, number, rec) },
 		OnFail:  func(err error) { n.brickFailed(number, err) },
 		Loop:    n.opt.Loops.Pick(loop.ForBrick),
+
+		GiveUpAfter: func() time.Duration { return n.times.Current().GiveUp() },
+		OnBad:       bad.repair,
+		OnGiveUp:    bad.givenUp,
 	}
 	if n.env.Manual { // a simulator has its own time
 		o.Now = func() time.Time { return time.Unix(0, int64(n.env.Clock.Now())) }

@@ -47,6 +47,9 @@ type Options struct {
 	DoneFor    func() time.Duration // how long completed operations are remembered (R12); default and minimum 10 s
 	DestageAge time.Duration        // how long a committed record may wait for its destage, default 2 s
 
+	// GiveUpAfter returns how long a block must return read errors before it counts as lost; default 5 minutes.
+	GiveUpAfter func() time.Duration
+
 	Cluster [16]byte // expected cluster; zero accepts any
 	Server  uint32   // expected node; zero accepts any
 
@@ -61,7 +64,7 @@ type Options struct {
 	OnLost func(*Recovery) error
 
 	// AcceptLoss opens the brick even if a damaged journal has lost acknowledged writes to unknown blocks.
-	// Those blocks keep their previous contents.
+	// Those blocks keep their previous contents. It also accepts the writes that Open cannot verify because of read errors.
 	AcceptLoss bool
 
 	// Manual starts no goroutines; the caller drives the brick with Step. It is for simulation.
@@ -74,7 +77,11 @@ type Options struct {
 	OnCheckpoint func(journal.LSN)
 	// OnFail is called once, from any goroutine, when the brick fails. It must not block or call the brick.
 	OnFail func(error)
-	Log    *slog.Logger
+	// OnBad is called by the destager each time that it cannot read some blocks, so that they can be repaired from
+	// another copy. OnGiveUp is called when it continues without them. Neither may block or call the brick.
+	OnBad    func(placement.Key, placement.Mask)
+	OnGiveUp func([]Mark)
+	Log      *slog.Logger
 
 	fullScanMax int64 // overrides the constant fullScanMax
 
@@ -109,6 +116,15 @@ func (o *Options) setDefaults() {
 	}
 	if o.DestageAge == 0 {
 		o.DestageAge = 2 * time.Second
+	}
+	if o.GiveUpAfter == nil {
+		o.GiveUpAfter = func() time.Duration { return 5 * time.Minute }
+	}
+	if o.OnBad == nil {
+		o.OnBad = func(placement.Key, placement.Mask) {}
+	}
+	if o.OnGiveUp == nil {
+		o.OnGiveUp = func([]Mark) {}
 	}
 	if o.MapFS == nil {
 		o.MapFS = realMapFS{pebblefs.Default}
@@ -171,6 +187,7 @@ type Brick struct {
 	failure     atomic.Pointer[error]
 	spare       spareMeter
 	damage      damageLog
+	readWatch   readWatch
 	bookmark    bookmark
 	badBlockLog rate.Sometimes // limits logging, since an initiator may retry a bad block indefinitely
 	closed      atomic.Bool

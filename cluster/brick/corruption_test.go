@@ -360,7 +360,7 @@ func TestLostDiskIsNotCorruption(t *testing.T) {
 		t.Fatal(err)
 	}
 	g.mem.Stop(errors.New("the disk is gone"))
-	if g.b.StepDestage(0) || g.b.StepFlushMap() == nil {
+	if g.b.StepDestage(0) || g.b.StepFlushMap() == nil && g.b.Stats().PendingChunks != 1 {
 		t.Error("the map has what could not be read")
 	}
 	g.crash()

@@ -58,6 +58,7 @@ type destager struct {
 	done    []*pendingRecord       // the records of the batch
 
 	starved starvation
+	waits   journalWaits
 
 	extentWrites uint64 // value of the extent-write counter when dueAge last returned zero
 	gaveBackAt   int64  // time of the last giveBack, in nanoseconds of Options.Now
@@ -134,6 +135,9 @@ func (b *Brick) destageBatch(upTo int64) (n int, err error) {
 	if err := b.finishScan(); err != nil {
 		return 0, err
 	}
+	if err := b.readWatch.check(b); err != nil {
+		return 0, err
+	}
 	b.relocate()
 	control := b.chooseChunks(upTo)
 	if control != nil && len(d.batch) == 0 {
@@ -149,14 +153,13 @@ func (b *Brick) destageBatch(upTo int64) (n int, err error) {
 		}
 		d.batch = d.batch[:0]
 		clear(d.writes)
-		d.writes = d.writes[:0]
+		d.writes, d.rereads = d.writes[:0], d.rereads[:0]
 	}()
 	if err := d.planBatch(b); err != nil || len(d.batch) == 0 {
 		return 0, err
 	}
-	if err := b.queueRereads(); err != nil {
-		return 0, err
-	}
+	d.queueWrites()
+	d.reportLost(b)
 	if err := b.writeBlocks(); err != nil {
 		return 0, err
 	}
@@ -168,7 +171,7 @@ func (b *Brick) destageBatch(upTo int64) (n int, err error) {
 }
 
 // chooseChunks fills the batch with the chunks of the oldest ready records. It stops at the first control
-// record and returns it.
+// record and returns it, unless an older record waits for unreadable data.
 //
 // All ready records of a chunk must go into one batch. After a crash, recovery may replay records whose
 // effect is already in the map. If one of them is an extent-write, destaging only an older record of the
@@ -176,19 +179,23 @@ func (b *Brick) destageBatch(upTo int64) (n int, err error) {
 func (b *Brick) chooseChunks(upTo int64) (control *pendingRecord) {
 	d := &b.destager
 	if clear(d.chosen); d.chosen == nil {
-		d.chosen = map[placement.Key]bool{}
+		d.chosen, d.waits = map[placement.Key]bool{}, journalWaits{}
 	}
+	now, skipped := b.now(), false
 	records, bytes, limit := 0, 0, batchLimit(&b.o)
 	// Destage no record that follows an unfinished extent-write in the journal. If a crash tears the
 	// extent-write, recovery may have to undo those records too.
 	before := journal.LSN(b.order.settled.Load()) + 1
 	b.order.ready(func(p *pendingRecord) bool {
 		if p.typ.control() {
-			if p.LSN() >= before {
-				return false
+			if p.LSN() < before && !skipped {
+				control = p
 			}
-			control = p
 			return false
+		}
+		if d.waits.holds(p, now) {
+			skipped = true
+			return true
 		}
 		if p.created > upTo || records >= batchRecords || bytes >= limit {
 			return false
@@ -355,7 +362,7 @@ func (b *Brick) applyBatch() error {
 	d.done = d.done[:0]
 	stale := newStaleBatch(b, batch)
 	for _, p := range d.batch {
-		if len(p.records) > 0 && !p.records[0].isTwin() {
+		if !p.records[0].isTwin() {
 			d.done = append(d.done, p.records...)
 		}
 		if err := stale.add(p); err != nil {
@@ -390,7 +397,7 @@ func (b *Brick) applyBatch() error {
 	}
 	for _, p := range d.batch {
 		b.pmap.hot.set(p.key, &p.after)
-		if p.child != nil && len(p.records) > 0 {
+		if p.child != nil {
 			b.moves.leave(p.records[0])
 		}
 		b.finishChunk(p)
@@ -455,7 +462,7 @@ func (b *Brick) finishChunk(p *chunkPlan) {
 			b.alloc.unreserve(1)
 		}
 		delete(s.chunks, p.key)
-	case p.after.Kind != kindExtent && (len(p.freed)+len(p.slots) > 0 || p.after.blocks() < p.before.blocks()) && !c.reserved:
+	case p.after.Kind != kindExtent && (p.divided || len(p.freed)+len(p.slots) > 0 || p.after.blocks() < p.before.blocks()) && !c.reserved:
 		// A later record of the chunk may have no reservation, because it was going to overwrite blocks in
 		// place. This batch has freed the space of those blocks, so the record needs a reservation after all.
 		c.reserved = true

@@ -44,5 +44,6 @@
 //   - "The shard's lock" is the lock of one part of the pending index. It has nothing to do with parity.
 //
 // Package vfs lists the assumptions about the drive. The comments in super.go, destage.go, replay.go and
-// alloc.go describe the states that a crash can leave. Rules R1 to R14 are in docs/internals/protocol.md.
+// alloc.go describe the states that a crash can leave, and those in unreadable.go what a read error causes.
+// Rules R1 to R14 are in docs/internals/protocol.md.
 package brick

@@ -52,9 +52,27 @@ func corrupt(thing, format string, a ...any) error {
 	return &FormatError{ErrCorrupt, thing, thing + " " + fmt.Sprintf(format, a...), HintReplace}
 }
 
+// unreadableError means that read errors keep a brick from opening. The data may well be intact.
+type unreadableError struct {
+	error
+	lastResort string // the advice if the errors do not end
+}
+
+func (e unreadableError) Unwrap() error { return e.error }
+
+// Hint returns advice for the administrator.
+func (e unreadableError) Hint() string {
+	return "read errors often pass, and nothing has been discarded: check the drive and its connection, and restart the node. " +
+		"Only if the errors persist: " + e.lastResort
+}
+
 // journalError translates an error of the journal into one of the brick.
 func journalError(err error) error {
-	switch {
+	switch unreadable := errors.Is(err, journal.ErrUnreadable); {
+	case unreadable && errors.Is(err, journal.ErrGone):
+		return unreadableError{fmt.Errorf("brick: %w", err), HintLoss}
+	case unreadable:
+		return unreadableError{fmt.Errorf("brick: %w", err), HintReplace}
 	case errors.Is(err, journal.ErrGone):
 		return &FormatError{ErrCorrupt, "journal", err.Error(), HintLoss}
 	case errors.Is(err, fs.ErrNotExist):

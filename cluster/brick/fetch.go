@@ -48,6 +48,7 @@ func (b *Brick) fetch(at *places, want placement.Mask, to *target) (bad placemen
 			}
 			if e != nil {
 				cause = e
+				b.readWatch.note(at[i], e)
 			}
 			if e != nil || blockSum(to.block(i)) != at[i].sum {
 				bad |= 1 << i

@@ -262,9 +262,10 @@ func TestDestageDuringFill(t *testing.T) {
 	}
 	d := &b.destager
 	b.chooseChunks(b.now())
-	if err := b.plan(d.batch[0]); err != nil {
+	if err := d.planBatch(b); err != nil {
 		t.Fatal(err)
 	}
+	d.queueWrites()
 	if err := b.writeBlocks(); err != nil {
 		t.Fatal(err)
 	}

@@ -128,6 +128,13 @@ func (a *allocator) openFrags(epoch placement.Key, extent uint64) {
 	a.frags.setOpen(epoch, extent)
 }
 
+// takeAllSlots makes a used extent a frag extent whose slots are all taken.
+func (a *allocator) takeAllSlots(extent uint64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.slotsOf(extent).used = placement.Full
+}
+
 // restSlot makes a used slot a resting one, which is not reused until allocator.release frees it.
 func (a *allocator) restSlot(s slot) {
 	a.mu.Lock()

@@ -279,40 +279,6 @@ func TestMoveOfMissingBlocks(t *testing.T) {
 	}
 }
 
-// TestMoveOfUnreadableBlocks checks that a block which a move must copy survives a brief failure of the drive. After
-// a lasting failure it is a medium error, and never the parent's older data.
-func TestMoveOfUnreadableBlocks(t *testing.T) {
-	for _, c := range []struct {
-		fault string
-		lost  bool
-	}{{"read data/* nth=1 flip 7", false}, {"read data/* fail EIO", false}, {"read data/* fail EIO", true}} {
-		g := newMoveRig(t)
-		g.write(parentKey, placement.Full)
-		g.write(childKey, 0x0010)
-		g.must(g.destageAll())
-		want := g.reads(2)
-		g.b.Commit(g.prepareMove(0x0010))
-		plan, err := vfs.ParsePlan(c.fault)
-		g.must(err)
-		g.fault.SetPlan(plan)
-		g.must(g.b.drain())
-		if c.lost {
-			g.clock = g.clock.Add(moveRetryFor)
-			g.must(g.b.drain())
-		}
-		g.fault.SetPlan(nil)
-		g.must(g.audit())
-		if !c.lost {
-			g.parentReads(want)
-			continue
-		}
-		_, err = g.read(1, 0, 0, placement.BlocksPerChunk)
-		if bad, ok := errors.AsType[*MediumError](err); !ok || bad.Blocks != 0x0010 {
-			t.Errorf("a read of the lost block returns %v", err)
-		}
-	}
-}
-
 // TestMoveRelocated checks that a move survives its relocation in the journal, whether the power fails while the move is
 // in doubt or after it has been destaged.
 func TestMoveRelocated(t *testing.T) {

@@ -1,20 +1,13 @@
 package brick
 
 import (
-	"time"
-
 	"petal/journal"
 	"petal/placement"
 )
 
-const (
-	// moveBytes is the size with which a move is counted towards batchBytes. It is the most that a move
-	// copies between two extents.
-	moveBytes = placement.ChunkSize / 2
-
-	// moveRetryFor is how long a move is postponed while the drive fails to read the blocks that it copies.
-	moveRetryFor = 5 * time.Second
-)
+// moveBytes is the size with which a move is counted towards batchBytes. It is the most that a move copies between two
+// extents.
+const moveBytes = placement.ChunkSize / 2
 
 // collectMoves extends the batch with the moves that chooseChunks has found. It skips a move whose chunk has
 // older pending records in either epoch. It adds two plans for each move: the parent's, and then the child's.
@@ -136,29 +129,7 @@ func (m movePlan) queueCopies() {
 		}
 		e.Slot[i] = 0
 	}
-	if copies != 0 {
-		m.b.destager.rereads = append(m.b.destager.rereads, reread{plan: m.chunkPlan, blocks: copies})
-	}
-}
-
-// postpone is called when the blocks that a move copies cannot be read. It empties the two plans of the
-// move, so that a later batch tries again and a brief failure of the drive loses no block. It returns false,
-// and changes nothing, if the reads have been failing for moveRetryFor.
-func (m movePlan) postpone() bool {
-	move := m.records[0]
-	if move.failedAt == 0 {
-		move.failedAt = m.b.now()
-	}
-	if m.b.now()-move.failedAt >= moveRetryFor.Nanoseconds() {
-		return false
-	}
-	if x := m.after.Extent; !m.before.in(x) && !m.child.before.in(x) {
-		m.b.alloc.rest(x, false)
-	}
-	for _, q := range [...]*chunkPlan{m.chunkPlan, m.child} {
-		q.after, q.records, q.freed, q.slots = q.before, q.records[:0], q.freed[:0], q.slots[:0]
-	}
-	return true
+	m.b.destager.need(m.b, m.chunkPlan, copies)
 }
 
 // freeUnused frees the extent or the slots of the plan's old entry, except for those that the parent uses after

@@ -37,7 +37,7 @@ type pendingRecord struct {
 	moreSums  *[placement.BlocksPerChunk]uint32
 	fewSums   [4]uint32
 	created   int64 // nanoseconds of Options.Now
-	failedAt  int64 // typeMove: time of the first read error in its destage, or 0
+	retryAt   int64 // a read error has prevented its relocation, which is not tried again before this time
 	state     atomic.Uint32
 	mask      placement.Mask
 	typ       recordType

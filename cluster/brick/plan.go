@@ -22,13 +22,18 @@ type chunkPlan struct {
 	dropped       bool           // the chunk's family or epoch was dropped, so nothing is kept
 	child         *chunkPlan     // for a move: the plan of the child epoch
 	copyFrom      *places        // for a move: the locations of the blocks that are copied
+
+	// See unreadable.go.
+	postponed bool           // the plan waits for blocks in the journal
+	lost      placement.Mask // blocks in the journal that are given up
+	divided   bool           // the chunk is stored in slots, because a block could not be copied to its extent
 }
 
 // source locates the data of a block that is to be destaged.
 type source struct {
-	rec  *pendingRecord
-	rank int
-	buf  *slab.Buf // nil if the data is only in the journal
+	rec  *pendingRecord // nil if the block is copied within the data files
+	rank int            // index of the block in buf, or else in the record
+	buf  *slab.Buf      // nil if the data is not in memory
 }
 
 // blockWrite is the write of one block to its extent or slot.
@@ -68,13 +73,11 @@ func (p *chunkPlan) lookUp(m *pmap) error {
 	return err
 }
 
-// plan computes the chunk's new entry and queues the writes of its blocks.
-func (b *Brick) plan(p *chunkPlan) error {
-	switch {
-	case p.child != nil:
-		return movePlan{p, b}.plan()
-	case p.records[0].isTwin():
-		return nil // it was planned with the parent
+// applyRecords computes the chunk's new entry, except for the places of its blocks, and requests the data that is only
+// in the journal. It allocates nothing, so the plan can still be dropped.
+func (p *chunkPlan) applyRecords(b *Brick) error {
+	if p.records[0].twin != nil {
+		return nil // a move has no data in the journal
 	}
 	if err := p.lookUp(b.pmap); err != nil {
 		return err
@@ -86,10 +89,30 @@ func (b *Brick) plan(p *chunkPlan) error {
 	if p.dropped = b.isDropped(p.key); p.dropped {
 		p.after.Valid, p.after.Zero, p.after.Missing, p.after.Sealed, p.src = 0, 0, 0, 0, [placement.BlocksPerChunk]source{}
 	}
+	var absent placement.Mask
+	for i := range p.src {
+		if s := &p.src[i]; s.rec != nil && s.buf == nil {
+			absent |= 1 << i
+		}
+	}
+	b.destager.need(b, p, absent)
+	return nil
+}
+
+// plan chooses the places of the chunk's blocks, and requests the blocks that must be copied there from the data files.
+func (b *Brick) plan(p *chunkPlan) error {
+	switch {
+	case p.child != nil:
+		return movePlan{p, b}.plan()
+	case p.records[0].isTwin():
+		return nil // it was planned with the parent
+	}
 	if err := b.choosePlace(p); err != nil {
 		return err
 	}
-	b.queueWrites(p)
+	if p.before.Kind == kindFrags && p.after.Kind == kindExtent {
+		b.destager.need(b, p, p.before.Valid&^p.touched)
+	}
 	return nil
 }
 

@@ -272,15 +272,19 @@ func (b *Brick) serve(op *ReadOp, fill *cache.Fill) error {
 			continue
 		}
 		b.stats.mediumErrors.Add(1)
-		b.stats.badBlocks.Add(uint64(bits.OnesCount16(uint16(bad))))
-		err := &MediumError{Key: op.key(), Blocks: bad, Cause: cause}
-		b.damage.add(err.Key, b.o.Now())
-		b.badBlockLog.Do(func() {
-			b.o.Log.Error("blocks cannot be read", "family", err.Key.Family, "chunk", err.Key.Chunk,
-				"offset", uint64(err.Key.Chunk)*placement.ChunkSize, "error", err)
-		})
-		return err
+		return b.reportBad(op.key(), bad, cause)
 	}
+}
+
+// reportBad counts, remembers and logs blocks that cannot be read, and returns their error.
+func (b *Brick) reportBad(k placement.Key, bad placement.Mask, cause error) *MediumError {
+	err := &MediumError{Key: k, Blocks: bad, Cause: cause}
+	b.stats.badBlocks.Add(uint64(bad.Len()))
+	b.damage.add(k, b.o.Now())
+	b.badBlockLog.Do(func() {
+		b.o.Log.Error("blocks cannot be read", "family", k.Family, "chunk", k.Chunk, "offset", uint64(k.Chunk)*placement.ChunkSize, "error", err)
+	})
+	return err
 }
 
 // collect reads blocks from the op's places into Bufs, and releases the places. It returns the blocks that

@@ -152,6 +152,10 @@ func (b *Brick) open(rec *Recovery) (err error) {
 	if err := b.o.findJournal(); err != nil {
 		return err
 	}
+	// A failed move may have replaced journal.json without making that durable. A crash would then bring back the former journal.
+	if err := b.o.FS.SyncDir("."); err != nil {
+		return fmt.Errorf("brick: %w", err)
+	}
 	if err := b.openData(); err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package brick
 
 import (
 	"encoding/binary"
+	"time"
 
 	"petal/cluster/slab"
 	"petal/journal"
@@ -47,6 +48,9 @@ func (b *Brick) relocate() {
 	}
 }
 
+// relocateRetry is the delay before an unreadable record is read again.
+const relocateRetry = 2 * time.Second
+
 const keyRelocated = 'c'
 
 func relocatedKey(l journal.LSN) []byte {
@@ -69,7 +73,7 @@ func (m *pmap) loadRelocated() (map[journal.LSN]bool, error) {
 func (b *Brick) relocateOne(p *pendingRecord) int64 {
 	s := b.pending.shard(p.key)
 	s.mu.Lock()
-	if p.relocating || p.pinned || p.abandoned || p.state.Load()&stateCommitted != 0 {
+	if p.relocating || p.pinned || p.abandoned || p.retryAt > b.now() || p.state.Load()&stateCommitted != 0 {
 		s.mu.Unlock()
 		return 0
 	}
@@ -82,7 +86,7 @@ func (b *Brick) relocateOne(p *pendingRecord) int64 {
 	if p.typ == typeWrite && buf == nil {
 		if buf = b.readRelocated(p, pos); buf == nil {
 			s.mu.Lock()
-			p.relocating, p.pinned = false, true
+			p.relocating, p.retryAt = false, b.now()+relocateRetry.Nanoseconds()
 			s.mu.Unlock()
 			return 0
 		}
@@ -134,13 +138,15 @@ func (b *Brick) relocated(p *pendingRecord, r *journal.Record) {
 	b.order.relocate(p, r.LSN)
 }
 
-// readRelocated reads a record's data back from the journal. It returns nil if the data is corrupt.
+// readRelocated reads a record's data back from the journal. It returns nil if the data is corrupt or unreadable.
 func (b *Brick) readRelocated(p *pendingRecord, pos journal.Position) *slab.Buf {
 	buf := b.o.Pool.Get(len(p.sums()) * placement.BlockSize)
 	err := b.journal.ReadBlocks(pos, 0, buf.Bytes())
 	for i, sum := range p.sums() {
 		if err != nil || blockSum(block(buf.Bytes(), i)) != sum {
-			b.o.Log.Error("cannot move a record within the brick's journal, because the record is unreadable", "lsn", p.LSN(), "cause", err)
+			b.badBlockLog.Do(func() {
+				b.o.Log.Error("cannot move a record within the brick's journal, because the record is unreadable", "lsn", p.LSN(), "cause", err)
+			})
 			buf.Release()
 			return nil
 		}

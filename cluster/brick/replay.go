@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 
 	"petal/journal"
@@ -50,7 +51,8 @@ type loggedRecord struct {
 //	..., not above the Settled watermark   yes: its extent was complete
 //	..., the map has its extent            yes: only complete extents enter the map
 //	..., every uncovered block matches     yes
-//	  its CRC, or the read fails
+//	  its CRC
+//	..., those that can be read match      unknown: Open fails, unless AcceptLoss is set
 //	..., otherwise                         no: it is torn and was never acknowledged
 //	in doubt, after a torn or lost         no: it was never acknowledged (R3), or other
 //	  record of its bucket                   members have it (but see Recovery.GivenUp)
@@ -150,6 +152,9 @@ func (b *Brick) readLog(applied journal.LSN, rec *Recovery) (log []loggedRecord,
 		log = append(log, r)
 		return nil
 	})
+	if errors.Is(err, journal.ErrUnreadable) {
+		err = journalError(err)
+	}
 	log = sortByOrigin(log)
 	markAborted(log)
 	skipBeforeMoves(log)
@@ -392,18 +397,24 @@ func (b *Brick) extentComplete(r *loggedRecord, above cover, settled journal.LSN
 	rec.Verified++
 	buf := b.o.Pool.Get(extentSize)
 	defer buf.Release()
-	if err := b.readExtents(slot(h.Target<<4), buf.Bytes()); err != nil {
-		// A read error does not prove that the extent is torn. Keep the record; later reads report any bad
-		// blocks.
-		b.o.Log.Warn("cannot check whether a write completed before the restart, because that part of the brick is unreadable",
-			"extent", h.Target, "cause", err)
-		return true, nil
-	}
-	bad := placement.Mask(0)
-	for i := range placement.BlocksPerChunk {
-		if (h.Mask&^over)>>i&1 != 0 && blockSum(block(buf.Bytes(), i)) != h.Sum[i] {
+	whole := b.readExtents(slot(h.Target<<4), buf.Bytes())
+	var bad placement.Mask
+	var unread error
+	for i := range (h.Mask &^ over).All() {
+		var err error
+		if whole != nil {
+			err = b.readExtents(slot(h.Target<<4|uint64(i)), block(buf.Bytes(), i))
+		}
+		if err != nil && !errors.Is(err, io.EOF) {
+			unread = err
+		} else if err != nil || blockSum(block(buf.Bytes(), i)) != h.Sum[i] {
 			bad |= 1 << i
 		}
+	}
+	// Neither guess is safe. Undoing a complete write loses it, and keeping a torn one frees the data that it was to replace.
+	if unread != nil && (bad == 0 || fill) && !b.o.AcceptLoss {
+		return false, unreadableError{fmt.Errorf("brick: cannot check whether the last writes were completed: %w", unread),
+			"run `petal serve --accept-loss` on this brick; hosts then get a read error for the blocks that have no other copy"}
 	}
 	if !fill || bad == h.Mask {
 		return bad == 0, nil

@@ -61,6 +61,13 @@ func (op *ReadOp) Bad() (placement.Mask, error) {
 	return 0, op.Err
 }
 
+// DriveFailed reports whether the drive has returned an error for some bad blocks of a read. Unlike a wrong checksum,
+// such an error may pass.
+func (op *ReadOp) DriveFailed() bool {
+	medium, ok := errors.AsType[*MediumError](op.Err)
+	return ok && medium.Cause != nil
+}
+
 // AppendShards appends records that write or zero shards or their labels. A shard's contents never change, so the
 // records need no order: they have no link or stamp, and take effect at Done(nil) without Commit. Whole
 // shards get contiguous extents if possible, and are then written with one request.

@@ -23,30 +23,43 @@ type starvation struct {
 
 func (s *starvation) waits() bool { return s.postponed.Load() || s.waiters.Load() > 0 }
 
-// planBatch plans the chunks of the batch, and removes those from it that must wait for space.
+// planBatch plans the chunks of the batch and brings their blocks into memory. It removes the chunks from the batch that
+// must wait for space, or for blocks in the journal.
 func (d *destager) planBatch(b *Brick) error {
 	if err := d.lookUpBatch(b); err != nil {
 		return err
 	}
+	for _, p := range d.batch {
+		if err := p.applyRecords(b); err != nil {
+			return err
+		}
+	}
+	d.rereadAll(b, func(x *reread) { d.waits.failed(b, x) })
 	d.starved.inBatch = false
-	kept := 0
+	kept, starved := 0, false
 	for i, p := range d.batch {
+		if p.postponed {
+			continue
+		}
 		switch err := b.plan(p); {
 		case err == nil:
+			delete(d.waits, p.key)
 			d.batch[kept], d.batch[i] = p, d.batch[kept]
 			kept++
 		case err != errNoExtent || p.child != nil: // a move takes an extent only if it could reserve one
 			return err
+		default:
+			starved = true
 		}
 	}
 	for _, p := range d.batch[kept:] {
 		p.release()
 	}
-	postponed := kept < len(d.batch)
-	if was := d.starved.postponed.Swap(postponed); postponed && !was {
+	if was := d.starved.postponed.Swap(starved); starved && !was {
 		b.o.Log.Warn("the brick's file system is full; data stays in the journal until space is freed")
 	}
 	d.batch = d.batch[:kept]
+	d.rereadAll(b, func(x *reread) { x.leaveInPlace(b) })
 	return nil
 }
 

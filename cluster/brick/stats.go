@@ -13,7 +13,7 @@ type Stats struct {
 	MediumErrors  uint64 // reads that failed with a MediumError
 	BadBlocks     uint64 // bad blocks, counted each time they are read
 	Relocated     uint64 // records copied to the end of the journal because they were not committed
-	LostBlocks    uint64 // blocks that were corrupt when the destager had to copy them
+	LostBlocks    uint64 // blocks in the journal that the destager has given up
 	PendingBytes  int64  // memory of data that is not destaged yet
 	PendingChunks int
 	PendingMoves  int  // records of kind Move that are not destaged yet

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"io"
 	"io/fs"
 	"maps"
 	"slices"
@@ -250,11 +251,14 @@ func readSuper(fsys vfs.FS) (*Super, int, error) {
 	var best *Super
 	var bestBytes []byte
 	var copies [superCopies][]byte
-	var bad error
+	var bad, unread error
 	for i := range copies {
 		b := vfs.AlignedBuffer(superStride)
-		if _, err := f.ReadAt(b, int64(i)*superStride); err != nil {
+		if _, err := f.ReadAt(b, int64(i)*superStride); errors.Is(err, io.EOF) {
 			bad = corrupt("super", "copy %d cannot be read: %v", i, err)
+			continue
+		} else if err != nil {
+			unread = unreadableError{fmt.Errorf("brick: super: %w", err), HintReplace}
 			continue
 		}
 		s, err := parseSuper(b)
@@ -270,7 +274,7 @@ func readSuper(fsys vfs.FS) (*Super, int, error) {
 		}
 	}
 	if best == nil {
-		return nil, 0, bad
+		return nil, 0, cmp.Or(unread, bad)
 	}
 	good := 0
 	for _, c := range copies {

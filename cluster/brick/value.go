@@ -27,8 +27,8 @@ import (
 const (
 	valueFormat = 3 // the newest
 	valueFixed  = 12
-	// fragsMax is the normal limit on the number of valid blocks in a kindFrags entry. Only a merge may exceed it. The
-	// limit keeps the encoded value shorter than that of a full extent.
+	// fragsMax is the normal limit on the number of valid blocks in a kindFrags entry. Only a merge or a block that cannot be
+	// copied may exceed it. The limit keeps the encoded value shorter than that of a full extent.
 	fragsMax = 4
 )
 

@@ -51,7 +51,7 @@ func divide[T any](items []T, n int, f func([]T) error) error {
 }
 
 // lookUpBatch reads the present entry of each chunk in the batch. The entries stay valid until the batch is committed,
-// because only the destager changes entries. A single worker leaves each lookup to plan, which saves a pass over the batch.
+// because only the destager changes entries. A single worker leaves each lookup to the plans, which saves a pass.
 func (d *destager) lookUpBatch(b *Brick) error {
 	if b.o.DestageWorkers == 1 {
 		return nil

@@ -10,6 +10,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/replica"
 	"petal/cluster/shard"
+	"petal/cluster/times"
 	"petal/placement"
 )
 
@@ -92,7 +93,7 @@ func (w *work) tallyLink() error {
 	now := w.situation()
 	w.mu.Lock()
 	if w.notes.tried != now {
-		w.notes.tried, w.notes.lostSince = now, 0
+		w.notes.tried, w.notes.lostSince, w.notes.outage = now, 0, times.Outage{}
 	}
 	w.mu.Unlock()
 	if err := w.tallyAll(); err != nil {

@@ -133,6 +133,7 @@ type notes struct {
 	tallied   situation     // situation at the last complete tally
 	tried     situation     // situation at the last attempt to tally
 	lostSince time.Duration // time since which every tally has found stripes that cannot be rebuilt; 0 if the last tally found none
+	outage    times.Outage  // the same, for the stripes that have read errors
 
 	surveyed  surveyed // when the lost blocks were last listed
 	stalledAt uint64   // version of the places at which a stalled rebuild last requested a scrub

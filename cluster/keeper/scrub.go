@@ -13,6 +13,7 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
 	"petal/cluster/shard"
+	"petal/cluster/times"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -28,6 +29,9 @@ type scrub struct {
 
 	round   shard.Round // see scrubpass.go
 	regular bool        // the round is shared with other links
+
+	driveFailed bool // a drive has returned an error during the current check of a run
+	badSectors  bool // such errors have not passed, so this scrub does not wait for further ones
 }
 
 // scrubItem returns the link's item for ScrubJob.
@@ -160,6 +164,7 @@ func (x *scrub) check(at []placement.Brick, marks func(i int) []wire.Mark) ([][]
 	}
 	for i := range found {
 		for _, c := range found[i] {
+			x.driveFailed = x.driveFailed || c.DriveFailed
 			bytes := uint64(c.Read.Len()) * placement.BlockSize
 			if x.result.Bytes += bytes; read[i] {
 				x.unpaid += bytes
@@ -181,6 +186,10 @@ func (all *findings) add(kind metapb.ScrubFindingKind, k placement.Key, m placem
 		f.Nodes = append(f.Nodes, uint32(b.Server))
 	}
 	*all = append(*all, f)
+}
+
+func (all findings) hasLoss() bool {
+	return slices.ContainsFunc(all, func(f *metapb.ScrubFinding) bool { return f.Kind == meta.FoundLost })
 }
 
 // addAwaited adds unreadable blocks that may have a good copy on a brick that is out of service.
@@ -210,12 +219,21 @@ func compare[T any](x *scrub, f placement.Family, run []T, look func([]T) (findi
 
 // step checks a run of chunks. It records a finding only if a second check, one lease time later, confirms
 // it. The first check can be wrong because a drive has failed briefly, or because another node has dropped an
-// epoch before this node learned of the drop. Blocks that were written meanwhile are ignored.
+// epoch before this node learned of the drop. Blocks that were written meanwhile are ignored. If blocks seem lost
+// because of read errors, the check is repeated until these end or have lasted too long.
 func (x *scrub) step(f placement.Family, look func() (findings, error)) error {
 	found, err := x.watched(f, look)
 	if err == nil && len(found) > 0 && len(x.result.Findings) < findingsMax {
 		if err = x.task.Sleep(x.c.Times.Current().Lease); err == nil {
 			found, err = x.watched(f, look)
+		}
+	}
+	for outage := (times.Outage{}); err == nil && x.driveFailed && !x.badSectors && found.hasLoss(); {
+		t := x.c.Times.Current()
+		if x.badSectors = !outage.Passing(true, x.task.Now(), t); !x.badSectors {
+			if err = x.task.Sleep(4 * t.Lease); err == nil {
+				found, err = x.watched(f, look)
+			}
 		}
 	}
 	if err != nil {
@@ -242,6 +260,7 @@ func (x *scrub) step(f placement.Family, look func() (findings, error)) error {
 func (x *scrub) watched(f placement.Family, look func() (findings, error)) (findings, error) {
 	watch := x.head.Watch(f)
 	defer watch.Stop()
+	x.driveFailed = false
 	found, err := look()
 	return slices.DeleteFunc(found, func(one *metapb.ScrubFinding) bool {
 		k := placement.Key{Family: f, Node: placement.Epoch(one.Epoch), Chunk: placement.Chunk(one.Chunk)}

@@ -10,6 +10,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/shard"
+	"petal/cluster/times"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -31,6 +32,8 @@ type tally struct {
 	lost     shard.Holders // holders that lack shards which cannot be rebuilt
 	waits    shard.Holders // holders that lack shards which can be rebuilt only when other holders answer
 	failure  error         // the first reason why a holder has failed
+
+	driveFailed bool // read errors, which may pass, are the reason why some shards cannot be rebuilt
 
 	// These describe the current family.
 	named  []named         // in ascending order
@@ -86,19 +89,20 @@ func (w *work) tallyAll() error {
 }
 
 // acceptsLoss reports whether a place counts as complete even though it lacks shards that cannot be rebuilt. Waiting
-// for those shards would keep the link degraded forever. But a drive that is briefly unreachable also makes stripes
-// appear lost, so the loss must have persisted for some time.
+// for those shards would keep the link degraded forever. But a place that is moving then loses its old shards, so the loss
+// must have persisted for some time, and much longer if read errors are its cause.
 func (t *tally) acceptsLoss() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	passing := t.notes.outage.Passing(t.driveFailed, t.task.Now(), t.c.Times.Current())
 	if t.lost == 0 {
 		t.notes.lostSince = 0
 		return true
 	}
-	if t.notes.lostSince = cmp.Or(t.notes.lostSince, t.task.Now()); t.task.Now()-t.notes.lostSince < 8*t.c.Times.Current().Lease {
+	if t.notes.lostSince = cmp.Or(t.notes.lostSince, t.task.Now()); passing || t.task.Now()-t.notes.lostSince < 8*t.c.Times.Current().Lease {
 		return false
 	}
-	t.notes.lostSince = 0
+	t.notes.lostSince, t.notes.outage = 0, times.Outage{}
 	t.notes.scrubRequests++
 	return true
 }
@@ -314,7 +318,7 @@ func (t *tally) rebuildRun(f placement.Family, due []int, to []shard.Holders) (s
 				continue
 			}
 			if x.Sure {
-				t.lost |= h.Bit
+				t.lost, t.driveFailed = t.lost|h.Bit, t.driveFailed || x.DriveFailed()
 			} else {
 				t.waits |= h.Bit
 				t.scrubOnce()

@@ -8,6 +8,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/link"
+	"petal/cluster/times"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -42,6 +43,8 @@ type backfill struct {
 	lastAbsentVer uint64        // link version of the previous pass
 	backoff       time.Duration // delay after a pass that copied nothing
 	pausedUntil   time.Duration // no fetch is sent before this time
+	driveFailed   bool          // a read error is the reason why some blocks of this pass are absent
+	outage        times.Outage  // of the passes under the link version lastAbsentVer
 
 	syncPoints  []placement.Bucket // durable sync points not yet reported to the state machine
 	reportTimer bool               // a timer will call reportSyncPoints again
@@ -53,8 +56,8 @@ const (
 	backfillIdle  = 30 * time.Second // maximum delay between two passes that copy nothing
 	// backfillLostAfter is the value of backfill.backoff at which unavailable blocks are considered lost. The
 	// backoff doubles after each pass, so by then all members have been reporting for about backfillLostAfter that
-	// they cannot read the blocks. Giving up sooner is unsafe: a drive that is only briefly unreachable also fails
-	// its reads, and its copy may be removed as soon as this member proposes Filled.
+	// they have no good copy. Read errors must last much longer (times.Outage), because a copy that is only briefly
+	// unreadable may be removed as soon as this member proposes Filled.
 	backfillLostAfter = 16 * backfillRetry
 )
 
@@ -216,10 +219,22 @@ func (p *backfill) countLeft(first bool, stored uint64) {
 // members have reported that they lack these blocks, the delay before the next pass doubles each time. The
 // mutex is held.
 func (p *backfill) endPass() {
+	if p.lastAbsentVer != p.l.ver {
+		p.outage = times.Outage{}
+	}
+	passing := p.driveFailed
+	if p.unanswered == 0 {
+		passing = p.outage.Passing(p.driveFailed, p.l.s.now(), p.l.s.c.Times.Current())
+	}
+	if p.driveFailed = false; passing {
+		p.absent = 0
+	}
 	p.lastAbsent, p.lastAbsentVer = p.absent, p.l.ver
 	switch {
 	case p.unanswered > 0:
 		p.backoff = backfillRetry
+	case passing:
+		p.backoff = min(backfillLostAfter, max(backfillRetry, 2*p.backoff))
 	case p.absent > 0:
 		p.l.suspicions.add(p.l, placement.Key{})
 		p.backoff = min(backfillIdle, max(backfillRetry, 2*p.backoff))
@@ -347,10 +362,11 @@ func (p *backfill) receive(m brick.Mark, f *fetch, ver, moves uint64, left place
 		switch {
 		case m.Mask == 0:
 		case left != 0:
-			p.copyChunk(m, &fetch{}, left, allAnswered)
+			p.copyChunk(m, &fetch{driveFailed: f.driveFailed}, left, allAnswered)
 		default:
 			if allAnswered {
 				p.absent += uint64(m.Mask.Len())
+				p.driveFailed = p.driveFailed || f.driveFailed
 			} else {
 				p.unanswered++
 			}

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"errors"
 	"time"
 
 	"petal/cluster/brick"
@@ -35,7 +34,7 @@ type blockReader struct {
 	lacking    placement.Mask    // blocks still to be fetched from other members
 	toAsk      placement.Members // members that have not been asked yet
 	unanswered bool              // a member that was asked has not answered
-	fetched    shard.Blocks      // blocks from other members and from shards
+	fetched    shard.Blocks      // blocks from other members and from shards; DriveFailed is set if a drive has failed to read others
 	reference  *meta.Reference   // the chunk's reference, or nil
 	inGap      bool              // the chunk lies in a gap, so blocks that no epoch of rd.Lineage holds are lost
 	failed     *placement.Seals  // seals whose shards the previous attempt could not read
@@ -186,6 +185,7 @@ func (x *blockReader) fetch() {
 			x.rd.Absent |= f.mask &^ (f.data | f.zeros | f.bad | f.seals.Mask)
 		}
 		x.unanswered = x.unanswered || f.status != wire.OK
+		x.fetched.DriveFailed = x.fetched.DriveFailed || f.driveFailed
 		if f.status != wire.NotReady {
 			x.fetch()
 			return
@@ -276,7 +276,7 @@ func (x *blockReader) endIncomplete() {
 		return
 	}
 	t.op.Bad = x.lacking
-	if bad, ok := errors.AsType[*brick.MediumError](x.rd.Err); ok && bad.Cause != nil {
+	if x.rd.DriveFailed() || x.fetched.DriveFailed {
 		t.op.Cause = DriveError
 	}
 	l, key := t.l, t.op.Key

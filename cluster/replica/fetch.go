@@ -38,6 +38,8 @@ type fetch struct {
 	seals  placement.Seals
 	sum    [placement.BlocksPerChunk]uint32
 	refs   cache.Refs // contents of the blocks in the set "data", in order
+
+	driveFailed bool // a read error, which may pass, is the reason for some bad blocks; backfill keeps it for the next source
 }
 
 // codeRaw in the Code of a Fetch message stands for fetch.raw. The VVer field of that message carries
@@ -137,6 +139,7 @@ func (l *linkMember) receiveFetched(from placement.Member, m *wire.Message) {
 			continue
 		}
 		f.data, f.zeros, f.bad, f.sum = m.Mask, m.Zeros, m.Bad, m.Sum
+		f.driveFailed = f.driveFailed || m.Code == wire.CodeDriveError
 		if m.Seals != nil {
 			f.seals = *m.Seals
 			f.seals.Mask &= f.mask
@@ -277,6 +280,9 @@ func (x *fetchReply) read() {
 	}
 	if l, key := x.l, x.m.Key; lack&want != 0 && x.copies {
 		l.runLocked(func() { l.suspicions.add(l, key) })
+	}
+	if lack&want != 0 && x.rd.DriveFailed() {
+		x.m.Code = wire.CodeDriveError
 	}
 	lack |= x.rd.Missing
 	x.m.Bad = lack & want

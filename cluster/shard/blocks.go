@@ -14,6 +14,9 @@ type Blocks struct {
 	Bad  placement.Mask                   // in a reply: blocks that the brick has but cannot read
 	Sum  [placement.BlocksPerChunk]uint32 // CRC32C, by block
 
+	// DriveFailed is set if blocks are absent because a drive has returned an error, which may pass.
+	DriveFailed bool
+
 	buf [placement.BlocksPerChunk]*slab.Buf
 	at  [placement.BlocksPerChunk]uint8 // index of the block within buf
 }
@@ -47,8 +50,9 @@ func (b *Blocks) AddZeros(m placement.Mask, pool *slab.Pool) {
 	}
 }
 
-// Take adds those blocks in m that the set "from" has. It does not modify "from".
+// Take adds those blocks in m that the set "from" has, and takes over its DriveFailed. It does not modify "from".
 func (b *Blocks) Take(from *Blocks, m placement.Mask) {
+	b.DriveFailed = b.DriveFailed || from.DriveFailed
 	for i := range (m & from.Have).All() {
 		b.set(i, from.buf[i], int(from.at[i]), from.Sum[i])
 	}
@@ -91,5 +95,5 @@ func (b *Blocks) Release() {
 		b.buf[i].Release()
 		b.buf[i] = nil
 	}
-	b.Have = 0
+	b.Have, b.DriveFailed = 0, false
 }

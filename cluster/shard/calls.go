@@ -205,8 +205,14 @@ func (l Link) Repair(at placement.Brick, bad wire.Mark, done func(wire.Status)) 
 	l.call(at, codeRepair, placement.Key{}, []wire.Mark{bad}, &call{done: statusTo(done)})
 }
 
-// Checked is the result of checking one chunk in one epoch. It is sent field by field, little-endian.
+// Checked is the result of checking one chunk in one epoch.
 type Checked struct {
+	checkedBlocks
+	DriveFailed bool // a read error, which may pass, is the reason for some blocks in Bad
+}
+
+// checkedBlocks is sent field by field, little-endian.
+type checkedBlocks struct {
 	Read    placement.Mask // blocks whose data is stored on the brick
 	Bad     placement.Mask // blocks in Read that failed their checksum or could not be read
 	Held    placement.Mask // blocks that have a Sum, including zeroed and sealed blocks
@@ -226,11 +232,38 @@ func (l Link) Check(at placement.Brick, marks []wire.Mark, done func([]Checked, 
 func checkedCall(n int, done func([]Checked, wire.Status)) *call {
 	return &call{done: func(st wire.Status, body []byte) {
 		found := make([]Checked, n)
-		if _, err := binary.Decode(body, binary.LittleEndian, found); st == wire.OK && err != nil {
+		if !parseChecked(found, body) && st == wire.OK {
 			st = wire.Damaged
 		}
 		done(found, st)
 	}}
+}
+
+// appendChecked encodes a list of Checked: first all their checkedBlocks, and then one byte with DriveFailed for each.
+// petal 0.3 omits and ignores the second part.
+func appendChecked(b []byte, list []Checked) []byte {
+	for i := range list {
+		b, _ = binary.Append(b, binary.LittleEndian, &list[i].checkedBlocks) // cannot fail: the size is fixed
+	}
+	for i := range list {
+		b, _ = binary.Append(b, binary.LittleEndian, list[i].DriveFailed)
+	}
+	return b
+}
+
+// parseChecked fills a list from the result of appendChecked, and reports whether b is long enough.
+func parseChecked(list []Checked, b []byte) bool {
+	for i := range list {
+		n, err := binary.Decode(b, binary.LittleEndian, &list[i].checkedBlocks)
+		if err != nil {
+			return false
+		}
+		b = b[n:]
+	}
+	for i := range min(len(list), len(b)) {
+		list[i].DriveFailed = b[i] != 0
+	}
+	return true
 }
 
 func appendMarks(b []byte, marks []wire.Mark) []byte {

@@ -18,7 +18,7 @@ type Stripe struct {
 	Shard [placement.MaxShards]Blocks
 
 	// Sure is set by Gather if every holder that it asked has answered. A block that is still absent is then
-	// known to be lost.
+	// known to be lost, unless DriveFailed is true.
 	Sure bool
 
 	asked, waiting, answered Holders
@@ -31,6 +31,16 @@ func (x *Stripe) Lacking() (rows placement.Mask) {
 		rows |= x.Rows &^ x.Shard[i].Have
 	}
 	return rows
+}
+
+// DriveFailed reports whether some blocks are absent because a drive has returned an error, which may pass.
+func (x *Stripe) DriveFailed() bool {
+	for i := range x.Shard {
+		if x.Shard[i].DriveFailed {
+			return true
+		}
+	}
+	return false
 }
 
 // Release drops the references to all blocks.
@@ -297,6 +307,7 @@ func (r *read) take() {
 	}
 	b := &x.Shard[i]
 	good := b.Matching(&r.seals.Sum)
+	b.DriveFailed = x.Lacking() != 0 && x.DriveFailed()
 	r.got.Take(b, good)
 	r.sure = r.sure && (x.Sure || x.Lacking() == 0)
 	if good == b.Have && good&b.Bad != 0 {

@@ -253,6 +253,9 @@ func (r *request) send(n int, op *brick.ReadOp) {
 	want, i := r.marks[n].Mask, op.First
 	m := messages.Get().(*wire.Message)
 	m.Kind, m.Op, m.Index, m.Bad = wire.Got, r.id, uint64(n), bad&want
+	if m.Bad != 0 && op.DriveFailed() {
+		m.Code = wire.CodeDriveError
+	}
 	for _, ref := range op.Bufs {
 		for off := 0; off < ref.Len; off, i = off+placement.BlockSize, i+1 {
 			if (want&^bad)>>i&1 != 0 && !ref.Buf.IsZero() {
@@ -290,17 +293,14 @@ func (r *request) check() {
 				r.end(err)
 				return
 			}
-			found[n].Bad = bad
+			found[n].Bad, found[n].DriveFailed = bad, ops[n].DriveFailed()
 			found[n].set(r.marks[n].Key, ops[n].Sums())
 		}
 		r.sendChecked(found)
 	})
 }
 
-func (r *request) sendChecked(found []Checked) {
-	body, _ := binary.Append(nil, binary.LittleEndian, found) // cannot fail: Checked has a fixed size
-	r.reply(wire.OK, body)
-}
+func (r *request) sendChecked(found []Checked) { r.reply(wire.OK, appendChecked(nil, found)) }
 
 // set fills in the fields of c that follow from the state of chunk k.
 func (c *Checked) set(k placement.Key, s brick.Sums) {

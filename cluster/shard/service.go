@@ -150,7 +150,7 @@ func (s *Service) answer(from placement.NodeID, m *wire.Message) {
 		status = wire.Damaged
 	case m.Kind == wire.Got:
 		c.got[c.n].Add(m.Mask, m.Data, m.Sum[:])
-		c.got[c.n].Bad = m.Bad
+		c.got[c.n].Bad, c.got[c.n].DriveFailed = m.Bad, m.Code == wire.CodeDriveError
 		if c.n++; c.n < len(c.got) {
 			s.mu.Unlock()
 			return

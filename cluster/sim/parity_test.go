@@ -71,10 +71,10 @@ func TestCollectedDespiteLoss(t *testing.T) {
 		head := x.head()
 		for _, id := range x.state().LinkNodes(x.link) {
 			x.machine(id).brick.trouble = func(op vfs.Op) verdict {
-				if op.Len > placement.BlockSize {
+				if op.Len > placement.BlockSize || dataUnreadable(op).err == nil {
 					return verdict{}
 				}
-				return dataUnreadable(op)
+				return verdict{shift: placement.BlockSize}
 			}
 		}
 		x.faults.victim, x.upkeep.mayLose = head.id, 1

@@ -66,18 +66,19 @@ const unreadable = "a block cannot be read, and a node or drive that is down may
 type blockCopier struct {
 	m        *Manager
 	from, to *volume.Volume
-	gmap     uint32 // the gmap of the source volume
+	family   placement.Family // of the source volume
+	gmap     uint32           // of that family
 
-	// onLoss, if not nil, is called after blocks were marked as lost. The blocks are treated as copied only
+	// onLoss is called after blocks were marked as lost. The blocks are treated as copied only
 	// if onLoss succeeds.
-	onLoss func(*job.Task) error
+	onLoss func(*job.Task, *volume.MediumError) error
 }
 
 // copy copies a run, and removes blocks from r as they become durable. Blocks without a good copy are marked
 // as lost in the destination, so that the work can continue. In these cases, copy returns the
 // volume.MediumError instead:
 //   - An unavailable node may have the block.
-//   - A drive returns read errors for the block, and has done so for less than Times.Replace.
+//   - A drive returns read errors for the block, and has done so for less than Times.GiveUp.
 //   - Some node runs a version of petal that cannot mark blocks as lost.
 func (c *blockCopier) copy(t *job.Task, r *blockRun) error {
 	for r.len > 0 {
@@ -92,8 +93,8 @@ func (c *blockCopier) copy(t *job.Task, r *blockRun) error {
 		case bad.Final:
 			err = c.lose(t, r, bad)
 		case !s.Supports(meta.MovingMerges) || s.AwaitsCopies(c.gmap):
-		case !bad.Drive || c.m.driveErrors.lasted(failingBlock{c.gmap, bad.Off}, t.Now(), c.m.c.Times.Current().Replace):
-			err = c.confirmLoss(t, s, r)
+		case !bad.Drive || !c.m.driveErrors.passing(failingBlock{c.family, bad.Off}, bad.N, t.Now(), c.m.c.Times.Current()):
+			err = c.confirmLoss(t, s, r, bad)
 		}
 		if err != nil {
 			return err
@@ -102,17 +103,16 @@ func (c *blockCopier) copy(t *job.Task, r *blockRun) error {
 	return nil
 }
 
-// confirmLoss handles a run whose first block was unreadable; the argument "before" is the cluster state at
-// the time of that read. A drive may fail for a moment, so confirmLoss reads the run again after Times.Lease,
-// and marks the first blocks as lost if they are still unreadable. It may return nil without having advanced
-// r.
-func (c *blockCopier) confirmLoss(t *job.Task, before *meta.State, r *blockRun) error {
+// confirmLoss handles a run whose first block was unreadable; the arguments "before" and "first" are the cluster state
+// and the error of that read. It reads the run again after Times.Lease, and marks the first blocks as lost if they are
+// still unreadable, unless a read error is new. It may return nil without having advanced r.
+func (c *blockCopier) confirmLoss(t *job.Task, before *meta.State, r *blockRun, first *volume.MediumError) error {
 	if err := t.Sleep(c.m.c.Times.Current().Lease); err != nil {
 		return err
 	}
 	err := c.copyPrefix(t, r)
 	bad, ok := errors.AsType[*volume.MediumError](err)
-	if !ok || bad.Offline {
+	if !ok || bad.Offline || bad.Drive && (!first.Drive || bad.N > first.N) {
 		return err
 	}
 	// if a link has changed, a member with a good copy may have just left
@@ -130,10 +130,8 @@ func (c *blockCopier) lose(t *job.Task, r *blockRun, bad *volume.MediumError) er
 	if err := t.Await(func(done func(error)) { c.to.Lose(r.off, lost, done) }); err != nil {
 		return err
 	}
-	if c.onLoss != nil {
-		if err := c.onLoss(t); err != nil {
-			return err
-		}
+	if err := c.onLoss(t, bad); err != nil {
+		return err
 	}
 	r.advance(lost)
 	return nil
@@ -169,6 +167,7 @@ func (c *blockCopier) copyPrefix(t *job.Task, r *blockRun) error {
 		})
 	})
 	if err == nil {
+		c.m.driveErrors.ended(failingBlock{c.family, r.off}, n)
 		r.advance(n)
 	}
 	return err

@@ -285,7 +285,7 @@ func (c *copier) open(pass uint32) (*blockCopier, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &blockCopier{m: c.m, from: from, to: c.to, gmap: s.Family(snap.Family).GMap, onLoss: c.reportLoss}, nil
+	return &blockCopier{m: c.m, from: from, to: c.to, family: snap.Family, gmap: s.Family(snap.Family).GMap, onLoss: c.reportLoss}, nil
 }
 
 // list returns the next chunks of a pass.
@@ -378,7 +378,7 @@ func (c *copier) retry(t *job.Task, do func() error) error {
 // reportLoss logs an event about unreadable blocks in the copy. The copy does not advance past these blocks
 // until the event is logged. A copy therefore never completes without the event, even if another node takes
 // it over.
-func (c *copier) reportLoss(t *job.Task) error {
+func (c *copier) reportLoss(t *job.Task, _ *volume.MediumError) error {
 	d, source, err := c.disks()
 	if err != nil || c.lossReported.Load() {
 		return err

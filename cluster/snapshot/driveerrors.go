@@ -4,49 +4,63 @@ import (
 	"maps"
 	"sync"
 	"time"
+
+	"petal/cluster/times"
+	"petal/placement"
 )
 
 const (
 	driveErrorsMax = 4096
-	// driveErrors.lasted forgets a block when its last failure is older than driveErrorsKept multiplied by the
-	// argument "wait".
+	// driveErrorsKept is how long a failure is remembered without a further attempt, in units of Times.GiveUp.
 	driveErrorsKept = 12
 )
 
-// driveErrors remembers when a drive first failed to read each block. Unlike a wrong checksum, a read error
-// is often temporary; the cause may be a loose cable, for example. The zero value is ready for use, and is
-// safe for concurrent use.
+// driveErrors remembers for how long drives have failed to read each run of blocks. The zero value is ready for use, and
+// is safe for concurrent use.
 type driveErrors struct {
-	mu     sync.Mutex
-	blocks map[failingBlock]failures
+	mu   sync.Mutex
+	runs map[failingBlock]failures // by their first blocks
 }
 
 type failingBlock struct {
-	gmap uint32
-	off  uint64 // bytes
+	family placement.Family
+	off    uint64 // bytes
 }
 
-type failures struct{ first, last time.Duration }
+type failures struct {
+	times.Outage
+	bytes uint64 // length of the run
+	last  time.Duration
+}
 
-// lasted records a failed read, and reports whether the block has been failing for at least the duration
-// "wait".
-func (x *driveErrors) lasted(b failingBlock, now, wait time.Duration) bool {
+// passing records that a run of some bytes could not be read, and reports whether it must be tried again (see
+// times.Outage). The time starts over if the run has grown.
+func (x *driveErrors) passing(b failingBlock, bytes uint64, now time.Duration, t times.Times) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	maps.DeleteFunc(x.blocks, func(_ failingBlock, f failures) bool { return now-f.last > driveErrorsKept*wait })
-	f, known := x.blocks[b]
-	if !known {
-		f.first = now
+	maps.DeleteFunc(x.runs, func(_ failingBlock, f failures) bool { return now-f.last > driveErrorsKept*t.GiveUp() })
+	f, known := x.runs[b]
+	if bytes > f.bytes {
+		f = failures{}
 	}
-	if f.last = now; x.blocks == nil {
-		x.blocks = map[failingBlock]failures{}
+	if f.bytes, f.last = bytes, now; !f.Passing(true, now, t) {
+		delete(x.runs, b)
+		return false
 	}
-	if now-f.first >= wait {
-		delete(x.blocks, b)
-		return true
+	if x.runs == nil {
+		x.runs = map[failingBlock]failures{}
 	}
-	if known || len(x.blocks) < driveErrorsMax {
-		x.blocks[b] = f
+	if known || len(x.runs) < driveErrorsMax {
+		x.runs[b] = f
 	}
-	return false
+	return true
+}
+
+// ended records that some bytes have been read, starting at a block.
+func (x *driveErrors) ended(b failingBlock, bytes int) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for end := b.off + uint64(bytes); b.off < end && len(x.runs) > 0; b.off += placement.BlockSize {
+		delete(x.runs, b)
+	}
 }

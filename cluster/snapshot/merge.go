@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -108,6 +109,8 @@ type merge struct {
 	blockCopier // from and to are the same volume, which reads the child and writes into the epoch
 	task        *job.Task
 	sealed      bool // the scheme has parity
+
+	lossReported atomic.Bool
 }
 
 func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
@@ -123,7 +126,8 @@ func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
 		m.merged = mergePosition{Merge: fold}
 	}
 	gmap := s.Family(fold.Family).GMap
-	x := &merge{&m.merged, blockCopier{m: m, from: v, to: v, gmap: gmap}, t, s.GMap(gmap).Scheme.Seals()}
+	x := &merge{mergePosition: &m.merged, task: t, sealed: s.GMap(gmap).Scheme.Seals()}
+	x.blockCopier = blockCopier{m: m, from: v, to: v, family: fold.Family, gmap: gmap, onLoss: x.reportLoss}
 	x.provisional = x.provisional || !x.MayComplete(s, m.c.Wall())
 	switch {
 	case x.Stays:
@@ -150,6 +154,23 @@ func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
 	}
 	m.c.Jobs.Wake(MergeJob) // the family may have another merge
 	return nil
+}
+
+// reportLoss records an event if the merge has given up blocks that were not known to be lost.
+func (x *merge) reportLoss(t *job.Task, bad *volume.MediumError) error {
+	s := x.m.c.State()
+	if bad.Final || x.lossReported.Load() || s.Family(x.Family) == nil {
+		return nil
+	}
+	d := s.Family(x.Family).AnyDisk(s)
+	if d == nil {
+		return nil
+	}
+	text := fmt.Sprintf("disk %s or its snapshots have unreadable blocks, because they were already damaged when the space of a deleted snapshot "+
+		"was freed: `petal scrub now --wait` lists them; overwrite them from a host", d.Name)
+	_, err := x.m.propose(t, meta.Note("loss.merge", meta.AboutDisk(d), text))
+	x.lossReported.Store(err == nil)
+	return err
 }
 
 // paused reports whether the merge must stop because a member has left one of its links. The runner interrupts such a

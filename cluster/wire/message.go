@@ -72,6 +72,10 @@ type Message struct {
 	Room Room
 }
 
+// CodeDriveError is the Code of a Fetched or a Got if a drive has failed to read some blocks of Bad. Those blocks may
+// become readable again. petal 0.3 neither sets nor reads it.
+const CodeDriveError = 1
+
 // Pair identifies the sending and the receiving member of a link. It is needed while one node has two members
 // of the link, which happens when the link is moving between that node's bricks. The zero Pair is used if
 // each of the two nodes has only one member. It is the only value that petal 0.1 understands.

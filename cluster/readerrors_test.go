@@ -1,0 +1,251 @@
+package cluster
+
+import (
+	"math"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"petal/cluster/brick"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/journal/vfs"
+	"petal/placement"
+)
+
+// badRange is a range of bytes that cannot be read, in all files whose names have a prefix.
+type badRange struct {
+	prefix   string
+	from, to int64
+}
+
+// flaky is a cluster with a filled disk, whose bricks fail reads on demand.
+type flaky struct {
+	*modelled
+	bad []atomic.Pointer[badRange] // by node
+}
+
+const flakyBytes = 4 * placement.ChunkSize
+
+func newFlaky(t *testing.T, nodes int, scheme string) *flaky {
+	d := &flaky{bad: make([]atomic.Pointer[badRange], nodes)}
+	d.modelled = modelledIn(newMemClusterWith(t, nodes, 1, func(i int, o *Options) {
+		usual := o.brick
+		o.brick = func(o *brick.Options) {
+			usual(o)
+			fault := vfs.NewFault(o.FS, nil, 1)
+			fault.OnOp = func(op vfs.Op) error {
+				if x := d.bad[i].Load(); x != nil && op.Kind == vfs.OpRead && strings.HasPrefix(op.Name, x.prefix) && op.Off < x.to && op.Off+op.Len > x.from {
+					return syscall.EIO
+				}
+				return nil
+			}
+			o.FS, o.PendingBytes, o.Cache = fault, 1, nil // the destager reads all data back from the journal
+		}
+	}), scheme, flakyBytes)
+	d.propose(&metapb.Rebalance{Off: true})
+	<-time.After(time.Second) // the data is destaged
+	return d
+}
+
+// members returns the nodes that have the copies of the disk's data, beginning with the head.
+func (d *flaky) members() (all []*memMachine) {
+	l := d.nodes[0].State().LinkInfo(d.link())
+	for m, id := range l.Members() {
+		if all = append(all, d.nodes[id-1]); placement.Member(m) == l.Head {
+			slices.Reverse(all)
+		}
+	}
+	return all
+}
+
+// outage makes all reads of the data files fail on some nodes, calls begin, and lets the drives recover after a time.
+func (d *flaky) outage(lasts time.Duration, nodes []*memMachine, begin func()) {
+	for _, s := range nodes {
+		d.bad[s.id-1].Store(&badRange{"data/", 0, math.MaxInt64})
+		defer d.bad[s.id-1].Store(nil)
+	}
+	begin()
+	<-time.After(lasts)
+}
+
+// spoil makes the sector with block 3 of chunk 1 unreadable for good.
+func (d *flaky) spoil(s *memMachine) {
+	at := d.find(s, d.block(1, 3))
+	d.bad[s.id-1].Store(&badRange{"data/", at, at + 512})
+}
+
+func (d *flaky) drain(s *memMachine) { d.propose(&metapb.Drain{Name: s.opt.Name}) }
+
+func (d *flaky) drained(s *memMachine) {
+	d.t.Helper()
+	d.until("the node is drained", func(st *meta.State) bool { return len(st.PartsOf(s.id)) == 0 })
+}
+
+func (d *flaky) startCopy(name string) {
+	id := append(make([]byte, 15), name[0])
+	d.propose(&metapb.CreateDisk{Id: id, Name: name, FromDisk: "data", FromSnapshot: "one", Copy: true, Scheme: "stripe"})
+}
+
+func (d *flaky) copied() {
+	d.t.Helper()
+	d.until("the copy is complete", func(s *meta.State) bool { return len(s.Copies()) == 0 })
+}
+
+func lossEvents(s *meta.State) (codes []meta.EventCode) {
+	for _, e := range s.Events() {
+		if e.Kind == "loss" {
+			codes = append(codes, e.Code)
+		}
+	}
+	return codes
+}
+
+// intact checks that a disk has all data, and that no loss was ever reported.
+func (d *flaky) intact(disk string) {
+	d.t.Helper()
+	d.holds(disk, d.want)
+	if codes := lossEvents(d.nodes[0].State()); codes != nil {
+		d.t.Errorf("the events report losses: %v", codes)
+	}
+}
+
+func (d *flaky) reports(code meta.EventCode) {
+	d.t.Helper()
+	d.until("an event reports "+string(code), func(s *meta.State) bool { return slices.Contains(lossEvents(s), code) })
+}
+
+// TestPassingReadErrors checks that no background work gives up data whose drive fails its reads for a minute.
+func TestPassingReadErrors(t *testing.T) {
+	for name, test := range map[string]func(*testing.T){
+		"drain of the only copy": func(t *testing.T) {
+			d := newFlaky(t, 2, "stripe")
+			source := d.members()[0]
+			d.outage(time.Minute, d.members(), func() { d.drain(source) })
+			d.drained(source)
+			d.intact("data")
+		},
+		"drain of two shards": func(t *testing.T) {
+			d := newFlaky(t, 5, "parity:2+1")
+			d.seal()
+			d.takes(0, flakyBytes*3/2)
+			both := []*memMachine{d.holder(0), d.holder(1)}
+			d.outage(time.Minute, both, func() { d.drain(both[0]); d.drain(both[1]) })
+			d.drained(both[0])
+			d.drained(both[1])
+			d.intact("data")
+		},
+		"scrub": func(t *testing.T) {
+			d := newFlaky(t, 1, "stripe")
+			d.outage(time.Minute, d.nodes, func() { d.propose(&metapb.SetScrub{Now: true}) })
+			<-time.After(time.Minute)
+			d.scrub(0)
+			d.intact("data")
+		},
+		"copy of shards": func(t *testing.T) {
+			d := newFlaky(t, 3, "parity:2+1")
+			d.snapshot("one")
+			d.takes(0, flakyBytes*3/2)
+			d.outage(time.Minute, d.nodes, func() { d.startCopy("copy") })
+			d.copied()
+			d.intact("copy")
+		},
+		"copy of a mirror whose head is corrupt": func(t *testing.T) {
+			d := newFlaky(t, 2, "mirror")
+			d.snapshot("one")
+			d.flip(d.members()[0], d.block(1, 3))
+			d.outage(time.Minute, d.members()[1:], func() { d.startCopy("copy") })
+			d.copied()
+			d.intact("copy")
+		},
+		"two copies, ten minutes apart": func(t *testing.T) {
+			d := newFlaky(t, 1, "stripe")
+			d.snapshot("one")
+			for _, name := range []string{"first", "second"} {
+				d.outage(20*time.Second, d.nodes, func() { d.startCopy(name) })
+				d.copied()
+				d.intact(name)
+				<-time.After(5 * time.Minute)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) { virtual(t, test) })
+	}
+}
+
+// TestLongReadErrors checks that a copy loses nothing if a drive reads nothing for longer than a bad sector is waited for.
+func TestLongReadErrors(t *testing.T) { virtual(t, longReadErrors) }
+
+func longReadErrors(t *testing.T) {
+	d := newFlaky(t, 1, "stripe")
+	d.snapshot("one")
+	d.outage(6*time.Minute, d.nodes, func() { d.startCopy("copy") })
+	d.kill(0)
+	d.start(0)
+	d.copied()
+	d.intact("copy")
+}
+
+// TestBadSectors checks that work continues past a sector that stays unreadable, and that an event reports the loss.
+func TestBadSectors(t *testing.T) {
+	const chunk1Block3 = placement.BlocksPerChunk + 3
+	lacksOneBlock := func(d *flaky, disk string) {
+		d.t.Helper()
+		if runs, _ := d.unreadable(disk, d.want); !slices.Equal(runs, []meta.Run{{First: chunk1Block3, Count: 1}}) {
+			d.t.Errorf("%v cannot be read", runs)
+		}
+	}
+	// spoilJournal makes a write of the block unreadable in the journal of a node. The segments' headers stay readable.
+	spoilJournal := func(d *flaky, s *memMachine) {
+		d.bad[s.id-1].Store(&badRange{"journal/", placement.BlockSize, math.MaxInt64})
+		d.write(chunk1Block3*placement.BlockSize, placement.BlockSize)
+	}
+	for name, test := range map[string]func(*testing.T){
+		"drain": func(t *testing.T) {
+			d := newFlaky(t, 2, "stripe")
+			source := d.members()[0]
+			d.spoil(source)
+			d.drain(source)
+			<-time.After(5 * time.Minute)
+			d.drained(source)
+			lacksOneBlock(d, "data")
+			d.reports(meta.ScrubFoundLoss)
+		},
+		"copy": func(t *testing.T) {
+			d := newFlaky(t, 1, "stripe")
+			d.snapshot("one")
+			d.spoil(d.nodes[0])
+			d.startCopy("copy")
+			<-time.After(5 * time.Minute)
+			d.copied()
+			lacksOneBlock(d, "copy")
+			d.reports(meta.CopyLoss)
+		},
+		"journal": func(t *testing.T) {
+			d := newFlaky(t, 1, "stripe")
+			spoilJournal(d, d.nodes[0])
+			<-time.After(5 * time.Minute)
+			d.reports("loss.blocks")
+			lacksOneBlock(d, "data")
+		},
+	} {
+		t.Run(name, func(t *testing.T) { virtual(t, test) })
+	}
+}
+
+// TestDestagerUsesAnotherCopy checks that a block which the destager cannot read is repaired at once.
+func TestDestagerUsesAnotherCopy(t *testing.T) { virtual(t, destagerUsesAnotherCopy) }
+
+func destagerUsesAnotherCopy(t *testing.T) {
+	d := newFlaky(t, 2, "mirror")
+	s := d.nodes[1]
+	d.bad[1].Store(&badRange{"journal/", 0, math.MaxInt64})
+	d.write(0, placement.BlockSize)
+	d.reaches("repairs", 1, func(x *memMachine) int { return int(min(1, x.storage.Load().replica.Repaired())) })
+	d.bad[1].Store(nil)
+	d.reaches("chunks in the journal", 0, func(*memMachine) int { return s.brickAt(0).Stats().PendingChunks })
+	d.intact("data")
+}
