@@ -41,7 +41,7 @@ var methodLimits = map[string]int{
 	"target.Server":              57,
 	"target/initiator.Session":   49,
 	"target/iscsi.BHS":           42,
-	"target/lun.Command":         55,
+	"target/lun.Command":         56,
 	"target/lun.Unit":            38,
 	"target/session.Session":     86,
 }

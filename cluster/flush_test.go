@@ -34,7 +34,7 @@ func newCacheRig(t *testing.T, home placement.NodeID) *cacheRig {
 		r.volume(i, "d")
 	}
 	r.write()
-	time.Sleep(3 * time.Second) // a node begins to cache when all leases include the disk
+	<-time.After(3 * time.Second) // a node begins to cache when all leases include the disk
 	return r
 }
 
