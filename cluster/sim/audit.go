@@ -322,7 +322,7 @@ func copyOf(b *brick.Brick, k placement.Key) (sums brick.Sums, err error) {
 func (s *Sim) brickOptions(m *machine, b *store, l *life, pool *slab.Pool) brick.Options {
 	return brick.Options{
 		FS: b.attach(l), MapFS: b.maps, Path: "brick", Pool: pool, JournalBytes: s.cfg.JournalBytes, SegmentBytes: s.cfg.JournalBytes / 8,
-		CapacityBytes: s.cfg.BrickBytes / 2, Manual: true, Log: s.logger(m),
+		CapacityBytes: s.cfg.BrickBytes / 2, Manual: true, Log: s.logger(m), OpenPath: s.outages.openPath(m, b, l),
 	}
 }
 

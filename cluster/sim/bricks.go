@@ -25,6 +25,11 @@ type store struct {
 	away     *store    // if set, the brick is missing, and the process finds this empty store in its place
 	removed  bool      // its removal has been requested
 
+	// These are used in a run with outages.
+	device     *disk // for the journal
+	usesDevice bool
+	troubled   bool // an outage has failed an operation of the current process
+
 	busyUntil time.Duration    // it does no work until then
 	speed     [2]time.Duration // range of extra time that each piece of work takes
 }
@@ -32,11 +37,12 @@ type store struct {
 func newStore(m *machine, path string, rng *rand.Rand) *store {
 	b := &store{disk: newDisk(path, m.s.cfg.BrickBytes, rng), path: path, maps: pebblefs.NewCrashableMem(), mapFault: &mapFault{}}
 	b.class = m.s.classes.anyClass()
+	m.s.outages.equip(b)
 	b.onCrash = func() { m.powerOff("in the middle of a write") }
 	return b
 }
 
-func (b *store) ailing() bool { return b.dead || b.hurt || b.mapFault.hurt() }
+func (b *store) ailing() bool { return b.dead || b.hurt || b.troubled || b.mapFault.hurt() }
 
 // bricks returns all bricks of a machine, starting with the first.
 func (m *machine) bricks() []*store { return append([]*store{m.brick}, m.more...) }
@@ -44,7 +50,9 @@ func (m *machine) bricks() []*store { return append([]*store{m.brick}, m.more...
 func (m *machine) disks() []*disk {
 	out := []*disk{m.node}
 	for _, b := range m.bricks() {
-		out = append(out, b.disk)
+		if out = append(out, b.disk); b.device != nil {
+			out = append(out, b.device)
+		}
 	}
 	return out
 }
@@ -69,7 +77,7 @@ func (b *store) env(m *machine, l *life) cluster.BrickEnv {
 	if b.away != nil {
 		at = b.away
 	}
-	return cluster.BrickEnv{FS: at.attach(l), MapFS: mapFS{at.maps, b.mapFault}, Path: "brick", Works: func() bool {
+	works := func() bool {
 		if s.e.now < b.busyUntil {
 			return false
 		}
@@ -77,7 +85,9 @@ func (b *store) env(m *machine, l *life) cluster.BrickEnv {
 			b.rest(m, between(s.faults.bricks, b.speed[0], b.speed[1]))
 		}
 		return true
-	}}
+	}
+	return cluster.BrickEnv{FS: s.outages.attach(m, b, at.disk, l), MapFS: mapFS{at.maps, b.mapFault}, Path: "brick", Works: works,
+		OpenPath: s.outages.openPath(m, b, l), PendingBytes: s.outages.pendingBytes}
 }
 
 // rest stalls the brick for d.

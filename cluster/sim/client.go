@@ -327,7 +327,7 @@ func (w *workload) draw(c *client) *command {
 	chunk := w.hot[r.IntN(len(w.hot))]
 	op.off = chunk*placement.ChunkSize + uint64(w.blocks[r.IntN(len(w.blocks))])*placement.BlockSize
 	x := r.IntN(100)
-	if w.s.scheme.Seals() && w.drawSealed(r, op) {
+	if w.s.outages.draw(op) || w.s.scheme.Seals() && w.drawSealed(r, op) {
 		return op
 	}
 	among := func(share int) bool { x -= share; return x < 0 }

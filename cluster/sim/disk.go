@@ -22,6 +22,8 @@ type disk struct {
 
 	// trouble, if set, decides the fate of each read, write and sync of file data.
 	trouble func(op vfs.Op) verdict
+	// outage, if set, is the failure that the processes of the machine see at present.
+	outage *outage
 	// full means that other programs have used all free space.
 	full bool
 	// dead makes every operation fail with EIO, also in later processes.

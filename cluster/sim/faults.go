@@ -336,6 +336,9 @@ func (n *nemesis) heal() {
 	n.over = true
 	s := n.s
 	s.tracef("faults: all healed")
+	if s.outages.on() {
+		s.outages.heal()
+	}
 	for _, m := range s.machines {
 		m.lostUntil = 0
 		m.speed = [2]time.Duration{diskFast, diskSlow}

@@ -49,11 +49,11 @@ func (s *Sim) bootFull(m *machine) (process, error) {
 func (s *Sim) options(m *machine) cluster.Options {
 	name := fmt.Sprintf("m%d", m.id)
 	o := cluster.Options{
-		Name: name, ClusterName: "sim", CacheBytes: 256 << 10, MemoryBytes: poolBytes, Advertise: name, Times: s.times, Log: s.logger(m),
+		Name: name, ClusterName: "sim", CacheBytes: s.outages.cacheBytes, MemoryBytes: poolBytes, Advertise: name, Times: s.times, Log: s.logger(m),
 		ColdAfter: s.cfg.ColdAfter,
 	}
 	for _, b := range m.bricks() {
-		o.Bricks = append(o.Bricks, cluster.BrickOptions{Path: b.path, AcceptLoss: b.blank, Class: string(b.class),
+		o.Bricks = append(o.Bricks, cluster.BrickOptions{Path: b.path, AcceptLoss: b.blank, Class: string(b.class), JournalPath: s.outages.journalPath(b),
 			Journal: s.cfg.JournalBytes, Segment: s.cfg.JournalBytes / 8, Capacity: s.cfg.BrickBytes / 2})
 	}
 	return o
@@ -183,7 +183,8 @@ type fullVolume struct {
 	v *volume.Volume
 }
 
-// ended translates an error. A medium error fails the run, because an initiator would not retry it.
+// ended translates an error. A medium error fails the run, because an initiator would not retry it, unless an outage
+// explains it.
 func (v fullVolume) ended(err error) error {
 	var busy interface{ Busy() bool }
 	var bad *volume.MediumError
@@ -192,7 +193,7 @@ func (v fullVolume) ended(err error) error {
 		return err
 	case errors.As(err, &busy) && busy.Busy():
 		return errBusy
-	case errors.As(err, &bad):
+	case errors.As(err, &bad) && !v.w.s.outages.explains(bad):
 		v.w.s.failf("machine %d: an initiator gets the error %v", v.w.m.id, err)
 	}
 	return err

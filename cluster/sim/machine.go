@@ -158,7 +158,7 @@ func (m *machine) end(why string, least, most time.Duration) {
 	m.s.tracef("machine %d: %s", m.id, why)
 	m.life.over, m.life = true, nil
 	for _, b := range m.bricks() {
-		b.mapFault, b.away = &mapFault{}, nil
+		b.mapFault, b.away, b.troubled = &mapFault{}, nil, false
 	}
 	m.pausedUntil = 0
 	if m.ends != nil {

@@ -103,6 +103,14 @@ var mutations = []mutation{
 	{"lost-while-a-place-is-away", "Parity", "cluster/shard/gather.go", "x.Sure = x.asked == x.answered", "x.Sure = true"},
 	{"scrub-ignores-writes", "Scrub", "cluster/keeper/scrub.go", ":= x.watched(f, look)\n	if err == nil &&", ":= look()\n	if false &&"},
 	{"scrub-leaves-parity-out", "Scrub", "cluster/keeper/scrubshards.go", "			if c.Bad != 0 {", "			if c.Bad != 0 && i < x.K {"},
+	{"unreadable-block-is-freed", "Outages", "cluster/brick/starved.go", "x.leaveInPlace(b)", "_ = x"},
+	{"unreadable-record-is-destaged", "Outages", "cluster/brick/unreadable.go", "if x.cause == nil || lasted", "if true || lasted"},
+	{"unreadable-extent-counts", "Outages", "cluster/brick/replay.go", "if unread != nil &&", "if false &&"},
+	{"unreadable-header-is-lost", "Outages", "journal/gone.go", "if a.Unreadable > 0 &&", "if false &&"},
+	{"filled-despite-read-errors", "Outages", "cluster/replica/backfill.go", "; passing {", "; false {"},
+	{"moved-despite-read-errors", "Outages", "cluster/keeper/tally.go", "Passing(t.driveFailed,", "Passing(false,"},
+	{"scrub-believes-read-errors", "Outages", "cluster/keeper/scrub.go", "&& x.driveFailed &&", "&& false &&"},
+	{"copied-despite-read-errors", "Outages", "cluster/replica/blockreader.go", "|| x.fetched.DriveFailed {", "|| false {"},
 	{"created-in-any-class", "Classes", "cluster/meta/bricks.go", "	bricks := v.BricksIn(class)\n", "	bricks := v.AllBricks()\n"},
 	{"planned-in-any-class", "Classes", "placement/class.go", "return r.Class != class", "return r.Class != class && false"},
 }
@@ -162,6 +170,9 @@ func TestMutations(t *testing.T) {
 			}
 			if m.rule == "WriteBack" {
 				cmd.Args = append(cmd.Args, "-writeback")
+			}
+			if m.rule == "Outages" {
+				cmd.Args = append(cmd.Args, "-outages")
 			}
 			if m.rule == "Classes" {
 				cmd.Args = append(cmd.Args, "-classes")

@@ -30,8 +30,9 @@ func Run(cfg Config) *Report {
 		return runWriteBack(cfg)
 	}
 	s := newSim(cfg)
-	return s.run(s.form, s.runWorkload, s.quiet, s.heal, s.finishCopy, func() { homeReturns(s) }, s.finishSchedule, s.readAll, s.readSnapshots,
-		s.endReferences, s.deleteSnapshots, s.readAreas, s.upkeep.rest, s.upkeep.scrubAll, s.jobsRecover, s.upkeep.rest, s.audit, s.judge)
+	return s.run(s.form, s.runWorkload, s.quiet, s.heal, s.outages.end, s.finishCopy, func() { homeReturns(s) }, s.finishSchedule, s.readAll,
+		s.readSnapshots, s.endReferences, s.deleteSnapshots, s.readAreas, s.upkeep.rest, s.upkeep.scrubAll, s.jobsRecover, s.upkeep.rest,
+		s.outages.audit, s.audit, s.judge)
 }
 
 // run executes phases until one fails.
@@ -52,6 +53,9 @@ func (s *Sim) run(phases ...func()) (r *Report) {
 	}
 	if s.classes.on() {
 		s.tracef("the classes of the disks are %v", s.classes.first)
+	}
+	if s.outages.on() {
+		s.tracef("drives have outages")
 	}
 	for _, phase := range phases {
 		if phase(); s.failed() {
@@ -91,6 +95,7 @@ func newSim(cfg Config) *Sim {
 	s.chooseFaults(rng, cfg.Machines == 0)
 	s.upkeep = newUpkeep(s)
 	s.upkeep.choose(cfg)
+	s.outages.choose(s, cfg)
 	s.home = chooseHome(s)
 	s.classes = newClasses(s, cfg)
 	if s.cfg.Faults&Lost != 0 && cfg.Faulty == 0 {
@@ -332,6 +337,9 @@ func (s *Sim) runWorkload() {
 	}
 	if s.cfg.Faults&Schedules != 0 {
 		s.skipMinutes(s.e.rng("minutes"), end)
+	}
+	if s.outages.on() {
+		s.outages.begin()
 	}
 	if s.cfg.Faults&Scrubs != 0 {
 		s.upkeep.scrubAlways()

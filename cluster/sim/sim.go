@@ -28,6 +28,7 @@ type Config struct {
 
 	Rescale bool // change the time scale during the faults, whatever the seed
 	Classes bool // the bricks are in two classes, whatever the seed
+	Outages bool // drives fail for a while and recover, whatever the seed
 
 	WriteBack bool // the run is a write-back run (writeback.go), whatever the seed
 
@@ -63,6 +64,7 @@ type Counts struct {
 	Repaired, DegradedReads, Rescaled                                    int
 	BrickClasses, DiskClasses, Supplied                                  int // changes of class, and drives added to a class
 	Flushes, Strikes                                                     int // successful flushes, and failures of machines just before or after one
+	Outages, DriveErrors                                                 int // of drives, and the operations that have failed in them
 	Sent, Delivered, Lost                                                uint64
 }
 
@@ -88,6 +90,7 @@ type Sim struct {
 	guests   *membership
 	upkeep   *upkeep
 	classes  *classes
+	outages  outages
 	report   Report
 
 	hostsBusy int // hosts' commands in flight
@@ -236,6 +239,8 @@ func (c *Counts) add(o *Counts) {
 	c.Supplied += o.Supplied
 	c.Flushes += o.Flushes
 	c.Strikes += o.Strikes
+	c.Outages += o.Outages
+	c.DriveErrors += o.DriveErrors
 	c.Sent += o.Sent
 	c.Delivered += o.Delivered
 	c.Lost += o.Lost

@@ -24,6 +24,7 @@ var (
 	parityFlag = flag.Bool("parity", false, "every disk has parity")
 	classFlag  = flag.Bool("classes", false, "every cluster has two classes")
 	cacheFlag  = flag.Bool("writeback", false, "every run is a write-back run")
+	outageFlag = flag.Bool("outages", false, "drives have outages in every run")
 	faultFlag  = flag.String("faults", "", "names of the faults, with commas; default: by the seed")
 	workerFlag = flag.Int("simworkers", 2, "how many fresh seeds to run at a time")
 	firstFlag  = flag.Uint64("first", 0, "first of the fresh seeds; 0: by the calendar")
@@ -34,7 +35,7 @@ func TestSeed(t *testing.T) {
 	if *seedFlag == 0 {
 		return // no seed was given
 	}
-	cfg := Config{Seed: *seedFlag, Faults: chosen(t), Parity: *parityFlag, Classes: *classFlag, WriteBack: *cacheFlag}
+	cfg := Config{Seed: *seedFlag, Faults: chosen(t), Parity: *parityFlag, Classes: *classFlag, Outages: *outageFlag, WriteBack: *cacheFlag}
 	if *schemeFlag != "" {
 		scheme, err := placement.ParseScheme(*schemeFlag)
 		if err != nil {
@@ -100,7 +101,7 @@ func TestFreshSeeds(t *testing.T) {
 				seed := first + uint64(runs)
 				runs++
 				mu.Unlock()
-				r := Run(Config{Seed: seed, Faults: kinds, Parity: *parityFlag, Classes: *classFlag, WriteBack: *cacheFlag})
+				r := Run(Config{Seed: seed, Faults: kinds, Parity: *parityFlag, Classes: *classFlag, Outages: *outageFlag, WriteBack: *cacheFlag})
 				mu.Lock()
 				if len(r.Failures) > 0 {
 					logRun(t, r)
