@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,7 +16,6 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
-	"petal/cluster/snapshot"
 )
 
 // backups manages backup stores and plans.
@@ -88,7 +86,14 @@ func (a backups) setStore(ctx context.Context, old *meta.BackupStore, x meta.Bac
 		api.Warn(ctx, x.URL+" is on a file system that also holds this node's data, so one failure can destroy both; "+
 			"if a share belongs there, remove the store, delete its files, mount the share, and add the store again")
 	}
-	return describeStore(&x), a.commit(ctx, a.node.Submit(ctx, x.Command(old)), "backup store set", "name", x.Name, "url", x.URL)
+	if err := a.commit(ctx, a.node.Submit(ctx, x.Command(old)), "backup store set", "name", x.Name, "url", x.URL); err != nil || old == nil {
+		return describeStore(&x), err
+	}
+	if dropped := slices.DeleteFunc(slices.Clone(old.Recipients), func(key string) bool { return slices.Contains(x.Recipients, key) }); len(dropped) > 0 {
+		api.Warn(ctx, fmt.Sprintf("new backups in store %s are no longer encrypted for %s; keep the private keys until the earlier backups have expired",
+			x.Name, phrase.And(dropped)))
+	}
+	return describeStore(&x), nil
 }
 
 func (a backups) RemoveBackupStore(ctx context.Context, name string) error {
@@ -121,31 +126,6 @@ func (a backups) progress(ctx context.Context) map[string]int {
 		}
 	}
 	return percent
-}
-
-func (a backups) SetBackupPlan(ctx context.Context, n api.NewBackupPlan) (api.BackupPlan, error) {
-	disks, err := a.disksNamed(n.Disks)
-	if err != nil {
-		return api.BackupPlan{}, err
-	}
-	x := &meta.BackupPlan{Schedule: &meta.Schedule{Every: time.Duration(n.Every) * time.Second}, Store: n.Store,
-		KeepFor: time.Duration(n.Keep) * time.Second, Lock: n.Lock}
-	rand.Read(x.ID[:])
-	if err := setTimeOfDay(x.Schedule, n.At, n.Zone); err != nil {
-		return api.BackupPlan{}, err
-	}
-	for _, d := range disks {
-		x.Disks = append(x.Disks, d.ID)
-	}
-	if err := a.commit(ctx, a.node.Submit(ctx, x.Command()), "backup plan set", "disks", n.Disks, "store", n.Store); err != nil {
-		return api.BackupPlan{}, err
-	}
-	a.node.Jobs().Wake(snapshot.ScheduleJob) // for the first backup
-	s := a.node.State()
-	if x, err = backupPlanOf(s, disks[0].Name, n.Store); err != nil {
-		return api.BackupPlan{}, err
-	}
-	return health.BackupPlan(s, x, time.Now()), nil
 }
 
 // backupPlanOf returns the plan of a disk for a store. The store may be empty if the disk has only one plan.

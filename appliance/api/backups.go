@@ -47,6 +47,8 @@ type NewBackupPlan struct {
 	Zone  string   `json:"zone,omitempty" scope:"-" doc:"time zone for the field at; absent means UTC"`
 	Keep  uint64   `json:"keep_seconds" minimum:"60" maximum:"316224000" doc:"minimum time for which each backup is kept"`
 	Lock  bool     `json:"lock,omitempty" doc:"make the store refuse to delete a backup during that time"`
+
+	DeleteNow bool `json:"delete_now,omitempty" doc:"let a shorter time delete backups without the delay of a day; on the admin socket only"`
 }
 
 // BackupPlan is the state of the backups of some disks to one store.
@@ -62,6 +64,10 @@ type BackupPlan struct {
 	Full     bool       `json:"full,omitempty" doc:"its backup is a full one, for at least one disk"`
 	Sending  string     `json:"sending,omitempty" doc:"the snapshot that is being backed up"`
 	Percent  int        `json:"percent,omitempty" doc:"progress of that backup"`
+
+	Loss         string     `json:"loss,omitempty" doc:"describes the data that was already lost when the latest backup was made"`
+	Damage       string     `json:"damage,omitempty" doc:"describes earlier backups that lack files; the latest backup, or the running one, replaces them"`
+	ExpiryPaused *time.Time `json:"expiry_paused_until,omitempty" doc:"no backup is deleted before this time, because the retention was shortened"`
 
 	Late     bool       `json:"late,omitempty" doc:"the newest backup is older than the interval allows"`
 	Error    string     `json:"error,omitempty" doc:"why the last attempt failed, or a note that the backup is late; the node retries"`
@@ -117,7 +123,8 @@ func (c *Client) BackupPlans(ctx context.Context) ([]BackupPlan, error) {
 	return get[[]BackupPlan](ctx, c, "GET", "/v1/backup-plans", nil)
 }
 
-// SetBackupPlan creates a plan, or changes the one that the disks have for the same store.
+// SetBackupPlan creates a plan, or replaces the one that the disks have for the same store. The node warns of every
+// setting that this weakens or drops. If backups would expire earlier than before, none is deleted for a day.
 func (c *Client) SetBackupPlan(ctx context.Context, n NewBackupPlan) (BackupPlan, error) {
 	return get[BackupPlan](ctx, c, "PUT", "/v1/backup-plans", n)
 }

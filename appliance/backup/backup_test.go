@@ -334,7 +334,7 @@ func TestFind(t *testing.T) {
 
 // TestLosses checks that lost ranges count until a later backup overwrites them or shrinks the disk.
 func TestLosses(t *testing.T) {
-	var l losses
+	var l Losses
 	l.apply(stream.Extent{Offset: 10, Length: 30, Lost: true})
 	l.apply(stream.Extent{Offset: 50, Length: 10, Lost: true})
 	l.apply(stream.Extent{Offset: 80, Length: 20, Lost: true})

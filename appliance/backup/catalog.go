@@ -112,6 +112,9 @@ func newCatalog(all []Backup, ignored map[string]string) *Catalog {
 		if b.Parent != "" {
 			parent, ok := c.byID[b.Parent]
 			all[i].Broken = !ok || all[parent].Broken || !b.follows(all[parent])
+			if b.Loss == nil && ok && all[parent].HasLoss() { // a node of petal 0.3 has continued the chain
+				all[i].Loss = all[parent].Loss
+			}
 		}
 		c.byID[b.ID] = i
 	}
@@ -136,9 +139,14 @@ func (c *Catalog) Chain(b Backup) ([]Backup, error) {
 	return chain, nil
 }
 
-// Of returns the backups of the disks that have the given name or ID, or all backups if disk is empty.
+// Of returns all backups of the disks that have the given ID or have ever had the given name, including the backups
+// under their other names. It returns all backups if disk is empty.
 func (c *Catalog) Of(disk string) []Backup {
-	return only(c.Backups, func(b Backup) bool { return disk == "" || b.Disk == disk || b.DiskID == disk })
+	ids := map[string]bool{disk: true}
+	for _, b := range c.Backups {
+		ids[b.DiskID] = ids[b.DiskID] || b.Disk == disk
+	}
+	return only(c.Backups, func(b Backup) bool { return disk == "" || ids[b.DiskID] })
 }
 
 func only(list []Backup, keep func(Backup) bool) []Backup {
@@ -147,8 +155,8 @@ func only(list []Backup, keep func(Backup) bool) []Backup {
 
 // Find returns the newest backup of a disk that matches name, which is an ID or its first 12 or more digits, the name
 // of a snapshot, or empty to match all. If none matches and at is not zero, Find returns the backup of the last
-// snapshot that was taken up to that time. It refuses to choose between disks of the same name, and between origins,
-// because anybody who can write to the store can add an origin.
+// snapshot that was taken up to that time. The backup may bear an earlier or later name of the disk. Find refuses to
+// choose between disks of the same name, and between origins, because anybody who can write to the store can add an origin.
 func (c *Catalog) Find(disk, name string, at time.Time) (Backup, error) {
 	const hint = "`petal backup list` shows the backups"
 	all := c.Of(disk)
@@ -165,6 +173,13 @@ func (c *Catalog) Find(disk, name string, at time.Time) (Backup, error) {
 	if len(list) == 0 {
 		return Backup{}, refuse(api.NotFound, hint, "disk %q has no backup that matches %q", disk, name)
 	}
+	named := map[string]bool{} // the disks that had the name in a matching backup
+	for _, b := range list {
+		if b.Disk == disk {
+			named[b.DiskID] = true
+		}
+	}
+	list = only(list, func(b Backup) bool { return len(named) == 0 || named[b.DiskID] })
 	switch first, last := list[0], list[len(list)-1]; {
 	case first.Origin != last.Origin:
 		return Backup{}, refuse(api.Invalid, "`petal backup list` shows the origins; choose your cluster's with --origin",
@@ -180,6 +195,13 @@ func (c *Catalog) Find(disk, name string, at time.Time) (Backup, error) {
 // MissingWith returns the disks that were to be backed up together with b, but have no backup of the same moment.
 func (c *Catalog) MissingWith(b Backup) []string {
 	cut := only(c.Backups, func(x Backup) bool { return x.Origin == b.Origin && x.Cut == b.Cut && !x.Broken })
+	others := map[string]bool{}
+	for _, x := range cut {
+		others[x.DiskID] = true
+	}
+	if delete(others, b.DiskID); len(others) >= len(b.With) { // a disk may have been renamed between the backups of the cut
+		return nil
+	}
 	return slices.DeleteFunc(slices.Clone(b.With), func(disk string) bool {
 		return slices.ContainsFunc(cut, func(x Backup) bool { return x.Disk == disk })
 	})

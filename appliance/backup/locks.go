@@ -7,15 +7,23 @@ import (
 )
 
 // ExtendLocks keeps the last good backups of a disk locked while no new ones replace them. These are the newest locked
-// backup, the locked backup of the given cut, and the backups on which the two build. The cut names the last moment
-// that is complete for all disks of a plan, and may be empty.
+// backup, the last backup from before a loss of data, the backups of the given cuts, and the backups on which these
+// build. A cut names, for example, the last moment that is complete for all disks of a plan.
 //
 // ExtendLocks returns the time at which the caller must call it again. It may run concurrently with Write and Prune,
 // and can be repeated after an interruption.
-func (w *Writer) ExtendLocks(ctx context.Context, diskID, cut string) (next time.Time, err error) {
+func (w *Writer) ExtendLocks(ctx context.Context, diskID string, cuts ...string) (next time.Time, err error) {
 	c, err := w.list(ctx, diskID)
 	if err != nil {
 		return next, err
+	}
+	good := c.ofCuts(cuts)
+	if c.endsWithLoss() {
+		whole, err := w.Store.lastWhole(ctx, c)
+		if err != nil {
+			return next, err
+		}
+		good = append(good, whole...)
 	}
 	// Locks are extended long before they end, so that an outage of the cluster or the store does not end them.
 	now, reserve := w.now(), min(w.Policy.Keep, w.Policy.chain())/2
@@ -24,7 +32,7 @@ func (w *Writer) ExtendLocks(ctx context.Context, diskID, cut string) (next time
 	extend := func(ctx context.Context, v version) error {
 		return w.Store.retry(ctx, func() error { return w.Store.backend.lock(ctx, v, until) })
 	}
-	for _, b := range c.lastLocked(cut) {
+	for _, b := range c.lastLocked(good) {
 		// Only the signed time can justify skipping a backup. Anybody with the credentials could extend the lock of one
 		// file, so that file's lock proves nothing about the others.
 		if due := b.LockedUntil.Add(-reserve); due.After(now) {
@@ -43,11 +51,14 @@ func (w *Writer) ExtendLocks(ctx context.Context, diskID, cut string) (next time
 }
 
 // lastLocked returns the backups whose locks ExtendLocks maintains. The catalog must hold only one disk.
-func (c *Catalog) lastLocked(cut string) []Backup {
+func (c *Catalog) lastLocked(good []Backup) []Backup {
 	locked := only(c.Backups, func(b Backup) bool { return !b.Broken && !b.LockedUntil.IsZero() })
 	needed := map[string]bool{}
+	for _, b := range good {
+		needed[b.ID] = true
+	}
 	for i, b := range slices.Backward(locked) {
-		if needed[b.ID] || i == len(locked)-1 || cut != "" && b.Cut == cut {
+		if needed[b.ID] || i == len(locked)-1 {
 			needed[b.ID], needed[b.Parent] = true, true
 		}
 	}

@@ -39,6 +39,8 @@ type Backup struct {
 	Stored      time.Time `json:"stored,omitzero"`       // the same by the store's clock, which the sender cannot influence
 	LockedUntil time.Time `json:"locked_until,omitzero"` // zero if the backup has no lock
 
+	Loss *Loss `json:"loss,omitempty"` // nil if petal 0.3 has written the backup, which did not record losses
+
 	Broken bool `json:"broken,omitempty"` // the manifest of an earlier backup of the chain is missing
 }
 
@@ -62,6 +64,7 @@ type index struct {
 	To          uint64    `json:"to"`
 	LockedUntil time.Time `json:"locked_until,omitzero"`
 	Objects     []part    `json:"objects"`
+	Lost        *uint64   `json:"lost,omitempty"` // bytes that the objects mark as lost; nil if petal 0.3 has written them
 }
 
 // part refers to an object or an index.
@@ -183,7 +186,7 @@ func (b Backup) valid() bool {
 	incremental := isHex(b.Parent, 32) && validID.MatchString(b.Since) && b.Chain < b.Sequence
 	return (full || incremental) && b.Chain > 0 && b.Sequence <= maxSequence && b.Size > 0 && b.Size < 1<<63 && isHex(b.Recipients, 32) &&
 		validID.MatchString(b.DiskID) && validID.MatchString(b.Contents) && (b.Cut == "" || validID.MatchString(b.Cut)) &&
-		validName.MatchString(b.Disk) && validName.MatchString(b.Snapshot) &&
+		(b.Loss == nil || b.Loss.Bytes <= b.Size) && validName.MatchString(b.Disk) && validName.MatchString(b.Snapshot) &&
 		len(b.With) <= maxWith && !slices.ContainsFunc(b.With, func(name string) bool { return !validName.MatchString(name) })
 }
 

@@ -18,8 +18,9 @@ type Pruned struct {
 
 // Prune deletes the chains of a disk in which every backup has expired, and all abandoned files that are older than
 // the remaining chains. It deletes nothing unless the newest complete chain has all its files, and never that chain.
+// It also keeps the last chain from before a loss of data, and the chains with a backup of one of the given cuts.
 // It can be interrupted at any point: the backups that are still listed can be restored, and the next call continues.
-func (w *Writer) Prune(ctx context.Context, diskID string) (Pruned, error) {
+func (w *Writer) Prune(ctx context.Context, diskID string, cuts ...string) (Pruned, error) {
 	c, err := w.list(ctx, diskID)
 	complete := []Backup(nil)
 	if err == nil {
@@ -30,10 +31,12 @@ func (w *Writer) Prune(ctx context.Context, diskID string) (Pruned, error) {
 	}
 	newest := complete[len(complete)-1]
 	first := min(newest.Chain, w.Policy.firstNeeded(c.Backups, w.now()))
-	intact := sync.OnceValue(func() error {
-		chain, _ := c.Chain(newest)
-		return w.Store.checkPresent(ctx, chain)
-	})
+	whole, err := w.Store.lastWhole(ctx, c)
+	if err != nil {
+		return Pruned{}, err
+	}
+	spared := c.sequencesInChains(append(whole, c.ofCuts(cuts)...))
+	intact := sync.OnceValue(func() error { return w.Store.checkChain(ctx, c, newest) })
 	var total Pruned
 	remove := func(prefix string, pick func(version) (bool, error)) error {
 		result, err := w.Store.removeAll(ctx, prefix, pick)
@@ -41,7 +44,7 @@ func (w *Writer) Prune(ctx context.Context, diskID string) (Pruned, error) {
 		return err
 	}
 	// Delete the newest manifest first, so that every remaining one still has its parent.
-	for _, b := range slices.Backward(only(c.Backups, func(b Backup) bool { return b.Sequence < first })) {
+	for _, b := range slices.Backward(only(c.Backups, func(b Backup) bool { return b.Sequence < first && !spared[b.Sequence] })) {
 		if err := intact(); err != nil {
 			return total, err
 		}
@@ -54,7 +57,7 @@ func (w *Writer) Prune(ctx context.Context, diskID string) (Pruned, error) {
 		prefix := tree + newest.Origin + "/" + diskID + "/"
 		err := remove(prefix, func(v version) (bool, error) {
 			switch sequence, ok := sequenceOf(strings.TrimPrefix(v.key, prefix)); {
-			case !ok:
+			case !ok || spared[sequence]:
 				return false, nil
 			case sequence >= first:
 				return false, errEnough
@@ -66,6 +69,33 @@ func (w *Writer) Prune(ctx context.Context, diskID string) (Pruned, error) {
 		}
 	}
 	return total, nil
+}
+
+// ofCuts returns the backups that belong to some cuts.
+func (c *Catalog) ofCuts(cuts []string) []Backup {
+	return only(c.Backups, func(b Backup) bool { return b.Cut != "" && slices.Contains(cuts, b.Cut) })
+}
+
+// sequencesInChains returns the sequence numbers of all backups that share a chain with one in the list.
+func (c *Catalog) sequencesInChains(list []Backup) map[uint64]bool {
+	set := map[uint64]bool{}
+	for _, b := range list {
+		set[b.Chain] = true
+	}
+	for _, b := range c.Backups {
+		set[b.Sequence] = set[b.Sequence] || set[b.Chain]
+	}
+	return set
+}
+
+// Expiring returns all backups of a disk, and those of them that are older than the policy allows. It deletes nothing.
+// Prune would delete no others at this time, and may keep some of these.
+func (w *Writer) Expiring(ctx context.Context, diskID string) (all, expired []Backup, _ error) {
+	c, err := w.list(ctx, diskID)
+	if err != nil {
+		return nil, nil, err
+	}
+	return c.Backups, only(c.Backups, func(b Backup) bool { return w.now().Sub(b.Written) >= w.Policy.Keep }), nil
 }
 
 // firstNeeded returns the lowest sequence number on which an unexpired backup depends. The list is ordered from oldest

@@ -22,6 +22,9 @@ type ReadOptions struct {
 	From     uint64 // disk offset before which no data is needed; reading begins with the object that contains it
 	Snapshot string // replaces the name of the snapshot in the stream, unless it is empty
 
+	// Losses, if not nil, is advanced by the backup. Stream must then decompress the data, which it otherwise only copies.
+	Losses *Losses
+
 	// Progress, if not nil, is called with the size of each object that was read or skipped. The sizes add up to
 	// Backup.Bytes. The calls are not concurrent.
 	Progress func(bytes uint64)
@@ -90,6 +93,15 @@ func (s *Store) checkPresent(ctx context.Context, list []Backup) error {
 		}
 		return s.checkIndexes(ctx, m)
 	})
+}
+
+// checkChain checks that all files that are needed to restore b exist.
+func (s *Store) checkChain(ctx context.Context, c *Catalog, b Backup) error {
+	chain, err := c.Chain(b)
+	if err != nil {
+		return err
+	}
+	return s.checkPresent(ctx, chain)
 }
 
 // forAll calls do concurrently with each position in a list, and returns the first error.
@@ -228,20 +240,43 @@ func (s *Store) Stream(ctx context.Context, b Backup, o ReadOptions, to io.Write
 	var w *stream.Writer
 	begin := func(h stream.Header) (err error) {
 		h.Snapshot = cmp.Or(o.Snapshot, h.Snapshot)
+		if b.Loss != nil { // the first object may be from an attempt before the loss
+			h.Loss = &stream.Loss{Since: b.Loss.Since, Unreadable: b.Loss.Bytes > 0}
+		}
 		w, err = stream.NewWriter(to, h)
 		return err
 	}
-	if err := s.readFrames(ctx, b, o, begin, func(f frame) error { return w.Add(f.Packed()) }); err != nil {
+	add := func(f frame) error { return w.Add(f.Packed()) }
+	var err error
+	if o.Losses == nil {
+		err = s.readFrames(ctx, b, o, begin, add)
+	} else {
+		err = s.unpackFrames(ctx, b, o, begin, add, ignore)
+	}
+	if err != nil {
 		return err
 	}
 	return w.End()
 }
 
-// readExtents decompresses the frames of a backup. It passes the extents of each frame to write concurrently, and
-// afterwards passes each extent to note in order.
-func (s *Store) readExtents(ctx context.Context, b Backup, o ReadOptions, write func([]stream.Extent) error, note func(stream.Extent)) error {
+func ignore[T any](T) error { return nil }
+
+// readExtents decompresses the frames of a backup, and passes the extents of each frame to write concurrently.
+func (s *Store) readExtents(ctx context.Context, b Backup, o ReadOptions, write func([]stream.Extent) error) error {
+	return s.unpackFrames(ctx, b, o, ignore, ignore, write)
+}
+
+// unpackFrames combines readFrames and readExtents. It also advances o.Losses.
+func (s *Store) unpackFrames(ctx context.Context, b Backup, o ReadOptions, begin func(stream.Header) error, each func(frame) error,
+	write func([]stream.Extent) error) error {
+	losses := cmp.Or(o.Losses, new(Losses))
+	losses.begin()
+	defer losses.finish(b.Size)
 	frames := func(yield func(frame, error) bool) {
-		err := s.readFrames(ctx, b, o, func(stream.Header) error { return nil }, func(f frame) error {
+		err := s.readFrames(ctx, b, o, begin, func(f frame) error {
+			if err := each(f); err != nil {
+				return err
+			}
 			if !yield(f, nil) {
 				return errEnough
 			}
@@ -268,7 +303,7 @@ func (s *Store) readExtents(ctx context.Context, b Backup, o ReadOptions, write 
 				return &Damage{b, b.directory(), fmt.Sprintf("the data at offset %d is stored twice", x.Offset)}
 			}
 			at = x.Offset + x.Length
-			note(x)
+			losses.apply(x)
 		}
 		return nil
 	})
@@ -278,13 +313,14 @@ func (s *Store) readExtents(ctx context.Context, b Backup, o ReadOptions, write 
 type VerifyOptions struct {
 	Quick    bool               // check only that the objects exist and have the right size
 	Keys     Keys               // if not empty, also decrypt and decompress the objects
+	Losses   *Losses            // as in ReadOptions; used only with Keys
 	Progress func(bytes uint64) // as in ReadOptions
 }
 
 // Verify checks the files of one backup, without the earlier backups of its chain. The error is a *Damage if files
 // are missing or corrupt. Other errors mean that the check could not be completed.
 func (s *Store) Verify(ctx context.Context, b Backup, o VerifyOptions) error {
-	read := ReadOptions{Keys: o.Keys, Progress: o.Progress}
+	read := ReadOptions{Keys: o.Keys, Losses: o.Losses, Progress: o.Progress}
 	switch {
 	case o.Quick:
 		err := s.checkPresent(ctx, []Backup{b})
@@ -293,7 +329,7 @@ func (s *Store) Verify(ctx context.Context, b Backup, o VerifyOptions) error {
 		}
 		return err
 	case len(o.Keys) == 0:
-		return s.readObjects(ctx, b, read, func(*download) error { return nil })
+		return s.readObjects(ctx, b, read, ignore)
 	}
-	return s.readExtents(ctx, b, read, func([]stream.Extent) error { return nil }, func(stream.Extent) {})
+	return s.readExtents(ctx, b, read, ignore)
 }

@@ -43,6 +43,9 @@ type rig struct {
 	snapshots [][]byte
 	noBase    bool     // the disk has lost its earlier snapshots
 	froms     []uint64 // the offsets at which streams were requested
+
+	lost      []int     // blocks that are unreadable, numbered from 1; an increment marks them only if they have changed
+	lostSince time.Time // the disk is marked DATA LOST
 }
 
 // seaweed is the server of TestSeaweedFS while that test runs.
@@ -164,10 +167,15 @@ func (r *rig) source() Source {
 		base := make([]byte, len(data))
 		copy(base, r.contentsOf(since))
 		w, err := stream.NewWriter(to, stream.Header{Disk: "data", Snapshot: fmt.Sprint("s", n), ID: id, Size: uint64(len(data)), BlockSize: 512,
-			Created: r.clock, Cut: fmt.Sprint("cut", n), Since: strings.Replace(since, "c", "s", 1), SinceID: since, From: from})
+			Created: r.clock, Cut: fmt.Sprint("cut", n), Since: strings.Replace(since, "c", "s", 1), SinceID: since, From: from,
+			Loss: &stream.Loss{Since: r.lostSince, Unreadable: r.lost != nil}})
 		var changed []stream.Extent
 		for at := int(from / chunk * chunk); at < len(data); at += block {
-			if !bytes.Equal(data[at:at+block], base[at:at+block]) {
+			switch {
+			case bytes.Equal(data[at:at+block], base[at:at+block]):
+			case slices.Contains(r.lost, at/block+1):
+				changed = append(changed, stream.Extent{Offset: uint64(at), Length: block, Lost: true})
+			default:
 				changed = slices.AppendSeq(changed, stream.Split(uint64(at), data[at:at+block]))
 			}
 		}
@@ -181,7 +189,7 @@ func (r *rig) source() Source {
 		}
 		return w.End()
 	}
-	return Source{DiskID: diskID, Contents: id, Send: send, HasBase: func(string) bool { return !r.noBase }}
+	return Source{DiskID: diskID, Contents: id, Send: send, Unreadable: r.lost != nil, HasBase: func(string) bool { return !r.noBase }}
 }
 
 func (r *rig) write() Backup {

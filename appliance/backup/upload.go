@@ -33,6 +33,10 @@ type upload struct {
 	header     stream.Header
 	at         uint64 // disk offset at which the open object, or else the next one, begins
 
+	unreadable bool       // Source.Unreadable
+	lost       uint64     // bytes that are marked as lost in the parent and in the completed batches
+	counting   sync.Mutex // held while the lost bytes of a frame are added to the batch
+
 	object  *object // nil between objects
 	batch   *index  // nil between batches
 	began   time.Time
@@ -58,6 +62,7 @@ func (u *upload) run(ctx context.Context, fail context.CancelCauseFunc, s *strea
 		return fmt.Errorf("the stream of %s does not have the contents that the backup has requested", h)
 	}
 	u.header, u.m.Disk, u.m.Snapshot, u.m.Cut, u.m.Size, u.m.Created = h, h.Disk, h.Snapshot, h.Cut, h.Size, h.Created.UTC()
+	u.m.Loss = &Loss{Since: h.LostSince().UTC()}
 	if !u.m.valid() {
 		return fmt.Errorf("%q cannot be backed up: a name or number does not fit into a manifest", h)
 	}
@@ -108,9 +113,28 @@ func (u *upload) add(ctx context.Context, f stream.Frame) error {
 	if err := u.openObject(ctx); err != nil {
 		return err
 	}
+	u.countLost(f)
 	u.object.frames++
 	u.object.size += len(f.Raw)
 	return u.object.stream.Add(packed)
+}
+
+// countLost adds the lost ranges of a frame to the open batch. It decompresses the frame while the caller encrypts it.
+func (u *upload) countLost(f stream.Frame) {
+	total := u.batch.Lost
+	u.counting.Lock()
+	u.storing.Go(func() {
+		defer u.counting.Unlock()
+		list, err := f.Extents()
+		if err != nil {
+			u.fail(err)
+		}
+		for _, x := range clip(list, u.header.From) {
+			if x.Lost {
+				*total += x.Length
+			}
+		}
+	})
 }
 
 // clip returns the parts of the extents that lie at or after an offset.
@@ -135,7 +159,8 @@ func (u *upload) openObject(ctx context.Context) (err error) {
 	}
 	if u.batch == nil {
 		// The slice has its full capacity, because goroutines fill in its elements while others are appended.
-		u.batch = &index{Directory: u.m.directory(), Batch: rand.Text(), LockedUntil: u.m.LockedUntil, Objects: make([]part, 0, maxBatch)}
+		u.batch = &index{Directory: u.m.directory(), Batch: rand.Text(), LockedUntil: u.m.LockedUntil, Objects: make([]part, 0, maxBatch),
+			Lost: new(uint64)}
 		u.began = time.Now()
 	}
 	o := new(object)
@@ -190,7 +215,7 @@ func (u *upload) closeBatch(ctx context.Context) error {
 		return context.Cause(ctx)
 	}
 	x := u.batch
-	x.To, u.batch = u.at, nil
+	x.To, u.batch, u.lost = u.at, nil, u.lost+*x.Lost
 	data, err := sign(u.key, kindIndex, x)
 	if err != nil {
 		return err

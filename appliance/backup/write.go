@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"path"
@@ -55,6 +56,13 @@ type Source struct {
 	Contents string   // the ID in the header of the snapshot's stream
 	With     []string // names of the other disks whose snapshots of the same moment are backed up
 
+	Unreadable bool   // the snapshot may have unreadable blocks, as in stream.Loss
+	Previous   string // Contents of a backup that the store must have from an earlier call; may be empty
+
+	// Damaged, if not nil, is told why the last backups can no longer be restored, before they are replaced. Write fails
+	// if it returns an error, so that the damage is never passed over in silence.
+	Damaged func(problem string) error
+
 	// HasBase reports whether Send can write the changes since the snapshot with the given contents ID.
 	HasBase func(contents string) bool
 	// Send writes the stream of the snapshot, from a disk offset or somewhat before it. The argument since is empty, or
@@ -86,7 +94,10 @@ func (w *Writer) Write(ctx context.Context, src Source) (Backup, error) {
 	if err != nil || b.ID != "" {
 		return b, err
 	}
-	u := &upload{Writer: w, m: manifest{Backup: b}, key: signingKey(w.Secret), recipients: recipients}
+	u := &upload{Writer: w, m: manifest{Backup: b}, key: signingKey(w.Secret), recipients: recipients, unreadable: src.Unreadable}
+	if b.Parent != "" {
+		u.lost = catalog.Backups[catalog.byID[b.Parent]].loss().Bytes
+	}
 	if err := u.resume(ctx); err != nil {
 		return Backup{}, err
 	}
@@ -104,17 +115,11 @@ func (w *Writer) plan(ctx context.Context, c *Catalog, src Source) (Backup, erro
 		b.Sequence = c.Backups[n-1].Sequence + 1
 	}
 	base, usable := w.baseOf(c.Backups, src)
-	if usable { // an increment is worthless if files of its chain have disappeared, for example by a lifecycle rule
-		chain, err := c.Chain(base)
-		if err == nil {
-			err = w.Store.checkPresent(ctx, chain)
-		}
-		if err != nil && !isDamage(err) {
-			return Backup{}, err
-		}
-		usable = err == nil
+	complete, err := w.checkLast(ctx, c, src)
+	if err != nil {
+		return Backup{}, err
 	}
-	switch {
+	switch usable = usable && complete; {
 	case usable && base.Contents == src.Contents:
 		return base, nil
 	case usable:
@@ -127,6 +132,30 @@ func (w *Writer) plan(ctx context.Context, c *Catalog, src Source) (Backup, erro
 	}
 	b.Attempt = shortHash(fmt.Appendln(nil, b.Contents, b.Parent, b.Recipients))
 	return b, nil
+}
+
+// checkLast reports whether the last chain still has all its files. An increment is worthless if some have
+// disappeared, for example by a lifecycle rule. checkLast passes any damage to src.Damaged.
+func (w *Writer) checkLast(ctx context.Context, c *Catalog, src Source) (complete bool, err error) {
+	chain := only(c.Backups, func(b Backup) bool { return b.Chain == c.Backups[len(c.Backups)-1].Chain })
+	if at := slices.IndexFunc(chain, func(b Backup) bool { return b.Broken }); at >= 0 {
+		_, err = c.Chain(chain[at])
+	} else {
+		err = w.Store.checkPresent(ctx, chain)
+	}
+	var problem string
+	switch damage, damaged := errors.AsType[*Damage](err); {
+	case damaged:
+		problem = fmt.Sprintf("backup %s and the backups that build on it cannot be restored (%s)", damage.Backup, api.OneLine(damage.What))
+	case err != nil:
+		return false, err
+	case src.Previous != "" && !slices.ContainsFunc(c.Backups, func(b Backup) bool { return b.Contents == src.Previous }):
+		problem = "the previous backup has disappeared, and earlier ones may have too"
+	}
+	if problem != "" && src.Damaged != nil {
+		return err == nil, src.Damaged(problem)
+	}
+	return err == nil, nil
 }
 
 // baseOf returns the last backup if it already holds the snapshot. Otherwise it returns the newest backup of the last
@@ -151,7 +180,7 @@ func (w *Writer) baseOf(all []Backup, src Source) (Backup, bool) {
 		return Backup{}, false
 	}
 	for _, b := range slices.Backward(chain) {
-		if b.Contents != src.Contents && w.lockSuffices(b.LockedUntil) && src.HasBase(b.Contents) {
+		if b.Contents != src.Contents && w.lockSuffices(b.LockedUntil) && b.canBase(src) && src.HasBase(b.Contents) {
 			return b, true
 		}
 	}
@@ -180,6 +209,11 @@ func (u *upload) resume(ctx context.Context) error {
 			continue
 		} else if err != nil {
 			return err
+		}
+		if x.Lost != nil {
+			u.lost += *x.Lost
+		} else if u.unreadable { // the batch may mark blocks as lost that nobody has counted
+			continue
 		}
 		u.m.Indexes, u.m.LockedUntil, u.at = append(u.m.Indexes, c.part), c.lockedUntil, c.to
 		keep[u.m.indexKey(c.SHA256)], keep[x.prefix()] = true, true
@@ -269,7 +303,7 @@ func (u *upload) send(ctx context.Context, src Source) error {
 // finish writes the manifest.
 func (u *upload) finish(ctx context.Context) (Backup, error) {
 	m := u.m
-	m.Written = u.now()
+	m.Written, m.Loss.Bytes = u.now(), min(u.lost, m.Size)
 	for _, p := range m.Indexes {
 		m.Bytes += p.Bytes
 	}

@@ -53,7 +53,7 @@ func pastTime(c *call, flag string) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
 	}
-	if t, ok := parseMoment(text); ok {
+	if t, _ := parseMoment(text, time.Local); !t.IsZero() {
 		return t, nil
 	}
 	if age, err := config.ParseDuration(strings.TrimSuffix(text, " ago")); err == nil {

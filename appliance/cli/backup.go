@@ -15,10 +15,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"petal/appliance/api"
 	"petal/appliance/backup"
 	"petal/appliance/config"
-	"petal/cluster/phrase"
 )
 
 var backupCommand = group("backup", "back up disks to S3 or a directory, and restore them",
@@ -132,14 +130,21 @@ func identityOf(c *call) (backup.Keys, error) {
 	return keys, asMisuse(c, err)
 }
 
-// parseMoment parses a time in the local zone, or one with a zone. A date alone means the beginning of that day.
-func parseMoment(text string) (time.Time, bool) {
+// parseMoment parses a time in the given zone, or one with its own zone. It returns the first and the last second of the
+// day, the minute or the second that the text names. Both are zero if the text is not a time.
+func parseMoment(text string, zone *time.Location) (first, last time.Time) {
 	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04Z07:00", "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly} {
-		if t, err := time.ParseInLocation(layout, strings.Replace(text, " ", "T", 1), time.Local); err == nil {
-			return t, true
+		switch t, err := time.ParseInLocation(layout, strings.Replace(text, " ", "T", 1), zone); {
+		case err != nil:
+		case layout == time.DateOnly:
+			return t, t.AddDate(0, 0, 1).Add(-time.Second)
+		case strings.Contains(layout, ":05"):
+			return t, t
+		default:
+			return t, t.Add(time.Minute - time.Second)
 		}
 	}
-	return time.Time{}, false
+	return first, last
 }
 
 // withCatalog opens the store that the first argument names, lists it, and calls use.
@@ -148,8 +153,8 @@ func withCatalog(c *call, use func(context.Context, *backup.Store, *backup.Catal
 	if err != nil {
 		return err
 	}
-	filter, ok := backup.Filter{Origin: c.String("origin")}, false
-	if filter.Before, ok = parseMoment(c.String("before")); !ok && c.IsSet("before") {
+	filter := backup.Filter{Origin: c.String("origin")}
+	if filter.Before, _ = parseMoment(c.String("before"), time.Local); filter.Before.IsZero() && c.IsSet("before") {
 		return c.misuse(fmt.Sprintf("--before %q is not a time", c.String("before")), "write a time such as 2026-12-24T18:00 or 2026-12-24T17:00:00Z")
 	}
 	store, err := backup.Open(cfg)
@@ -175,16 +180,22 @@ func withCatalog(c *call, use func(context.Context, *backup.Store, *backup.Catal
 	return err
 }
 
-// findBackup returns the chain that ends with the backup DISK[@BACKUP].
-func findBackup(catalog *backup.Catalog, arg string) ([]backup.Backup, error) {
+// findBackup returns the chain that ends with the backup DISK[@BACKUP]. It warns if the name of the disk is ambiguous.
+func findBackup(c *call, catalog *backup.Catalog, arg string) ([]backup.Backup, error) {
 	disk, name, named := strings.Cut(arg, "@")
 	if disk == "" || named && name == "" {
 		return nil, config.Usage(fmt.Sprintf("%q does not name a backup", arg), "write DISK, DISK@ID, DISK@SNAPSHOT or DISK@TIME")
 	}
-	at, _ := parseMoment(name)
+	_, at := parseMoment(name, time.Local)
 	b, err := catalog.Find(disk, name, at)
 	if err != nil {
 		return nil, err
+	}
+	if b.Disk != disk && b.DiskID != disk {
+		c.say("petal: warning: disk %s was renamed; it had the name %s when backup %s was made", disk, b.Disk, b)
+	}
+	if slices.ContainsFunc(catalog.Of(disk), func(x backup.Backup) bool { return x.DiskID != b.DiskID }) {
+		c.say("petal: warning: several disks have had the name %s; `petal backup list URL %[1]s` shows the backups of the others", disk)
 	}
 	return catalog.Chain(b)
 }
@@ -221,12 +232,17 @@ var backupListCommand = spec{
 TAKEN is the time of the snapshot. STORED is when the store received the backup, by its
 own clock. SIZE is the space that this backup adds to its chain. ORIGIN identifies the
 cluster that has signed the backup. A backup is "broken" if an earlier one of its chain
-is missing.`,
+is missing. DATA LOST marks the backup of a disk that had lost data. DISK selects all
+backups of the disks that have had this name, also those under their other names.`,
 	flags: catalogFlags(jsonFlag),
 	run: func(c *call) error {
 		return withCatalog(c, func(_ context.Context, _ *backup.Store, catalog *backup.Catalog) error {
 			list := append([]backup.Backup{}, catalog.Of(c.arg(1))...)
-			slices.SortStableFunc(list, func(a, b backup.Backup) int { return cmp.Compare(a.Disk, b.Disk) })
+			names := map[string]string{} // the latest name of each disk, by ID
+			for _, b := range list {
+				names[b.DiskID] = b.Disk
+			}
+			slices.SortStableFunc(list, func(a, b backup.Backup) int { return cmp.Compare(names[a.DiskID], names[b.DiskID]) })
 			return show(c, list, nil, showBackups)
 		})
 	},
@@ -241,6 +257,9 @@ func showBackups(w io.Writer, list []backup.Backup) {
 		} else if b.Parent == "" {
 			kind = "full"
 		}
+		if b.HasLoss() {
+			kind += ", DATA LOST"
+		}
 		if !b.LockedUntil.IsZero() {
 			locked = b.LockedUntil.Local().Format(time.DateTime)
 		}
@@ -248,85 +267,6 @@ func showBackups(w io.Writer, list []backup.Backup) {
 			b.Stored.Local().Format(time.DateTime), locked, b.Origin[:16]}
 	}
 	columns(w, []string{"backup", "snapshot", "taken", "kind", ">size", "stored", "locked until", "origin"}, rows)
-}
-
-var backupVerifyCommand = spec{
-	name: "verify", usage: "check that the backups in a store are intact", args: "URL [DISK[@BACKUP]]",
-	description: `Reads the backups and compares them with their checksums. With --identity it also
-decrypts and decompresses them, which shows that the key fits. Given DISK@BACKUP, it
-checks that backup and those that it builds on. The exit status is 6 if a backup cannot
-be restored.
-
-` + storeHelp,
-	flags: catalogFlags(identityFlag, &cli.BoolFlag{Name: "quick", Usage: "check only that all files exist and have the right size"}, jsonFlag),
-	run:   runBackupVerify,
-}
-
-// verified is the result of verifying one backup.
-type verified struct {
-	Backup  string `json:"backup"`
-	Intact  bool   `json:"intact"`
-	Problem string `json:"problem,omitempty"`
-}
-
-func runBackupVerify(c *call) error {
-	if c.Bool("quick") && c.IsSet(identityFlag.Name) {
-		return c.misuse("--quick contradicts --identity", "leave one of them out")
-	}
-	keys, err := identityOf(c)
-	if err != nil {
-		return err
-	}
-	return withCatalog(c, func(ctx context.Context, store *backup.Store, catalog *backup.Catalog) error {
-		list, ignored := catalog.Of(c.arg(1)), len(catalog.Ignored)
-		if strings.Contains(c.arg(1), "@") {
-			if list, err = findBackup(catalog, c.arg(1)); err != nil {
-				return err
-			}
-			ignored = 0
-		}
-		if len(list) == 0 && ignored == 0 {
-			return &api.Error{Kind: api.NotFound, Message: "there are no backups to verify", Advice: "check the URL and the name of the disk"}
-		}
-		bar := newProgressBar(c, "verifying", list)
-		results, damaged, err := verifyAll(ctx, store, list, backup.VerifyOptions{Quick: c.Bool("quick"), Keys: keys, Progress: bar.add})
-		bar.line.clear()
-		if err := show(c, results, err, showVerified); err != nil || damaged+ignored == 0 {
-			return err
-		}
-		return config.WithHint(fmt.Errorf("%w: %s cannot be restored", errDamage, phrase.Count(damaged+ignored, "backup")),
-			"make a new full backup, and find out what has changed the files of the store")
-	})
-}
-
-// verifyAll verifies a list in which each backup comes after its parent.
-func verifyAll(ctx context.Context, store *backup.Store, list []backup.Backup, o backup.VerifyOptions) (results []verified, damaged int, err error) {
-	results, bad := []verified{}, map[string]bool{}
-	for _, b := range list {
-		problem := ""
-		err := store.Verify(ctx, b, o)
-		switch damage, ok := errors.AsType[*backup.Damage](err); {
-		case ok:
-			problem = damage.Key + ": " + api.OneLine(damage.What)
-		case err != nil:
-			return nil, 0, err
-		case b.Broken || bad[b.Parent]:
-			problem = "it builds on a backup that is damaged or missing"
-		}
-		if problem != "" {
-			bad[b.ID] = true
-		}
-		results = append(results, verified{b.String(), problem == "", problem})
-	}
-	return results, len(bad), nil
-}
-
-func showVerified(w io.Writer, results []verified) {
-	rows := make([][]string, len(results))
-	for i, r := range results {
-		rows[i] = []string{r.Backup, cmp.Or(r.Problem, "intact")}
-	}
-	columns(w, []string{"backup", "result"}, rows)
 }
 
 // progressBar shows how much of some backups has been read.

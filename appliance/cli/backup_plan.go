@@ -25,7 +25,9 @@ as of the same moment. A disk can be backed up to several stores.
 With --lock, nobody can delete a backup from the bucket before its time, not even with the
 bucket's credentials. You then pay for its space until that time.
 
-To change a plan, repeat the whole command.`,
+To change a plan, name its disks, its store and the settings to change. The others stay as they
+are; --lock=false and --at "" remove theirs. The defaults apply only to a new plan. If backups
+would expire earlier than before, the command says which, and none is deleted for a day.`,
 	flags: nodeFlags(
 		&cli.StringFlag{Name: "to", Usage: "name of the `STORE`; see \"petal backup store list\""},
 		&cli.StringFlag{Name: "every", Usage: "`TIME` between two backups, such as 4h or 1d; at least 1m", Value: "1d"},
@@ -33,10 +35,11 @@ To change a plan, repeat the whole command.`,
 		&cli.StringFlag{Name: "zone", Usage: "time `ZONE` of --at, such as Europe/Berlin; the default is UTC"},
 		&cli.StringFlag{Name: "keep", Usage: "keep each backup for at least this `TIME`", Value: "30d"},
 		&cli.BoolFlag{Name: "lock", Usage: "lock each backup in the bucket for as long as it is kept"},
+		&cli.BoolFlag{Name: "delete-now", Usage: "delete expired backups without the delay of a day; only as root on a node"},
 	),
 	run: func(c *call) (err error) {
 		req := api.NewBackupPlan{Disks: config.Words(c.Args().Slice()...), Store: c.String("to"),
-			At: c.String("at"), Zone: c.String("zone"), Lock: c.Bool("lock")}
+			At: c.String("at"), Zone: c.String("zone"), Lock: c.Bool("lock"), DeleteNow: c.Bool("delete-now")}
 		if req.Store == "" {
 			return c.misuse("--to is missing", "--to STORE names one of `petal backup store list`")
 		}
@@ -46,9 +49,46 @@ To change a plan, repeat the whole command.`,
 		if req.Keep, err = c.seconds("keep", time.Minute, "7d or 30d"); err != nil {
 			return err
 		}
+		plans, err := c.node().BackupPlans(c.ctx())
+		if err != nil {
+			return err
+		}
+		keepOmitted(&req, plans, c.IsSet)
 		made, err := c.node().SetBackupPlan(c.ctx(), req)
 		return c.line(made, err, "%s: backed up to %s every %s, %s", strings.Join(made.Disks, ","), made.Store, planInterval(made), planRetention(made))
 	},
+}
+
+// keepOmitted gives a request the present values of the flags that are not set. If the request joins several plans, it
+// gets the longest retention and the shortest interval, and locks if any of them does.
+func keepOmitted(req *api.NewBackupPlan, plans []api.BackupPlan, isSet func(flag string) bool) {
+	plans = slices.DeleteFunc(plans, func(x api.BackupPlan) bool {
+		return x.Store != req.Store || !slices.ContainsFunc(x.Disks, func(disk string) bool { return slices.Contains(req.Disks, disk) })
+	})
+	if len(plans) == 0 {
+		return
+	}
+	old := plans[0]
+	for _, x := range plans[1:] {
+		if old.Every, old.Keep, old.Lock = min(old.Every, x.Every), max(old.Keep, x.Keep), old.Lock || x.Lock; old.At == "" {
+			old.At, old.Zone = x.At, x.Zone
+		}
+	}
+	if !isSet("every") {
+		req.Every = old.Every
+	}
+	if !isSet("keep") {
+		req.Keep = old.Keep
+	}
+	if !isSet("lock") {
+		req.Lock = old.Lock
+	}
+	if !isSet("at") {
+		req.At = old.At
+	}
+	if !isSet("zone") && (req.At != "" || !isSet("at")) {
+		req.Zone = old.Zone
+	}
 }
 
 func planInterval(x api.BackupPlan) string {
@@ -116,6 +156,10 @@ func backupState(x api.BackupPlan) string {
 		return "FAILING: " + x.Error
 	case x.Late:
 		return "LATE: " + x.Error
+	case x.Loss != "":
+		return "DATA LOST: " + x.Loss
+	case x.Damage != "":
+		return "DAMAGED: " + x.Damage
 	case x.Sending != "":
 		return fmt.Sprintf("backing up (%d%%)", x.Percent)
 	case x.Snapshot == "":
@@ -133,6 +177,9 @@ func showBackupPlan(w io.Writer, x api.BackupPlan) {
 	}
 	if x.Failures > 0 && x.Failing != nil {
 		lines = append(lines, "failing", fmt.Sprintf("since %s, %s", x.Failing.Local().Format(time.DateTime), phrase.Count(x.Failures, "attempt")))
+	}
+	if x.ExpiryPaused != nil {
+		lines = append(lines, "expiry", "no backup is deleted before "+x.ExpiryPaused.Local().Format(time.DateTime))
 	}
 	if x.Hint != "" {
 		lines = append(lines, "fix", x.Hint)
@@ -154,7 +201,8 @@ func whichStoreFlag() cli.Flag {
 var backupNowCommand = spec{
 	name: "now", usage: "back up a disk now, and wait until the backup is complete", args: "DISK",
 	description: `The other disks of the plan are backed up too. If the backup fails, the command prints the
-reason and exits, and the cluster keeps trying.`,
+reason and exits, and the cluster keeps trying. The exit status is 6 if the backup is complete,
+but a disk had lost data.`,
 	flags: nodeFlags(whichStoreFlag(),
 		&cli.BoolFlag{Name: "full", Usage: "back up all data, so that the backup depends on no earlier one"},
 		&cli.BoolFlag{Name: "no-wait", Usage: "return as soon as the snapshot exists"}),
@@ -199,7 +247,13 @@ func runBackupNow(c *call) error {
 		}
 		return fmt.Sprintf("%s %s %d%%", x.Sending, bar(uint64(min(x.Percent, 100)), 100), x.Percent), false, nil
 	})
-	return c.line(x, err, "%s@%s is backed up to %s (%s)", disk, x.Snapshot, x.Store, backupSize(x))
+	if x.Damage != "" {
+		c.say("petal: warning: %s; `petal backup verify` shows which backups remain", x.Damage)
+	}
+	if err := c.line(x, err, "%s@%s is backed up to %s (%s)", disk, x.Snapshot, x.Store, backupSize(x)); err != nil || x.Loss == "" {
+		return err
+	}
+	return config.WithHint(fmt.Errorf("%w: %s", errDamage, x.Loss), "the last whole backup is kept; `petal backup list` shows it")
 }
 
 var backupDeleteCommand = spec{

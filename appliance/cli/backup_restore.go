@@ -22,8 +22,9 @@ import (
 var backupRestoreCommand = spec{
 	name: "restore", usage: "restore a backup as a new disk or an image file", args: "URL DISK[@BACKUP] [NAME]", must: "--identity FILE",
 	description: `BACKUP is an ID from "petal backup list", the name of a snapshot, or a time such as
-2026-12-24T18:00, which selects the last backup taken up to then. The default is the
-newest backup.
+2026-12-24 or 2026-12-24T18:00, which selects the last backup taken up to the end of that
+day or minute. The default is the newest backup. The exit status is 6 if the backup is
+restored, but its disk had lost data.
 
 Creates the disk NAME in any cluster, with the snapshot that was backed up. The disk is
 not exported; "petal target create" and "petal target map" export it. Until it is complete,
@@ -51,6 +52,8 @@ type restore struct {
 	last    backup.Backup
 	options backup.ReadOptions
 	bar     *progressBar
+	advice  string // where to look for data that the backup lacks
+	resumed bool   // an earlier run has sent a part of the data
 }
 
 func runBackupRestore(c *call) error {
@@ -62,7 +65,7 @@ func runBackupRestore(c *call) error {
 		return err
 	}
 	return withCatalog(c, func(ctx context.Context, store *backup.Store, catalog *backup.Catalog) error {
-		chain, err := findBackup(catalog, c.arg(1))
+		chain, err := findBackup(c, catalog, c.arg(1))
 		if err != nil {
 			return err
 		}
@@ -72,13 +75,44 @@ func runBackupRestore(c *call) error {
 		if missing := catalog.MissingWith(r.last); len(missing) > 0 {
 			c.say("petal: warning: the store has no backup of the same moment for %s", phrase.Named("disk", missing))
 		}
+		r.advice = "an earlier backup may have the lost data"
+		for _, b := range catalog.Of(r.last.DiskID) {
+			if b.Origin == r.last.Origin && b.Sequence < r.last.Sequence && !b.HasLoss() && !b.Broken {
+				r.advice = fmt.Sprintf("the earlier backup %s may have the lost data", b)
+			}
+		}
+		if r.last.HasLoss() {
+			c.say("petal: warning: the disk had lost data when this backup was made; %s", r.advice)
+		}
 		if c.IsSet("image") {
 			return r.toImage(ctx, c.String("image"))
 		}
+		if slices.ContainsFunc(chain, func(b backup.Backup) bool { return b.Loss == nil || b.Loss.Bytes > 0 }) {
+			r.options.Losses = new(backup.Losses)
+		}
 		d, err := r.toDisk(ctx, c.node(), c.arg(2))
 		r.bar.line.clear()
-		return show(c, d, err, showNewDisk)
+		if err := show(c, d, err, showNewDisk); err != nil {
+			return err
+		}
+		loss := cmp.Or(r.options.Losses, new(backup.Losses)).Of(r.last)
+		if r.resumed && r.last.HasLoss() { // this run has not seen all the data
+			loss = *r.last.Loss
+		}
+		return r.reportLoss(loss, "hosts get an I/O error when they read it")
 	})
+}
+
+// reportLoss returns the error for a restored backup of a disk that had lost data, or nil. The argument "unreadable"
+// says what has become of the unreadable blocks.
+func (r *restore) reportLoss(loss backup.Loss, unreadable string) error {
+	if !loss.Any() {
+		return nil
+	}
+	if loss.Bytes == 0 {
+		return config.WithHint(fmt.Errorf("%w: %s", errDamage, loss), r.advice)
+	}
+	return config.WithHint(fmt.Errorf("%w: %s, and %s", errDamage, loss, unreadable), "the rest is restored; "+r.advice)
 }
 
 func checkRestoreArgs(c *call) error {
@@ -99,18 +133,17 @@ func checkRestoreArgs(c *call) error {
 }
 
 func (r *restore) toImage(ctx context.Context, path string) error {
-	var lost uint64
+	var loss backup.Loss
 	err := r.c.writeTo(ctx, path, func(out *destination) (err error) {
 		defer r.bar.line.clear()
-		lost, err = r.store.RestoreImage(ctx, r.chain, r.options, out.file)
+		loss, err = r.store.RestoreImage(ctx, r.chain, r.options, out.file)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	if lost > 0 {
-		return config.WithHint(fmt.Errorf("%w: %s of the disk was already lost when the backup was made, and %s has zeros there",
-			errDamage, phrase.Size(lost), path), "the rest of the image is intact; an earlier backup may have the lost data")
+	if err := r.reportLoss(loss, path+" has zeros there"); err != nil {
+		return err
 	}
 	return r.c.line(map[string]any{"image": path, "size": r.last.Size, "backup": r.last.ID}, nil, "%s %s", path, size(r.last.Size))
 }
@@ -128,6 +161,7 @@ func (r *restore) toDisk(ctx context.Context, node *api.Client, name string) (ap
 	if err != nil && !api.IsKind(err, api.NotFound) {
 		return api.Disk{}, err
 	}
+	r.resumed = len(has) > 0
 	first := 0 // the last backup that has arrived; sending it again completes its final steps
 	for i, b := range r.chain {
 		if slices.ContainsFunc(has, func(x api.Snapshot) bool { return x.Name == r.snapshotOf(b) }) {
@@ -189,6 +223,7 @@ func (r *restore) send(ctx context.Context, node *api.Client, disk string, b bac
 		return err
 	}
 	options := r.options
+	r.resumed = r.resumed || reached.Offset > 0
 	options.From, options.Snapshot = reached.Offset, r.snapshotOf(b)
 	reading, cancel := context.WithCancel(ctx)
 	defer cancel()

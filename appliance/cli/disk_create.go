@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"petal/appliance/api"
+	"petal/appliance/health"
 )
 
 var diskCreateCommand = spec{
@@ -110,7 +111,15 @@ func (c *call) createDisk(req api.NewDisk) (err error) {
 			c.reportCopyLoss(d)
 		}
 	}
+	if err == nil && isLossy(d) {
+		c.say("petal: warning: disk %s lacks the data that %s has lost; `petal status` describes the loss", d.Name, req.From)
+	}
 	return show(c, d, err, showNewDisk)
+}
+
+// isLossy reports whether the health of a disk shows lost data of any kind.
+func isLossy(d api.Disk) bool {
+	return slices.ContainsFunc(d.Health.Conditions, func(x api.Condition) bool { return health.Code(x.Code).IsLoss() })
 }
 
 func showNewDisk(w io.Writer, d api.Disk) { fmt.Fprintln(w, d.Name, size(d.Size), exports(d.Exports)) }

@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"petal/appliance/api"
+	"petal/appliance/config"
 	"petal/appliance/image"
 	"petal/cluster/phrase"
 )
@@ -23,7 +24,10 @@ only when the image is complete, and an existing file is never overwritten. FILE
 also be a block device, a pipe, or - for standard output.
 
 If you do not name a snapshot, the node creates a temporary one, so hosts can keep
-writing. It is deleted afterwards, even if the command fails.`,
+writing. It is deleted afterwards, even if the command fails.
+
+If the disk is marked DATA LOST, the image is written, and the exit status is 6 unless you
+give --zero-lost.`,
 	flags: nodeFlags(&cli.BoolFlag{Name: "zero-lost", Usage: "write zeros in place of blocks that are permanently lost, instead of failing"},
 		&cli.StringFlag{Name: "format", Usage: "image `FORMAT`, raw or qcow2", DefaultText: "determined by the file name"}),
 	run: runDiskExport,
@@ -34,6 +38,7 @@ type export struct {
 	c         *call
 	disk      string
 	qcow2     bool
+	loss      string                         // the result of lostWrites for the exported stream
 	temporary atomic.Pointer[exportSnapshot] // nil before the snapshot is known and after it is deleted
 }
 
@@ -58,12 +63,21 @@ func runDiskExport(c *call) error {
 	ctx, cancel := c.untilSignalOrHangup()
 	defer cancel()
 	defer x.deleteSnapshot(context.WithoutCancel(ctx))
-	return c.writeTo(ctx, path, func(out *destination) error {
+	err := c.writeTo(ctx, path, func(out *destination) error {
 		if x.qcow2 && out.file == nil {
 			return c.misuse("qcow2 needs a file or a block device", "name a file or a block device, or write a raw image")
 		}
 		return x.run(ctx, snapshot, out)
 	})
+	switch {
+	case err != nil || x.loss == "":
+		return err
+	case c.Bool("zero-lost"):
+		c.say("petal: warning: %s; so has the image", x.loss)
+		return nil
+	}
+	return config.WithHint(fmt.Errorf("%w: %s; so has the image", errDamage, x.loss),
+		"an image cannot record a loss, so check its contents before you rely on it; --zero-lost accepts the loss")
 }
 
 // run exports the named snapshot, or a temporary snapshot if the name is empty.
@@ -105,6 +119,7 @@ func (x *export) deleteSnapshot(ctx context.Context) {
 
 func (x *export) write(p *checkedStream, out *destination) error {
 	h := p.s.Header
+	x.loss = lostWrites(h)
 	w, err := x.newWriter(out, h.Size)
 	if err != nil {
 		return err

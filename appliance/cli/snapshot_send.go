@@ -95,7 +95,8 @@ var snapshotDiffCommand = spec{
 	description: `Prints one line of JSON for each range that was written or zeroed between snapshots A
 and B. It has "offset" and "length" in bytes, and "zero" if the range now reads as
 zeros. A range may have been rewritten with the same data. The ranges are sorted, and
-adjacent ranges are merged unless only one of them is zero.
+adjacent ranges are merged unless only one of them is zero. If a loss was cleared between
+A and B, the list includes all ranges that the loss may have affected.
 
 If the second argument is DISK, A is compared with the current contents of the disk.
 With only one argument, the command lists the ranges of that disk or snapshot that hold
@@ -116,10 +117,24 @@ func runSnapshotDiff(c *call) error {
 		}
 		of = api.Contents{Snapshot: to, Since: name}
 	}
+	if hasLostData(c, disk, of.Snapshot) {
+		c.say("petal: warning: %s has lost data, and the list does not show where; `petal status` describes the loss", c.arg(c.NArg()-1))
+	}
 	out := bufio.NewWriter(c.out)
 	lines := json.NewEncoder(out)
 	if err := c.node().Changes(c.ctx(), disk, of, func(r api.Range) error { return lines.Encode(r) }); err != nil {
 		return err
 	}
 	return out.Flush()
+}
+
+// hasLostData reports whether a snapshot, or else the disk, is known to have lost data. It ignores errors, which the
+// caller's next request reports.
+func hasLostData(c *call, disk, snapshot string) bool {
+	if snapshot != "" {
+		x, _ := c.node().Snapshot(c.ctx(), disk, snapshot)
+		return x.Health == api.SnapshotLost
+	}
+	d, _ := c.node().Disk(c.ctx(), disk)
+	return isLossy(d)
 }

@@ -88,15 +88,27 @@ func (p *checkedStream) countLost(f stream.Frame) {
 	}()
 }
 
-// warnOfLoss prints a warning if the frames that Read has returned contain lost ranges.
+// warnOfLoss prints a warning if the frames that Read has returned contain lost ranges, or if the disk had lost writes.
 func (p *checkedStream) warnOfLoss() {
 	p.counting.Lock()
 	defer p.counting.Unlock()
+	if text := lostWrites(p.s.Header); text != "" {
+		p.line.clear()
+		p.line.c.say("petal: warning: %s; the received disk is marked DATA LOST", text)
+	}
 	if p.lost > 0 {
 		p.line.clear()
 		p.line.c.say("petal: warning: %s of %s is permanently lost and is not in the stream; "+
 			"hosts get an I/O error when they read those ranges of the received disk", phrase.Size(p.lost), p.s.Header)
 	}
+}
+
+// lostWrites describes the loss of a stream whose disk is marked DATA LOST. It returns "" for any other stream.
+func lostWrites(h stream.Header) string {
+	if h.LostSince().IsZero() {
+		return ""
+	}
+	return fmt.Sprintf("disk %s lost writes at %s, and has zeros or older data in their place", h.Disk, h.LostSince().Local().Format(time.DateTime))
 }
 
 func (p *checkedStream) show(offset uint64) {

@@ -32,13 +32,16 @@ func BackupPlan(s *meta.State, x *meta.BackupPlan, now time.Time) api.BackupPlan
 	sent, late := SnapshotOfCut(s, x.Disks[0], x.Sent), "the first backup is not complete"
 	if !slices.ContainsFunc(x.Disks, lacking) {
 		out.Snapshot, out.Made, out.Sent, out.Age = sent.Name, &sent.Created, &x.SentAt, max(0, now.Sub(sent.Created).Seconds())
-		out.Bytes, out.Full = x.Last.Bytes, x.Last.Full
+		out.Bytes, out.Full, out.Loss = x.Last.Bytes, x.Last.Full, x.Last.Loss
 		out.Late, late = isLate(sent.Created, now, x.Every), "the newest backup is from "+localTime(sent.Created)
 	} else {
 		out.Late = now.Sub(cmp.Or(x.SentAt, x.Created)).Abs() > max(x.Every+x.Every/2, firstBackupTime)
 	}
 	if next := SnapshotOfCut(s, x.Disks[0], x.Sending); next != nil {
 		out.Sending = next.Name
+	}
+	if out.Damage = backupDamage(s, x, sent); !x.ExpiryPaused.Passed(s, now) {
+		out.ExpiryPaused = new(x.ExpiryPaused.Expected(s, now))
 	}
 	if !x.Since.IsZero() {
 		out.Failing = &x.Since
@@ -53,6 +56,20 @@ func BackupPlan(s *meta.State, x *meta.BackupPlan, now time.Time) api.BackupPlan
 		out.Error, out.Hint = late, "`petal job list` shows the progress; raise the store's limit (`petal backup store set`), or choose a longer interval"
 	}
 	return out
+}
+
+// backupDamage returns the latest report of damaged backups since the plan's last snapshot was taken, or "". The report
+// thus remains while the damaged backups are replaced, and until one more backup is complete. sent may be nil.
+func backupDamage(s *meta.State, x *meta.BackupPlan, sent *meta.Snapshot) string {
+	for _, e := range slices.Backward(s.Events()) {
+		if sent != nil && e.Time.Before(sent.Created) {
+			break
+		}
+		if e.Code == meta.BackupChainBroken && e.ID == meta.UUID(x.ID) {
+			return e.Text
+		}
+	}
+	return ""
 }
 
 // TimeOfDay returns the time of day of a schedule, such as "02:00", or "" if the schedule has the default.
@@ -72,6 +89,17 @@ func checkBackups(c *checker) {
 			c.add(backupFailing, subject, fmt.Sprintf("%s (since %s): %s", opening, localTime(x.Since), b.Error), advice(b.Hint)...)
 		case b.Late:
 			c.add(backupLate, subject, fmt.Sprintf("%s in time: %s", opening, b.Error), advice(b.Hint)...)
+		}
+		again := fmt.Sprintf("petal backup now %s --to %s", b.Disks[0], b.Store)
+		if b.Loss != "" {
+			c.add(backupIncomplete, subject, fmt.Sprintf("the newest backup in store %s lacks data: %s", b.Store, b.Loss),
+				look("restore the lost data from the last whole backup, which is kept", "petal backup list URL"),
+				look("when the disk is whole again, make a new backup", again))
+		}
+		if b.Damage != "" {
+			c.add(backupDamaged, subject, b.Damage,
+				look("find out what has deleted files of the store, and which backups remain", "petal backup verify URL --quick"),
+				look("when the damaged backups have been replaced, the next backup ends this condition", again))
 		}
 	}
 }

@@ -94,6 +94,9 @@ var (
 	backupLate     = declare("backup-late", warning, recorded)
 	backupWeakened = declare("backup-weakened", warning, onlyEvent)
 
+	backupIncomplete = declare("backup-incomplete", warning, recorded)
+	backupDamaged    = declare("backup-damaged", critical, byEvent)
+
 	notServed          = declare("not-served", critical, recordedByNode)
 	targetNotOffered   = declare("target-not-offered", critical, recorded)
 	certificateInvalid = declare("certificate-invalid", warning, recordedByNode)
@@ -136,6 +139,9 @@ func Codes() []Code {
 
 // Severity returns the severity of the conditions with this code.
 func (c Code) Severity() string { return declared[c].severity }
+
+// IsLoss reports whether a condition with this code means that its disk has permanently lost data.
+func (c Code) IsLoss() bool { return c == dataLost || c == rangesLost || c == blocksLost }
 
 func (c Code) of(subject api.Subject, message string, fixes ...api.Fix) api.Condition {
 	return api.Condition{Code: string(c), Severity: c.Severity(), Subject: subject, Message: message, Fixes: fixes}

@@ -145,7 +145,7 @@ func (a assessment) withLoss(s *meta.State, d *meta.Disk) assessment {
 	}
 	g := s.GMap(s.Family(d.Family).GMap)
 	for p := range uint32(g.NumLinks) {
-		if d.Lost.Has(p) {
+		if d.MayBeOld(p) {
 			a.LostLinks++
 		}
 	}
@@ -157,7 +157,7 @@ func (a assessment) withLoss(s *meta.State, d *meta.Disk) assessment {
 	}
 	loss := dataLost.of(api.Subject{}, message, api.Fix{Description: "delete the disk, or restore it from a backup and then clear this condition",
 		Command: "petal disk set " + d.Name + " --clear-loss", Needs: api.NeedsBackup})
-	a.findings = append(findings{{Condition: loss, buckets: shareOf(s, d, d.Lost.Has)}}, a.findings...)
+	a.findings = append(findings{{Condition: loss, buckets: shareOf(s, d, d.MayBeOld)}}, a.findings...)
 	return a
 }
 

@@ -50,6 +50,7 @@ var alerts = map[meta.EventCode]alert{
 	meta.BackupFailed:        {raises, backupFailing, "backup"},
 	meta.BackupResumed:       {resolves, backupFailing, "backup"},
 	meta.BackupPlanRemoved:   {mayResolve, backupFailing, "backup"},
+	meta.BackupChainBroken:   {raises, backupDamaged, ""},
 	meta.BackupWeakened:      {raises, backupWeakened, ""},
 	meta.AlarmRaised:         {raises, diskOverwritten, "overwritten"},
 	meta.AlarmCleared:        {resolves, diskOverwritten, "overwritten"},

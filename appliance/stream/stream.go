@@ -58,11 +58,29 @@ type Header struct {
 	Cut       string    `json:"cut,omitempty"`      // shared by snapshots that were taken together
 	From      uint64    `json:"from,omitempty"`     // disk offset at which this stream resumes an interrupted one
 	Access    *Access   `json:"access,omitempty"`   // nil: the disk has no access rules
+	Loss      *Loss     `json:"loss,omitempty"`     // nil: the sender does not report losses, as with an import or petal 0.3
 
 	// Unsized means that the size of the disk was unknown when the stream began, so only the end frame records the
 	// size. The header that is passed to NewWriter must then have a Size of 0. Older versions of petal, which do not
 	// know this field, reject such a header immediately. A Reader sets Size to MaxUnsized.
 	Unsized bool `json:"unsized,omitempty"`
+}
+
+// Loss is what the sender knows about lost data in a snapshot. It concerns the whole snapshot, even in an incremental
+// stream. The zero value means that no loss is known.
+type Loss struct {
+	// Since is when the disk lost writes. The stream has zeros or older data in their place, in ranges that nobody knows.
+	Since time.Time `json:"since,omitzero"`
+	// Unreadable means that the snapshot may have unreadable blocks. This stream or an earlier one marks them (Extent.Lost).
+	Unreadable bool `json:"unreadable,omitempty"`
+}
+
+// LostSince returns Loss.Since, or the zero time if the sender does not report losses.
+func (h Header) LostSince() time.Time {
+	if h.Loss == nil {
+		return time.Time{}
+	}
+	return h.Loss.Since
 }
 
 // MaxUnsized is the size limit, in bytes, of the disk in an Unsized stream.

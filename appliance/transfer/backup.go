@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -33,8 +34,14 @@ type backuper struct {
 	load func(context.Context) api.Load
 
 	mu      sync.Mutex
-	pruned  map[meta.ID]meta.ID   // for each plan, the cut after which this node has last deleted expired backups
+	pruned  map[meta.ID]pruning   // by plan
 	checked map[meta.ID]lockCheck // by plan
+}
+
+// pruning identifies the state of a plan in which this node has last deleted its expired backups.
+type pruning struct {
+	sent meta.ID
+	keep time.Duration
 }
 
 // BackupJobs returns the jobs that write backups, delete expired ones, and extend the locks of the last ones. They are
@@ -111,6 +118,12 @@ func (b *backuper) write(t *job.Task, plan meta.ID) error {
 		attrs := []any{"disks", health.DiskNames(s, x.Disks), "snapshot", cut[0].Name, "store", x.Store}
 		if result, err = b.writeCut(t, s, x, cut); err == nil {
 			b.log.Info("backed up", append(attrs, "bytes", result.Bytes, "full", result.Full)...)
+			if result.Loss != "" {
+				b.log.Warn("the backup lacks data", append(attrs, "loss", result.Loss)...)
+			}
+			if !b.node.State().Supports(meta.TravellingLoss) {
+				result.Loss = ""
+			}
 		} else if ctx.Err() == nil {
 			b.log.Warn("not backed up; trying again", append(attrs, "error", err)...)
 		}
@@ -130,9 +143,10 @@ func (b *backuper) writeCut(t *job.Task, s *meta.State, x *meta.BackupPlan, cut 
 	pace, stop := startPacer(ctx, b.load)
 	defer stop()
 	names := health.DiskNames(s, x.Disks)
+	var losses []string
 	for i, snapshot := range cut {
 		progress := progressOf(t, cut, i)
-		source := b.source(x, snapshot, func(offset uint64) {
+		source := b.source(ctx, x, snapshot, func(offset uint64) {
 			progress(offset)
 			pace.wait(ctx)
 		})
@@ -142,27 +156,42 @@ func (b *backuper) writeCut(t *job.Task, s *meta.State, x *meta.BackupPlan, cut 
 			return result, explainDirectory(meta.BackupStoreNamed(s, x.Store), err)
 		}
 		result.Bytes, result.Full = result.Bytes+made.Bytes, result.Full || made.Parent == ""
+		if made.HasLoss() {
+			losses = append(losses, fmt.Sprintf("%s: %s", made, made.Loss))
+		}
 	}
+	result.Loss = strings.Join(losses, "; ")
 	return result, nil
 }
 
 // source presents a snapshot to package backup. The function reading is called before each read of the snapshot.
-func (b *backuper) source(x *meta.BackupPlan, snapshot *meta.Snapshot, reading func(offset uint64)) backup.Source {
+func (b *backuper) source(ctx context.Context, x *meta.BackupPlan, snapshot *meta.Snapshot, reading func(offset uint64)) backup.Source {
 	send := func(ctx context.Context, since string, from uint64, to io.Writer) error {
-		s := b.node.State()
-		d, now := s.DiskByID(snapshot.Disk), health.SnapshotOfCut(s, snapshot.Disk, snapshot.Cut)
-		base := backupBase(s, x, snapshot, since)
-		if d == nil || now == nil || base == nil && since != "" {
-			return apierr.From(fmt.Errorf("snapshot %s or its base: %w", snapshot.Name, meta.ErrStale))
+		base := backupBase(b.node.State(), x, snapshot, since)
+		if base == nil && since != "" {
+			return apierr.From(fmt.Errorf("the base of snapshot %s: %w", snapshot.Name, meta.ErrStale))
 		}
-		of := api.Contents{Snapshot: now.Name}
-		if base != nil {
-			of.Since = base.Name
-		}
-		return Send(ctx, b.node, d.Name, of, from, false, to, reading)
+		return sendSince(ctx, b.node, snapshot, base, from, false, to, reading)
 	}
-	return backup.Source{DiskID: meta.UUID(snapshot.Disk), Contents: ContentsID(snapshot), Send: send,
-		HasBase: func(contents string) bool { return backupBase(b.node.State(), x, snapshot, contents) != nil }}
+	damaged := func(problem string) error {
+		s := b.node.State()
+		plan, d := meta.BackupPlanByID(s, x.ID), s.DiskByID(snapshot.Disk)
+		if plan == nil || d == nil {
+			return job.ErrInterrupted
+		}
+		text := fmt.Sprintf("the backup of %s@%s has found damage in store %s: %s", d.Name, snapshot.Name, x.Store, problem)
+		b.log.Warn(text)
+		_, err := b.node.Propose(ctx, meta.Note(meta.BackupChainBroken, plan.About(s), text))
+		return err
+	}
+	s := b.node.State()
+	source := backup.Source{DiskID: meta.UUID(snapshot.Disk), Contents: ContentsID(snapshot), Send: send, Damaged: damaged,
+		Unreadable: mayBeUnreadable(s, snapshot), HasBase: func(contents string) bool { return backupBase(b.node.State(), x, snapshot, contents) != nil }}
+	// A replica that has joined the plan may have a snapshot of the last cut, which was not backed up.
+	if sent := health.SnapshotOfCut(s, snapshot.Disk, x.Sent); sent != nil && (x.Owns(sent) || len(x.Disks) == 1) {
+		source.Previous = ContentsID(sent)
+	}
+	return source
 }
 
 // backupBase returns the ancestor of a snapshot that has the given contents. It returns nil if there is none, or if a
@@ -182,28 +211,49 @@ func backupBase(s *meta.State, x *meta.BackupPlan, of *meta.Snapshot, contents s
 	return nil
 }
 
-// pruneItems lists work for each plan that has completed a backup since this node last deleted its expired backups.
-// Nothing is therefore deleted while backups fail.
+// pruneItems lists work for each plan that has completed a backup, or changed its retention time, since this node last
+// deleted its expired backups. Nothing is deleted while the expiry is paused, or before a new plan has completed a backup.
 func (b *backuper) pruneItems() (items []job.Item) {
 	s := b.node.State()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	before := b.pruned
-	b.pruned = map[meta.ID]meta.ID{}
+	b.pruned = map[meta.ID]pruning{}
 	for _, x := range meta.BackupPlans(s) {
 		b.pruned[x.ID] = before[x.ID]
 		item := backupItem(s, x, "the deletion of expired backups")
-		item.Idle, item.Version = before[x.ID] == x.Sent, x.Sent
+		item.Idle, item.Version = before[x.ID] == pruning{x.Sent, x.KeepFor} || !b.mayPrune(s, x), x.Sent
 		item.Run = func(t *job.Task) error { return b.prune(t.Context(), x.ID) }
 		items = append(items, item)
 	}
 	return items
 }
 
+func (b *backuper) mayPrune(s *meta.State, x *meta.BackupPlan) bool {
+	return x.Sent != (meta.ID{}) && x.ExpiryPaused.Passed(s, b.node.Now())
+}
+
+// keptCuts returns the moments whose backups must stay for all disks of a plan: the last one that is complete, and
+// the last ones from before a disk has lost data.
+func keptCuts(ctx context.Context, w *backup.Writer, x *meta.BackupPlan) ([]string, error) {
+	cuts := []string{meta.UUID(x.Sent)}
+	if x.Last.Loss == "" || len(x.Disks) == 1 {
+		return cuts, nil
+	}
+	for _, id := range x.Disks {
+		whole, err := w.WholeCuts(ctx, meta.UUID(id))
+		if err != nil {
+			return nil, err
+		}
+		cuts = append(cuts, whole...)
+	}
+	return cuts, nil
+}
+
 func (b *backuper) prune(ctx context.Context, plan meta.ID) error {
 	s := b.node.State()
 	x := meta.BackupPlanByID(s, plan)
-	if x == nil {
+	if x == nil || !b.mayPrune(s, x) {
 		return job.ErrInterrupted
 	}
 	w, err := openWriter(b.node, s, x)
@@ -211,8 +261,12 @@ func (b *backuper) prune(ctx context.Context, plan meta.ID) error {
 		return err
 	}
 	defer w.Store.Close()
+	cuts, err := keptCuts(ctx, w, x)
+	if err != nil {
+		return err
+	}
 	for _, id := range x.Disks {
-		gone, err := w.Prune(ctx, meta.UUID(id))
+		gone, err := w.Prune(ctx, meta.UUID(id), cuts...)
 		if err != nil {
 			return err
 		}
@@ -222,8 +276,26 @@ func (b *backuper) prune(ctx context.Context, plan meta.ID) error {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.pruned[x.ID] = x.Sent
+	b.pruned[x.ID] = pruning{x.Sent, x.KeepFor}
 	return nil
+}
+
+// Expiring counts the backups that a store has of the given disks, and returns those that are older than the plan x
+// keeps them. The plan need not exist yet, but its store must.
+func Expiring(ctx context.Context, node *cluster.Node, s *meta.State, x *meta.BackupPlan, disks []meta.ID) (stored int, expired []backup.Backup, _ error) {
+	w, err := openWriter(node, s, x)
+	if err != nil {
+		return 0, nil, err
+	}
+	defer w.Store.Close()
+	for _, id := range disks {
+		all, some, err := w.Expiring(ctx, meta.UUID(id))
+		if err != nil {
+			return 0, nil, err
+		}
+		stored, expired = stored+len(all), append(expired, some...)
+	}
+	return stored, expired, nil
 }
 
 // openWriter returns the writer of a plan's backups. The caller must close its store.

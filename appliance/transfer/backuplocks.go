@@ -49,9 +49,13 @@ func (b *backuper) extendLocks(ctx context.Context, plan meta.ID) error {
 		return err
 	}
 	defer w.Store.Close()
+	cuts, err := keptCuts(ctx, w, x)
+	if err != nil {
+		return err
+	}
 	done := lockCheck{settings: backupSettings(s, x), sent: x.Sent}
 	for i, id := range x.Disks {
-		next, err := w.ExtendLocks(ctx, meta.UUID(id), meta.UUID(x.Sent))
+		next, err := w.ExtendLocks(ctx, meta.UUID(id), cuts...)
 		if err != nil {
 			return err
 		}

@@ -28,6 +28,9 @@ type contents struct {
 	snapshot *meta.Snapshot // nil for the live disk
 	since    *meta.Snapshot // nil for all data
 	volume   *volume.Volume
+
+	// cleared holds the links whose loss has been cleared since the base. All their blocks count as changed.
+	cleared placement.Positions
 }
 
 func openContents(node *cluster.Node, disk string, of api.Contents) (*contents, error) {
@@ -36,12 +39,20 @@ func openContents(node *cluster.Node, disk string, of api.Contents) (*contents, 
 	if d == nil {
 		return nil, apierr.NoDisk(disk)
 	}
+	return contentsOf(node, state, d, of)
+}
+
+// contentsOf is openContents for a disk of the given state, in which it also looks up the snapshots.
+func contentsOf(node *cluster.Node, state *meta.State, d *meta.Disk, of api.Contents) (*contents, error) {
 	c := &contents{node: node, disk: d}
 	if c.snapshot = state.Snapshot(d.ID, of.Snapshot); c.snapshot == nil && of.Snapshot != "" {
-		return nil, apierr.NoSnapshot(disk, of.Snapshot)
+		return nil, apierr.NoSnapshot(d.Name, of.Snapshot)
 	}
 	if c.since = state.Snapshot(d.ID, of.Since); c.since == nil && of.Since != "" {
-		return nil, apierr.NoSnapshot(disk, of.Since)
+		return nil, apierr.NoSnapshot(d.Name, of.Since)
+	}
+	if c.since != nil {
+		c.cleared = c.loss(state).ClearedSince(&c.since.Loss)
 	}
 	var err error
 	if c.snapshot == nil {
@@ -163,6 +174,9 @@ func (c *contents) confirmSince(ctx context.Context) error {
 	return err
 }
 
+// chunkMasks lists chunks in ascending order, each with some of its blocks.
+type chunkMasks = iter.Seq2[placement.Chunk, placement.Mask]
+
 // changedBlocks makes one query for changed blocks, and returns the chunk at which to continue.
 func (c *contents) changedBlocks(ctx context.Context, from placement.Chunk, size uint64) (iter.Seq[api.Range], placement.Chunk, error) {
 	after, err := c.sinceEpoch()
@@ -170,11 +184,21 @@ func (c *contents) changedBlocks(ctx context.Context, from placement.Chunk, size
 		return nil, 0, err
 	}
 	found, next, err := c.volume.Changed(after, from)
-	return func(yield func(api.Range) bool) {
+	var chunks chunkMasks = func(yield func(placement.Chunk, placement.Mask) bool) {
 		for _, x := range found {
+			if !yield(x.Chunk, x.Mask) {
+				return
+			}
+		}
+	}
+	if err == nil && c.cleared != (placement.Positions{}) {
+		chunks, next = c.withCleared(chunks, from, next)
+	}
+	return func(yield func(api.Range) bool) {
+		for chunk, mask := range chunks {
 			for i := range placement.BlocksPerChunk {
-				offset := uint64(x.Chunk)*placement.ChunkSize + uint64(i)*placement.BlockSize
-				if x.Mask>>i&1 != 0 && offset < size && !yield(api.Range{Offset: offset, Length: min(placement.BlockSize, size-offset)}) {
+				offset := uint64(chunk)*placement.ChunkSize + uint64(i)*placement.BlockSize
+				if mask>>i&1 != 0 && offset < size && !yield(api.Range{Offset: offset, Length: min(placement.BlockSize, size-offset)}) {
 					return
 				}
 			}

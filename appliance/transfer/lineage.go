@@ -53,8 +53,11 @@ func snapshotsUpTo(s *meta.State, disk meta.ID, family placement.Family, epoch p
 // AwaitsExport reports whether a disk was taken over from another cluster but is not exported yet.
 func AwaitsExport(s *meta.State, d *meta.Disk) bool {
 	past := history(s, d.ID)
-	return !d.Replica && len(s.Exports(d.ID)) == 0 && len(past) > 0 && ContentsID(past[0]) != meta.UUID(past[0].AsDisk().ID)
+	return !d.Replica && len(s.Exports(d.ID)) == 0 && len(past) > 0 && isReceived(past[0])
 }
+
+// isReceived reports whether a snapshot was created from a stream.
+func isReceived(x *meta.Snapshot) bool { return ContentsID(x) != meta.UUID(x.AsDisk().ID) }
 
 // The source of a replica may delete a snapshot and use its name again. When the new snapshot arrives, the
 // replica renames its older one. Each name then means the same contents in both clusters, and nothing is

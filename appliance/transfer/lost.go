@@ -1,19 +1,100 @@
 package transfer
 
 import (
+	"cmp"
+	"context"
 	"errors"
+	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/health"
 	"petal/appliance/stream"
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
 	"petal/placement"
 )
 
 // A stream marks the blocks that are permanently lost, so that one lost block does not prevent all others
 // from being sent. The receiver makes the marked blocks unreadable too.
+
+// loss returns the record of lost data that the selected snapshot or disk has in a state.
+func (c *contents) loss(s *meta.State) *meta.Loss {
+	if c.snapshot != nil {
+		return &cmp.Or(health.SnapshotOfCut(s, c.disk.ID, c.snapshot.Cut), c.snapshot).Loss
+	}
+	return &cmp.Or(s.DiskByID(c.disk.ID), c.disk).Loss
+}
+
+// mayBeUnreadable reports whether the cluster knows of unreadable blocks in a snapshot. It also counts those of the
+// snapshot's disk, because the heads list a new snapshot only after a moment, and only a limited number of them.
+func mayBeUnreadable(s *meta.State, x *meta.Snapshot) bool {
+	listed := func(p *metapb.LostPart) bool {
+		return meta.ID(p.Disk) == x.Disk && (meta.ID(p.Cut) == x.Cut || meta.ID(p.Cut) == meta.ID{})
+	}
+	family := s.Family(x.Family)
+	return x.Gaps != nil || family != nil &&
+		slices.ContainsFunc(s.LinksIn(family.GMap), func(id placement.LinkID) bool { return slices.ContainsFunc(meta.LostBlocks(s, id), listed) })
+}
+
+// confirmLoss returns an error if the snapshot has lost writes since it was opened. Reads have then returned zeros or
+// older data without an error, while the header of the stream claims that the snapshot is whole.
+func (c *contents) confirmLoss(ctx context.Context) error {
+	if err := retry(ctx, listTimeout, func() error { return c.node.Sync(ctx) }); err != nil {
+		return err
+	}
+	if c.loss(c.node.State()).Lost == c.snapshot.Lost {
+		return nil
+	}
+	return &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("disk %q has lost data while it was being sent", c.disk.Name),
+		Advice: "`petal status` describes the loss; another attempt sends what remains"}
+}
+
+// withCleared adds the chunks of the cleared links to a page of changed chunks, which begins at from and ends before
+// next. It returns the new page and its end.
+func (c *contents) withCleared(changed chunkMasks, from, next placement.Chunk) (chunkMasks, placement.Chunk) {
+	s := c.node.State()
+	family := s.Family(c.since.Family)
+	if family == nil { // the disk is deleted, which confirmSince reports
+		return changed, next
+	}
+	g, masks := s.GMap(family.GMap), maps.Collect(changed)
+	next = min(next, placement.Chunk(chunksOf(0, c.volume.Size())))
+	return func(yield func(placement.Chunk, placement.Mask) bool) {
+		for chunk := from; chunk < next; chunk++ {
+			mask := masks[chunk]
+			if c.cleared.Has(g.Position(placement.BucketOf(family.ID, chunk))) {
+				mask = placement.Full
+			}
+			if mask != 0 && !yield(chunk, mask) {
+				return
+			}
+		}
+	}, next
+}
+
+// lossLabel marks a received snapshot whose source had lost data. Unlike the list of lost blocks, it exists from the
+// moment of the arrival.
+const (
+	lossKey   = "loss"
+	lossLabel = lossKey + "=received"
+)
+
+// lastWhole takes the received snapshots of a replica, oldest first. If the newest has lost data, it returns the position
+// of the last whole one, which must stay because it may be the last copy of that data. Otherwise it returns -1.
+func lastWhole[T any](list []T, whole func(T) bool) int {
+	at := len(list) - 1
+	for at >= 0 && !whole(list[at]) {
+		at--
+	}
+	if at == len(list)-1 {
+		return -1
+	}
+	return at
+}
 
 // extentsAround reads ranges that contain unreadable blocks, and marks those blocks as lost in the result. It fails
 // if sendsAsLost does not allow one of those blocks to be marked.
@@ -71,6 +152,10 @@ func (c *contents) sendsAsLost(bad *volume.MediumError) bool {
 // lost.
 var errCannotLose = &api.Error{Kind: api.Invalid, Message: "the snapshot has lost blocks, which only petal 0.3 can receive",
 	Advice: "upgrade all nodes of the receiving cluster"}
+
+// errCannotMark refuses the snapshot of a disk that has lost writes if the receiver would present it as healthy.
+var errCannotMark = &api.Error{Kind: api.Invalid, Message: "the snapshot has lost data, which only petal 0.4 can record in the receiving cluster",
+	Advice: "upgrade all nodes of the receiving cluster, or restore the data of the original disk and run `petal disk set DISK --clear-loss`"}
 
 // loseExtent makes a range of a part unreadable.
 func loseExtent(v *volume.Volume, x stream.Extent) error {

@@ -82,6 +82,9 @@ func (r *Receiver) Receive(ctx context.Context, name, sender string, ask api.Rec
 	if in.alreadyReceived() && r.Node.State().Disk(in.part) == nil {
 		return in.rollBackReplica(ctx)
 	}
+	if !in.h.LostSince().IsZero() && !r.Node.State().Supports(meta.TravellingLoss) {
+		return errCannotMark
+	}
 	if err := in.checkDisk(ctx); err != nil {
 		return err
 	}
@@ -142,6 +145,9 @@ func checkHeader(h stream.Header) error {
 	}
 	if !validID.MatchString(h.ID) || h.Since != "" && (h.Snapshot == "" || h.Unsized || !validID.MatchString(h.SinceID)) {
 		return &api.Error{Kind: api.Invalid, Message: "the stream does not identify its contents", Advice: "create the stream with `petal snapshot send`"}
+	}
+	if since := h.LostSince(); !since.IsZero() && (since.Year() >= lastYear || since.Unix() < 0) {
+		return &api.Error{Kind: api.Invalid, Message: "the stream has an invalid time of data loss", Advice: "create the stream with `petal snapshot send`"}
 	}
 	return nil
 }
@@ -280,6 +286,9 @@ func (in *receiving) finish(ctx context.Context) error {
 		return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("disk %q was created by another request while the data was arriving", in.name),
 			Advice: fmt.Sprintf("rename that disk and run the command again, or cancel the transfer with `petal disk delete %s --snapshots`", in.part)}
 	}
+	if err := in.reportLoss(ctx, d, part); err != nil {
+		return err
+	}
 	if err := freeSnapshotName(ctx, in.Node, in.name, snapshot, in.h.ID); err != nil {
 		return err
 	}
@@ -303,6 +312,16 @@ func (in *receiving) finish(ctx context.Context) error {
 		}
 	}
 	return in.DeleteDisk(ctx, in.part, api.DeleteDisk{Snapshots: true})
+}
+
+// reportLoss records an event if the part brings a loss that the base did not have.
+func (in *receiving) reportLoss(ctx context.Context, d, part *meta.Disk) error {
+	if part.LostSince.IsZero() || in.base != nil && !in.base.LostSince.IsZero() {
+		return nil
+	}
+	text := fmt.Sprintf("disk %s has received a snapshot that had lost data: hosts read zeros or older data there, without an error", d.Name)
+	_, err := in.Node.Propose(ctx, meta.Note(meta.LossReceived, meta.AboutDisk(d), text))
+	return apierr.From(err)
 }
 
 // rollBackReplica handles a stream whose snapshot the replica already has. It rolls the replica back to that

@@ -62,7 +62,8 @@ func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 	if resumed {
 		earlier = &contents{node: in.Node, disk: part, since: in.base, volume: v}
 	}
-	switch err := writeStream(ctx, v, s, earlier, in.Node.State().Supports(meta.MovingMerges)); {
+	lossy, err := writeStream(ctx, v, s, earlier, in.Node.State().Supports(meta.MovingMerges))
+	switch {
 	case errors.Is(err, errPartChanged):
 		return cmp.Or(in.DropParts(ctx, in.name, ""), err)
 	case errors.Is(err, volume.ErrClosed) && in.Node.State().DiskByID(part.ID) == nil:
@@ -80,7 +81,14 @@ func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 			whole.Created = in.h.Created
 		}
 	}
-	_, err = in.Cut(ctx, []cluster.CutDisk{whole}, []string{meta.ReceivedLabel + in.h.ID})
+	labels := []string{meta.ReceivedLabel + in.h.ID}
+	if lossy || in.h.Loss != nil && *in.h.Loss != (stream.Loss{}) {
+		labels = append(labels, lossLabel)
+	}
+	if in.h.Loss != nil && in.Node.State().Supports(meta.TravellingLoss) {
+		whole.SourceLost = &in.h.Loss.Since
+	}
+	_, err = in.Cut(ctx, []cluster.CutDisk{whole}, labels)
 	return err
 }
 
@@ -179,8 +187,9 @@ func chunksOf(offset, length uint64) uint64 {
 }
 
 // writeStream writes a stream to a part. If an earlier attempt has written to the part, the argument earlier
-// selects that data; otherwise it is nil. marksLost is true if the cluster can mark blocks as lost.
-func writeStream(ctx context.Context, v *volume.Volume, s *stream.Reader, earlier *contents, marksLost bool) error {
+// selects that data; otherwise it is nil. marksLost is true if the cluster can mark blocks as lost. The result
+// lossy reports whether the stream has marked any.
+func writeStream(ctx context.Context, v *volume.Volume, s *stream.Reader, earlier *contents, marksLost bool) (lossy bool, _ error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	w := &streamWriter{do: func(x stream.Extent) error { return writeExtent(v, x) }, fail: fail, ahead: make(chan struct{}, chunksAhead)}
@@ -192,7 +201,7 @@ func writeStream(ctx context.Context, v *volume.Volume, s *stream.Reader, earlie
 	}
 	err := stream.InOrder(ctx, framesAhead, frames(s), stream.Frame.Extents, func(list []stream.Extent) error {
 		for _, x := range list {
-			if x.Lost && !marksLost {
+			if lossy = lossy || x.Lost; x.Lost && !marksLost {
 				return errCannotLose
 			}
 			if err := write(ctx, x); err != nil {
@@ -205,7 +214,7 @@ func writeStream(ctx context.Context, v *volume.Volume, s *stream.Reader, earlie
 		err = write(ctx, stream.Extent{Offset: s.Size()})
 	}
 	w.all.Wait()
-	return cmp.Or(context.Cause(ctx), err)
+	return lossy, cmp.Or(context.Cause(ctx), err)
 }
 
 func frames(s *stream.Reader) iter.Seq2[stream.Frame, error] {

@@ -115,6 +115,9 @@ func (r replicator) send(t *job.Task, x *meta.Replication, cut []*meta.Snapshot)
 		return err
 	}
 	for i, snapshot := range cut {
+		if !snapshot.LostSince.IsZero() && !meta.TravellingLoss.In(status.Cluster.Release) {
+			return errCannotMark
+		}
 		progress := progressOf(t, cut, i)
 		replica, err := findReplica(ctx, remote, status, x.Names[i], requestOf(x))
 		if err == nil {
@@ -186,20 +189,21 @@ func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x
 	if d == nil {
 		return apierr.NoDisk(name)
 	}
-	of, since := api.Contents{Snapshot: x.Name}, ""
+	var base *meta.Snapshot
+	since := ""
 	var has []api.Snapshot
 	if exists {
 		ask.Class, ask.SealedClass = "", "" // the replica keeps its classes, and the requested ones may have been renamed
 		if has, err = remote.Snapshots(ctx, name); err != nil {
 			return err
 		}
-		base := baseOf(state, x, has)
+		base = baseOf(state, x, has)
 		if base == nil && cannotFollow(has, x) {
 			return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the replica %q has no snapshot in common with disk %q", name, d.Name),
 				Advice: fmt.Sprintf("start a new replica: repeat `petal replicate set` for %s with --as NEW-NAME, then delete the old replica", d.Name)}
 		}
 		if base != nil {
-			of.Since, since = base.Name, ContentsID(base)
+			since = ContentsID(base)
 		}
 	}
 	from, err := remote.Reached(ctx, name, api.Reached{ID: ContentsID(x), Since: since, Class: ask.Class, SealedClass: ask.SealedClass})
@@ -207,7 +211,7 @@ func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x
 		return err
 	}
 	send := func(ctx context.Context, w io.Writer) error {
-		return Send(ctx, node, d.Name, of, from.Offset, true, w, progress)
+		return sendSince(ctx, node, x, base, from.Offset, true, w, progress)
 	}
 	return explainUsedName(pipe(ctx, remote, name, ask, send), has, x)
 }
@@ -308,7 +312,7 @@ func (m *watchdogReader) Read(b []byte) (int, error) {
 
 // pruneReplica deletes the oldest snapshots that a replica has received, until their number is down to the argument
 // keep. It never deletes the snapshot that holds the replica's current contents. After a rollback, that snapshot is
-// not necessarily the newest one.
+// not necessarily the newest one. It also keeps the last whole snapshot, in addition to the others.
 func pruneReplica(ctx context.Context, remote *api.Client, name string, keep int, current string) error {
 	ctx, cancel := context.WithTimeout(ctx, replicateTimeout) // the client has no timeout for changes
 	defer cancel()
@@ -316,8 +320,16 @@ func pruneReplica(ctx context.Context, remote *api.Client, name string, keep int
 	if err != nil {
 		return err
 	}
-	sent := slices.DeleteFunc(all, func(x api.Snapshot) bool { return x.Labels["received"] == "" || x.Contents == current })
+	sent := slices.DeleteFunc(all, func(x api.Snapshot) bool { return x.Labels["received"] == "" })
+	var spared string
+	if at := lastWhole(sent, func(x api.Snapshot) bool { return x.Labels[lossKey] == "" }); at >= 0 {
+		spared = sent[at].Name
+	}
+	sent = slices.DeleteFunc(sent, func(x api.Snapshot) bool { return x.Contents == current })
 	for _, x := range sent[:max(0, len(sent)-(keep-1))] {
+		if x.Name == spared {
+			continue
+		}
 		if err := remote.DeleteSnapshot(ctx, name, x.Name); err != nil && errorKind(err) != api.InUse && errorKind(err) != api.NotFound {
 			return err
 		}

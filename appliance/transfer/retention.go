@@ -26,13 +26,17 @@ func RetentionJob(node *cluster.Node) job.Job {
 	return job.Job{Name: "replica-retention", Items: items, Every: 2 * time.Second, Pause: 5 * time.Second, MaxPause: 10 * time.Minute, ReportAfter: time.Hour}
 }
 
-// surplus is meta.Surplus. It spares the snapshot that holds the replica's current contents, and the snapshots that
-// a lock, a replication or a backup needs.
+// surplus is meta.Surplus. It spares the snapshot that holds the replica's current contents, the last whole one,
+// and the snapshots that a lock, a replication or a backup needs.
 func surplus(s *meta.State, d *meta.Disk, now time.Time) []*meta.Snapshot {
 	if d == nil || d.Trash != nil || d.Sender == "" || s.CopyOf(d.ID) != nil {
 		return nil
 	}
 	current, held := s.Family(d.Family).Epoch(d.Epoch).Parent, meta.AutoLockHeld(s, d.ID)
+	received := slices.DeleteFunc(s.Snapshots(d.ID), func(x *meta.Snapshot) bool { return !isReceived(x) })
+	if at := lastWhole(received, func(x *meta.Snapshot) bool { return !slices.Contains(x.Labels, lossLabel) }); at >= 0 {
+		held = append(slices.Clip(held), received[at])
+	}
 	return meta.Surplus(s, d, now, func(x *meta.Snapshot) bool {
 		return x.Family == d.Family && x.Epoch == current || x.Locked() || meta.IsBeingSent(s, x) || slices.Contains(held, x)
 	})

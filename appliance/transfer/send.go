@@ -13,6 +13,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/apierr"
+	"petal/appliance/health"
 	"petal/appliance/stream"
 	"petal/cluster"
 	"petal/cluster/job"
@@ -41,11 +42,39 @@ func Send(ctx context.Context, node *cluster.Node, disk string, of api.Contents,
 	if err != nil {
 		return err
 	}
-	h := stream.Header{Disk: disk, Snapshot: of.Snapshot, ID: ContentsID(c.snapshot), Size: c.snapshot.Size,
+	return c.send(ctx, from, secrets, to, progress)
+}
+
+// sendSince is Send for snapshots that the caller has chosen in an earlier state. It finds them by their cuts,
+// because their names, and that of the disk, may mean others by now. base is nil for a full stream.
+func sendSince(ctx context.Context, node *cluster.Node, x, base *meta.Snapshot, from uint64, secrets bool, to io.Writer, progress func(uint64)) error {
+	s := node.State()
+	d, now, since := s.DiskByID(x.Disk), health.SnapshotOfCut(s, x.Disk, x.Cut), base
+	if base != nil {
+		since = health.SnapshotOfCut(s, x.Disk, base.Cut)
+	}
+	if d == nil || now == nil || base != nil && since == nil {
+		return apierr.From(fmt.Errorf("snapshot %s or its base: %w", x.Name, meta.ErrStale))
+	}
+	of := api.Contents{Snapshot: now.Name}
+	if since != nil {
+		of.Since = since.Name
+	}
+	c, err := contentsOf(node, s, d, of)
+	if err != nil {
+		return err
+	}
+	return c.send(ctx, from, secrets, to, progress)
+}
+
+func (c *contents) send(ctx context.Context, from uint64, secrets bool, to io.Writer, progress func(uint64)) error {
+	node, disk, name := c.node, c.disk.Name, c.snapshot.Name
+	h := stream.Header{Disk: disk, Snapshot: name, ID: ContentsID(c.snapshot), Size: c.snapshot.Size,
 		BlockSize: c.disk.BlockSize, Created: c.snapshot.Created, Cut: meta.UUID(c.snapshot.Cut), From: from}
 	h.Access = accessOf(node, c.disk, secrets)
+	h.Loss = &stream.Loss{Since: c.snapshot.LostSince, Unreadable: mayBeUnreadable(node.State(), c.snapshot)}
 	if c.since != nil {
-		h.Since, h.SinceID = of.Since, ContentsID(c.since)
+		h.Since, h.SinceID = c.since.Name, ContentsID(c.since)
 	}
 	w, err := stream.NewWriter(to, h)
 	if err != nil {
@@ -63,16 +92,19 @@ func Send(ctx context.Context, node *cluster.Node, disk string, of api.Contents,
 		}
 		return w.Add(*p)
 	})
-	if errors.Is(err, volume.ErrClosed) && node.State().Snapshot(c.disk.ID, of.Snapshot) == nil {
+	if errors.Is(err, volume.ErrClosed) && node.State().Snapshot(c.disk.ID, name) == nil {
 		if _, temporary := c.snapshot.Owner(); temporary && node.State().DiskByID(c.disk.ID) != nil {
 			return &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("the temporary snapshot of disk %q was deleted during the export", disk),
 				Advice: "try again; this happens when the node loses contact with the other nodes"}
 		}
-		return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("snapshot %s@%s was deleted while it was being sent", disk, of.Snapshot),
+		return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("snapshot %s@%s was deleted while it was being sent", disk, name),
 			Advice: "send another snapshot"}
 	}
 	if bad, ok := errors.AsType[*volume.MediumError](err); ok {
 		return unreadable(c, bad)
+	}
+	if err == nil {
+		err = c.confirmLoss(ctx)
 	}
 	if err != nil {
 		return apierr.From(err)

@@ -23,14 +23,16 @@ func rhythmColumn[T any](every func(T) uint64, describe func(T) string) column[T
 type transfer struct {
 	late, done           bool // done: at least one snapshot has arrived
 	sending, error, hint string
+	defect               string // data that is missing although the transfer has succeeded
 }
 
 func replicationProgress(r api.Replication) transfer {
-	return transfer{r.Late, r.Made != nil, r.Sending, r.Error, r.Hint}
+	return transfer{r.Late, r.Made != nil, r.Sending, r.Error, r.Hint, ""}
 }
 
 func planProgress(p api.BackupPlan) transfer {
-	return transfer{p.Late, p.Made != nil, textIf(p.Sending != "", fmt.Sprintf("%s, %d\u00a0%%", p.Sending, p.Percent)), p.Error, p.Hint}
+	return transfer{p.Late, p.Made != nil, textIf(p.Sending != "", fmt.Sprintf("%s, %d\u00a0%%", p.Sending, p.Percent)), p.Error, p.Hint,
+		listed(p.Loss, p.Damage)}
 }
 
 func (t transfer) state() piece {
@@ -39,6 +41,8 @@ func (t transfer) state() piece {
 		return badge(warning, "late")
 	case t.error != "":
 		return badge(bad, "failing")
+	case t.defect != "":
+		return badge(bad, "data missing")
 	case t.sending != "":
 		return badge(neutral, "sending")
 	case !t.done:
@@ -50,7 +54,7 @@ func (t transfer) state() piece {
 func transferColumn[T any](of func(T) transfer) column[T] {
 	return textColumn("State", func(row T) string { return of(row).state().Text }).styled("state").showing(func(row T) []piece {
 		t := of(row)
-		return []piece{t.state(), hint(t.sending), trouble(t.error), hint(t.hint)}
+		return []piece{t.state(), hint(t.sending), trouble(t.error), trouble(t.defect), hint(t.hint)}
 	})
 }
 
@@ -145,7 +149,8 @@ var planTable = table[api.BackupPlan]{
 		namesColumn("Disks", func(p api.BackupPlan) []string { return p.Disks }).linked("disk"),
 		textColumn("Store", func(p api.BackupPlan) string { return p.Store }).styled("word"),
 		rhythmColumn(func(p api.BackupPlan) uint64 { return p.Every }, func(p api.BackupPlan) string {
-			return listed(rhythm(p.Every, p.At, p.Zone), pick(p.Lock, "locked for ", "kept for ")+period(p.Keep))
+			return listed(rhythm(p.Every, p.At, p.Zone), pick(p.Lock, "locked for ", "kept for ")+period(p.Keep),
+				textIf(p.ExpiryPaused != nil, "none is deleted before "+orZero(p.ExpiryPaused).Local().Format(time.DateTime)))
 		}),
 		timeColumn("Latest backup", func(p api.BackupPlan) time.Time { return orZero(p.Made) }).adding(func(p api.BackupPlan) []piece {
 			return []piece{pieceIf(p.Made != nil, hint(pick(p.Full, "full, ", "incremental, ")+size(p.Bytes)))}

@@ -143,6 +143,9 @@ func (g *Authenticator) count(from netip.Addr) {
 // require it are not served over the network.
 const onSocket api.Role = "socket"
 
+// OnSocket reports whether the request in ctx has come through the admin socket, and thus from the node itself.
+func OnSocket(ctx context.Context) bool { return CallerOf(ctx).Role == onSocket }
+
 // includes reports whether a caller with the first role may use the operations that require the second.
 func includes(have, need api.Role) bool { return have == onSocket || have.May(need) }
 

@@ -1,0 +1,62 @@
+package admin
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/backup"
+	"petal/cluster"
+	"petal/cluster/meta"
+)
+
+// TestReplacedBackupPlan checks a request that does not come through the admin socket. It replaces the plan, but must
+// record what it drops, and cannot avoid the delay of deletions.
+func TestReplacedBackupPlan(t *testing.T) {
+	ctx, a := t.Context(), backups{loneService(t)}
+	_, recipient, _ := backup.NewKey()
+	if _, err := a.node.CreateDisk(ctx, cluster.DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 512}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := a.AddBackupStore(ctx, api.NewBackupStore{Name: "s", URL: t.TempDir(), Recipients: []string{recipient}}); err != nil {
+		t.Fatal(err)
+	}
+	request := api.NewBackupPlan{Disks: []string{"data"}, Store: "s", Every: 3600, Keep: 365 * 86400, At: "02:00"}
+	if x, err := a.SetBackupPlan(ctx, request); err != nil || x.ExpiryPaused != nil {
+		t.Fatalf("the first plan is %+v: %v", x, err)
+	}
+	request.Keep, request.At, request.DeleteNow = 60, "", true
+	if _, err := a.SetBackupPlan(ctx, request); !api.IsKind(err, api.Forbidden) {
+		t.Errorf("a confirmation from the network gives %v", err)
+	}
+	request.DeleteNow = false
+	x, err := a.SetBackupPlan(ctx, request)
+	if err != nil || x.ExpiryPaused == nil || time.Until(*x.ExpiryPaused).Round(time.Hour) != meta.WeakeningDelay {
+		t.Fatalf("the shortened plan is %+v: %v", x, err)
+	}
+	var alerts []string
+	for _, e := range a.node.State().Events() {
+		if e.Code == meta.BackupWeakened {
+			alerts = append(alerts, e.Text)
+		}
+	}
+	wantWords(t, alerts, "kept for 1m instead of 365d", "no longer made at 02:00 UTC")
+}
+
+// TestExpiryForecast checks that a change names the backups that it deletes, and is refused if old nodes cannot delay that.
+func TestExpiryForecast(t *testing.T) {
+	noon := time.Date(2026, 1, 1, 12, 0, 0, 0, time.Local)
+	c := planChange{stored: 9, expired: []backup.Backup{{Created: noon.AddDate(0, 1, 0)}, {Created: noon}}}
+	code, text := c.report(api.BackupPlan{NewBackupPlan: api.NewBackupPlan{Disks: []string{"data"}, Store: "s", Keep: 60}})
+	wantWords(t, []string{fmt.Sprint(code, " ", text)}, string(meta.BackupWeakened),
+		"2 of 9 existing backups, taken from 2026-01-01 12:00:00 to 2026-02-01 12:00:00, will be deleted")
+
+	old := new(meta.State)
+	if _, err := c.expiryRule(old, false); !api.IsKind(err, api.Invalid) {
+		t.Errorf("with older nodes, the change gives %v", err)
+	}
+	if rule, err := c.expiryRule(old, true); rule != 0 || err != nil {
+		t.Errorf("with older nodes, a confirmed change gives %v, %v", rule, err)
+	}
+}

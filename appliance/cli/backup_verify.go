@@ -1,0 +1,122 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"petal/appliance/api"
+	"petal/appliance/backup"
+	"petal/appliance/config"
+	"petal/cluster/phrase"
+)
+
+var backupVerifyCommand = spec{
+	name: "verify", usage: "check that the backups in a store are intact", args: "URL [DISK[@BACKUP]]",
+	description: `Reads the backups and compares them with their checksums. With --identity it also
+decrypts and decompresses them, which shows that the key fits. Given DISK@BACKUP, it
+checks that backup and those that it builds on. The exit status is 6 if a backup cannot
+be restored, or if its disk had lost data.
+
+` + storeHelp,
+	flags: catalogFlags(identityFlag, &cli.BoolFlag{Name: "quick", Usage: "check only that all files exist and have the right size"}, jsonFlag),
+	run:   runBackupVerify,
+}
+
+// verified is the result of verifying one backup.
+type verified struct {
+	Backup  string `json:"backup"`
+	Intact  bool   `json:"intact"`
+	Problem string `json:"problem,omitempty"`
+}
+
+func runBackupVerify(c *call) error {
+	if c.Bool("quick") && c.IsSet(identityFlag.Name) {
+		return c.misuse("--quick contradicts --identity", "leave one of them out")
+	}
+	keys, err := identityOf(c)
+	if err != nil {
+		return err
+	}
+	return withCatalog(c, func(ctx context.Context, store *backup.Store, catalog *backup.Catalog) error {
+		list, ignored := catalog.Of(c.arg(1)), len(catalog.Ignored)
+		if strings.Contains(c.arg(1), "@") {
+			if list, err = findBackup(c, catalog, c.arg(1)); err != nil {
+				return err
+			}
+			ignored = 0
+		}
+		if len(list) == 0 && ignored == 0 {
+			return &api.Error{Kind: api.NotFound, Message: "there are no backups to verify", Advice: "check the URL and the name of the disk"}
+		}
+		bar := newProgressBar(c, "verifying", list)
+		results, damaged, err := verifyAll(ctx, store, list, backup.VerifyOptions{Quick: c.Bool("quick"), Keys: keys, Progress: bar.add})
+		bar.line.clear()
+		if err := show(c, results, err, showVerified); err != nil {
+			return err
+		}
+		if keys == nil && slices.ContainsFunc(list, func(b backup.Backup) bool { return b.Loss == nil }) {
+			c.say("petal: backups of petal 0.3 do not record whether the disk had lost blocks; add --identity to check that")
+		}
+		switch lacking := len(slices.DeleteFunc(results, func(r verified) bool { return r.Intact })) - damaged; {
+		case damaged+ignored > 0:
+			return config.WithHint(fmt.Errorf("%w: %s cannot be restored", errDamage, phrase.Count(damaged+ignored, "backup")),
+				"make a new full backup, and find out what has changed the files of the store")
+		case lacking > 0:
+			return config.WithHint(fmt.Errorf("%w: %s of a disk that had lost data", errDamage, phrase.Count(lacking, "backup")),
+				"the remaining data can be restored; an earlier backup that is intact may have the lost data")
+		}
+		return nil
+	})
+}
+
+// verifyAll verifies a list in which each backup comes after its parent. It also counts those that cannot be restored.
+func verifyAll(ctx context.Context, store *backup.Store, list []backup.Backup, o backup.VerifyOptions) (results []verified, damaged int, err error) {
+	results, bad := []verified{}, map[string]bool{}
+	children, losses := map[string]int{}, map[string]backup.Losses{} // by ID; losses are kept until the last child has used them
+	for _, b := range list {
+		children[b.Parent]++
+	}
+	for _, b := range list {
+		problem := ""
+		o.Losses = new(losses[b.Parent])
+		err := store.Verify(ctx, b, o)
+		if children[b.Parent]--; children[b.Parent] == 0 {
+			delete(losses, b.Parent)
+		}
+		if children[b.ID] > 0 {
+			losses[b.ID] = *o.Losses
+		}
+		switch damage, ok := errors.AsType[*backup.Damage](err); {
+		case ok:
+			problem = damage.Key + ": " + api.OneLine(damage.What)
+		case err != nil:
+			return nil, 0, err
+		case b.Broken || bad[b.Parent]:
+			problem = "it builds on a backup that is damaged or missing"
+		}
+		if problem != "" {
+			bad[b.ID] = true
+		} else if len(o.Keys) > 0 {
+			problem = o.Losses.Of(b).String()
+		} else if b.HasLoss() {
+			problem = b.Loss.String()
+		}
+		results = append(results, verified{b.String(), problem == "", problem})
+	}
+	return results, len(bad), nil
+}
+
+func showVerified(w io.Writer, results []verified) {
+	rows := make([][]string, len(results))
+	for i, r := range results {
+		rows[i] = []string{r.Backup, cmp.Or(r.Problem, "intact")}
+	}
+	columns(w, []string{"backup", "result"}, rows)
+}
