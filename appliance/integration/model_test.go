@@ -25,6 +25,7 @@ import (
 //	modeltrash_test.go     operations on the trash
 //	modelbackup_test.go    backups
 //	modelfaults_test.go    the conditions under which the operations run
+//	modeldrives_test.go    the condition in which drives fail for a while
 //	modelcheck_test.go     the checks after a phase and at the end
 //
 // The choice of a step depends only on the seed and the shadows, never on timing. So a seed always gives the same steps.
@@ -164,6 +165,7 @@ var (
 		{whileNearlyFull, whileFull, afterPowerCut},
 		{afterJoin, whileDraining, whileDead},
 		{afterJoin, whileLost},
+		{afterReadErrors, afterPowerCut},
 	}
 )
 
