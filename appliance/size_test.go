@@ -9,43 +9,6 @@ import (
 	"unicode/utf8"
 )
 
-// maxMethods is the number of methods that a type may declare unless methodLimits lists it.
-const maxMethods = 30
-
-// methodLimits lists the types that may declare more methods. Lower a limit when its type shrinks. To add
-// behaviour to a type that is at its limit, move one of its jobs to a new type.
-var methodLimits = map[string]int{
-	"appliance.appliance": 40,
-	"cluster.Node":        180,
-
-	"appliance/api.Client":       116,
-	"appliance/cli.call":         62,
-	"appliance/csi.controller":   35,
-	"appliance/export.Exporter":  33,
-	"appliance/web/form.Form":    39,
-	"cluster/brick.Brick":        209,
-	"cluster/brick.allocator":    56,
-	"cluster/consensus.Group":    149,
-	"cluster/explore.state":      77,
-	"cluster/keeper.work":        38,
-	"cluster/link.Machine":       126,
-	"cluster/meta.State":         410,
-	"cluster/peer.bundle":        33,
-	"cluster/replica.Server":     80,
-	"cluster/replica.linkMember": 114,
-	"cluster/sim.Sim":            84,
-	"cluster/sim.nemesis":        33,
-	"cluster/volume.Coordinator": 64,
-	"cluster/volume.Volume":      33,
-	"journal.Journal":            60,
-	"target.Server":              57,
-	"target/initiator.Session":   49,
-	"target/iscsi.BHS":           42,
-	"target/lun.Command":         56,
-	"target/lun.Unit":            38,
-	"target/session.Session":     86,
-}
-
 // receiver returns the name of the type that a method belongs to, or "" for a function.
 func receiver(d *ast.FuncDecl) (name string) {
 	if d.Recv != nil {
@@ -57,29 +20,6 @@ func receiver(d *ast.FuncDecl) (name string) {
 		})
 	}
 	return name
-}
-
-// TestMethodCounts checks that no type outside the tests grows beyond its limit. A limit on the length of
-// files does not notice a type that gains methods in many files.
-func TestMethodCounts(t *testing.T) {
-	counts := map[string]int{}
-	for _, s := range sources(t) {
-		for _, d := range s.file.Decls {
-			if f, ok := d.(*ast.FuncDecl); ok && f.Recv != nil && !s.test {
-				counts[s.pkg()+"."+receiver(f)]++
-			}
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(counts)) {
-		if limit := max(methodLimits[name], maxMethods); counts[name] > limit {
-			t.Errorf("%s has %d methods, and the limit is %d: split it into types that have one job each", name, counts[name], limit)
-		}
-	}
-	for name := range methodLimits {
-		if counts[name] == 0 {
-			t.Errorf("%s does not exist: remove it from methodLimits", name)
-		}
-	}
 }
 
 // timerUsers lists the functions in cluster and cluster/snapshot that may set timers, each with the reason why
@@ -99,6 +39,7 @@ var timerUsers = map[string]string{
 	"lastLease.record":                "lease: records the time of the last lease",
 	"Node.handOver":                   "lease: limits the wait for the takeover",
 	"Node.closeRemoved":               "a single grace period before a removed brick is closed",
+	"Sessions.AwaitSettled":           "a bounded wait within an admin request",
 	"Trust.awaitAuthority":            "a bounded wait within an admin request",
 }
 

@@ -56,6 +56,13 @@ func (n *Node) applyState(s *meta.State) {
 	}
 }
 
+// AwaitApplied returns when all parts of the node, such as its volumes, have the cluster state that State returned
+// before the call.
+func (n *Node) AwaitApplied() {
+	n.applying.Lock()
+	defer n.applying.Unlock()
+}
+
 func sortedKeys[V any](m map[placement.LinkID]V) []placement.LinkID {
 	return slices.SortedFunc(maps.Keys(m), func(a, b placement.LinkID) int {
 		return cmp.Or(cmp.Compare(a.GMap, b.GMap), cmp.Compare(a.Position, b.Position))

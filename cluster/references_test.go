@@ -34,7 +34,7 @@ func (d *modelled) source(n *memMachine, disk string, off, length int) meta.Sour
 
 func (d *modelled) refer(n *memMachine, from meta.Source, off int, disk string, to, length int) (bool, error) {
 	return job.Wait(d.t.Context(), func(done func(bool, error)) {
-		n.Snapshots().ReferAsync(d.nodes[0].State().Disk(disk).ID, Range{Off: uint64(to), N: uint64(length)}, from, uint64(off), done)
+		n.Snapshots().ReferAsync(volume.Unconditional, d.nodes[0].State().Disk(disk).ID, Range{Off: uint64(to), N: uint64(length)}, from, uint64(off), done)
 	})
 }
 

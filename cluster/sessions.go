@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"petal/cluster/job"
 	"petal/cluster/meta"
@@ -134,7 +135,8 @@ type servedQuestion struct {
 // them.
 const maxServedQuestions = 256
 
-// Served records that this node's target serves the cluster state up to index.
+// Served records that this node's target serves the cluster state up to index, and has completed the
+// changes of data that this state forbids.
 func (x *Sessions) Served(index uint64) {
 	h := &x.served
 	var now, later []servedQuestion
@@ -161,6 +163,34 @@ func (x *Sessions) AwaitServed(ctx context.Context, index uint64) (silent []plac
 		ignore := func(placement.NodeID, query.None) {}
 		query.Served.AskEach(context.Background(), x.queries, index, ignore, func(silent []placement.NodeID) { done(silent, nil) })
 	})
+}
+
+// AwaitSettled is like AwaitServed, but returns only when no command that the state forbids can take effect through
+// another node. Its result lists the nodes that have not confirmed this within 4 Times.Lease. By then such a node has
+// either applied the state or lost its lease (R5), and its older commands have expired (R13).
+func (x *Sessions) AwaitSettled(ctx context.Context, index uint64) (silent []placement.NodeID, err error) {
+	if silent, err = x.AwaitServed(ctx, index); len(silent) > 0 {
+		silent, err = x.AwaitServed(ctx, index)
+	}
+	if err != nil {
+		return nil, err
+	}
+	// A node that has just gone down is not waited for, but heads still accept what it has sent.
+	admission, left := x.times.Longest().Admission, time.Duration(0)
+	for _, node := range x.State().Nodes() {
+		if since := x.Now().Sub(node.Down); since.Abs() < admission {
+			left = max(left, min(admission, admission-since))
+		}
+	}
+	if left == 0 {
+		return silent, nil
+	}
+	select {
+	case <-time.After(left):
+		return silent, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
 }
 
 // answer replies as soon as this node serves index.

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"errors"
+	"math"
 	"slices"
 	"testing"
 	"time"
@@ -105,4 +106,23 @@ func awaitServed(t *testing.T) {
 	if silent, took := change("iqn.2026-11.petal:c"); len(silent) > 0 || took > 3*lease {
 		t.Errorf("n2 is dead: %v after %v", silent, took)
 	}
+}
+
+// TestAwaitSettled checks that AwaitSettled outwaits the commands of a node that does not confirm or has just died.
+func TestAwaitSettled(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c := newMemCluster(t, 3, 0.5)
+		first, times := c.nodes[0], c.nodes[0].opt.Times
+		c.nodes[1].Sessions.Served(math.MaxUint64)
+		began := time.Now()
+		silent, err := first.Sessions.AwaitSettled(t.Context(), first.State().Index())
+		if took := time.Since(began); err != nil || !slices.Equal(silent, []placement.NodeID{3}) || took < times.Lease+times.HostTimeout() {
+			t.Errorf("n3 does not confirm: %v after %v (%v)", silent, took, err)
+		}
+		c.kill(2)
+		silent, err = first.Sessions.AwaitSettled(t.Context(), first.State().Index())
+		if down := first.State().Node(3).Down; err != nil || len(silent) > 0 || down.IsZero() || first.Now().Sub(down) < times.Admission {
+			t.Errorf("n3 has been down for %v: %v (%v)", first.Now().Sub(down), silent, err)
+		}
+	})
 }

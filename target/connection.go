@@ -294,10 +294,14 @@ func (x *connection) entry(r *login.Result) *entry {
 	if t := s.targets[r.Target]; t != nil {
 		e.device = t.Device
 	}
+	window := s.cfg.ProofWindow
+	if r.Discovery {
+		window = nil // a discovery session must not be pinged
+	}
 	e.session = session.New(session.Config{
 		Conn: x.conn, In: x.in, Params: r.Params, CID: r.CID, ExpCmdSN: r.CmdSN, StatSN: r.StatSN,
 		Text: login.NewText(x.auth, r), Log: s.log, Depth: s.cfg.Depth, Budget: s.cfg.Budget, Shared: s.shared,
-		Ping: s.cfg.NopInterval, PingTimeout: s.cfg.NopTimeout, Reader: x.reader, Pump: x.pump,
+		Ping: s.cfg.NopInterval, PingTimeout: s.cfg.NopTimeout, ProofWindow: window, Reader: x.reader, Pump: x.pump,
 		Reset: func() {
 			s.endSessions(func(o *entry) bool { return o.target == r.Target }, errTargetReset)
 		},
@@ -321,7 +325,7 @@ func (x *connection) nexusConfig(e *entry, r *login.Result) lun.NexusConfig {
 	cfg := lun.NexusConfig{
 		Initiator: r.Initiator, ISID: r.ISID, TargetPort: x.portal.Port, TPGT: x.portal.TPGT,
 		AbortAll: e.session.AbortAll, Drop: func() { e.session.Close(errTargetReset) }, Ending: e.session.Closing,
-		Host: lun.Origin{Address: e.source, Credentials: r.Proof},
+		Host: lun.Origin{Address: e.source, Credentials: r.Proof}, Presence: e.session.Presence(),
 	}
 	if g := e.guest; g != nil {
 		cfg.TargetPort, cfg.TPGT, cfg.Origin, cfg.LocalPort = g.Port, g.TPGT, uint16(g.origin), x.portal.Port

@@ -21,6 +21,9 @@ type Config struct {
 	// NopTimeout how long the answer may take. Zero selects the defaults of package session. A
 	// negative NopInterval disables pings.
 	NopInterval, NopTimeout time.Duration
+	// ProofWindow returns how recently an initiator must have been heard for a command to start a change of data (see
+	// lun.Presence). It must not block. If it is nil, commands run for as long as their session lasts.
+	ProofWindow func() time.Duration
 	// LoginTimeout limits each stage of a login. Zero selects DefaultLoginTimeout.
 	LoginTimeout time.Duration
 	// Depth is how many commands a session may have in flight, and Budget is how many bytes of buffer memory
@@ -250,10 +253,12 @@ func (s *Server) Sessions() []SessionInfo {
 }
 
 // KillSession ends a session and reports whether it existed. The initiator is notified and may log in again.
+// KillSession returns when none of the session's commands is running any more.
 func (s *Server) KillSession(tsih uint16) bool {
 	es := s.sessions.all(func(e *entry) bool { return e.tsih == tsih })
 	for _, e := range es {
 		e.session.Drop(errKilled, 2*time.Second, 0)
+		<-e.gone
 	}
 	return len(es) > 0
 }

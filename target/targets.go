@@ -62,7 +62,7 @@ func (c CHAP) account(name string) ([]*login.CHAP, error) {
 // SetTarget serves t under name, replacing any target of that name. An existing session is ended only if it
 // loses access. That happens if the new access list, subnets or portal groups exclude it, or if its initiator
 // may no longer use the account with which it logged in. Changing a secret or adding an account ends no
-// session.
+// session. SetTarget does not wait for the commands of the sessions that it ends; see lun.Device.Unsettled.
 func (s *Server) SetTarget(name string, t Target) error { return s.ChangeTarget(name, t, func() {}) }
 
 // ChangeTarget is like SetTarget, but also calls setLUNs, which changes the LUNs of the device in the same

@@ -146,15 +146,18 @@ type core struct {
 }
 
 // publish completes a request that has tried to change the state; err is the result of that attempt. If the
-// attempt succeeded, publish waits until all nodes serve the new state to hosts, and warns about nodes that
-// do not confirm this in time.
+// attempt succeeded, publish waits until all nodes serve the new state to hosts, and until no command of a host
+// that has lost a right can take effect any more. It warns about nodes that do not confirm this in time.
 func (a *core) publish(ctx context.Context, err error) error {
 	s := a.node.State()
 	a.exports.Apply(s)
 	if err != nil {
 		return apierr.From(err)
 	}
-	silent, err := a.node.Sessions.AwaitServed(ctx, s.Index())
+	silent, err := a.node.Sessions.AwaitSettled(ctx, s.Index())
+	if err == nil {
+		err = a.exports.AwaitSettled(ctx)
+	}
 	if err != nil {
 		return apierr.From(err)
 	}

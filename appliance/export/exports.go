@@ -22,9 +22,11 @@ import (
 )
 
 var (
-	_ lun.Disk         = (*volume.Volume)(nil)
-	_ lun.Reservations = reservations{}
-	_ lun.Shared       = reservations{}
+	_ lun.Disk          = (*volume.Volume)(nil)
+	_ lun.ClaimedDisk   = (*volume.Volume)(nil)
+	_ lun.ClaimedMapper = mapper{}
+	_ lun.Reservations  = reservations{}
+	_ lun.Shared        = reservations{}
 )
 
 type reservations struct{ *cluster.Reservations }
@@ -60,6 +62,8 @@ type Exporter struct {
 	units    map[meta.ID]*unit
 	targets  map[string]*exportedTarget
 	problems map[string]exportError // by the name of the disk or target that is not served
+	changed  []*lun.Device          // the devices at which the state that is being applied may take rights away
+	settled  chan struct{}          // see settle; nil at first
 
 	names atomic.Pointer[meta.State]
 }
@@ -92,7 +96,7 @@ type Config struct {
 	Log     *slog.Logger
 	Loops   *loop.Group // runs the sessions; if it is nil, they use goroutines
 
-	// Target configures the iSCSI server. New sets its Log, Current, Moving, Refused and Adopt.
+	// Target configures the iSCSI server. New sets its Log, Current, Moving, Refused, Adopt and ProofWindow.
 	Target target.Config
 	// Forget is called with the disks that were deleted or renamed. It may be nil.
 	Forget func([]*meta.Disk)
@@ -108,6 +112,7 @@ func New(c Config) *Exporter {
 	c.Target.Log, c.Target.Current, c.Target.Moving = c.Log, e.upToDate, e.moving()
 	c.Target.Refused = func(r target.Refusal) { c.Node.Sessions.LoginRefused(r.Host, r.Text) }
 	c.Target.Adopt = adoptInto(c.Loops, c.Log)
+	c.Target.ProofWindow = e.proofWindow
 	e.server = target.New(c.Target)
 	return e
 }
@@ -128,7 +133,8 @@ func (e *Exporter) Apply(state *meta.State) {
 	if e.state.Index() >= state.Index() {
 		return
 	}
-	defer func() { e.node.Sessions.Served(state.Index()) }()
+	e.changed = nil
+	defer func() { e.settle(state.Index(), e.changed) }()
 	if member := state.Node(e.node.Self()); member == nil || member.Kind == meta.Witness {
 		return // this node serves no disks
 	}
@@ -150,7 +156,7 @@ func (e *Exporter) Apply(state *meta.State) {
 // and removes targets before their disks.
 func (e *Exporter) applyChanges(state, old *meta.State) {
 	var disks, gone, renamed []*meta.Disk
-	var whole []meta.ID // disks whose copy has just completed
+	var again []meta.ID // disks whose targets must be applied again: their copy has completed, or their write protection has changed
 	state.DisksSince(old, func(then, now *meta.Disk) {
 		if now == nil {
 			gone = append(gone, then)
@@ -164,8 +170,8 @@ func (e *Exporter) applyChanges(state, old *meta.State) {
 		}
 		disks = append(disks, now)
 		e.applyDisk(now)
-		if then != nil && then.Copy != nil {
-			whole = append(whole, now.ID)
+		if then != nil && (then.Copy != nil || then.ReadOnly != now.ReadOnly || then.Replica != now.Replica) {
+			again = append(again, now.ID)
 		}
 	})
 	targets := false
@@ -176,7 +182,7 @@ func (e *Exporter) applyChanges(state, old *meta.State) {
 		}
 		e.applyTarget(now)
 	})
-	for _, id := range whole {
+	for _, id := range again {
 		for _, x := range state.Exports(id) {
 			e.applyTarget(state.Target(x.Target))
 		}
@@ -312,6 +318,7 @@ func (e *Exporter) applyTarget(t *meta.Target) {
 		e.targets[t.Name] = x
 	}
 	x.target = t
+	e.changed = append(e.changed, x.device)
 	updatePorts(e, x) // before any session is attached
 	rights, err := e.rights(x)
 	if err == nil {
@@ -360,6 +367,7 @@ func (e *Exporter) removeTarget(name string) {
 		x.device.RemoveUnit(n)
 	}
 	delete(e.targets, name)
+	e.changed = append(e.changed, x.device)
 }
 
 func (e *Exporter) applyDiscovery(state *meta.State) {
@@ -437,7 +445,11 @@ func (m mapper) Image(unit [16]byte, image string) lun.Disk {
 }
 
 func (m mapper) Refer(to [16]byte, at lun.Range, from [16]byte, image string, off uint64, done func(bool, error)) {
-	m.node.Snapshots().ReferAsync(to, cluster.Range(at), meta.Source{Disk: from, Snapshot: image}, off, done)
+	m.ReferFor(volume.Unconditional, to, at, from, image, off, done)
+}
+
+func (m mapper) ReferFor(claim lun.Claim, to [16]byte, at lun.Range, from [16]byte, image string, off uint64, done func(bool, error)) {
+	m.node.Snapshots().ReferAsync(claim, to, cluster.Range(at), meta.Source{Disk: from, Snapshot: image}, off, done)
 }
 
 // newCopier returns a node's manager for copy offload. The copy tokens that it creates are valid at all

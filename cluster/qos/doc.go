@@ -2,9 +2,9 @@
 //
 // It does both by delaying the answers to commands, never the commands themselves. A host keeps a bounded
 // number of commands in flight, so late answers slow it down. Yet every command takes effect at the same
-// moment and in the same order as without limits. Delaying a command would be unsafe: the host could abandon
-// the path and rewrite the block through another node, and the delayed write would then overwrite the newer
-// data (R13 in docs/internals/protocol.md).
+// moment and in the same order as without limits, unless the delayed answers use up the memory of its session.
+// A delayed command would need new proof that the host still waits for it (R13 in
+// docs/internals/protocol.md).
 //
 //	host ---- command ----> Begin ... disk ... End
 //	     <--- answer ------ Hold: as soon as the disk has both allowance and room

@@ -43,6 +43,7 @@
 //	hosts reserve, preempt and release        fencing.go     Hosts
 //	heartbeats are aborted and resent         heartbeat.go   Hosts
 //	flushes through any node before a crash   writeback.go   Config.WriteBack
+//	paths fail during commands                paths.go       Config.Paths
 //	copies by map, and deletion of sources    references.go  References
 //
 // The faults never exceed what the scheme must survive. Faults that destroy data hit a single machine, called

@@ -79,6 +79,8 @@ var mutations = []mutation{
 	{"spread-disk-is-cached", "WriteBack", "cluster/volume/flush.go", "now.here = r.cacher == c.self", "now.here = true"},
 	{"flush-ignores-silence", "WriteBack", "cluster/volume/flush.go", "	case status == wire.OK:\n",
 		"	case status == wire.OK || status == wire.NotReady:\n"},
+	{"zero-outlives-its-path", "Paths", "cluster/volume/zero.go", "	if z.renew == nil {", "	if true {"},
+	{"silence-is-proof", "Paths", "target/lun/presence.go", "	age = now - p.proven\n", "	age = 0\n"},
 	{"revoked-but-resent", "B", "cluster/volume/chunkop.go", "	if st.revoked > p.VVer {", "	if false {"},
 	{"failed-journal-write-counts", "D.4", "journal/commit.go", "	if c.err != nil {\n		j.fail(c.err)", "	if false {\n		j.fail(c.err)"},
 	{"failed-destage-write-counts", "D.4", "cluster/brick/workers.go", "b.writeMany); err != nil {", "b.writeMany); err != nil && false {"},
@@ -168,8 +170,8 @@ func TestMutations(t *testing.T) {
 			if m.rule == "Parity" || m.rule == "Scrub" {
 				cmd.Args = append(cmd.Args, "-parity")
 			}
-			if m.rule == "WriteBack" {
-				cmd.Args = append(cmd.Args, "-writeback")
+			if m.rule == "WriteBack" || m.rule == "Paths" {
+				cmd.Args = append(cmd.Args, "-"+strings.ToLower(m.rule))
 			}
 			if m.rule == "Outages" {
 				cmd.Args = append(cmd.Args, "-outages")

@@ -10,6 +10,7 @@ import (
 	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/volume"
 	"petal/placement"
 )
 
@@ -343,7 +344,7 @@ func (c *mapping) refer(then func()) {
 	c.s.tracef("mapper %d: %d bytes at %d of disk %d are to refer to %d@%s at %d",
 		c.id, dest.N, dest.Off, c.to.disk[0], c.source.Disk[0], c.source.Snapshot, from)
 	c.try(func(w *fullNode, end func(error)) {
-		w.node.Snapshots().ReferAsync(c.to.disk, dest, c.source, from, func(ok bool, err error) {
+		w.node.Snapshots().ReferAsync(volume.Unconditional, c.to.disk, dest, c.source, from, func(ok bool, err error) {
 			made = ok
 			end(err)
 		})

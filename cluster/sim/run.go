@@ -29,10 +29,18 @@ func Run(cfg Config) *Report {
 	if isWriteBack(cfg) {
 		return runWriteBack(cfg)
 	}
+	if hasPaths(cfg) {
+		return runPaths(cfg)
+	}
 	s := newSim(cfg)
 	return s.run(s.form, s.runWorkload, s.quiet, s.heal, s.outages.end, s.finishCopy, func() { homeReturns(s) }, s.finishSchedule, s.readAll,
 		s.readSnapshots, s.endReferences, s.deleteSnapshots, s.readAreas, s.upkeep.rest, s.upkeep.scrubAll, s.jobsRecover, s.upkeep.rest,
 		s.outages.audit, s.audit, s.judge)
+}
+
+// unspecified reports whether the configuration leaves the kind of run to the seed.
+func (cfg Config) unspecified() bool {
+	return cfg.Faults == 0 && cfg.Scheme == 0 && !cfg.Parity && !cfg.Classes && !cfg.Bare && !cfg.Rescale && !cfg.Outages && !cfg.WriteBack && !cfg.Paths
 }
 
 // run executes phases until one fails.

@@ -31,6 +31,7 @@ type Config struct {
 	Outages bool // drives fail for a while and recover, whatever the seed
 
 	WriteBack bool // the run is a write-back run (writeback.go), whatever the seed
+	Paths     bool // the run has failing paths (paths.go), whatever the seed
 
 	ColdAfter time.Duration // interval between freezes, which make parity data due for sealing
 
@@ -65,6 +66,7 @@ type Counts struct {
 	BrickClasses, DiskClasses, Supplied                                  int // changes of class, and drives added to a class
 	Flushes, Strikes                                                     int // successful flushes, and failures of machines just before or after one
 	Outages, DriveErrors                                                 int // of drives, and the operations that have failed in them
+	LostPaths                                                            int // paths that were lost during a command
 	Sent, Delivered, Lost                                                uint64
 }
 
@@ -241,6 +243,7 @@ func (c *Counts) add(o *Counts) {
 	c.Strikes += o.Strikes
 	c.Outages += o.Outages
 	c.DriveErrors += o.DriveErrors
+	c.LostPaths += o.LostPaths
 	c.Sent += o.Sent
 	c.Delivered += o.Delivered
 	c.Lost += o.Lost

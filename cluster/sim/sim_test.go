@@ -25,6 +25,7 @@ var (
 	classFlag  = flag.Bool("classes", false, "every cluster has two classes")
 	cacheFlag  = flag.Bool("writeback", false, "every run is a write-back run")
 	outageFlag = flag.Bool("outages", false, "drives have outages in every run")
+	pathsFlag  = flag.Bool("paths", false, "every run has failing paths")
 	faultFlag  = flag.String("faults", "", "names of the faults, with commas; default: by the seed")
 	workerFlag = flag.Int("simworkers", 2, "how many fresh seeds to run at a time")
 	firstFlag  = flag.Uint64("first", 0, "first of the fresh seeds; 0: by the calendar")
@@ -35,7 +36,7 @@ func TestSeed(t *testing.T) {
 	if *seedFlag == 0 {
 		return // no seed was given
 	}
-	cfg := Config{Seed: *seedFlag, Faults: chosen(t), Parity: *parityFlag, Classes: *classFlag, Outages: *outageFlag, WriteBack: *cacheFlag}
+	cfg := flagged(*seedFlag, chosen(t))
 	if *schemeFlag != "" {
 		scheme, err := placement.ParseScheme(*schemeFlag)
 		if err != nil {
@@ -101,7 +102,7 @@ func TestFreshSeeds(t *testing.T) {
 				seed := first + uint64(runs)
 				runs++
 				mu.Unlock()
-				r := Run(Config{Seed: seed, Faults: kinds, Parity: *parityFlag, Classes: *classFlag, Outages: *outageFlag, WriteBack: *cacheFlag})
+				r := Run(flagged(seed, kinds))
 				mu.Lock()
 				if len(r.Failures) > 0 {
 					logRun(t, r)
@@ -217,4 +218,9 @@ func TestCheckFindsBits(t *testing.T) {
 	if !s.failed() || !strings.Contains(s.report.Failures[0], "is not as it was written: data") {
 		t.Fatalf("%d bits flipped, and the audit says %q", flipped, s.report.Failures)
 	}
+}
+
+// flagged returns the configuration that the flags give to a seed.
+func flagged(seed uint64, faults Faults) Config {
+	return Config{Seed: seed, Faults: faults, Parity: *parityFlag, Classes: *classFlag, Outages: *outageFlag, WriteBack: *cacheFlag, Paths: *pathsFlag}
 }

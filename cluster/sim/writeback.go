@@ -20,8 +20,7 @@ const writeBackFaults = PowerOff | Kill | PowerCut | Pause | Reset | Cut | CutOn
 
 // isWriteBack reports whether a configuration gives a write-back run. A seed chooses one only if nothing else is specified.
 func isWriteBack(cfg Config) bool {
-	open := cfg.Faults == 0 && cfg.Scheme == 0 && !cfg.Parity && !cfg.Classes && !cfg.Bare && !cfg.Rescale && !cfg.Outages
-	return cfg.WriteBack || open && cfg.Seed >= writeBackFrom && newEngine(cfg.Seed, nil).rng("write-back").IntN(8) == 0
+	return cfg.WriteBack || cfg.unspecified() && cfg.Seed >= writeBackFrom && newEngine(cfg.Seed, nil).rng("write-back").IntN(8) == 0
 }
 
 // writeBack is a run whose disk has one copy and a write cache. Its hosts write through one node and flush through any,

@@ -117,17 +117,21 @@ func (m *Manager) cutForCopies(disk meta.ID, done func()) {
 // ReferAsync adds a reference to a disk, so that reads of the range "to" return the data of a source, beginning at
 // the source's offset off. The range must consist of whole chunks. The reference is treated like a write that was
 // admitted at the time of the call. If a host's right is revoked later, the reference cannot take effect after that
-// revocation has completed.
+// revocation has completed. The claim applies as it does to a write.
 //
 // After done(true, nil) the reference is durable, and all nodes read through it. After done(false, nil) the
 // caller must copy the data, and meanwhile each block may be old or new. After an error, the reference may
 // still take effect within Times.Lease, as measured by the nodes' clocks. It then affects only the blocks
 // that have not been written since.
-func (m *Manager) ReferAsync(disk meta.ID, to Range, from meta.Source, off uint64, done func(ok bool, err error)) {
+func (m *Manager) ReferAsync(claim volume.Claim, disk meta.ID, to Range, from meta.Source, off uint64, done func(ok bool, err error)) {
 	s := m.c.State()
 	d, source := s.DiskByID(disk), s.Snapshot(from.Disk, from.Snapshot)
 	v, err := m.c.Volumes.Volume(s, disk)
 	if err != nil || source == nil || source.Ending || !s.MayRefer(d, source.Family) {
+		done(false, nil)
+		return
+	}
+	if !v.Honours(claim, d) {
 		done(false, nil)
 		return
 	}

@@ -38,7 +38,7 @@ type chunkOp struct {
 	// The goroutine that removes an op from its list becomes the op's owner.
 	place      opPlace
 	node       placement.NodeID // node of the current or last attempt
-	began      uint32           // Coordinator.tick when the op started; 0 if it has not started
+	began      uint32           // Coordinator.tick from which the age counts; 0 if it has not started
 	tries      int
 	inDoubt    bool // an earlier attempt may have taken effect
 	wasInDoubt bool // value of inDoubt before the last attempt
@@ -113,8 +113,8 @@ func (p *chunkOp) free() {
 func (p *chunkOp) writes() bool { return p.Kind != replica.Read }
 
 // start starts a writing op, which is sent after all earlier ops that it conflicts with.
-func (p *chunkOp) start(st *volumeState, lazy bool) {
-	p.prepare(st, lazy)
+func (p *chunkOp) start(st *volumeState, began uint32, lazy bool) {
+	p.prepare(st, began, lazy)
 	p.held = true
 	p.lock.Key.Chunk, p.lock.Mask = p.span.chunk, p.span.mask()
 	if p.v.locks.Acquire(&p.lock) {
@@ -131,17 +131,17 @@ func (p *chunkOp) granted() {
 }
 
 // startUnlocked starts an op that needs no lock, or whose owner holds the lock.
-func (p *chunkOp) startUnlocked(st *volumeState, lazy bool) {
-	p.prepare(st, lazy)
+func (p *chunkOp) startUnlocked(st *volumeState, began uint32, lazy bool) {
+	p.prepare(st, began, lazy)
 	p.v.c.send(p)
 }
 
-// prepare assigns the op its ID and the volume's current state, and starts counting its age.
+// prepare assigns the op its ID and the volume's current state, and counts its age from the tick "began".
 //
 // The age is counted in ticks, which advance only while some op is in a list of the coordinator. An op that waits
-// for a lock is in no list. The ticks advance nevertheless, because the op that holds the lock is in a list.
-func (p *chunkOp) prepare(st *volumeState, lazy bool) {
-	p.began = p.v.c.tick.Load()
+// for a lock is in no list. The ticks advance nevertheless, because the holder of the lock is an op in a list, or a longZero.
+func (p *chunkOp) prepare(st *volumeState, began uint32, lazy bool) {
+	p.began = began
 	p.VVer, p.Key, p.Lazy = st.vver, st.key(p.span.chunk), lazy
 	p.ID = p.v.c.opID()
 }

@@ -13,8 +13,13 @@ import (
 // length, and cover whole logical blocks within one 4 KiB block. done receives the offset of the first byte
 // that differs, or -1 if the bytes were equal and the write is durable.
 func (v *Volume) CompareAndWrite(off uint64, compare, data []byte, done func(miscompare int, err error)) {
+	v.CompareAndWriteFor(Unconditional, off, compare, data, done)
+}
+
+// CompareAndWriteFor is CompareAndWrite under a claim.
+func (v *Volume) CompareAndWriteFor(claim Claim, off uint64, compare, data []byte, done func(miscompare int, err error)) {
 	st, n := v.state.Load(), len(compare)
-	err := v.checkWrite(st, off, uint64(n))
+	err := v.checkClaim(st, claim, off, uint64(n))
 	if err == nil && (n == 0 || n != len(data) || off%placement.BlockSize+uint64(n) > placement.BlockSize) {
 		err = syscall.EINVAL
 	}
@@ -33,7 +38,7 @@ func (v *Volume) CompareAndWrite(off uint64, compare, data []byte, done func(mis
 	copy(p.Buf.Bytes(), compare)
 	copy(p.Buf.Bytes()[n:], data)
 	op.ops = append(op.ops, p)
-	op.start(st, false)
+	op.start(st, claim.Age, false)
 }
 
 func (op *writeOp) endCompare(err error) {

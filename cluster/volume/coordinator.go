@@ -52,10 +52,10 @@ type Coordinator struct {
 	incarnation atomic.Uint32
 	number      atomic.Uint64 // number of the last op ID
 
-	outstanding atomic.Int64 // number of ops in flight or waiting
+	outstanding atomic.Int64 // number of ops in flight or waiting, and of longZeros
 	watching    atomic.Bool  // hedgeLate is scheduled
 	ticking     atomic.Bool
-	tick        atomic.Uint32 // starts at 1 and advances only while there are ops
+	tick        atomic.Uint32 // advances only while there are ops; starts at ageTicks, so that tickAgo is never 0
 	shards      [flightShards]flightShard
 
 	mu      sync.Mutex
@@ -131,7 +131,7 @@ func New(self placement.NodeID, pool *slab.Pool, clock times.Clock, t times.Sour
 	c.messages.New = func() any { return new(wire.Message) }
 	c.volumes.open = map[meta.ID]*Volume{}
 	c.volumes.now.Store(&routedState{State: &meta.State{}})
-	c.tick.Store(1)
+	c.tick.Store(ageTicks)
 	for i := range c.shards {
 		c.shards[i].by = map[uint64]*chunkOp{}
 	}
@@ -337,12 +337,17 @@ func (c *Coordinator) untrack(s *flightShard, p *chunkOp) {
 	c.outstanding.Add(-1)
 }
 
-// count increments c.outstanding for an op that is being added to a list, and starts the ticks if necessary.
+// count increments c.outstanding for an op that is being added to a list.
 func (c *Coordinator) count(p *chunkOp) {
-	c.outstanding.Add(1)
 	if p.began == 0 {
 		p.began = c.tick.Load()
 	}
+	c.keepTicking()
+}
+
+// keepTicking increments c.outstanding, and starts the ticks if necessary.
+func (c *Coordinator) keepTicking() {
+	c.outstanding.Add(1)
 	if !c.ticking.Load() && c.ticking.CompareAndSwap(false, true) {
 		c.clock.AfterFunc(c.times.Current().Command/ageTicks, c.onTick)
 	}

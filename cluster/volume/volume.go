@@ -24,7 +24,7 @@ import (
 // be called from any goroutine. A write is linearized when it commits, and a read when it is served. A write
 // is atomic within each chunk but not across chunks, so a failed write may have taken effect in some chunks.
 //
-// An op that fails for a transient reason is retried until Times.Command after the command started (R13), and
+// An op that fails for a transient reason is retried until Times.Command after its host was last known to wait (R13), and
 // is then canceled at the head (R12). Only then does the command fail. The error is ErrBusy if the command's
 // unfinished ops are certain never to take effect. Any other error leaves the outcome unknown.
 //
@@ -57,6 +57,7 @@ type volumeState struct {
 	caches    caches
 	vver      uint64
 	revoked   uint64        // the last disk version that revoked a host's access
+	revokedAt uint64        // the generation in which this node applied that version; 0 if it was before the volume was opened
 	slowed    time.Duration // delay added to the reply of each write, so that a copy of the disk can catch up
 }
 
@@ -71,13 +72,17 @@ func newVolume(c *Coordinator, d *meta.Disk, r *routes) *Volume {
 // old state, if the nodes still accept them.
 func (v *Volume) update(d *meta.Disk, r *routes) {
 	var before caches
+	var revokedAt uint64
 	if old := v.state.Load(); old != nil {
-		before = old.caches
+		before, revokedAt = old.caches, old.revokedAt
+		if old.revoked != d.Revoked {
+			revokedAt = v.Generation()
+		}
 	}
 	now, stopped := before.next(v.c, d, r)
 	v.state.Store(&volumeState{
 		location: location{d.Family, d.FirstEpoch, r}, size: d.Size, readOnly: d.ReadOnly || d.Replica,
-		writeBack: d.WriteBack, caches: now, vver: d.VVer, revoked: d.Revoked, slowed: d.Slowed,
+		writeBack: d.WriteBack, caches: now, vver: d.VVer, revoked: d.Revoked, revokedAt: revokedAt, slowed: d.Slowed,
 	})
 	if stopped {
 		v.Flush(func(error) {}) // the next Flush reports a failure

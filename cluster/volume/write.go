@@ -83,11 +83,16 @@ func (v *Volume) Reserve(off uint64, n int) (vec [][]byte, loan any, err error) 
 // Write writes the data in loan and takes over the loan. If fua is set or the write cache is off, done(nil)
 // means that the data is durable.
 func (v *Volume) Write(loan any, fua bool, done func(error)) {
+	v.WriteFor(Unconditional, loan, fua, done)
+}
+
+// WriteFor is Write under a claim.
+func (v *Volume) WriteFor(claim Claim, loan any, fua bool, done func(error)) {
 	op := loan.(*writeOp)
 	op.endLoan()
 	op.done = done
 	st := v.state.Load()
-	err := v.checkWrite(st, op.off, uint64(op.n)) // the state may have changed since Reserve
+	err := v.checkClaim(st, claim, op.off, uint64(op.n)) // the state may have changed since Reserve
 	if err == nil && !v.commands.begin() {
 		err = ErrClosed
 	}
@@ -103,7 +108,7 @@ func (v *Volume) Write(loan any, fua bool, done func(error)) {
 		p.checksum()
 	}
 	markWriteRuns(st, op.ops)
-	op.start(st, !fua && st.caches.cachesNow(v.c))
+	op.start(st, claim.Age, !fua && st.caches.cachesNow(v.c))
 }
 
 // delayed wraps done to delay a write's reply. That throttles the host without reordering its writes.
@@ -127,11 +132,12 @@ func (op *writeOp) endLoan() {
 	}
 }
 
-func (op *writeOp) start(st *volumeState, lazy bool) {
+func (op *writeOp) start(st *volumeState, age time.Duration, lazy bool) {
 	op.lazy = lazy
 	op.left.Store(int32(len(op.ops)) + 1)
+	began := op.v.c.tickAgo(age)
 	for i := range op.ops {
-		op.ops[i].start(st, lazy)
+		op.ops[i].start(st, began, lazy)
 	}
 	op.partDone()
 }

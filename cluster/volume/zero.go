@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"sync"
 	"time"
 
@@ -23,8 +24,13 @@ const (
 // set, and allocates space only for partly zeroed blocks. Its duration depends on how much of the range is
 // allocated, not on the length of the range. Zero has the same durability as Write.
 func (v *Volume) Zero(off, n uint64, unmap bool, done func(error)) {
+	v.ZeroFor(Unconditional, off, n, unmap, done)
+}
+
+// ZeroFor is Zero under a claim.
+func (v *Volume) ZeroFor(claim Claim, off, n uint64, _ bool, done func(error)) {
 	st := v.state.Load()
-	err := v.checkWrite(st, off, n)
+	err := v.checkClaim(st, claim, off, n)
 	if err == nil && n > 0 && !v.commands.begin() {
 		err = ErrClosed
 	}
@@ -33,7 +39,7 @@ func (v *Volume) Zero(off, n uint64, unmap bool, done func(error)) {
 		return
 	}
 	if spansOf(off, n) > zeroChunksMax {
-		v.zeroLong(st, off, n, false, done)
+		v.zeroLong(st, claim, off, n, false, done)
 		return
 	}
 	op := v.newWriteOp(off, 0)
@@ -50,7 +56,7 @@ func (v *Volume) Zero(off, n uint64, unmap bool, done func(error)) {
 		off += uint64(s.bytes())
 		n -= uint64(s.bytes())
 	}
-	op.start(st, st.caches.cachesNow(v.c))
+	op.start(st, claim.Age, st.caches.cachesNow(v.c))
 }
 
 // zeroParts splits a span into a partial first block, whole blocks and a partial last block, because whole
@@ -66,7 +72,8 @@ func zeroParts(s span) (parts [3]span) {
 
 // longZero is a Zero of many chunks. It locks the whole range and skips unallocated chunks: it asks each head
 // in turn for the chunks that hold data, and zeroes those. If the head of a link has changed meanwhile, the
-// longZero starts over, because the old head's list may be incomplete.
+// longZero starts over, because the old head's list may be incomplete. It renews its claim before each
+// step, and pauses while its host is silent.
 //
 //	edges -> [ask head 0 -> zero its chunks] ... -> [ask head n ...] -> done
 //	              ^                                        |
@@ -77,6 +84,7 @@ type longZero struct {
 	off, n  uint64
 	pastEnd bool // the range lies beyond the disk's end
 	lazy    bool
+	renew   func() (time.Duration, error) // see Claim; may be nil
 	done    func(error)
 	lock    *blocklock.Long
 	since   time.Duration
@@ -87,6 +95,8 @@ type longZero struct {
 	inFlight int
 	queue    []span // spans to be zeroed
 	asking   bool
+	paused   bool          // a timer will ask again whether the host has been heard
+	pausedAt time.Duration // when the pause began, or 0
 	err      error
 
 	first, last placement.Chunk // first and last chunk that the range covers completely
@@ -95,14 +105,15 @@ type longZero struct {
 	from        placement.Chunk // first chunk of the next request to heads[0]
 }
 
-func (v *Volume) zeroLong(st *volumeState, off, n uint64, beyond bool, done func(error)) {
-	z := &longZero{v: v, st: st, off: off, n: n, pastEnd: beyond, done: done, since: v.c.clock.Now()}
+func (v *Volume) zeroLong(st *volumeState, claim Claim, off, n uint64, beyond bool, done func(error)) {
+	z := &longZero{v: v, st: st, renew: claim.Renew, off: off, n: n, pastEnd: beyond, done: done, since: v.c.clock.Now()}
 	if z.lazy = !beyond && st.caches.cachesNow(v.c); z.lazy { // no host flushes after a trim
 		z.done = func(err error) { v.acknowledge(err, done) }
 	}
 	first, last := placement.Chunk(off/placement.ChunkSize), placement.Chunk((off+(n-1))/placement.ChunkSize)
 	v.locks.AcquireLong(placement.Key{Chunk: first}, last, func(l *blocklock.Long) {
 		z.lock = l
+		v.c.keepTicking() // for the ops that wait for this lock
 		z.edges(first, last)
 		z.begin()
 		z.step()
@@ -167,6 +178,7 @@ func (z *longZero) step() {
 	z.mu.Unlock()
 	if end {
 		z.v.locks.ReleaseLong(z.lock)
+		z.v.c.outstanding.Add(-1)
 		done(z.err)
 		z.v.commands.end()
 	}
@@ -174,20 +186,51 @@ func (z *longZero) step() {
 
 // next returns the next action that can run now, or nil. mu is held.
 func (z *longZero) next() func() {
-	switch {
-	case z.err != nil || z.inFlight >= zeroInFlight:
+	if z.err != nil || z.paused || z.inFlight >= zeroInFlight || len(z.queue) == 0 && (z.asking || len(z.heads) == 0 || z.inFlight > 0) {
 		return nil
-	case len(z.queue) > 0:
-		p := z.v.newChunkOp(z, replica.Zero, z.queue[0])
+	}
+	age, ok := z.hostWaits()
+	if !ok {
+		return nil
+	}
+	if len(z.queue) > 0 {
+		p, began := z.v.newChunkOp(z, replica.Zero, z.queue[0]), z.v.c.tickAgo(age)
 		z.queue = z.queue[1:]
 		z.inFlight++
-		return func() { p.startUnlocked(z.st, z.lazy) }
-	case z.asking || len(z.heads) == 0 || z.inFlight > 0:
-		return nil
+		return func() { p.startUnlocked(z.st, began, z.lazy) }
 	}
 	z.asking = true
 	h, key := &z.heads[0], z.at.key(z.from)
 	return func() { z.v.c.listMapped(h, key, 0, z.last, 0, z.found) }
+}
+
+// hostWaits returns the age of the claim, and whether the next step may start. If not, it has either set z.err or
+// paused. mu is held.
+//
+// A pause lasts for at most Times.Command, so that the range is unlocked before a host that has given up the path
+// writes to it again.
+func (z *longZero) hostWaits() (age time.Duration, ok bool) {
+	if z.renew == nil {
+		return 0, true
+	}
+	t, now := z.v.c.times.Current(), z.v.c.clock.Now()
+	switch age, z.err = z.renew(); {
+	case z.err != nil:
+	case age <= t.Admission:
+		z.pausedAt = 0
+		return age, true
+	case z.pausedAt != 0 && now-z.pausedAt >= t.Command-t.Admission:
+		z.err = ErrBusy
+	default:
+		z.paused, z.pausedAt = true, cmp.Or(z.pausedAt, now)
+		z.v.c.clock.AfterFunc(t.Admission/64, func() {
+			z.mu.Lock()
+			z.paused = false
+			z.mu.Unlock()
+			z.step()
+		})
+	}
+	return 0, false
 }
 
 // found handles a head's reply.
@@ -265,5 +308,5 @@ func (v *Volume) TrimBeyondEnd(done func(error)) {
 	if st.size == 0 { // the length 2^64 would overflow
 		panic("cluster: disk has size 0")
 	}
-	v.zeroLong(st, st.size, -st.size, true, done)
+	v.zeroLong(st, Unconditional, st.size, -st.size, true, done)
 }

@@ -21,6 +21,8 @@ type commandState struct {
 	seen      *reservationState // the reservation state that allowed the command; nil if this node's state shows a conflict
 	confirmed bool              // this node's reservation state was confirmed to be current
 
+	generation uint64 // see Claim
+
 	aborted atomic.Bool
 	job     atomic.Pointer[copyJob] // the job of a copy command, unless it continues in the background
 
@@ -58,6 +60,15 @@ func (n *Nexus) Begin(c *Command) Verdict {
 	c.path = n.path(c.LUN)
 	if c.path == nil {
 		c.beginAbsent()
+		return Decided
+	}
+	switch a := c.Arrival; {
+	case !a.recorded:
+		c.generation = c.path.unit.changes.Generation()
+	case a.path == c.path:
+		c.generation = a.generation
+	default: // the initiator sent the command before the LUN got this unit
+		c.status(scsi.StatusBusy)
 		return Decided
 	}
 	if c.is(scsi.KindWriteUsingToken) {
@@ -192,6 +203,7 @@ func (n *Nexus) Abort(c *Command) {
 	if p != nil {
 		p.unit.cfg.Pacer.Aborted()
 	}
+	n.cfg.Presence.Aborted()
 	if j := c.job.Load(); j != nil {
 		j.stop()
 	}

@@ -21,6 +21,7 @@ type Command struct {
 	Expected   int            // ExpectedDataTransferLength of a write-direction command, else 0
 	ExpectedIn int            // ExpectedDataTransferLength of a read-direction command, else 0
 	Done       func(*Command) // set once for the life of the Command; must not block
+	Arrival    Arrival        // from Nexus.Arrive if the command has had to wait for Begin, else zero
 
 	// Begin sets Out and OutLen. OutLen is the number of bytes that the CDB transfers from the initiator.
 	// Comparing it with Expected gives the residual. Out is the memory that receives data-out, at most

@@ -43,8 +43,7 @@ type CopierConfig struct {
 	Key func() [32]byte
 
 	// Window is how long a copy may keep starting reads and writes after the initiator last sent a command
-	// for that copy. Later writes would be unsafe, because the initiator may have switched to another path
-	// without this node noticing. The default is 3 s, so that a command ends within the 4 s that Windows
+	// for that copy. The default is 3 s, so that a command ends within the 4 s that Windows
 	// allows.
 	Window time.Duration
 	// WindowFunc, if set, replaces Window by a value that may change. It must not block.

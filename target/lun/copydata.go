@@ -2,6 +2,7 @@ package lun
 
 import (
 	"encoding/binary"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -220,6 +221,59 @@ func (b *batch) start(n int, op func(done func(error))) bool {
 	return true
 }
 
+// change is like start, for an operation that changes data. It first waits for proof that the initiator is present.
+func (b *batch) change(n int, op func(claim Claim, done func(error))) bool {
+	claim, f := b.job.beginChange(b.path)
+	if f != nil {
+		b.fail(f)
+		return false
+	}
+	end := func() {
+		b.path.changes.end()
+		b.job.home.changes.end()
+	}
+	started := b.start(n, func(done func(error)) {
+		op(claim, func(err error) {
+			end()
+			done(err)
+		})
+	})
+	if !started {
+		end()
+	}
+	return started
+}
+
+// beginChange is path.beginChange for a copy. The change also counts for the path on which the command arrived,
+// because the loss of either path stops the copy. beginChange waits for proof until the job's window ends.
+func (j *copyJob) beginChange(p *path) (Claim, *failure) {
+	by := j.home.nexus
+	for {
+		claim, err := p.beginChange(by, j.generation)
+		if err == nil {
+			if j.home.changes.begin(); j.home.lost() == nil {
+				claim.Renew = func() (time.Duration, error) { return p.renew(by, j.stopped.Err() != nil || j.home.lost() != nil) }
+				return claim, nil
+			}
+			j.home.changes.end()
+			p.changes.end()
+			return claim, failedStopped
+		}
+		if !errors.Is(err, errUnproven) {
+			return claim, j.failureAt(p, err)
+		}
+		proven := make(chan struct{})
+		by.cfg.Presence.Await(new(atomic.Bool), func() { close(proven) })
+		select {
+		case <-proven:
+		case <-j.stopped.Done():
+			return claim, failedStopped
+		case <-time.After(j.left()):
+			return claim, failedLate
+		}
+	}
+}
+
 // wait returns when all operations have ended.
 func (b *batch) wait() *failure {
 	b.ops.Wait()
@@ -375,7 +429,7 @@ func (b *batch) write(w span, data contents, off uint64) {
 		data.fill(v, off)
 		off += uint64(len(v))
 	}
-	if !b.start(int(w.n), func(done func(error)) { disk.Write(loan, false, done) }) {
+	if !b.change(int(w.n), func(claim Claim, done func(error)) { b.path.unit.changes.WriteFor(claim, loan, false, done) }) {
 		disk.Release(loan)
 	}
 }
@@ -386,5 +440,5 @@ func (b *batch) unmap(r span) {
 	if r.n == 0 || r.n > chunk && len(b.mapped(b.path.unit.disk, r)) == 0 {
 		return
 	}
-	b.start(0, func(done func(error)) { b.path.unit.disk.Zero(r.off, r.n, true, done) })
+	b.change(0, func(claim Claim, done func(error)) { b.path.unit.changes.ZeroFor(claim, r.off, r.n, true, done) })
 }

@@ -25,6 +25,8 @@ type copyJob struct {
 	id     uint32
 	paths  []*path // all paths that the job uses, including home
 
+	generation uint64 // see Claim
+
 	stopped context.Context // done when the job must not begin another operation
 	stop    func()
 
@@ -84,6 +86,8 @@ func (j *copyJob) failureAt(p *path, err error) *failure {
 	s, final := senseOf(err, p.unit.block)
 	var busy Busy
 	switch conflicts := errors.Is(err, errConflict); {
+	case errors.Is(err, errUnitGone):
+		return failedStopped
 	case p != j.home && (final || conflicts):
 		return copyAborted(scsi.CodeThirdPartyFailure)
 	case conflicts:
@@ -102,7 +106,7 @@ func (j *copyJob) failureAt(p *path, err error) *failure {
 func beginCopy(c *Command) {
 	cdb, copier := scsi.CDB(c.CDB), c.path.unit.cfg.Copier
 	j := &copyJob{copier: copier, home: c.path, action: cdb.ServiceAction(), paths: []*path{c.path},
-		state: scsi.CopyForeground, until: time.Now().Add(copier.cfg.WindowFunc())}
+		generation: c.generation, state: scsi.CopyForeground, until: time.Now().Add(copier.cfg.WindowFunc())}
 	j.stopped, j.stop = context.WithCancel(context.Background())
 	c.job.Store(j)
 	c.takeParam(cdb.Length(), copyListMax)

@@ -104,11 +104,17 @@ func (j *copyJob) refer(from stream, image string, to stream) (ok bool, f *failu
 		return false, f
 	}
 	b, w := &batch{job: j, path: to.path, class: scsi.ConflictWrite}, to.spans[0]
-	b.start(0, func(done func(error)) {
-		j.copier.cfg.Mapper.Refer(to.path.unit.cfg.UUID, Range{w.off, w.n}, from.path.unit.cfg.UUID, image, from.spans[0].off, func(made bool, err error) {
+	b.change(0, func(claim Claim, done func(error)) {
+		at, source, off := Range{w.off, w.n}, from.path.unit.cfg.UUID, from.spans[0].off
+		referred := func(made bool, err error) {
 			ok = made
 			done(err)
-		})
+		}
+		if m, claims := j.copier.cfg.Mapper.(ClaimedMapper); claims {
+			m.ReferFor(claim, to.path.unit.cfg.UUID, at, source, image, off, referred)
+		} else {
+			j.copier.cfg.Mapper.Refer(to.path.unit.cfg.UUID, at, source, image, off, referred)
+		}
 	})
 	f = b.wait()
 	j.pay()

@@ -15,6 +15,7 @@ type Device struct {
 	units   atomic.Pointer[map[uint16]*Unit]
 	masks   Masks
 	nexuses map[*Nexus]struct{}
+	removed []*path            // paths that nexuses have lost, and that may have changes in flight
 	lost    map[NexusID]*Ports // nexuses that were lost and have not logged in again, each with the Ports at the time of its loss
 	ports   atomic.Pointer[Ports]
 }
@@ -37,8 +38,8 @@ func (d *Device) Name() string { return d.name }
 // unit there. All nexuses that see the LUN get the unit attention REPORTED LUNS DATA HAS CHANGED.
 func (d *Device) SetUnit(lun uint16, u *Unit) { d.changeUnits(lun, u) }
 
-// RemoveUnit removes the logical unit at lun. Commands that have already begun continue. Later commands fail
-// with LOGICAL UNIT NOT SUPPORTED, which initiators treat as the permanent loss of the disk.
+// RemoveUnit removes the logical unit at lun. Commands that have yet to start a change, and all later ones, fail
+// with LOGICAL UNIT NOT SUPPORTED, which initiators treat as the permanent loss of the disk. See also Unsettled.
 func (d *Device) RemoveUnit(lun uint16) { d.changeUnits(lun, nil) }
 
 func (d *Device) changeUnits(lun uint16, u *Unit) {

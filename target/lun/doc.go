@@ -15,6 +15,8 @@
 //	Run     executes the handler for the command's Kind, which calls Done on any goroutine
 //	Finish  returns the buffers
 //
+// Each change of data needs recent proof that the initiator still waits for it; see claim.go.
+//
 // Copy commands use several units and may continue in the background; see copier.go.
 //
 // The pending unit attentions of an I_T_L nexus are a bit set and are reported in order of precedence (SAM-5

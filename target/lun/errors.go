@@ -37,6 +37,8 @@ func senseOf(err error, block uint64) (s scsi.Sense, final bool) {
 		return scsi.Sense{Key: scsi.KeyDataProtect, Code: scsi.CodeSpaceAllocFailed}, true
 	case errors.Is(err, syscall.EROFS):
 		return scsi.Sense{Key: scsi.KeyDataProtect, Code: scsi.CodeWriteProtected}, true
+	case errors.Is(err, errUnitGone):
+		return scsi.Sense{Key: scsi.KeyIllegalRequest, Code: scsi.CodeLUNotSupported}, true
 	case errors.Is(err, syscall.EINVAL):
 		// Begin has checked the range, so the disk has shrunk since.
 		return scsi.Sense{Key: scsi.KeyIllegalRequest, Code: scsi.CodeLBAOutOfRange}, true

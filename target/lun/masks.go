@@ -14,7 +14,7 @@ type Masks map[uint16][]string
 //
 // A nexus whose LUNs change gets the unit attention REPORTED LUNS DATA HAS CHANGED. If a nexus loses a LUN,
 // its tasks on that LUN are aborted, so that a write that is waiting for data cannot take effect much later.
-// SetMasks does not wait for these tasks.
+// SetMasks does not wait for these tasks; see Unsettled.
 func (d *Device) SetMasks(masks Masks) {
 	for _, p := range d.setMasks(masks) {
 		p.abortAll(true, func() {})

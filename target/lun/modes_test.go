@@ -65,7 +65,7 @@ func TestProtectionBetweenSteps(t *testing.T) {
 	} {
 		ns := newNodes(t, 2)
 		a, b := ns.rigs[0], ns.rigs[1]
-		b.unit.disk = pausingDisk{b.disk, func() { a.do(a.nexus, selectControl, control(false, true)) }}
+		b.unit.changes = unclaimed{pausingDisk{b.disk, func() { a.do(a.nexus, selectControl, control(false, true)) }}}
 		if got := b.do(b.nexus, c.cdb, fill(512, 1)); got.sense.Code != c.want || int(b.disk.Mapped()) != c.mapped {
 			t.Errorf("%v: %v, %d bytes mapped", scsi.Opcode(c.cdb[0]), got.sense.Code, b.disk.Mapped())
 		}

@@ -51,8 +51,11 @@ type NexusConfig struct {
 	Drop func()
 
 	// Ending reports whether the session is closing. From then on the nexus gets no new units, because the
-	// initiator may have lost its access. It must not block. It may be nil.
+	// initiator may have lost its access, and its commands start no more changes. It must not block. It may be nil.
 	Ending func() bool
+
+	// Presence is the session's proof that the initiator is there. If it is nil, commands never wait for such proof.
+	Presence *Presence
 }
 
 // holder returns the identity under which the nexus holds a unit by RESERVE. The port in this identity always
@@ -90,6 +93,8 @@ type path struct {
 	access    atomic.Pointer[access]
 	prevented atomic.Bool // PREVENT ALLOW MEDIUM REMOVAL
 	threshold reportedThresholds
+	removed   atomic.Bool // the nexus no longer has the unit
+	changes   changeCount
 }
 
 // setUnit replaces the path of lun. The caller holds device.mu.
@@ -99,6 +104,7 @@ func (n *Nexus) setUnit(lun uint16, u *Unit) {
 		if old.unit == u {
 			return
 		}
+		n.device.remove(old)
 		old.unit.forget(old)
 		delete(paths, lun)
 	}

@@ -54,7 +54,7 @@ func runWriteSame(c *Command) {
 }
 
 func (c *Command) zero(off, n uint64, unmap bool) error {
-	return c.wait(func(done func(error)) { c.path.unit.disk.Zero(off, n, unmap, done) })
+	return c.change(func(claim Claim, done func(error)) { c.path.unit.changes.ZeroFor(claim, off, n, unmap, done) })
 }
 
 func allZero(b []byte) bool { return !slices.ContainsFunc(b, func(v byte) bool { return v != 0 }) }

@@ -58,7 +58,7 @@ func lengthField(cdbLen uint8) int {
 	}
 }
 
-// checkWritable refuses a write if the disk is read-only or SWP is set. Run and Command.once repeat the check
+// checkWritable refuses a write if the disk is read-only or SWP is set. Run and Command.wait repeat the check
 // inside Unit.gate.
 func (c *Command) checkWritable() bool {
 	if c.writes = true; c.path.unit.writeProtected() {
@@ -78,6 +78,10 @@ func beginRead(c *Command) {
 }
 
 func runRead(c *Command) {
+	if c.nexus.cfg.Presence.awaited() { // on a slow link, the data of reads would keep the ping from being answered in time
+		c.runWhenProven()
+		return
+	}
 	n := c.wanted()
 	if n == 0 {
 		c.status(scsi.StatusGood)
@@ -184,10 +188,14 @@ func runWrite(c *Command) {
 		c.finish(scsi.StatusGood)
 		return
 	}
+	claim, ok := c.admit()
+	if !ok {
+		return
+	}
 	loan := c.loan
 	c.loan, c.Out = nil, nil // the disk takes over the loan
 	c.path.unit.cfg.Pacer.Begin(c.n)
-	c.path.unit.disk.Write(loan, c.fua, c.onWrite)
+	c.path.unit.changes.WriteFor(claim, loan, c.fua, c.onWrite)
 }
 
 // gotAll reports whether all requested data-out has arrived. If not, it ends the command.
@@ -204,6 +212,7 @@ func (c *Command) gotAll() bool {
 }
 
 func (c *Command) writeDone(err error) {
+	c.path.changes.end()
 	c.path.unit.cfg.Pacer.End(c.n)
 	if err != nil {
 		c.diskError(err)

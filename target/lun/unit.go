@@ -58,7 +58,8 @@ const Vendor = "PETAL"
 type Unit struct {
 	cfg     UnitConfig
 	disk    Disk
-	block   uint64 // logical block length in bytes
+	changes ClaimedDisk // the same disk
+	block   uint64      // logical block length in bytes
 	serial  string
 	naa     [16]byte
 	inquiry scsi.Inquiry
@@ -99,6 +100,7 @@ func NewUnit(cfg UnitConfig) (*Unit, error) {
 	u := &Unit{
 		cfg:       cfg,
 		disk:      cfg.Disk,
+		changes:   claimedDisk(cfg.Disk),
 		block:     uint64(bs),
 		serial:    hex.EncodeToString(cfg.UUID[:]),
 		naa:       NAA(cfg.UUID),

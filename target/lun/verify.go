@@ -134,13 +134,18 @@ func runWriteVerify(c *Command) {
 		c.finish(scsi.StatusGood)
 		return
 	}
+	claim, ok := c.admit()
+	if !ok {
+		return
+	}
 	var want []byte
 	if scsi.CDB(c.CDB).Bytchk() == bytchkCompare {
 		want = bytes.Join(c.Out, nil)
 	}
 	loan := c.loan
 	c.loan, c.Out, c.writes = nil, nil, false
-	c.path.unit.disk.Write(loan, true, func(err error) {
+	c.path.unit.changes.WriteFor(claim, loan, true, func(err error) {
+		c.path.changes.end()
 		if err != nil {
 			c.diskError(err)
 			return
@@ -179,7 +184,12 @@ func runCompareAndWrite(c *Command) {
 		c.finish(scsi.StatusGood)
 		return
 	}
-	c.path.unit.disk.CompareAndWrite(c.off, c.param[:c.n], c.param[c.n:], func(differs int, err error) {
+	claim, ok := c.admit()
+	if !ok {
+		return
+	}
+	c.path.unit.changes.CompareAndWriteFor(claim, c.off, c.param[:c.n], c.param[c.n:], func(differs int, err error) {
+		c.path.changes.end()
 		if err != nil {
 			c.diskError(err)
 			return
@@ -234,8 +244,8 @@ func (c *Command) orPiece(off uint64, n int, at uint64) error {
 
 // swap calls CompareAndWrite and waits for its end.
 func (c *Command) swap(off uint64, old, data []byte) (differs int, err error) {
-	err = c.once(func(done func(error)) {
-		c.path.unit.disk.CompareAndWrite(off, old, data, func(d int, e error) {
+	err = c.change(func(claim Claim, done func(error)) {
+		c.path.unit.changes.CompareAndWriteFor(claim, off, old, data, func(d int, e error) {
 			differs = d
 			done(e)
 		})

@@ -14,24 +14,18 @@ import (
 // pieceMax is the most data, in bytes, that such a command holds in memory at a time.
 const pieceMax = 1 << 20
 
-// wait issues one disk operation and waits for it, as Command.once does. If the command has been aborted, however,
-// wait returns context.Canceled without issuing the operation.
-func (c *Command) wait(op func(done func(error))) error {
-	if c.aborted.Load() {
-		return context.Canceled
-	}
-	return c.once(op)
-}
-
 // errConflict ends a command whose nexus lost its access while the command was running.
 var errConflict = errors.New("reservation conflict")
 
-// once issues one disk operation, if reservations and SWP still allow it, and waits for it to complete.
-func (c *Command) once(op func(done func(error))) error {
+// wait issues one disk operation, if reservations and SWP still allow it, and waits for it to complete. If the
+// command has been aborted, wait returns context.Canceled without issuing the operation.
+func (c *Command) wait(op func(done func(error))) error {
 	ended := make(chan error, 1)
 	unit := c.path.unit
 	phase := unit.gate.enter()
 	switch {
+	case c.aborted.Load():
+		ended <- context.Canceled
 	case !c.stillAllowed():
 		ended <- errConflict
 	case c.writes && unit.writeProtected():
@@ -60,16 +54,16 @@ func (c *Command) read(off uint64, n int, use func(vec [][]byte)) error {
 
 // write calls fill to fill the buffers for n bytes, and writes them at off.
 func (c *Command) write(off uint64, n int, fua bool, fill func(vec [][]byte)) error {
-	disk := c.path.unit.disk
+	unit := c.path.unit
 	c.moved += n
-	return c.wait(func(done func(error)) {
-		vec, loan, err := disk.Reserve(off, n)
+	return c.change(func(claim Claim, done func(error)) {
+		vec, loan, err := unit.disk.Reserve(off, n)
 		if err != nil {
 			done(err)
 			return
 		}
 		fill(vec)
-		disk.Write(loan, fua, done)
+		unit.changes.WriteFor(claim, loan, fua, done)
 	})
 }
 

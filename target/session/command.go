@@ -75,7 +75,7 @@ func (s *Session) describe(t *task, c iscsi.SCSICommand) error {
 	t.expected = int(c.ExpectedLength())
 	t.Expected, t.ExpectedIn, t.OutGot = 0, 0, 0
 	t.Out, t.OutLen, t.In, t.InLen = nil, 0, nil, 0
-	t.Status, t.Sense, t.Drop = 0, nil, false
+	t.Status, t.Sense, t.Drop, t.Arrival = 0, nil, false, lun.Arrival{}
 	switch {
 	case c.Read() && c.Write():
 		t.flagged = bidirectional
@@ -133,6 +133,9 @@ func (s *Session) start(t *task, refused []byte) {
 	t.charge = charge(max(t.Expected, t.ExpectedIn))
 	if !t.immediate && !s.affords(t) {
 		t.phase = held
+		if n, ok := s.nexus.(arrivals); ok {
+			t.Arrival = n.Arrive(t.LUN)
+		}
 		s.heldTasks = append(s.heldTasks, t)
 		return
 	}

@@ -14,7 +14,8 @@ func (s *Session) nopOut(n iscsi.NOPOut) error {
 		if !n.Immediate() {
 			return protocolError("a NOP-Out without a task tag must be immediate (section 11.18)")
 		}
-		return s.receive(nil) // any PDU shows that the peer is alive
+		s.presence.Answered(n.TTT())
+		return s.receive(nil)
 	}
 	lu, itt := n.LUN(), n.ITT()
 	echo, err := s.receiveCopy(s.par.MaxSend)
@@ -23,6 +24,13 @@ func (s *Session) nopOut(n iscsi.NOPOut) error {
 	}
 	s.nopIn(itt, iscsi.ReservedTag, lu, echo)
 	return nil
+}
+
+// ping asks the initiator for a NOP-Out with the given tag.
+func (s *Session) ping(tag uint32) {
+	if !s.dead && s.leave < loggingOut {
+		s.nopIn(iscsi.ReservedTag, tag, 0, nil)
+	}
 }
 
 // nopIn sends a NOP-In (section 11.19). Only the response to a ping consumes a StatSN.
@@ -117,6 +125,7 @@ func (s *Session) RequestNegotiation(within time.Duration) {
 // The parameters wait and retain are the message's Time2Wait and Time2Retain. The parameter why is the error that
 // Serve then returns.
 func (s *Session) Drop(why error, wait, retain time.Duration) {
+	s.closing.Store(true)
 	s.post(func() {
 		if s.dead || s.leave == sendingLast {
 			return

@@ -1,10 +1,6 @@
 package session
 
-import (
-	"time"
-
-	"petal/target/iscsi"
-)
+import "time"
 
 // keepalive detects a dead peer. If nothing arrives for Config.Ping, it sends a NOP-In. If nothing arrives
 // for PingTimeout after that, the session fails. Each session has one timer, which is reset once per
@@ -70,9 +66,12 @@ func (l *keepalive) tick(s *Session) {
 	case l.pinged || s.nexus == nil:
 		s.fail(ErrDeadPeer)
 		return
+	case s.presence != nil:
+		l.pinged = true
+		s.presence.Ping()
 	default:
 		l.pinged = true
-		s.nopIn(iscsi.ReservedTag, s.newTTT(), 0, nil)
+		s.ping(s.newTTT())
 	}
 	l.timer.Reset(l.interval(s))
 }

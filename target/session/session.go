@@ -28,6 +28,9 @@ type Nexus interface {
 	Detach(lost bool) (inDoubt bool)
 }
 
+// arrivals is implemented by a Nexus that wants to know of commands that must wait before they begin.
+type arrivals interface{ Arrive(lu uint64) lun.Arrival }
+
 // Observer is called for every command when its response has been queued. It gets the LUN field,
 // the number of bytes of Data-In and Data-Out, and the time since the command arrived. Command is
 // called with the session's lock held, so it must be quick, and must neither block nor call the
@@ -66,6 +69,9 @@ type Config struct {
 	Shared      *Shared       // shared with other sessions; nil means no limit
 	Ping        time.Duration // zero selects DefaultPing; negative means never
 	PingTimeout time.Duration // zero selects DefaultPingTimeout
+
+	// ProofWindow is lun.PresenceConfig.Window. If it is nil, the session has no Presence.
+	ProofWindow func() time.Duration
 }
 
 // Stats holds the counters of a session since its start.
@@ -86,6 +92,7 @@ type Session struct {
 	epoch time.Time // times are nanoseconds since epoch
 
 	reader, pump Runner
+	presence     *lun.Presence // may be nil
 
 	completed completions
 	calls     calls
@@ -170,12 +177,18 @@ func New(cfg Config) *Session {
 	s.in.MaxData = s.par.MaxRecv
 	s.in.HeaderDigest, s.in.DataDigest = s.par.HeaderDigest, s.par.DataDigest
 	s.out.init(s)
+	if cfg.ProofWindow != nil {
+		s.presence = lun.NewPresence(lun.PresenceConfig{Window: cfg.ProofWindow, Ping: func(tag uint32) { s.post(func() { s.ping(tag) }) }})
+	}
 	return s
 }
 
 // SetNexus sets the device server. It must be called before Serve. It is separate from New because attaching
 // the nexus requires the session's AbortAll method.
 func (s *Session) SetNexus(n Nexus) { s.nexus = n }
+
+// Presence returns the value for lun.NexusConfig.Presence.
+func (s *Session) Presence() *lun.Presence { return s.presence }
 
 // SetObserver sets the observer of commands. It must be called before Serve.
 func (s *Session) SetObserver(o Observer) { s.cfg.Observer = o }
@@ -219,7 +232,7 @@ func (s *Session) Close(why error) {
 	s.post(func() { s.fail(why) })
 }
 
-// Closing reports whether Close has been called or the connection has ended. The session may still
+// Closing reports whether Close or Drop has been called, or the connection has ended. The session may still
 // begin the commands that it has received. It is safe for concurrent use.
 func (s *Session) Closing() bool { return s.closing.Load() }
 
