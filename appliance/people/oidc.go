@@ -9,6 +9,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"net/url"
 	"slices"
@@ -201,19 +202,38 @@ func (f *flow) identify(ctx context.Context, a Attempt, answer url.Values) (pers
 	if party, _ := claims["azp"].(string); id.Nonce != a.derive("nonce", x) || id.Subject == "" || party != "" && party != x.ClientID {
 		return person{}, unauthorized("the provider's answer belongs to another login", "log in again")
 	}
-	if claim(claims, x.GroupsClaim) == nil && claims["_claim_names"] == nil && f.provider.UserInfoEndpoint() != "" { // some providers keep ID tokens small
+	verified := isVerified(claims, x.GroupsClaim)
+	if (claim(claims, x.GroupsClaim) == nil || !verified) && claims["_claim_names"] == nil && f.provider.UserInfoEndpoint() != "" {
+		var more map[string]any // some providers keep ID tokens small
 		info, err := f.provider.UserInfo(ctx, oauth2.StaticTokenSource(tokens))
 		if err == nil && info.Subject == id.Subject {
-			err = info.Claims(&claims)
+			err = info.Claims(&more)
 		}
+		if claim(more, x.GroupsClaim) != nil { // an address is verified only by the answer that contains it
+			verified = isVerified(more, x.GroupsClaim)
+		}
+		maps.Copy(claims, more)
 		if err != nil {
 			return person{}, f.explain(err, "the person's groups")
 		}
+	}
+	if !verified && claim(claims, x.GroupsClaim) != nil {
+		return person{}, &api.Error{Kind: api.Forbidden, Message: "you have no role in petal: the provider has not verified your " + x.GroupsClaim,
+			Advice: fmt.Sprintf("have it verified; the provider must send the claim %s with the value true", verifiers[x.GroupsClaim])}
 	}
 	name, _ := claims["preferred_username"].(string)
 	mail, _ := claims["email"].(string)
 	return person{subject: api.Excerpt(id.Subject, 2*maxQuote), name: api.Excerpt(api.OneLine(cmp.Or(name, mail, id.Subject)), maxQuote/2),
 		groups: textsOf(claim(claims, x.GroupsClaim)), elsewhere: claims["_claim_names"] != nil}, nil
+}
+
+// verifiers names, for each standard claim that people may be able to set themselves, the claim that vouches for it.
+var verifiers = map[string]string{"email": "email_verified", "phone_number": "phone_number_verified"}
+
+// isVerified reports whether the named claim may give a role. Some providers send the truth value as a text.
+func isVerified(claims map[string]any, name string) bool {
+	verifier, needed := verifiers[name]
+	return !needed || claims[verifier] == true || claims[verifier] == "true"
 }
 
 // claim returns the claim with the given name, or the one at that path of names and dots. It returns nil if there is none.

@@ -104,6 +104,35 @@ func TestProviderAnswers(t *testing.T) {
 	}
 }
 
+func TestUnverifiedEmailGivesNoRole(t *testing.T) {
+	const boss = "boss@example.com"
+	n, p := withProvider(t)
+	n.setProvider(api.OIDCChange{GroupsClaim: "email", AdminGroups: &[]string{boss}})
+	for _, b := range []providertest.Behaviour{
+		{Claims: claims{"email": boss, "email_verified": false}},
+		{Claims: claims{"email": boss, "email_verified": "false"}},
+		{Claims: claims{"email": boss}},
+		{UserInfo: claims{"email": boss, "email_verified": false}},
+		{Claims: claims{"email_verified": true}, UserInfo: claims{"email": boss}},
+		{Claims: claims{"email": boss}, UserInfo: claims{"email_verified": true}},
+	} {
+		if _, err := n.finish(n.visit(p, b)); err == nil || !strings.Contains(err.Error(), "has not verified your email") {
+			t.Errorf("%+v: %v", b, err)
+		}
+	}
+	for _, b := range []providertest.Behaviour{
+		{Claims: claims{"email": boss, "email_verified": true}},
+		{Claims: claims{"email": boss, "email_verified": "true"}},
+		{Claims: claims{"email": boss}, UserInfo: claims{"email": boss, "email_verified": true}},
+	} {
+		token, err := n.finish(n.visit(p, b))
+		if err != nil {
+			t.Fatalf("%+v: %v", b, err)
+		}
+		n.is(token, "oidc visitor, admin")
+	}
+}
+
 // TestAnswerIsBoundToTheBrowser checks that the answer of one login is useless in another, and works once.
 func TestAnswerIsBoundToTheBrowser(t *testing.T) {
 	n, p := withProvider(t)
