@@ -130,3 +130,15 @@ func TestDestroyReportsAbsentDrive(t *testing.T) {
 		}
 	}
 }
+
+// TestDestroyReportsReleasedDrives checks the same for the drives that an earlier undo has taken out of fstab.
+func TestDestroyReportsReleasedDrives(t *testing.T) {
+	f := aMachine()
+	f.config = "[node]\nname = \"n1\"\n"
+	for _, undone := range []bool{false, true} {
+		steps, err := planUndo(f, func(path string) bool { return undone && path == undoneConfig }, "n1")
+		if got := fmt.Sprint(descriptions(steps)); err != nil || strings.Contains(got, "NOT erased") != undone {
+			t.Errorf("after an undo (%t): %s, %v", undone, got, err)
+		}
+	}
+}
