@@ -83,8 +83,23 @@ func (x *Targets) UnmapLUN(ctx context.Context, target string, lun uint16, inUse
 
 // SetACL sets the initiators and groups that may log in to a target; an empty list admits all. The names must
 // be in lower case. Once all nodes support meta.FreeformACLs, they need not be iSCSI names.
-func (x *Targets) SetACL(ctx context.Context, target string, initiators []string) error {
-	return x.Submit(ctx, &metapb.SetAcl{Target: target, Acl: initiators, Text: x.State().Supports(meta.FreeformACLs)})
+//
+// If version is neither empty nor the target's meta.Target.Version, the error is meta.ErrStale. The version is ignored
+// until all nodes support meta.ListVersions.
+func (x *Targets) SetACL(ctx context.Context, target string, initiators []string, version string) error {
+	return x.Submit(ctx, &metapb.SetAcl{Target: target, Acl: initiators, Text: x.State().Supports(meta.FreeformACLs), IfVersion: x.condition(version)})
+}
+
+// MaskLUN gives a LUN of a target the mask l.Mask. For version, see SetACL.
+func (x *Targets) MaskLUN(ctx context.Context, target string, l meta.LUN, version string) error {
+	return x.Submit(ctx, &metapb.MaskLun{Target: target, Number: uint32(l.Number), Disk: l.Disk[:], Mask: l.Mask, IfVersion: x.condition(version)})
+}
+
+func (x *Targets) condition(version string) string {
+	if !x.State().Supports(meta.ListVersions) {
+		return ""
+	}
+	return version
 }
 
 // DeleteTarget removes a target that has no LUNs.

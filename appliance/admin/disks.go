@@ -95,16 +95,21 @@ func (a disks) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, error) 
 	if err := inheritGuard(ctx, a.node, &spec, d); err != nil {
 		return api.Disk{}, err
 	}
+	inherited := spec.Guard
+	if spec.Guard, err = a.admit.protectHosts(ctx, spec.Target, spec.ACL, inherited); err != nil {
+		return api.Disk{}, err
+	}
 	made, err := a.createDisk(ctx, spec)
 	if err := a.publish(ctx, err); err != nil {
 		return api.Disk{}, err
 	}
 	a.log.Info("disk created", "disk", d.Name, "bytes", made.Size, "target", spec.Target, "from", d.From)
 	if !d.NoExport || spec.Target != "" {
-		warnInherited(ctx, d.Name, spec.Guard)
+		warnInherited(ctx, d.Name, inherited)
 	}
 	warnUnfitHome(ctx, a.node.State(), spec)
 	a.warnAboutExport(ctx, spec.Target, d.Name)
+	a.admit.warnWithoutCHAP(ctx, spec.Target, d.Name)
 	return a.Disk(ctx, d.Name)
 }
 

@@ -51,10 +51,10 @@ func (a groups) DeleteGroup(ctx context.Context, name string) error {
 // hostList is like accessList, and also checks that the named groups exist.
 func (a *core) hostList(ctx context.Context, names []string) ([]string, error) {
 	list, err := accessList(names)
-	if err != nil || a.node.State().CheckGroups(list) == nil {
+	if err != nil || len(list) == 0 {
 		return list, err
 	}
-	if err := a.node.Sync(ctx); err != nil { // the group may have just been created through another node
+	if err := a.node.Sync(ctx); err != nil { // a group or a host may have just been created through another node
 		return nil, apierr.From(err)
 	}
 	return list, apierr.From(a.node.State().CheckGroups(list))

@@ -79,22 +79,26 @@ func inheritGuard(ctx context.Context, node *cluster.Node, spec *cluster.DiskSpe
 // exportDisk maps a disk that was received or taken over to a target, unless it is in a target already. g
 // holds the access rules of the disk's source, and may be nil. If the disk inherits rules that admit nobody,
 // exportDisk skips the mapping, unless w names a target.
-func (a *core) exportDisk(ctx context.Context, name string, w exportRequest, g *cluster.Guard) (err error) {
+func (a *core) exportDisk(ctx context.Context, name string, w exportRequest, g *cluster.Guard) error {
 	state := a.node.State()
 	d := state.Disk(name)
 	if d == nil || len(state.Exports(d.ID)) > 0 {
 		return nil
 	}
 	target := cmp.Or(targetName(w.target), a.defaultTarget(name))
-	switch g = w.inherits(ctx, name, g); {
-	case g == nil:
+	g = w.inherits(ctx, name, g)
+	rules, err := a.admit.protectHosts(ctx, target, w.initiators, g)
+	switch {
+	case err != nil:
+	case rules == nil:
 		_, err = a.node.Targets.ExportDisk(ctx, target, name, w.lun, w.initiators)
-	case !g.Closed || w.target != "":
-		_, err = a.node.Targets.ExportGuarded(ctx, target, name, w.lun, g)
+	case !rules.Closed || w.target != "":
+		_, err = a.node.Targets.ExportGuarded(ctx, target, name, w.lun, rules)
 	}
 	if err == nil {
 		warnInherited(ctx, name, g)
 		a.warnAboutExport(ctx, target, name)
+		a.admit.warnWithoutCHAP(ctx, target, name)
 	}
 	err = a.publish(ctx, err)
 	if e, ok := errors.AsType[*api.Error](err); ok {

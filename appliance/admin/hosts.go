@@ -116,15 +116,12 @@ func (a hosts) gifts(ctx context.Context, s *meta.State, cmd *metapb.ChangeHost,
 // secretLength is the longest CHAP secret that Windows accepts.
 const secretLength = 16
 
-// accountFor returns the account for the targets that a host gets. A host keeps one secret for all its targets.
+// accountFor returns the account for the targets that a command gives to a host.
 func (a hosts) accountFor(s *meta.State, cmd *metapb.ChangeHost) cluster.Account {
-	for _, x := range meta.LUNsOfHost(s, cmd.Name) { // a renewal has not changed the accounts at other targets
-		old, err := a.node.Targets.DecryptCHAPUser(x.Target.Name, x.Target.Account(cmd.Name))
-		if err == nil && !cmd.NewSecret && old.User == cmd.Name && len(old.Secret) <= secretLength {
-			return cluster.Account{User: old.User, Secret: old.Secret}
-		}
+	if cmd.NewSecret {
+		return cluster.Account{User: cmd.Name, Secret: newSecret()}
 	}
-	return cluster.Account{User: cmd.Name, Secret: newSecret()}
+	return a.admit.hostAccount(s, cmd.Name)
 }
 
 // newSecret returns random letters and digits, which is all that ESXi documents. The first is a letter, because

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -64,7 +65,7 @@ func (a locks) locksOf(ctx context.Context, disk string) (api.DiskLocks, error) 
 }
 
 func (a locks) LockSnapshot(ctx context.Context, disk, name string, l api.Lock) (api.Snapshot, error) {
-	err := a.node.Submit(ctx, &metapb.LockSnapshot{Disk: disk, Name: name, ForS: l.For})
+	err := a.node.Submit(ctx, &metapb.LockSnapshot{Disk: disk, Name: name, ForS: l.For, Charged: isCharged(ctx, a.node.State())})
 	if err := a.commit(ctx, err, "snapshot locked", "disk", disk, "name", name, "seconds", l.For); err != nil {
 		return api.Snapshot{}, err
 	}
@@ -76,6 +77,9 @@ func (a locks) SetLockLimit(ctx context.Context, l api.Lock) error {
 }
 
 func (a locks) SetAutoLock(ctx context.Context, disk string, l api.Lock) (api.DiskLocks, error) {
+	if err := checkMayAutoLock(ctx, a.node.State(), disk, l); err != nil {
+		return api.DiskLocks{}, err
+	}
 	err := a.node.Submit(ctx, &metapb.SetAutoLock{Disk: disk, ForS: l.For})
 	if err := a.commit(ctx, err, "automatic lock set", "disk", disk, "seconds", l.For); err != nil {
 		return api.DiskLocks{}, err
@@ -86,6 +90,26 @@ func (a locks) SetAutoLock(ctx context.Context, disk string, l api.Lock) (api.Di
 		}
 	}
 	return a.locksOf(ctx, disk)
+}
+
+// isCharged reports whether the locks that the caller requests count against quotas.
+func isCharged(ctx context.Context, s *meta.State) bool {
+	return server.CallerOf(ctx).Narrow() && s.Supports(meta.ChargedLocks)
+}
+
+// checkMayAutoLock refuses to turn on or lengthen an automatic lock for a narrow token, if a quota covers the disk. The
+// token could raise an alarm by overwriting the disk, which locks all its snapshots regardless of the quota.
+func checkMayAutoLock(ctx context.Context, s *meta.State, disk string, l api.Lock) error {
+	d := s.Disk(disk)
+	limits := func(t meta.Access) bool {
+		return t.Quota != 0 && t.Role != meta.ReplicaRole && strings.HasPrefix(disk, t.Prefix) && !t.Expired(time.Now())
+	}
+	if d == nil || !server.CallerOf(ctx).Narrow() || !slices.ContainsFunc(s.Access(), limits) ||
+		l.For <= uint64(cmp.Or(meta.AutoLockOf(s, d.ID), &meta.AutoLock{}).For/time.Second) {
+		return nil
+	}
+	return &api.Error{Kind: api.Forbidden, Advice: "use a token without a prefix, or a schedule with --lock",
+		Message: fmt.Sprintf("disk %q has a quota, so this token cannot set an automatic lock, which may lock any amount of space", disk)}
 }
 
 func (a locks) DismissAlarm(ctx context.Context, disk string, in api.DismissAlarm) (api.DiskLocks, error) {
@@ -119,11 +143,19 @@ func pendingChange(s *meta.State, name string, now time.Time) *api.PendingLock {
 
 // warnPending warns the caller if a change of the named schedule has not taken effect yet.
 func warnPending(ctx context.Context, s *meta.State, name string, now time.Time) {
-	if x := pendingChange(s, name, now); x != nil {
-		api.Warn(ctx, fmt.Sprintf("schedule %s locks its snapshots, so it stays unchanged until %s; then %s",
-			name, x.At.Local().Format(time.DateTime), x.Change))
+	x := pendingChange(s, name, now)
+	if x == nil {
+		return
+	}
+	at := x.At.Local().Format(time.DateTime)
+	if meta.NamedSchedule(s, name).WeakensLocks(s, meta.PendingScheduleOf(s, name).To) {
+		api.Warn(ctx, fmt.Sprintf("schedule %s locks its snapshots, so it stays unchanged until %s; then %s", name, at, x.Change))
+	} else {
+		api.Warn(ctx, fmt.Sprintf("the shorter retention of schedule %s waits until %s; then %s; %s", name, at, x.Change, adviceNow))
 	}
 }
+
+const adviceNow = "to apply it immediately, repeat the command with --delete-now as root on a node"
 
 // checkMayLoseData refuses a request to give up data if it comes with a token and the cluster is waiting for data of a
 // locked snapshot. A stolen token could otherwise destroy the snapshot while a node restarts. The request is allowed on

@@ -86,10 +86,16 @@ func (a receivers) SetWebhook(ctx context.Context, w api.NewWebhook) (api.Notify
 }
 
 func (a receivers) SetMail(ctx context.Context, c api.MailChange) (api.NotifySettings, error) {
-	return a.setDestination(ctx, notify.Mail, func(old storedSettings) (storedSettings, string, error) {
+	var dropped []string
+	out, err := a.setDestination(ctx, notify.Mail, func(old storedSettings) (storedSettings, string, error) {
 		x, err := changedMail(old, c)
+		dropped = without(old.To, x.To)
 		return x, "go to " + phrase.Some(x.To) + " through " + x.Server, err
 	})
+	if err == nil && len(dropped) > 0 {
+		api.Warn(ctx, "alerts no longer go to "+phrase.Some(dropped))
+	}
+	return out, err
 }
 
 // changedMail applies a change to mail settings. It keeps the stored password only for the same user at the same server.

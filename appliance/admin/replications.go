@@ -15,6 +15,7 @@ import (
 	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 	"petal/placement"
 )
 
@@ -40,12 +41,22 @@ func (a *core) disksNamed(names []string) (out []*meta.Disk, err error) {
 }
 
 func (a replications) SetReplication(ctx context.Context, n api.NewReplication) (api.Replication, error) {
+	if err := a.node.Sync(ctx); err != nil { // the replication may have just been changed through another node
+		return api.Replication{}, apierr.From(err)
+	}
 	disks, err := a.disksNamed(n.Disks)
 	if err != nil {
 		return api.Replication{}, err
 	}
-	if old := a.node.State().Replication(disks[0].ID); n.Token == "" && old != nil {
-		if n.Token, err = a.node.ReplicationToken(old); err != nil {
+	before := a.node.State()
+	var replaced []*meta.Replication
+	for _, d := range disks {
+		if old := before.Replication(d.ID); old != nil && !slices.Contains(replaced, old) {
+			replaced = append(replaced, old)
+		}
+	}
+	if n.Token == "" && len(replaced) > 0 {
+		if n.Token, err = a.node.ReplicationToken(replaced[0]); err != nil {
 			return api.Replication{}, apierr.From(err)
 		}
 	}
@@ -69,18 +80,60 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 	if len(x.Names) == 0 {
 		x.Names = health.DiskNames(a.node.State(), x.Disks)
 	}
+	kept := x.Keep
+	for _, old := range replaced {
+		kept = max(kept, old.Keep)
+	}
+	if wait, err := mustWait(ctx, before, n.DeleteNow, kept > x.Keep); err != nil {
+		return api.Replication{}, err
+	} else if wait && kept > x.Keep && x.Keep > 0 {
+		x.Keep, x.NextKeep = kept, x.Keep
+	}
 	if err := a.publish(ctx, a.node.SetReplication(ctx, x, strings.TrimSpace(n.Token))); err != nil {
 		return api.Replication{}, err
 	}
 	a.log.Info("replication set", "disks", n.Disks, "to", x.To)
 	state := a.node.State()
 	if now := state.Replication(x.Disks[0]); now != nil {
+		for _, old := range replaced {
+			a.reportChange(ctx, before, old, now)
+		}
+		if now.NextKeep != 0 {
+			api.Warn(ctx, fmt.Sprintf("the shorter retention waits until %s; then the other cluster deletes %s; %s",
+				now.NextFrom.Expected(state, a.node.Now()).Local().Format(time.DateTime), surplusText(now.Keep, now.NextKeep), adviceNow))
+		}
 		if err := transfer.CheckReplication(ctx, a.node, now); err != nil {
 			api.Warn(ctx, fmt.Sprintf("the replication is set up, but nothing can be sent yet: %v; %s", err, meta.HintOf(err)))
 		}
 		return health.Replication(state, now, time.Now()), nil
 	}
 	return api.Replication{}, noReplication(n.Disks[0]) // removed concurrently
+}
+
+func surplusText(old, keep int) string {
+	return fmt.Sprintf("all but the newest %d of up to %d snapshots of each replica", keep, old)
+}
+
+// reportChange reports what the replication x lacks of the replication old, which it has replaced.
+func (a replications) reportChange(ctx context.Context, before *meta.State, old, x *meta.Replication) {
+	var losses []string
+	add := func(lost bool, format string, args ...any) {
+		if lost {
+			losses = append(losses, fmt.Sprintf(format, args...))
+		}
+	}
+	addresses, replicas := without(old.To, x.To), without(old.Names, x.Names)
+	add(len(addresses) > 0, "no longer sends to %s", phrase.Some(addresses))
+	add(len(replicas) > 0, "no longer updates %s", phrase.Named("replica", replicas))
+	add(old.Every > 0 && x.Every == 0, "no longer creates a snapshot every %s", phrase.Duration(old.Every))
+	add(old.Every > 0 && x.Every > old.Every, "runs every %s instead of every %s", phrase.Duration(x.Every), phrase.Duration(old.Every))
+	add(x.Keep < old.Keep, "deletes %s with its next transfer", surplusText(old.Keep, x.Keep))
+	add(old.Scheme != "" && x.Scheme == "", "no longer asks for the scheme %s", old.Scheme)
+	add(old.Class != "" && x.Class == "", "no longer asks for the class %s", old.Class)
+	add(old.SealedClass != "" && x.SealedClass == "", "no longer asks for the sealed class %s", old.SealedClass)
+	add(old.NextKeep != 0 && x.NextKeep == 0 && x.Keep >= old.Keep, "is no longer going to keep only %d snapshots", old.NextKeep)
+	about := meta.AboutDisk(before.DiskByID(old.Disks[0]))
+	a.reportDropped(ctx, "snapshot.replication-reduced", about, "the replication of disk "+about.Name, losses...)
 }
 
 // replicaClasses returns the canonical names of the classes in a request. Only the other cluster knows whether they exist.

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"petal/appliance/api"
+	"petal/appliance/api/server"
 	"petal/appliance/apierr"
 	"petal/appliance/config"
 	"petal/appliance/export"
@@ -17,7 +18,7 @@ import (
 )
 
 func (a targets) MaskLUN(ctx context.Context, name string, lun uint16, initiators []string) (api.Target, error) {
-	t, err := findTarget(a.node.State(), name)
+	t, err := a.currentTarget(ctx, name)
 	if err != nil {
 		return api.Target{}, err
 	}
@@ -26,12 +27,28 @@ func (a targets) MaskLUN(ctx context.Context, name string, lun uint16, initiator
 		return api.Target{}, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("LUN %d of target %q: not found", lun, t.Name),
 			Advice: "see `petal target list`"}
 	}
-	l := t.LUNs[at]
-	if l.Mask, err = a.hostList(ctx, initiators); err != nil {
+	mask, err := a.hostList(ctx, initiators)
+	if err != nil {
 		return api.Target{}, err
 	}
-	return a.afterAccessChange(ctx, t.Name, fmt.Sprintf("mask of %d", lun),
-		a.node.Submit(ctx, &metapb.MaskLun{Target: t.Name, Number: uint32(l.Number), Disk: l.Disk[:], Mask: l.Mask}))
+	if err = a.setMask(ctx, t, t.LUNs[at], mask, server.IfVersion(ctx)); err == nil {
+		a.admit.warnWithoutCHAP(ctx, t.Name, "")
+	}
+	return a.afterAccessChange(ctx, t.Name, fmt.Sprintf("mask of %d", lun), err)
+}
+
+// setMask replaces the mask of a LUN of t. Unless version is empty, the target must still have that version.
+func (a *core) setMask(ctx context.Context, t *meta.Target, old meta.LUN, mask []string, version string) error {
+	l := old
+	l.Mask = mask
+	if err := a.admit.admitHostsToLUN(ctx, t, l); err != nil {
+		return err
+	}
+	err := a.node.Targets.MaskLUN(ctx, t.Name, l, version)
+	if err == nil {
+		a.reportDroppedNames(ctx, t.Name, fmt.Sprintf("the mask of LUN %d", l.Number), old.Mask, mask)
+	}
+	return err
 }
 
 // warnUnmasked warns if a LUN has no mask although other LUNs of its target do.
@@ -61,7 +78,18 @@ func (a targets) LimitTarget(ctx context.Context, name string, l api.TargetLimit
 	if err := checkOffered(state, *t, limits); err != nil {
 		return api.Target{}, err
 	}
-	return a.afterAccessChange(ctx, t.Name, "subnets or portals", a.node.Targets.LimitTarget(ctx, t.Name, limits))
+	err = a.node.Targets.LimitTarget(ctx, t.Name, limits)
+	if err == nil && limits.Subnets != nil && len(*limits.Subnets) > 0 {
+		a.reportDroppedNames(ctx, t.Name, "the list of subnets", subnetTexts(t.Subnets), subnetTexts(*limits.Subnets))
+	}
+	return a.afterAccessChange(ctx, t.Name, "subnets or portals", err)
+}
+
+func subnetTexts(list []netip.Prefix) (out []string) {
+	for _, p := range list {
+		out = append(out, p.String())
+	}
+	return out
 }
 
 // parseList parses the elements of an optional list, and removes duplicates.
@@ -146,12 +174,24 @@ func (a targets) SetCHAP(ctx context.Context, name string, account api.CHAPAccou
 	if err := checkAccount(account); err != nil {
 		return api.Target{}, err
 	}
-	if _, err := a.Target(ctx, name); err != nil {
+	old, err := a.currentTarget(ctx, name)
+	if err != nil {
 		return api.Target{}, err
 	}
 	t, err := a.afterAccessChange(ctx, name, "chap", a.node.Targets.SetCHAP(ctx, name, cluster.Account(account)))
-	warnOnlyUsers(ctx, t)
+	if warnOnlyUsers(ctx, t); err == nil {
+		a.reportDroppedMutual(ctx, meta.AboutName("target", name), "the CHAP account of "+name, old.CHAP, account)
+		a.admit.warnAboutLogins(ctx, old)
+	}
 	return t, err
+}
+
+// reportDroppedMutual reports that a one-way account has replaced a mutual one.
+func (a *core) reportDroppedMutual(ctx context.Context, about meta.About, subject string, old meta.CHAP, now api.CHAPAccount) {
+	if old.MutualUser != "" && now.User != "" && now.MutualUser == "" {
+		a.reportDropped(ctx, "target.rules-dropped", about, "mutual authentication is off now:",
+			fmt.Sprintf("user %s was removed from %s; to turn it on again, give --mutual-user and --mutual-secret-file", old.MutualUser, subject))
+	}
 }
 
 func (a targets) DiscoveryCHAP(context.Context) (api.CHAP, error) {
@@ -162,7 +202,12 @@ func (a targets) SetDiscoveryCHAP(ctx context.Context, account api.CHAPAccount) 
 	if err := checkAccount(account); err != nil {
 		return err
 	}
-	return a.commit(ctx, a.node.Targets.SetCHAP(ctx, "", cluster.Account(account)), "discovery chap changed")
+	old := a.node.State().Discovery()
+	err := a.commit(ctx, a.node.Targets.SetCHAP(ctx, "", cluster.Account(account)), "discovery chap changed")
+	if err == nil {
+		a.reportDroppedMutual(ctx, meta.About{}, "the CHAP account of discovery", old, account)
+	}
+	return err
 }
 
 // checkAccount validates a CHAP account. The cluster state cannot make these checks, because it receives the
@@ -202,9 +247,17 @@ func (a targets) SetCHAPUser(ctx context.Context, name, who string, account api.
 	if err != nil {
 		return api.Target{}, err
 	}
+	old, err := a.currentTarget(ctx, name)
+	if err != nil {
+		return api.Target{}, err
+	}
 	t, err := a.afterChange(ctx, name, "chap for "+list[0], a.node.Targets.SetCHAPUser(ctx, name, list[0], cluster.Account(account)))
 	if len(t.Users) == 1 {
 		warnOnlyUsers(ctx, t)
+	}
+	if err == nil {
+		a.reportDroppedMutual(ctx, meta.AboutName("target", name), "the CHAP account for "+list[0]+" at "+name, old.Account(list[0]).CHAP, account)
+		a.admit.warnAboutLogins(ctx, old)
 	}
 	return t, err
 }

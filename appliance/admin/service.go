@@ -112,6 +112,7 @@ var _ interface {
 func New(c Config) *Service {
 	k := &core{node: c.Node, exports: c.Exports, server: c.Exports.Server(), monitor: c.Monitor,
 		log: c.Log, auditLog: logging.Audit(c.Log), process: c.Process, conf: c.Process.Config()}
+	k.admit = admission{k}
 	k.watch = &driveWatch{core: k, drives: drive.NewMonitor(drive.ReportFile)}
 	k.notifier = notify.New(notifiedNode{status{k}}, func() time.Duration { return c.Node.Times().Longest().Lease }, c.Log)
 	k.api = &Service{audit{k}, backups{k}, &checkups{core: k}, classes{k}, control{k}, disks{k}, groups{k}, hosts{k}, links{k}, locks{k}, moves{k}, nodes{k},
@@ -138,6 +139,7 @@ type core struct {
 	monitor  *telemetry.Monitor
 	notifier *notify.Notifier
 	watch    *driveWatch
+	admit    admission
 	receiver *transfer.Receiver
 	log      *slog.Logger
 	auditLog *slog.Logger

@@ -1,16 +1,17 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 
 	"petal/appliance/api"
+	"petal/appliance/api/server"
 	"petal/appliance/apierr"
 	"petal/appliance/export"
 	"petal/cluster"
 	"petal/cluster/meta"
-	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 )
 
@@ -41,6 +42,9 @@ func (a shares) ShareDisk(ctx context.Context, name string, initiators []string)
 	if err := checkShare(state, d, state.Target(at), hosts); err != nil {
 		return api.Share{}, err
 	}
+	if err := checkShareVersion(state, d, server.IfVersion(ctx)); err != nil {
+		return api.Share{}, err
+	}
 	if d.WriteBack {
 		_, err = a.node.UpdateDisk(ctx, name, cluster.DiskChange{WriteBack: new(false)})
 	}
@@ -54,7 +58,20 @@ func (a shares) ShareDisk(ctx context.Context, name string, initiators []string)
 		warnNotApplied(ctx, state, a.node.State(), at, name)
 		a.warnAboutExport(ctx, at, name)
 	}
+	a.admit.warnWithoutCHAP(ctx, at, name)
 	return a.describeShare(ctx, name, hosts)
+}
+
+// checkShareVersion fails if a request expects another version of the disk's target, or expects that it has none.
+func checkShareVersion(s *meta.State, d *meta.Disk, version string) error {
+	exports := s.Exports(d.ID)
+	switch {
+	case version == "", version == api.NotExported && len(exports) == 0:
+		return nil
+	case version != api.NotExported && len(exports) > 0:
+		return apierr.From(s.Target(exports[0].Target).CheckVersion(version))
+	}
+	return &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("disk %q: another request has just mapped or unmapped it", d.Name), Advice: "try again"}
 }
 
 func hasOtherDisks(t *meta.Target, d *meta.Disk) bool {
@@ -86,30 +103,62 @@ func checkShare(s *meta.State, d *meta.Disk, t *meta.Target, hosts []string) err
 }
 
 // exportOnlyTo restricts a disk to hosts. It uses the access list if the target has no other disk, and a mask
-// otherwise.
+// otherwise. The disk's stored accounts and subnets apply again if they were meant for these hosts.
 func (a shares) exportOnlyTo(ctx context.Context, s *meta.State, d *meta.Disk, name string, hosts []string) error {
+	stored, _ := a.admit.rulesToApply(s, d) // warnNotApplied reports the rules that cannot be applied
+	if !meantFor(s, stored, hosts) {
+		stored = nil
+	}
 	t := s.Target(name)
 	if t == nil {
-		_, err := a.node.Targets.ExportDisk(ctx, name, d.Name, nil, hosts)
-		return err
+		return a.exportInNewTarget(ctx, s, d, name, hosts, stored)
 	}
-	mask := hosts
-	if !hasOtherDisks(t, d) {
-		if err := a.node.Targets.SetACL(ctx, name, hosts); err != nil {
+	if stored != nil && len(t.LUNs) == 0 {
+		if err := a.admit.applyLoginRules(ctx, t, d, stored); err != nil {
 			return err
 		}
-		mask = nil
+	}
+	mask, version := hosts, ""
+	if server.IfVersion(ctx) != "" {
+		version = t.Version()
+	}
+	if !hasOtherDisks(t, d) {
+		if err := a.setACL(ctx, t, hosts, version); err != nil {
+			return err
+		}
+		t, mask, version = cmp.Or(a.node.State().Target(name), t), nil, ""
 	}
 	at := slices.IndexFunc(t.LUNs, func(l meta.LUN) bool { return l.Disk == d.ID })
-	if at < 0 {
-		_, err := a.node.Targets.MapLUN(ctx, name, d.Name, nil, mask...)
-		return err
-	}
-	l := t.LUNs[at]
-	if slices.Equal(l.Mask, mask) {
+	switch {
+	case at >= 0 && slices.Equal(t.LUNs[at].Mask, mask):
 		return nil
+	case at >= 0:
+		return a.setMask(ctx, t, t.LUNs[at], mask, version)
 	}
-	return a.node.Submit(ctx, &metapb.MaskLun{Target: name, Number: uint32(l.Number), Disk: l.Disk[:], Mask: mask})
+	err := a.admit.admitHostsToLUN(ctx, t, meta.LUN{Disk: d.ID, Mask: mask})
+	if err == nil {
+		_, err = a.node.Targets.MapLUN(ctx, name, d.Name, nil, mask...)
+	}
+	return err
+}
+
+// exportInNewTarget creates a target for a disk and the given hosts. stored may be nil.
+func (a shares) exportInNewTarget(ctx context.Context, s *meta.State, d *meta.Disk, name string, hosts []string, stored *cluster.Guard) (err error) {
+	if stored != nil {
+		stored = &cluster.Guard{Initiators: hosts, Accounts: stored.Accounts, Subnets: stored.Subnets}
+	}
+	// Programs find their own entry in the list by its initiator name, so such names are not replaced by those of hosts.
+	if slices.Equal(a.admit.asHosts(ctx, s, hosts), hosts) {
+		stored, err = a.admit.protectHosts(ctx, name, hosts, stored)
+	}
+	switch {
+	case err != nil:
+	case stored != nil:
+		_, err = a.node.Targets.ExportGuarded(ctx, name, d.Name, nil, stored)
+	default:
+		_, err = a.node.Targets.ExportDisk(ctx, name, d.Name, nil, hosts)
+	}
+	return err
 }
 
 func (a shares) describeShare(ctx context.Context, name string, hosts []string) (api.Share, error) {

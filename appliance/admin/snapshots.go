@@ -1,12 +1,10 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"encoding/hex"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"strings"
 	"time"
@@ -17,9 +15,7 @@ import (
 	"petal/appliance/transfer"
 	"petal/cluster"
 	"petal/cluster/meta"
-	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
-	"petal/cluster/snapshot"
 	"petal/placement"
 )
 
@@ -240,76 +236,4 @@ func checkNoExport(s *meta.State, d *meta.Disk) error {
 		}
 	}
 	return nil
-}
-
-type schedules struct{ *core }
-
-func (a schedules) Schedules(context.Context) ([]api.Schedule, error) {
-	state, out := a.node.State(), []api.Schedule{}
-	for _, x := range state.Schedules() {
-		out = append(out, describeSchedule(state, x, a.process.Started))
-	}
-	return out, nil
-}
-
-func describeSchedule(s *meta.State, x *meta.Schedule, started time.Time) api.Schedule {
-	out := api.Schedule{Name: x.Name, Disks: health.DiskNames(s, x.Disks), Every: uint64(x.Every / time.Second), Zone: x.Zone, Keep: api.Keep(x.Keep)}
-	out.At = health.TimeOfDay(x)
-	out.Lock, out.Pending = uint64(x.Lock/time.Second), pendingChange(s, x.Name, time.Now())
-	if last := s.LastScheduled(x); !last.IsZero() {
-		out.Last = &last
-	}
-	out.Error = health.ScheduleProblem(s, x, started, time.Now())
-	return out
-}
-
-// setTimeOfDay checks the time of day and the zone that a request gives for a schedule, and stores them in x.
-func setTimeOfDay(x *meta.Schedule, at, zone string) error {
-	if _, err := snapshot.LoadZone(zone); err != nil {
-		return &api.Error{Kind: api.Invalid, Message: err.Error(), Advice: meta.HintOf(err)}
-	}
-	if x.Zone = zone; at == "" {
-		return nil
-	}
-	t, err := time.Parse(timeOfDay, strings.Replace(at, "24:00", "00:00", 1))
-	if err != nil {
-		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("%q is not a time of day", at), Advice: "write it like 02:00 or 23:30"}
-	}
-	if day := 24 * time.Hour; x.Every > 0 && x.Every%day != 0 && day%x.Every != 0 {
-		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("with this interval, the snapshots would not be created at %s every day", at),
-			Advice: "use whole days, or an interval that divides a day evenly, such as 6h"}
-	}
-	x.At = time.Duration(t.Hour())*time.Hour + time.Duration(t.Minute())*time.Minute
-	return nil
-}
-
-func (a schedules) SetSchedule(ctx context.Context, in api.Schedule) (api.Schedule, error) {
-	state := a.node.State()
-	x := &meta.Schedule{Name: in.Name, Every: time.Duration(in.Every) * time.Second, Keep: meta.Keep(in.Keep)}
-	x.Lock = time.Duration(min(in.Lock, math.MaxUint32)) * time.Second
-	if err := setTimeOfDay(x, in.At, in.Zone); err != nil {
-		return api.Schedule{}, err
-	}
-	for _, name := range in.Disks {
-		d := state.Disk(name)
-		if d == nil {
-			return api.Schedule{}, apierr.NoDisk(name)
-		}
-		x.Disks = append(x.Disks, d.ID)
-	}
-	_, err := a.node.Propose(ctx, meta.Command(x.Command()))
-	if err := a.commit(ctx, err, "schedule set", "name", in.Name, "disks", in.Disks, "every", x.Every); err != nil {
-		return api.Schedule{}, err
-	}
-	state = a.node.State()
-	warnPending(ctx, state, x.Name, a.node.Now())
-	return describeSchedule(state, cmp.Or(meta.NamedSchedule(state, x.Name), x), a.process.Started), nil
-}
-
-func (a schedules) DeleteSchedule(ctx context.Context, name string) error {
-	_, err := a.node.Propose(ctx, meta.Command(&metapb.RemoveSchedule{Name: name}))
-	if err == nil {
-		warnPending(ctx, a.node.State(), name, a.node.Now())
-	}
-	return a.commit(ctx, err, "schedule deleted", "name", name)
 }

@@ -1,11 +1,14 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"petal/appliance/api"
+	"petal/appliance/api/server"
 	"petal/appliance/apierr"
 	"petal/appliance/export"
 	"petal/cluster/meta"
@@ -38,16 +41,14 @@ func (a targets) Target(_ context.Context, name string) (api.Target, error) {
 
 func describeTarget(state *meta.State, t *meta.Target, sessions map[string]int) api.Target {
 	out := api.Target{Name: t.Name, LUNs: []api.LUN{}, Initiators: append([]string{}, t.ACL...), Sessions: sessions[t.Name], CHAP: describeCHAP(t.CHAP),
-		PortalGroups: t.PortalGroups}
+		PortalGroups: t.PortalGroups, Version: t.Version()}
 	if len(t.PortalGroups) > 0 {
 		out.Portals = export.PortalsOf(state, t)
 	}
 	for _, u := range t.Users {
 		out.Users = append(out.Users, api.CHAPUser{For: u.Who, CHAP: describeCHAP(u.CHAP)})
 	}
-	for _, p := range t.Subnets {
-		out.Subnets = append(out.Subnets, p.String())
-	}
+	out.Subnets = subnetTexts(t.Subnets)
 	for _, id := range t.Nodes {
 		out.Nodes = append(out.Nodes, state.NameOf(id))
 	}
@@ -87,6 +88,9 @@ func (a targets) CreateTarget(ctx context.Context, name string) (api.Target, err
 func (a targets) DeleteTarget(ctx context.Context, name string, force bool) error {
 	name = targetName(name)
 	t, inUse, err := a.checkTargetUnused(ctx, name, force)
+	if err == nil && server.IfVersion(ctx) != "" {
+		_, err = a.currentTarget(ctx, name)
+	}
 	if err != nil {
 		return err
 	}
@@ -109,18 +113,40 @@ func (a targets) checkTargetUnused(ctx context.Context, name string, force bool)
 	return t, inUse, err
 }
 
-func (a targets) MapLUN(ctx context.Context, name string, lun *uint16, disk string, initiators ...string) (api.Target, error) {
-	name = targetName(name)
-	mask, err := a.hostList(ctx, initiators)
+func (a targets) MapDisk(ctx context.Context, name string, m api.Mapping) (api.Target, error) {
+	mask, err := a.hostList(ctx, m.Initiators)
+	if err != nil {
+		return api.Target{}, err
+	}
+	t, err := a.currentTarget(ctx, name)
 	if err != nil {
 		return api.Target{}, err
 	}
 	before := a.node.State()
-	if _, err = a.node.Targets.MapLUN(ctx, name, disk, lun, mask...); err == nil {
-		warnNotApplied(ctx, before, a.node.State(), name, disk)
-		a.warnAboutExport(ctx, name, disk)
+	if d := before.Disk(m.Disk); d != nil && !d.Replica && !usesLUN(t, d, m.LUN) { // otherwise nothing is going to be mapped
+		if mask = a.admit.asHosts(ctx, before, mask); !m.Open {
+			mask, err = a.admit.applyStoredRules(ctx, t, d, mask)
+		}
+		if err == nil {
+			err = a.admit.admitHostsToLUN(ctx, cmp.Or(a.node.State().Target(t.Name), t), meta.LUN{Disk: d.ID, Mask: mask})
+		}
+	} else if d != nil && slices.ContainsFunc(t.LUNs, func(l meta.LUN) bool { return l.Disk == d.ID && !slices.Equal(l.Mask, mask) }) {
+		mask = a.admit.asHosts(ctx, before, mask) // a repeated request finds the mask that the first one has set
 	}
-	return a.afterChange(ctx, name, "mapped "+disk, err)
+	if err == nil {
+		_, err = a.node.Targets.MapLUN(ctx, t.Name, m.Disk, m.LUN, mask...)
+	}
+	if err == nil {
+		warnNotApplied(ctx, before, a.node.State(), t.Name, m.Disk)
+		a.warnAboutExport(ctx, t.Name, m.Disk)
+		a.admit.warnWithoutCHAP(ctx, t.Name, m.Disk)
+	}
+	return a.afterChange(ctx, t.Name, "mapped "+m.Disk, err)
+}
+
+// usesLUN reports whether a target has the given LUN or, if lun is nil, any LUN for the disk.
+func usesLUN(t *meta.Target, d *meta.Disk, lun *uint16) bool {
+	return slices.ContainsFunc(t.LUNs, func(l meta.LUN) bool { return lun == nil && l.Disk == d.ID || lun != nil && l.Number == *lun })
 }
 
 func (a targets) UnmapLUN(ctx context.Context, name string, lun uint16, force bool) error {
@@ -134,12 +160,32 @@ func (a targets) UnmapLUN(ctx context.Context, name string, lun uint16, force bo
 }
 
 func (a targets) SetACL(ctx context.Context, name string, initiators []string) (api.Target, error) {
-	name = targetName(name)
 	list, err := a.hostList(ctx, initiators)
 	if err != nil {
 		return api.Target{}, err
 	}
-	return a.afterAccessChange(ctx, name, "access list", a.node.Targets.SetACL(ctx, name, list))
+	t, err := a.currentTarget(ctx, name)
+	if err != nil {
+		return api.Target{}, err
+	}
+	if err = a.setACL(ctx, t, list, server.IfVersion(ctx)); err == nil {
+		a.admit.warnWithoutCHAP(ctx, t.Name, "")
+	}
+	return a.afterAccessChange(ctx, t.Name, "access list", err)
+}
+
+// setACL replaces the access list of t. Unless version is empty, the target must still have that version.
+func (a *core) setACL(ctx context.Context, t *meta.Target, list []string, version string) error {
+	next := *t
+	next.ACL = list
+	if err := a.admit.admitHosts(ctx, t, &next, nil); err != nil {
+		return err
+	}
+	err := a.node.Targets.SetACL(ctx, t.Name, list, version)
+	if err == nil {
+		a.reportDroppedNames(ctx, t.Name, "the access list", t.ACL, list)
+	}
+	return err
 }
 
 func findTarget(s *meta.State, name string) (*meta.Target, error) {

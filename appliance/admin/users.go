@@ -175,6 +175,10 @@ func (a users) SetOIDCProvider(ctx context.Context, c api.OIDCChange) (api.OIDCP
 	if err != nil {
 		return api.OIDCProvider{}, err
 	}
+	groups := func(x meta.OpenID) []string { return slices.Concat(x.AdminGroups, x.OperatorGroups, x.ViewerGroups) }
+	if dropped := without(groups(old), groups(x)); len(dropped) > 0 {
+		api.Warn(ctx, "these groups no longer have a role: "+someNames(dropped))
+	}
 	return a.OIDCProvider(ctx)
 }
 

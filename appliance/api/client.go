@@ -123,6 +123,9 @@ func (c *Client) send(ctx context.Context, method, path string, body io.Reader) 
 		req.Header.Set("Content-Type", protocol.StreamType)
 		req.Header.Set("Expect", "100-continue")
 	}
+	if version, _ := ctx.Value(protocol.VersionKey{}).(string); version != "" {
+		req.Header.Set(protocol.VersionHeader, `"`+version+`"`)
+	}
 	if c.token != "" {
 		req.Header.Set("Authorization", "Bearer "+c.token)
 	}
@@ -254,7 +257,7 @@ func (c *Client) Logins(ctx context.Context, target string) ([]Login, error) {
 // MapLUN adds a disk to a target. If lun is nil, it uses the lowest free number. If initiators or groups are
 // given, only they see the LUN.
 func (c *Client) MapLUN(ctx context.Context, target string, lun *uint16, disk string, initiators ...string) (Target, error) {
-	return get[Target](ctx, c, "POST", targetPath(target)+"/luns", protocol.MapBody{Disk: disk, LUN: lun, Initiators: initiators})
+	return c.MapDisk(ctx, target, Mapping{Disk: disk, LUN: lun, Initiators: initiators})
 }
 
 // UnmapLUN removes a LUN from a target, without deleting the disk.

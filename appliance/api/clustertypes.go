@@ -222,7 +222,7 @@ type Access struct {
 	Token   string     `json:"token,omitempty" doc:"the secret; present only in the response that creates the token"`
 
 	AccessLimits
-	Used uint64 `json:"used,omitempty" doc:"sum of the sizes of the disks that count against the quota, in bytes; absent unless the token has a prefix or the role replica"`
+	Used uint64 `json:"used,omitempty" doc:"sum of the sizes of the disks and locked snapshots that count against the quota, in bytes; absent unless the token has a prefix or the role replica"`
 }
 
 // AccessLimits restrict a token to a part of the cluster. They need petal 0.3 on all nodes.

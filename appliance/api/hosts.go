@@ -113,3 +113,27 @@ func (c *Client) RenameTarget(ctx context.Context, target string, r Rename) (Tar
 func (c *Client) ShareDisk(ctx context.Context, disk string, initiators []string) (Share, error) {
 	return get[Share](ctx, c, "POST", "/v1/disks/"+url.PathEscape(disk)+"/share", protocol.HostsBody{Initiators: append([]string{}, initiators...)})
 }
+
+// Mapping is a request to add a disk to a target.
+type Mapping struct {
+	Disk       string
+	LUN        *uint16  // nil for the lowest free number
+	Initiators []string // the initiators and groups that see the LUN
+	Open       bool     // do not apply the stored access rules of the disk
+}
+
+// MapDisk adds a disk to a target. A disk that was in no target gets its stored access rules again, unless m gives it
+// to other initiators or sets Open. MapDisk refuses a target to which these rules cannot be applied.
+func (c *Client) MapDisk(ctx context.Context, target string, m Mapping) (Target, error) {
+	return get[Target](ctx, c, "POST", targetPath(target)+"/luns", protocol.MapBody(m))
+}
+
+// NotExported is the version with which ShareDisk expects that a disk is in no target.
+const NotExported = "none"
+
+// IfVersion returns a context under which SetACL, MaskLUN, ShareDisk and DeleteTarget fail with the kind Unavailable unless
+// the target still has the given Target.Version. Use it to write back a list that you have read and changed. An empty
+// version sets no condition. Nodes before petal 0.4 ignore the condition.
+func IfVersion(ctx context.Context, version string) context.Context {
+	return context.WithValue(ctx, protocol.VersionKey{}, version)
+}

@@ -19,6 +19,8 @@ type NewReplication struct {
 
 	Class       string `json:"class,omitempty" doc:"class of the other cluster's bricks for new replicas; default: as for any new disk"`
 	SealedClass string `json:"sealed_class,omitempty" doc:"class of the other cluster's bricks for the sealed data of new replicas with parity"`
+
+	DeleteNow bool `json:"delete_now,omitempty" doc:"apply a shorter retention immediately instead of after 24 hours; on the admin socket only"`
 }
 
 // Replication is the state of the replication of some disks. It never contains the token.
@@ -32,6 +34,8 @@ type Replication struct {
 
 	Class       string `json:"class,omitempty" doc:"class of new replicas"`
 	SealedClass string `json:"sealed_class,omitempty" doc:"class of the sealed data of new replicas"`
+
+	Pending *PendingLock `json:"pending,omitempty" doc:"a shorter retention that has not taken effect yet"`
 
 	Snapshot string     `json:"snapshot,omitempty" doc:"the latest snapshot that has reached the other cluster for every disk"`
 	Made     *time.Time `json:"made,omitempty" doc:"creation time of that snapshot; later writes are not replicated yet"`

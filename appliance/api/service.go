@@ -45,7 +45,7 @@ type TargetService interface {
 	CreateTarget(ctx context.Context, name string) (Target, error)
 	DeleteTarget(ctx context.Context, name string, force bool) error
 	Logins(ctx context.Context, target string) ([]Login, error)
-	MapLUN(ctx context.Context, target string, lun *uint16, disk string, initiators ...string) (Target, error)
+	MapDisk(ctx context.Context, target string, m Mapping) (Target, error)
 	UnmapLUN(ctx context.Context, target string, lun uint16, force bool) error
 	SetACL(ctx context.Context, target string, initiators []string) (Target, error)
 	SetCHAP(ctx context.Context, target string, account CHAPAccount) (Target, error)

@@ -127,8 +127,9 @@ type Schedule struct {
 	Zone  string   `json:"zone,omitempty" scope:"-" doc:"time zone for the fields at and keep, such as Europe/Berlin; absent means UTC"`
 	Keep  Keep     `json:"keep"`
 
-	Lock    uint64       `json:"lock_seconds,omitempty" doc:"each snapshot is locked for this time; a change that weakens such a schedule takes effect after 24 hours"`
-	Pending *PendingLock `json:"pending,omitempty" doc:"a change that has not taken effect yet; ignored in requests"`
+	Lock      uint64       `json:"lock_seconds,omitempty" doc:"each snapshot is locked for this time; a change that weakens such a schedule takes effect after 24 hours"`
+	Pending   *PendingLock `json:"pending,omitempty" doc:"a change that has not taken effect yet; ignored in requests"`
+	DeleteNow bool         `json:"delete_now,omitempty" doc:"apply a shorter retention immediately instead of after 24 hours; on the admin socket only"`
 
 	Last *time.Time `json:"last,omitempty" doc:"creation time of the newest snapshot that all disks have"`
 
@@ -158,7 +159,7 @@ func (c *Client) Schedules(ctx context.Context) ([]Schedule, error) {
 	return get[[]Schedule](ctx, c, "GET", "/v1/schedules", nil)
 }
 
-// SetSchedule creates a schedule, or changes the one with the same name.
+// SetSchedule creates a schedule, or replaces the one with the same name. A shorter retention takes effect after 24 hours.
 func (c *Client) SetSchedule(ctx context.Context, s Schedule) (Schedule, error) {
 	return get[Schedule](ctx, c, "PUT", "/v1/schedules", s)
 }

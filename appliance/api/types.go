@@ -150,6 +150,8 @@ type Target struct {
 	Nodes        []string   `json:"nodes,omitempty" doc:"nodes that offer the target; absent: all"`
 	PortalGroups []uint16   `json:"portal_groups,omitempty" doc:"portal groups that offer the target; absent: all"`
 	Portals      []string   `json:"portals,omitempty" doc:"ADDRESS:PORT of the portals in those portal groups that offer the target"`
+
+	Version string `json:"version,omitempty" doc:"changes with the access list, the LUNs and the masks; send it in the header If-Match to make a change depend on it"`
 }
 
 // CHAP holds the user names of an account. It never contains secrets.

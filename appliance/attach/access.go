@@ -163,7 +163,7 @@ func (op *operation) checkAlone(ctx context.Context, r rules) error {
 
 // export gives a disk that has no target its own, which admits only this host.
 func (op *operation) export(ctx context.Context, d api.Disk, o Options) error {
-	_, err := op.Node.ShareDisk(ctx, d.Name, []string{op.self})
+	_, err := op.Node.ShareDisk(api.IfVersion(ctx, api.NotExported), d.Name, []string{op.self})
 	if err == nil && d.WriteBack && !o.Shared { // ShareDisk has made it write-through
 		_, err = op.Node.ChangeDisk(ctx, d.Name, api.DiskChange{WriteBack: new(true)})
 	}
@@ -173,9 +173,9 @@ func (op *operation) export(ctx context.Context, d api.Disk, o Options) error {
 // rivalMargin is how much longer than this host another one may take to read a list and to write it back.
 const rivalMargin = 200 * time.Millisecond
 
-// awaitRivals is called after a change of a list that was read at the given time. The API replaces a list as a whole, so
-// another host that has read the same list is about to overwrite the change. awaitRivals gives it the time to do so,
-// and the caller then checks the list again.
+// awaitRivals is called after a change of a list that was read at the given time. Before petal 0.4, hosts and nodes
+// replace a list without a condition, so another host that has read the same list may be about to overwrite the change.
+// awaitRivals gives it the time to do so, and the caller then checks the list again.
 func (op *operation) awaitRivals(ctx context.Context, read time.Time) error {
 	if err := pause(ctx, time.Since(read)+rivalMargin); err != nil {
 		return err
@@ -183,14 +183,28 @@ func (op *operation) awaitRivals(ctx context.Context, read time.Time) error {
 	return op.Node.Sync(ctx)
 }
 
-// setList replaces the access list or the mask with a list that edit derives from it.
+// setList replaces the access list or the mask with a list that edit derives from it. It changes nothing if another
+// request has changed the target since r was read; the caller finds that out when it checks the list again.
 func (op *operation) setList(ctx context.Context, r rules, g grant, edit func([]string) []string) (err error) {
+	ctx = api.IfVersion(ctx, r.Version)
 	if g == inMask {
 		_, err = op.Node.MaskLUN(ctx, r.Name, r.lun.Number, edit(r.lun.Initiators))
 	} else {
 		_, err = op.Node.SetACL(ctx, r.Name, edit(r.Initiators))
 	}
+	if op.overtaken(ctx, r, err) {
+		return nil
+	}
 	return err
+}
+
+// overtaken reports whether a conditional request has failed because the target has changed since r was read.
+func (op *operation) overtaken(ctx context.Context, r rules, err error) bool {
+	if !api.IsKind(err, api.Unavailable) || op.Node.Sync(ctx) != nil {
+		return false
+	}
+	t, err := op.Node.Target(ctx, r.Name)
+	return err == nil && t.Version != r.Version
 }
 
 // revoke takes back the access that the note records. An empty list would admit everybody. If the host is the last
@@ -224,7 +238,11 @@ func (op *operation) revoke(ctx context.Context, n note) error {
 		return nil
 	}
 	for { // the nodes may not have noticed the logout yet
-		if err := op.Node.DeleteTarget(ctx, r.Name, false); !api.IsKind(err, api.InUse) || pause(ctx, 200*time.Millisecond) != nil {
+		err := op.Node.DeleteTarget(api.IfVersion(ctx, r.Version), r.Name, false)
+		if op.overtaken(ctx, r, err) {
+			return op.revoke(ctx, n)
+		}
+		if !api.IsKind(err, api.InUse) || pause(ctx, 200*time.Millisecond) != nil {
 			return err
 		}
 	}

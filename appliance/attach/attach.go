@@ -215,7 +215,7 @@ func (op *operation) admit(ctx context.Context, p plan, o Options) (_ plan, err 
 		}
 		if p.rules.Name != "" {
 			err = op.setList(ctx, p.rules, p.grant, func(list []string) []string { return append(slices.Clone(list), op.self) })
-		} else if err = op.export(ctx, p.disk, o); api.IsKind(err, api.Exists) && !exported {
+		} else if err = op.export(ctx, p.disk, o); (api.IsKind(err, api.Exists) || api.IsKind(err, api.Unavailable)) && !exported {
 			err = nil // another host has just created the target
 		}
 		exported = exported || p.rules.Name == ""

@@ -46,7 +46,7 @@ var roles = []string{string(api.Viewer), string(api.Operator), string(api.Admin)
 
 var (
 	quotaFlag = &cli.StringFlag{Name: "quota",
-		Usage: "limit the sum of the sizes of the disks with the prefix, or of the token's replicas, to `SIZE`, or none"}
+		Usage: "limit the total size of the disks with the prefix and the snapshots that the token locks, or of the token's replicas, to `SIZE`, or none"}
 	keepForFlag = &cli.StringFlag{Name: "keep-for",
 		Usage: "role replica: keep each snapshot for `TIME` after the sender no longer wants it; a new token has 7d"}
 	followRulesFlag = &cli.StringFlag{Name: "follow-rules",

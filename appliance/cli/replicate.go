@@ -30,7 +30,9 @@ You need an access token of the other cluster with the role replica. Create it t
 
     petal access create replication --role replica
 
-To change a replication, repeat the whole command. The token may then be omitted.`,
+To change a replication, name all its disks, --to and the settings to change. The others stay as
+they are; --every 0 and an empty value such as --class "" remove theirs. A lower --keep takes
+effect after 24 hours.`,
 	flags: nodeFlags(
 		&cli.StringFlag{Name: "to",
 			Usage: "`ADDRESS` (admin.listen) of a node of the other cluster; with a comma-separated list, the first that responds is used"},
@@ -43,6 +45,7 @@ To change a replication, repeat the whole command. The token may then be omitted
 		&cli.StringFlag{Name: "class", Usage: "keep new replicas on the other cluster's bricks of this `CLASS`, such as hdd",
 			DefaultText: "its class for new disks"},
 		&cli.StringFlag{Name: "sealed-class", Usage: "for new replicas with parity, move the data to bricks of this `CLASS` when it is sealed"},
+		deleteNowFlag(),
 	),
 	run: runReplicateSet,
 }
@@ -50,24 +53,55 @@ To change a replication, repeat the whole command. The token may then be omitted
 func runReplicateSet(c *call) (err error) {
 	req := api.NewReplication{Disks: config.Words(c.Args().Slice()...), Names: config.Words(c.String("as")),
 		To: config.Words(c.String("to")), Keep: c.Int("keep"), Scheme: c.String("scheme"), Class: c.String("class"), SealedClass: c.String("sealed-class")}
-	if err := checkScheme(c); err != nil {
+	if err := checkScheme(c); err != nil && req.Scheme != "" {
 		return err
 	}
 	if len(req.To) == 0 {
 		return c.misuse("--to is missing", "--to ADDRESS names a node of the other cluster")
 	}
-	if c.IsSet("every") {
-		if req.Every, err = c.seconds("every", time.Minute, "15m, 1h or 1d"); err != nil {
-			return err
-		}
+	if req.Every, err = c.secondsOrNone("every", time.Minute, "15m, 1h or 1d"); err != nil {
+		return err
 	}
 	if c.IsSet("to-token-file") {
 		if req.Token, err = c.readSecret("to-token-file", "the access token", false); err != nil {
 			return err
 		}
 	}
-	made, err := c.node().SetReplication(c.ctx(), req)
+	node := c.node()
+	all, err := current(c, node, (*api.Client).Replications)
+	if err != nil {
+		return err
+	}
+	req.DeleteNow = c.Bool("delete-now")
+	made, err := node.SetReplication(c.ctx(), withOmitted(c, req, all))
 	return show(c, made, err, func(w io.Writer, x api.Replication) { showReplications(w, []api.Replication{x}) })
+}
+
+// withOmitted gives a request the present values of the flags that are not set. If the request joins several
+// replications, it gets the longest retention and the shortest interval, and each replica keeps its name.
+func withOmitted(c *call, req api.NewReplication, all []api.Replication) api.NewReplication {
+	var old api.Replication
+	names := slices.Clone(req.Disks)
+	for _, x := range all {
+		for i, disk := range req.Disks {
+			at := slices.Index(x.Disks, disk)
+			if at < 0 {
+				continue
+			}
+			if at < len(x.Names) {
+				names[i] = x.Names[at]
+			}
+			if old.Keep = max(old.Keep, x.Keep); old.Every == 0 || x.Every != 0 && x.Every < old.Every {
+				old.Every = x.Every
+			}
+			old.Scheme, old.Class, old.SealedClass = cmp.Or(old.Scheme, x.Scheme), cmp.Or(old.Class, x.Class), cmp.Or(old.SealedClass, x.SealedClass)
+			old.Names = names
+		}
+	}
+	req.Names, req.Every = ifSet(c, "as", req.Names, old.Names), ifSet(c, "every", req.Every, old.Every)
+	req.Keep, req.Scheme = ifSet(c, "keep", req.Keep, cmp.Or(old.Keep, req.Keep)), ifSet(c, "scheme", req.Scheme, old.Scheme)
+	req.Class, req.SealedClass = ifSet(c, "class", req.Class, old.Class), ifSet(c, "sealed-class", req.SealedClass, old.SealedClass)
+	return req
 }
 
 var replicateListCommand = spec{
@@ -146,6 +180,9 @@ func showReplication(w io.Writer, x api.Replication) {
 	}
 	if layout != nil {
 		lines = append(lines, "new replicas", strings.Join(layout, ", "))
+	}
+	if x.Pending != nil {
+		lines = append(lines, "pending", x.Pending.Change+" from "+x.Pending.At.Local().Format(time.DateTime))
 	}
 	if x.Made != nil {
 		lines = append(lines, "latest sent",

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/cluster/meta"
 	"petal/cluster/phrase"
 )
 
@@ -28,7 +30,11 @@ last 24 hours and one for each of the last 7 days. It never deletes snapshots th
 created yourself.
 
 With --lock, nobody can delete a snapshot until it is that old. A change that weakens such
-a schedule, or deletes it, is reported immediately and takes effect after 24 hours.`,
+a schedule, or deletes it, is reported immediately and takes effect after 24 hours.
+
+To change a schedule, name all its disks and the settings to change. The others stay as they
+are; the value 0 removes a --keep option or the lock. A shorter retention says which snapshots
+it will delete, and takes effect after 24 hours.`,
 	flags: nodeFlags(
 		&cli.StringFlag{Name: "every", Usage: "`TIME` between two snapshots, such as 15m, 1h or 1d; at least 1m; with --at, the default is 1d", Value: "1h"},
 		&cli.StringFlag{Name: "at", Usage: "`TIME` of day of a snapshot, such as 02:00; the default is midnight"},
@@ -39,8 +45,13 @@ a schedule, or deletes it, is reported immediately and takes effect after 24 hou
 		&cli.IntFlag{Name: "keep-weekly", Usage: "keep one snapshot for each of the last `N` weeks"},
 		&cli.IntFlag{Name: "keep-monthly", Usage: "keep one snapshot for each of the last `N` months"},
 		&cli.StringFlag{Name: "lock", Usage: "lock each snapshot for `TIME`, such as 2d"},
+		deleteNowFlag(),
 	),
 	run: runScheduleSet,
+}
+
+func deleteNowFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "delete-now", Usage: "apply a shorter retention without the delay of 24 hours; only as root on a node"}
 }
 
 func runScheduleSet(c *call) error {
@@ -48,22 +59,34 @@ func runScheduleSet(c *call) error {
 	if err != nil {
 		return err
 	}
+	lock, err := c.secondsOrNone("lock", time.Second, "12h or 2d")
+	if err != nil {
+		return err
+	}
 	if c.IsSet("at") && !c.IsSet("every") {
 		every = 24 * 60 * 60
 	}
-	keep := api.Keep{Last: c.Int("keep-last"), Hourly: c.Int("keep-hourly"), Daily: c.Int("keep-daily"),
-		Weekly: c.Int("keep-weekly"), Monthly: c.Int("keep-monthly")}
+	node := c.node()
+	all, err := current(c, node, (*api.Client).Schedules)
+	if err != nil {
+		return err
+	}
+	old := api.Schedule{Every: every}
+	if at := slices.IndexFunc(all, func(x api.Schedule) bool { return x.Name == c.arg(0) }); at >= 0 {
+		old = all[at]
+	}
+	count := func(flag string, old int) int { return ifSet(c, flag, c.Int(flag), old) }
+	keep := api.Keep{Last: count("keep-last", old.Keep.Last), Hourly: count("keep-hourly", old.Keep.Hourly), Daily: count("keep-daily", old.Keep.Daily),
+		Weekly: count("keep-weekly", old.Keep.Weekly), Monthly: count("keep-monthly", old.Keep.Monthly)}
 	if keep == (api.Keep{}) {
 		return c.misuse("say which snapshots to keep", "add --keep-last, --keep-hourly, --keep-daily, --keep-weekly or --keep-monthly")
 	}
-	var lock uint64
-	if c.IsSet("lock") {
-		if lock, err = c.seconds("lock", time.Second, "12h or 2d"); err != nil {
-			return err
-		}
+	if old.At == "00:00" { // the default, which permits any interval
+		old.At = ""
 	}
-	x, err := c.node().SetSchedule(c.ctx(), api.Schedule{Name: c.arg(0), Disks: config.Words(c.Args().Tail()...),
-		Every: every, At: c.String("at"), Zone: c.String("zone"), Keep: keep, Lock: lock})
+	x, err := node.SetSchedule(c.ctx(), api.Schedule{Name: c.arg(0), Disks: config.Words(c.Args().Tail()...), Keep: keep,
+		Every: ifSet(c, "every", every, old.Every), At: ifSet(c, "at", c.String("at"), old.At), Zone: ifSet(c, "zone", c.String("zone"), old.Zone),
+		Lock: ifSet(c, "lock", lock, old.Lock), DeleteNow: c.Bool("delete-now")})
 	return c.line(x, err, "%s: %s every %s, keeps %s", x.Name, strings.Join(x.Disks, ","), intervalText(x), retentionText(x.Keep)+lockText(x))
 }
 
@@ -117,15 +140,4 @@ func formatSeconds(seconds uint64) string {
 	return phrase.Duration(time.Duration(seconds) * time.Second)
 }
 
-func retentionText(k api.Keep) string {
-	var words []string
-	for _, x := range []struct {
-		n    int
-		what string
-	}{{k.Last, "newest"}, {k.Hourly, "hourly"}, {k.Daily, "daily"}, {k.Weekly, "weekly"}, {k.Monthly, "monthly"}} {
-		if x.n > 0 {
-			words = append(words, fmt.Sprintf("%d %s", x.n, x.what))
-		}
-	}
-	return strings.Join(words, ", ")
-}
+func retentionText(k api.Keep) string { return meta.Keep(k).String() }

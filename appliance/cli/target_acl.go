@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"slices"
@@ -48,14 +49,29 @@ func runTargetACL(c *call) error {
 	if err != nil || !change {
 		return c.targetResult(t, err)
 	}
+	for { // another request may change the list between reading and writing it
+		now, err := changeACL(c, node, t)
+		if !api.IsKind(err, api.Unavailable) {
+			return c.targetResult(now, err)
+		}
+		now, again := current(c, node, func(node *api.Client, ctx context.Context) (api.Target, error) { return node.Target(ctx, name) })
+		if again != nil || now.Version == t.Version {
+			return err
+		}
+		t = now
+	}
+}
+
+// changeACL applies the flags to the access list of t, provided that it has not changed since t was read.
+func changeACL(c *call, node *api.Client, t api.Target) (api.Target, error) {
 	list, err := changedACL(c, t)
 	if err != nil {
-		return err
+		return t, err
 	}
-	if err := confirmLostAccess(c, node, name, nil, list, "this ends the sessions of initiators that are not in the list"); err != nil {
-		return err
+	if err := confirmLostAccess(c, node, t.Name, nil, list, "this ends the sessions of initiators that are not in the list"); err != nil {
+		return t, err
 	}
-	return c.targetResult(node.SetACL(c.ctx(), name, list))
+	return node.SetACL(api.IfVersion(c.ctx(), t.Version), t.Name, list)
 }
 
 // changedACL returns the access list of a target with the flags applied.

@@ -23,7 +23,8 @@ neither, it uses the target's account.
 If the target has accounts and none applies, the initiator is refused.
 
 Removing an account ends the sessions that logged in with it. If you remove the last
-account, CHAP is off and the sessions continue. Other changes do not end sessions.`,
+account, CHAP is off and the sessions continue. Other changes do not end sessions, but the
+command warns about hosts that are logged in and will need the new account at their next login.`,
 	flags: nodeFlags(
 		&cli.BoolFlag{Name: "discovery", Usage: "show or set the account for discovery sessions instead of a target's account"},
 		&cli.StringFlag{Name: "user", Usage: "the initiator's `USER`"},
@@ -54,38 +55,25 @@ func runTargetCHAP(c *call) error {
 	}
 	node, ctx := c.node(), c.ctx()
 	if discovery {
-		now, err := c.changeCHAP(change, account.User != "", func() (api.CHAP, error) { return node.DiscoveryCHAP(ctx) },
-			func() error { return node.SetDiscoveryCHAP(ctx, account) })
+		if change {
+			if err := node.SetDiscoveryCHAP(ctx, account); err != nil {
+				return err
+			}
+		}
+		now, err := node.DiscoveryCHAP(ctx)
 		return c.line(now, err, "discovery chap  %s", chapText(now))
 	}
 	who := c.String("for")
 	if c.IsSet("for") && who == "" { // an unset variable in a script must not give the account to all initiators
 		return c.misuse("--for is empty", "give the name of an initiator or a group")
 	}
-	var t api.Target
-	_, err = c.changeCHAP(change, account.User != "", func() (api.CHAP, error) { t, err = node.Target(ctx, name); return accountFor(t, who), err },
-		func() (err error) {
-			if who == "" {
-				_, err = node.SetCHAP(ctx, name, account)
-			} else {
-				_, err = node.SetCHAPUser(ctx, name, who, account)
-			}
-			return err
-		})
-	return c.targetResult(t, err)
-}
-
-// accountFor returns the account of an initiator or a group, or the target's own account if who is empty.
-func accountFor(t api.Target, who string) api.CHAP {
-	if who == "" {
-		return t.CHAP
+	switch {
+	case !change:
+		return c.targetResult(node.Target(ctx, name))
+	case who == "":
+		return c.targetResult(node.SetCHAP(ctx, name, account))
 	}
-	for _, u := range t.Users {
-		if sameName(who)(u.For) {
-			return u.CHAP
-		}
-	}
-	return api.CHAP{}
+	return c.targetResult(node.SetCHAPUser(ctx, name, who, account))
 }
 
 func clearCHAP(c *call, target string) error {
@@ -95,25 +83,6 @@ func clearCHAP(c *call, target string) error {
 		}
 	}
 	return c.targetResult(c.node().ClearCHAP(c.ctx(), target))
-}
-
-// changeCHAP returns the account that the function get reports. If the parameter change is true, it first
-// replaces the account by calling the function set. An account is always replaced as a whole, so setting a
-// one-way account turns off mutual authentication. changeCHAP warns if that happens.
-func (c *call) changeCHAP(change, on bool, get func() (api.CHAP, error), set func() error) (api.CHAP, error) {
-	before, err := get()
-	if err != nil || !change {
-		return before, err
-	}
-	if err := set(); err != nil {
-		return before, err
-	}
-	now, err := get()
-	if err == nil && on && before.MutualUser != "" && now.MutualUser == "" {
-		c.say("petal: mutual authentication is off now: user %s was removed; to turn it on again, "+
-			"give --mutual-user and --mutual-secret-file", before.MutualUser)
-	}
-	return now, err
 }
 
 // chapAccount returns the account that the flags describe. The result change is false if the flags neither set

@@ -15,10 +15,15 @@ var targetMapCommand = spec{
 	description: `A host may mistake a new disk for an earlier disk that had the same LUN. Without --lun,
 petal therefore chooses a LUN that was never used. It reuses a LUN in two cases: when no
 unused LUN is left, and when the target has no disks and no sessions. Even then, it avoids
-a LUN that was unmapped with --force.`,
+a LUN that was unmapped with --force.
+
+A disk that was restored or unmapped gets its stored access rules again: its initiators become
+the LUN's mask, and an empty target gets its CHAP accounts and subnets. A target that has other
+disks and lacks those is refused. To give the disk to other initiators, name them with --to.`,
 	flags: nodeFlags(
 		&cli.IntFlag{Name: "lun", Usage: "use LUN `N`, 0 to 255", DefaultText: "the lowest free number", Value: -1},
 		&cli.StringSliceFlag{Name: "to", Usage: "show the LUN only to `INITIATOR|GROUP`[,...]", DefaultText: "all that may log in"},
+		&cli.BoolFlag{Name: "open", Usage: "do not apply the disk's stored access rules"},
 	),
 	run: runTargetMap,
 }
@@ -32,11 +37,11 @@ func runTargetMap(c *call) error {
 	if err != nil {
 		return err
 	}
-	var mask []string
+	m := api.Mapping{Disk: c.arg(1), LUN: lun, Open: c.Bool("open")}
 	if to != nil {
-		mask = *to
+		m.Initiators = *to
 	}
-	return c.targetResult(c.node().MapLUN(c.ctx(), c.arg(0), lun, c.arg(1), mask...))
+	return c.targetResult(c.node().MapDisk(c.ctx(), c.arg(0), m))
 }
 
 var targetUnmapCommand = spec{

@@ -98,7 +98,8 @@ func checkSecrets(secrets map[string]string) error {
 	return nil
 }
 
-// admit prepares the disk for the requested use, and then adds the host to the access list.
+// admit prepares the disk for the requested use, and then adds the host to the access list. If another call changes
+// the list meanwhile, admit fails, and Kubernetes repeats it.
 func (c *controller) admit(ctx context.Context, petal *api.Client, r *spec.ControllerPublishVolumeRequest, host string, u use) (none api.Share, _ error) {
 	d, err := c.disk(ctx, petal, r.VolumeId)
 	if err != nil {
@@ -129,7 +130,7 @@ func (c *controller) admit(ctx context.Context, petal *api.Client, r *spec.Contr
 			return none, err
 		}
 	}
-	return petal.ShareDisk(ctx, d.Name, append(hostsOf(t), host, c.nobody()))
+	return petal.ShareDisk(api.IfVersion(ctx, t.Version), d.Name, append(hostsOf(t), host, c.nobody()))
 }
 
 // ownTarget returns the target of a volume. It fails if the disk has several targets or the target has
@@ -174,7 +175,7 @@ func (c *controller) ControllerUnpublishVolume(ctx context.Context, r *spec.Cont
 		if err != nil {
 			return err
 		}
-		if t, err = petal.SetACL(ctx, t.Name, append(slices.DeleteFunc(hostsOf(t), leaves), c.nobody())); err != nil {
+		if t, err = petal.SetACL(api.IfVersion(ctx, t.Version), t.Name, append(slices.DeleteFunc(hostsOf(t), leaves), c.nobody())); err != nil {
 			return err
 		}
 		return awaitShutOut(ctx, petal, t)

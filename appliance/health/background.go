@@ -173,6 +173,9 @@ func Replication(s *meta.State, x *meta.Replication, now time.Time) api.Replicat
 	if !x.Since.IsZero() {
 		out.Failing = &x.Since
 	}
+	if x.NextKeep != 0 {
+		out.Pending = &api.PendingLock{Change: fmt.Sprintf("it will keep %d snapshots instead of %d", x.NextKeep, x.Keep), At: x.NextFrom.Expected(s, now)}
+	}
 	switch trouble := ownScheduleTrouble(s, x); {
 	case x.Failed != "":
 	case trouble != nil:

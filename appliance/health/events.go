@@ -73,6 +73,8 @@ var alerts = map[meta.EventCode]alert{
 	meta.ScrubAwaitsCopy:     {raises, copyAwaited, ""},
 	meta.RangesLost:          {raises, rangesLost, ""},
 	meta.CopyLoss:            {raises, CopyDamaged, ""},
+
+	meta.ReplicaRetentionShortened: {raises, lockWeakening, ""},
 }
 
 // alertOf returns the alert of an event, or the zero value if the event does not alert. An event alerts if it is

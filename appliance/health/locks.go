@@ -42,7 +42,7 @@ func checkLocks(c *checker) {
 	}
 	for _, x := range meta.PendingSchedules(s) {
 		c.add(lockWeakening, subjectOf(s, meta.AboutName("schedule", x.Name)),
-			fmt.Sprintf("schedule %s, which locks its snapshots, will %s at %s", x.Name, x.Weakening(s), localTime(x.Due.Expected(s, c.Now))),
+			fmt.Sprintf("%s will %s at %s", x.Subject(s), x.Weakening(s), localTime(x.Due.Expected(s, c.Now))),
 			whoAsked, look("to cancel the change, set the schedule again with its present settings", "petal snapshot schedule list"))
 	}
 	checkLockedSpace(c)

@@ -115,7 +115,7 @@ func TestReplicaClass(t *testing.T) {
 	arrivesIn("data", "slow")
 	set("--class ssd", "stays in class slow")
 	arrivesIn("data", "slow")
-	set("--class ssd --as fast", "")
+	set("--class ssd --as fast", "no longer updates replica data")
 	arrivesIn("fast", "ssd")
 
 	// An interrupted first transfer resumes only in the requested class.

@@ -220,6 +220,7 @@ func (g *guarded) weakenSettings() {
 // overwrite makes the first cluster keep as few copies as possible, and then replicate and back up junk many times.
 func (g *guarded) overwrite(rounds int) {
 	g.allowed(`PUT /v1/replications {"disks": ["data"], "to": [%q], "keep": 1, "token": ""}`, g.sender.address)
+	g.first.well("replicate", "set", "data", "--to", g.sender.address, "--keep", "1", "--delete-now") // as if the delay had passed
 	g.allowed(`PUT /v1/backup-plans {"disks": ["data"], "store": "far", "every_seconds": 31622400, "keep_seconds": 60}`)
 	for round := range rounds {
 		if round == rounds/2 {

@@ -118,6 +118,23 @@ func TestReplicaAccess(t *testing.T) {
 	first.admits("data", "a+b+")
 }
 
+// TestTakeoverUsesHostAccount checks that a replica whose source had no CHAP gets the account of a host that this cluster knows.
+func TestTakeoverUsesHostAccount(t *testing.T) {
+	first, second := startSite(t), startSite(t)
+	first.do("disk create data --size 1MiB --to iqn.2026-11.host:a")
+	first.do("disk create free --size 1MiB")
+	first.replicate("data,free", second)
+	first.do("replicate now data")
+	second.do("host add db1 --system linux --initiator iqn.2026-11.host:a")
+	second.do("replicate takeover data")
+	second.do("replicate takeover free --to db1")
+	second.admits("data", "")
+	second.admits("free", "")
+	if h, err := second.client().Hosts().Script(t.Context(), "db1"); err != nil || len(h.Secrets) != 2 {
+		t.Errorf("the host's script has %d secrets, want 2: %v", len(h.Secrets), err)
+	}
+}
+
 // TestReplicateReusedName checks that replication continues when a snapshot's name is reused, and that the
 // replica keeps both snapshots.
 func TestReplicateReusedName(t *testing.T) {

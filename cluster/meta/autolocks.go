@@ -161,7 +161,7 @@ func recordRewrites(n *State, c *metapb.RecordRewrites) error {
 		x.Examined, x.Alarm, x.AlarmUntil = unixMs(n.now), truncate(c.Alarm), newDeadline(n, x.For)
 		all := slices.DeleteFunc(n.Snapshots(d.ID), (*Snapshot).Internal)
 		for _, snap := range all {
-			extendLock(n, snap, x.AlarmUntil)
+			extendLock(n, snap, x.AlarmUntil, false)
 		}
 		n.event(AlarmRaised, AboutDisk(d), "disk %s may be under attack by ransomware: %s; locked its %s for %s",
 			d.Name, x.Alarm, phrase.Count(len(all), "snapshot"), phrase.Duration(x.For))

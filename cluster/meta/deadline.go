@@ -29,7 +29,7 @@ func ClockOf(s *State) Clock { return s.clock }
 
 // ClockNeeded reports whether the clock has to advance, because some deadline is open.
 func ClockNeeded(s *State) bool {
-	return s.clock.Count < s.clock.horizon || s.snapshots.locked.len()+s.pendingSchedules.len() > 0 || autoLockWaits(s)
+	return s.clock.Count < s.clock.horizon || s.snapshots.locked.len()+s.pendingSchedules.len() > 0 || autoLockWaits(s) || replicationWaits(s)
 }
 
 // Advance returns the command that completes the step in progress, and announces a step of at most the given
@@ -48,6 +48,7 @@ func advanceClock(n *State, c *metapb.AdvanceClock) error {
 	endLocks(n)
 	applyPendingSchedules(n)
 	advanceAutoLocks(n)
+	shortenReplications(n)
 	if ClockNeeded(n) {
 		k.Step = durationOf(c.NextStepMs, time.Millisecond, MaxClockStep)
 	}

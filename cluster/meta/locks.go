@@ -134,15 +134,15 @@ func lockSnapshot(n *State, c *metapb.LockSnapshot) error {
 		return refuse(ErrInvalid, thing, "it is already locked until "+deadlineText(n, x.Lock)+", and a lock cannot be shortened",
 			"to extend the lock, give a longer time")
 	}
-	extendLock(n, x, lock)
+	extendLock(n, x, lock, c.Charged)
 	n.event("lock.set", AboutDisk(d), "locked snapshot %s of disk %s for %s", x.Name, d.Name, phrase.Duration(length))
 	return nil
 }
 
-// extendLock locks a snapshot until at least the given deadline.
-func extendLock(n *State, old *Snapshot, until Deadline) {
+// extendLock locks a snapshot until at least the given deadline. A lock that is charged stays so until it ends.
+func extendLock(n *State, old *Snapshot, until Deadline, charged bool) {
 	x := *old
-	x.Lock = until.latest(x.Lock)
+	x.Lock, x.Charged = until.latest(x.Lock), x.Charged || charged
 	n.snapshots.set(snapshotKey{x.Disk, x.Name}, &x)
 }
 
@@ -152,7 +152,7 @@ func endLocks(n *State) {
 	for k, old := range n.snapshots.locked.all() {
 		if old.Lock.Passed(n, now) {
 			x := *old
-			x.Lock = Deadline{}
+			x.Lock, x.Charged = Deadline{}, false
 			n.snapshots.set(k, &x)
 		}
 	}

@@ -301,7 +301,7 @@ func BenchmarkLocks(b *testing.B) {
 	s := withClones(b, 2000, 24)
 	s.now = testNow.UnixMilli()
 	for _, x := range s.snapshots.values() {
-		extendLock(s, x, newDeadline(s, lockDay))
+		extendLock(s, x, newDeadline(s, lockDay), false)
 	}
 	longer := dated(0, Command(&metapb.LockSnapshot{Disk: "template", Name: "gold", ForS: 2 * 86400}))[0]
 	for name, c := range map[string]*metapb.Command{"lock": longer, "step": dated(0, s.clock.Advance(time.Second))[0]} {

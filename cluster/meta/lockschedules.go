@@ -13,12 +13,15 @@ import (
 	"petal/cluster/phrase"
 )
 
-// PendingSchedule is a change that weakens a schedule which locks its snapshots. The change takes effect after
-// WeakeningDelay, so that administrators can react to the alert while the schedule still protects the disks.
+// PendingSchedule is a change that weakens a schedule which locks its snapshots, or that shortens the retention of
+// any schedule. The change takes effect after WeakeningDelay, so that administrators can react to the alert while
+// the schedule still protects the disks.
 type PendingSchedule struct {
 	Name string
 	To   *Schedule // nil if the schedule will be deleted
 	Due  Deadline
+
+	Shortens bool // the proposer has found that the change shortens the retention
 }
 
 // PendingSchedules returns the pending changes of all schedules, sorted by name.
@@ -32,12 +35,28 @@ func NamedSchedule(s *State, name string) *Schedule { return s.schedules.get(nam
 
 // Weakening describes the change, as the end of a sentence that begins with "the schedule will".
 func (x *PendingSchedule) Weakening(s *State) string {
-	return cmp.Or(phrase.And(s.schedules.get(x.Name).weakenings(s, x.To)), "be changed")
+	old := s.schedules.get(x.Name)
+	parts := old.weakenings(s, x.To)
+	if x.Shortens && x.To != nil {
+		parts = append(parts, fmt.Sprintf("keep %v instead of %v", x.To.Keep, old.Keep))
+	}
+	return cmp.Or(phrase.And(parts), "be changed")
 }
 
+// Subject names the schedule at the beginning of a sentence about the change.
+func (x *PendingSchedule) Subject(s *State) string {
+	if s.schedules.get(x.Name).Lock == 0 {
+		return "schedule " + x.Name
+	}
+	return "schedule " + x.Name + ", which locks its snapshots,"
+}
+
+// WeakensLocks reports whether replacing the schedule x with another one would reduce its locks. x may be nil.
+func (x *Schedule) WeakensLocks(s *State, to *Schedule) bool { return len(x.weakenings(s, to)) > 0 }
+
 // weakenings describes how replacing the schedule x with another one would reduce its locks. The argument "to" is
-// nil for a deletion. The result is empty if the change reduces nothing. Retention is irrelevant here, because it
-// affects only snapshots that any operator can delete.
+// nil for a deletion. The result is empty if the change reduces nothing. Retention does not affect
+// locks.
 func (x *Schedule) weakenings(s *State, to *Schedule) (out []string) {
 	switch {
 	case x == nil || x.Lock == 0:
@@ -74,23 +93,23 @@ func checkScheduleLock(s *State, x *Schedule) error {
 }
 
 // postponeWeakening decides whether the named schedule may be replaced now. The argument "to" is nil for a deletion.
-// If the change weakens the schedule, postponeWeakening records it as pending and returns true. Otherwise it cancels
-// any pending change. Repeating a pending request does not restart its delay.
-func postponeWeakening(n *State, name string, to *Schedule) (postponed bool) {
+// If the change weakens the schedule's locks or shortens its retention, postponeWeakening records it as pending and
+// returns true. Otherwise it cancels any pending change. Repeating a pending request does not restart its delay.
+func postponeWeakening(n *State, name string, to *Schedule, shortens bool) (postponed bool) {
 	about, pending := AboutName("schedule", name), n.pendingSchedules.get(name)
-	if len(n.schedules.get(name).weakenings(n, to)) == 0 {
+	if old := n.schedules.get(name); old == nil || !shortens && !old.WeakensLocks(n, to) {
 		cancelPendingSchedule(n, name)
 		return false
 	}
-	x := &PendingSchedule{Name: name, To: to}
+	x := &PendingSchedule{Name: name, To: to, Shortens: shortens}
 	if pending != nil && proto.Equal(pending.encode().To, x.encode().To) {
 		return true
 	}
 	x.Due = newDeadline(n, WeakeningDelay)
 	n.pendingSchedules.set(name, x)
 	n.event(WeakeningRequested, about,
-		"schedule %s, which locks its snapshots, will %s at %s; to cancel that, set the schedule again with its present settings",
-		name, x.Weakening(n), deadlineText(n, x.Due))
+		"%s will %s at %s; to cancel that, set the schedule again with its present settings",
+		x.Subject(n), x.Weakening(n), deadlineText(n, x.Due))
 	return true
 }
 
@@ -120,15 +139,15 @@ func applyPendingSchedules(n *State) {
 
 // scheduledLock returns the lock for a new snapshot with the given labels. The lock is part of the cut, so the
 // snapshot is never without it.
-func scheduledLock(n *State, labels []string) Deadline {
+func scheduledLock(n *State, labels []string) (_ Deadline, charged bool) {
 	for _, l := range labels {
 		if name, ok := strings.CutPrefix(l, ScheduleLabel); ok {
 			if x := n.schedules.get(name); x != nil && x.Lock > 0 {
-				return newDeadline(n, x.Lock)
+				return newDeadline(n, x.Lock), x.Charged
 			}
 		}
 	}
-	return Deadline{}
+	return Deadline{}, false
 }
 
 // leaveLockingSchedule handles a disk that leaves the schedule x because it is deleted or becomes a replica. That
@@ -138,7 +157,7 @@ func leaveLockingSchedule(n *State, x *Schedule, disk ID) {
 	text := fmt.Sprintf("schedule %s, which locks its snapshots, has lost a disk that was deleted", x.Name)
 	if made := n.Scheduled(disk, x.Name); len(made) > 0 {
 		until := newDeadline(n, WeakeningDelay+x.Lock)
-		extendLock(n, made[0], until)
+		extendLock(n, made[0], until, x.Charged)
 		text = fmt.Sprintf("schedule %s, which locks its snapshots, has lost a disk that was deleted or became a replica; snapshot %s@%s is locked until %s",
 			x.Name, n.disks.get(disk).Name, made[0].Name, deadlineText(n, until))
 	}
@@ -151,13 +170,13 @@ func unschedulePending(n *State, disk ID) {
 		if n.schedules.get(name) == nil {
 			cancelPendingSchedule(n, name)
 		} else if old.To != nil {
-			n.pendingSchedules.set(name, &PendingSchedule{Name: name, To: old.To.without(disk), Due: old.Due})
+			n.pendingSchedules.set(name, &PendingSchedule{Name: name, To: old.To.without(disk), Due: old.Due, Shortens: old.Shortens})
 		}
 	}
 }
 
 func (x *PendingSchedule) encode() *metapb.PendingSchedule {
-	p := &metapb.PendingSchedule{Name: x.Name, Due: x.Due.encode()}
+	p := &metapb.PendingSchedule{Name: x.Name, Due: x.Due.encode(), Shortens: x.Shortens}
 	if x.To != nil {
 		p.To = x.To.Command()
 	}
@@ -165,7 +184,7 @@ func (x *PendingSchedule) encode() *metapb.PendingSchedule {
 }
 
 func pendingScheduleOf(p *metapb.PendingSchedule) (x *PendingSchedule, err error) {
-	x = &PendingSchedule{Name: p.Name, Due: deadlineOf(p.Due)}
+	x = &PendingSchedule{Name: p.Name, Due: deadlineOf(p.Due), Shortens: p.Shortens}
 	if p.To != nil {
 		x.To, err = scheduleOf(p.To)
 	}

@@ -24,11 +24,13 @@ func (a Access) counts(s *State, d *Disk) bool {
 
 // QuotaUsed returns the sum of the sizes of a token's disks in bytes, or the largest uint64 if the sum overflows. The
 // disks of a token with ReplicaRole are its replicas, and those of any other token are the disks with its prefix.
+// The sum includes the charged locks of these disks; see chargedBytes.
 //
 // A part (see IsPart) will become a disk of its family, or the next contents of one. Parts therefore count only as far
 // as they are larger than every disk of their family.
 func QuotaUsed(s *State, a Access) (sum uint64) {
-	add := func(n uint64) { sum += min(n, math.MaxUint64-sum) }
+	add := func(n uint64) { sum = addCapped(sum, n) }
+	add(chargedBytes(s, a.quotaPrefix()))
 	disks, parts := map[placement.Family]uint64{}, map[placement.Family]uint64{}
 	for name, id := range s.diskNames.from(a.quotaPrefix()) {
 		if !strings.HasPrefix(name, a.quotaPrefix()) {
@@ -71,14 +73,27 @@ func checkQuotas(old, n *State, now time.Time) error {
 				grown = d
 			}
 		})
+		if grown == nil && a.Role != ReplicaRole && n.clock.steps == old.clock.steps { // a step of the clock is never refused
+			grown = newlyCharged(old, n, a.Prefix)
+		}
 		if grown == nil {
 			continue
 		}
 		if used := QuotaUsed(n, a); used > a.Quota && (used > QuotaUsed(old, a) || used == math.MaxUint64) {
-			return refuse(ErrQuota, diskThing(grown.Name),
-				fmt.Sprintf("the disks of token %s would have a total size of %s, but its quota is %s", a.Name, phrase.Size(used), phrase.Size(a.Quota)),
-				fmt.Sprintf("delete or shrink some of these disks, or raise the quota: `petal access set %s --quota SIZE`", a.Name))
+			return refuseQuota(a, grown, used, chargedBytes(n, a.quotaPrefix()))
 		}
 	}
 	return nil
+}
+
+func refuseQuota(a Access, d *Disk, used, locked uint64) error {
+	what, advice := "the disks", "delete or shrink some of these disks"
+	if locked > 0 {
+		what = "the disks and locked snapshots"
+		advice = fmt.Sprintf("locks count %s, because each locked snapshot counts with its full size; lock fewer snapshots, wait until locks have ended",
+			phrase.Size(locked))
+	}
+	return refuse(ErrQuota, diskThing(d.Name),
+		fmt.Sprintf("%s of token %s would have a total size of %s, but its quota is %s", what, a.Name, phrase.Size(used), phrase.Size(a.Quota)),
+		fmt.Sprintf("%s, or raise the quota: `petal access set %s --quota SIZE`", advice, a.Name))
 }

@@ -24,6 +24,10 @@ type Replication struct {
 	// Class and SealedClass name classes of the other cluster for new replicas. If they are empty, that cluster chooses.
 	Class, SealedClass string
 
+	// Unless NextKeep is 0, it replaces Keep when the deadline NextFrom has passed.
+	NextKeep int
+	NextFrom Deadline
+
 	Replicated
 }
 
@@ -100,6 +104,7 @@ func (n *State) setReplication(c *metapb.Replication) error {
 	if err := x.check(); err != nil {
 		return err
 	}
+	x.NextFrom = Deadline{}
 	for _, id := range x.Disks {
 		d := n.disks.get(id)
 		if d == nil || d.Trash != nil {
@@ -120,16 +125,45 @@ func (n *State) setReplication(c *metapb.Replication) error {
 		if slices.Equal(old.To, x.To) && slices.Equal(old.Names, x.Names) {
 			x.Sent, x.SentAt, x.Sending = old.Sent, old.SentAt, old.Sending
 		}
+		if old.NextKeep == x.NextKeep && slices.Equal(old.Disks, x.Disks) { // repeating a request does not restart its delay
+			x.NextFrom = old.NextFrom
+		}
 		n.replications.remove(old.Disks[0])
 	}
 	if n.replications.len() >= MaxReplications {
 		return refuse(ErrInUse, "replications", fmt.Sprintf("the limit of %d is reached", n.replications.len()),
 			"delete replications that you no longer need; `petal replicate list` shows them")
 	}
-	n.replications.set(x.Disks[0], x)
 	about := AboutDisk(n.disks.get(x.Disks[0]))
 	n.event("snapshot.replication-set", about, "set up the replication of disk %s to %s", about.Name, x.To[0])
+	if x.NextKeep != 0 && x.NextFrom.IsZero() {
+		x.NextFrom = newDeadline(n, WeakeningDelay)
+		n.event(ReplicaRetentionShortened, about,
+			"the replication of disk %s will keep %d snapshots instead of %d from %s; to cancel that, set it again with --keep %[3]d",
+			about.Name, x.NextKeep, x.Keep, deadlineText(n, x.NextFrom))
+	}
+	n.replications.set(x.Disks[0], x)
 	return nil
+}
+
+// ReplicaRetentionShortened alerts when a replication is asked to keep fewer snapshots.
+const ReplicaRetentionShortened EventCode = "snapshot.replica-retention-shortened"
+
+// replicationWaits reports whether a replication has an open deadline.
+func replicationWaits(s *State) bool {
+	return slices.ContainsFunc(s.Replications(), func(x *Replication) bool { return x.NextKeep != 0 })
+}
+
+// shortenReplications makes the pending changes whose delay has passed.
+func shortenReplications(n *State) {
+	for id, old := range n.replications.all() {
+		if old.NextKeep != 0 && old.NextFrom.Passed(n, unixMs(n.now)) {
+			x, about := *old, AboutDisk(n.disks.get(id))
+			x.Keep, x.NextKeep, x.NextFrom = x.NextKeep, 0, Deadline{}
+			n.replications.set(id, &x)
+			n.event("snapshot.replication-set", about, "the replication of disk %s keeps %d snapshots after the delay", about.Name, x.Keep)
+		}
+	}
 }
 
 func (x *Replication) check() error {
@@ -145,7 +179,7 @@ func (x *Replication) check() error {
 		return refuse(ErrInvalid, thing, "it needs an access token of the other cluster", "create one there with `petal access create`")
 	case x.Every != 0 && (x.Every < MinEvery || x.Every > maxEvery):
 		return refuse(ErrInvalid, thing, fmt.Sprintf("the interval %v is out of range", x.Every), "use a time from 1 minute to 366 days")
-	case x.Keep < 1 || x.Keep > MaxKeep:
+	case x.Keep < 1 || x.Keep > MaxKeep || x.NextKeep < 0 || x.NextKeep > MaxKeep:
 		return refuse(ErrInvalid, thing, fmt.Sprintf("it would keep %d snapshots in the other cluster", x.Keep), fmt.Sprintf("keep 1 to %d", MaxKeep))
 	}
 	for i, name := range x.Names {
@@ -248,7 +282,8 @@ func RefuseTaken(name string) error {
 
 func (x *Replication) encode() *metapb.Replication {
 	return &metapb.Replication{Disks: encodeIDs(x.Disks), Names: x.Names, To: x.To, EncryptedToken: x.Token,
-		EveryS: uint64(x.Every / time.Second), Keep: uint32(x.Keep), Scheme: x.Scheme, Class: x.Class, SealedClass: x.SealedClass, Now: x.Replicated.encode()}
+		EveryS: uint64(x.Every / time.Second), Keep: uint32(x.Keep), Scheme: x.Scheme, Class: x.Class, SealedClass: x.SealedClass,
+		NextKeep: uint32(x.NextKeep), NextFrom: x.NextFrom.encode(), Now: x.Replicated.encode()}
 }
 
 // Command returns the command that creates or changes the replication. The command omits the progress,
@@ -293,6 +328,7 @@ func replicatedOf(p *metapb.Replicated) (r Replicated, err error) {
 
 func replicationOf(p *metapb.Replication) (*Replication, error) {
 	x := &Replication{Names: p.Names, To: p.To, Token: p.EncryptedToken, Keep: int(p.Keep), Scheme: p.Scheme, Class: p.Class, SealedClass: p.SealedClass,
+		NextKeep: int(p.NextKeep), NextFrom: deadlineOf(p.NextFrom),
 		Every: time.Duration(min(p.EveryS, uint64(2*maxEvery/time.Second))) * time.Second}
 	var err error
 	if x.Replicated, err = replicatedOf(p.Now); err != nil {

@@ -3,6 +3,7 @@ package meta
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"petal/cluster/meta/metapb"
@@ -21,6 +22,8 @@ type Schedule struct {
 	Zone string
 	Keep Keep
 	Lock time.Duration // each snapshot is locked for this time; 0 if not
+
+	Charged bool // the locks count against quotas; see chargedBytes
 }
 
 // Keep is the retention policy of a schedule. Last is the number of newest snapshots to keep. If Hourly is n,
@@ -88,8 +91,8 @@ func (n *State) setSchedule(c *metapb.Schedule) error {
 		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("the interval %v is out of range", x.Every), "use a time from 1 minute to 366 days")
 	case x.At >= 24*time.Hour || len(x.Zone) > maxZone:
 		return refuse(ErrInvalid, scheduleThing(x.Name), "its time of day or its time zone is not valid", "write them like 02:00 and Europe/Berlin")
-	case x.Keep.total() == 0 || x.Keep.total() > MaxSnapshots/2:
-		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("it would keep %d snapshots", x.Keep.total()), fmt.Sprintf("keep 1 to %d", MaxSnapshots/2))
+	case x.Keep.Total() == 0 || x.Keep.Total() > MaxSnapshots/2:
+		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("it would keep %d snapshots", x.Keep.Total()), fmt.Sprintf("keep 1 to %d", MaxSnapshots/2))
 	case !had && n.schedules.len() >= MaxSchedules:
 		return refuse(ErrInUse, "schedules", fmt.Sprintf("the limit of %d is reached", n.schedules.len()),
 			"delete schedules that you no longer need; `petal snapshot schedule list` shows them")
@@ -106,7 +109,7 @@ func (n *State) setSchedule(c *metapb.Schedule) error {
 		}
 		names = append(names, d.Name)
 	}
-	if err := checkScheduleLock(n, x); err != nil || postponeWeakening(n, x.Name, x) {
+	if err := checkScheduleLock(n, x); err != nil || postponeWeakening(n, x.Name, x, c.Shortens) {
 		return err
 	}
 	n.schedules.set(x.Name, x)
@@ -114,13 +117,25 @@ func (n *State) setSchedule(c *metapb.Schedule) error {
 	return nil
 }
 
-func (k Keep) total() int { return k.Last + k.Hourly + k.Daily + k.Weekly + k.Monthly }
+// Total returns the most snapshots of one disk that the policy keeps.
+func (k Keep) Total() int { return k.Last + k.Hourly + k.Daily + k.Weekly + k.Monthly }
+
+// String describes the policy, as in "24 hourly, 7 daily".
+func (k Keep) String() string {
+	var words []string
+	for i, n := range []int{k.Last, k.Hourly, k.Daily, k.Weekly, k.Monthly} {
+		if n > 0 {
+			words = append(words, fmt.Sprintf("%d %s", n, []string{"newest", "hourly", "daily", "weekly", "monthly"}[i]))
+		}
+	}
+	return strings.Join(words, ", ")
+}
 
 func (n *State) removeSchedule(c *metapb.RemoveSchedule) error {
 	if _, had := n.schedules.find(c.Name); !had {
 		return refuse(ErrNotFound, scheduleThing(c.Name), "", "see `petal snapshot schedule list`")
 	}
-	if postponeWeakening(n, c.Name, nil) {
+	if postponeWeakening(n, c.Name, nil, false) {
 		return nil
 	}
 	n.schedules.remove(c.Name)
@@ -157,7 +172,7 @@ func (x *Schedule) without(disk ID) *Schedule {
 
 func scheduleOf(p *metapb.Schedule) (*Schedule, error) {
 	x := &Schedule{Name: p.Name, Every: time.Duration(min(p.EveryS, uint64(2*maxEvery/time.Second))) * time.Second,
-		At: time.Duration(p.AtS) * time.Second, Zone: p.Zone, Lock: lockLengthOf(p.LockS),
+		At: time.Duration(p.AtS) * time.Second, Zone: p.Zone, Lock: lockLengthOf(p.LockS), Charged: p.Charged,
 		Keep: Keep{Last: int(p.Last), Hourly: int(p.Hourly), Daily: int(p.Daily), Weekly: int(p.Weekly), Monthly: int(p.Monthly)}}
 	ids, err := idsOf(p.Disks, "disk id")
 	for _, id := range ids {
@@ -171,7 +186,7 @@ func scheduleOf(p *metapb.Schedule) (*Schedule, error) {
 func (x *Schedule) Command() *metapb.Schedule {
 	return &metapb.Schedule{Name: x.Name, Disks: encodeIDs(x.Disks), EveryS: uint64(x.Every / time.Second), Last: uint32(x.Keep.Last),
 		Hourly: uint32(x.Keep.Hourly), Daily: uint32(x.Keep.Daily), Weekly: uint32(x.Keep.Weekly), Monthly: uint32(x.Keep.Monthly),
-		AtS: uint32(x.At / time.Second), Zone: x.Zone, LockS: uint64(x.Lock / time.Second)}
+		AtS: uint32(x.At / time.Second), Zone: x.Zone, LockS: uint64(x.Lock / time.Second), Charged: x.Charged}
 }
 
 // Scheduled returns the snapshots of a disk that a schedule has created, newest first. The order is that of

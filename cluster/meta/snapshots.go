@@ -35,7 +35,7 @@ type Snapshot struct {
 	Labels    []string // "key=value", sorted
 	Cut       ID       // shared by all snapshots that were taken together
 	Lock      Deadline // zero unless the snapshot is locked
-
+	Charged   bool     // the lock counts against quotas; see chargedBytes
 	Loss
 	Receipt
 	Ending bool            // a source that is deleted as soon as nothing refers to it
@@ -380,9 +380,10 @@ func endEpoch(n *State, d *Disk, c *metapb.CutDisk, cut ID, labels []string) err
 		return err
 	}
 	if c.Snapshot != "" {
-		n.snapshots.set(snapshotKey{d.ID, c.Snapshot}, &Snapshot{Disk: d.ID, Name: c.Snapshot, Family: d.Family, Epoch: d.Epoch,
-			BlockSize: d.BlockSize, Size: old.Size, Loss: old.Loss, Lock: scheduledLock(n, labels),
-			Created: unixMs(cmp.Or(c.CreatedMs, n.now)), Labels: slices.Sorted(slices.Values(labels)), Cut: cut})
+		x := &Snapshot{Disk: d.ID, Name: c.Snapshot, Family: d.Family, Epoch: d.Epoch, BlockSize: d.BlockSize, Size: old.Size, Loss: old.Loss,
+			Created: unixMs(cmp.Or(c.CreatedMs, n.now)), Labels: slices.Sorted(slices.Values(labels)), Cut: cut}
+		x.Lock, x.Charged = scheduledLock(n, labels)
+		n.snapshots.set(snapshotKey{d.ID, c.Snapshot}, x)
 	}
 	f.change(d.Epoch, func(x *Epoch) { x.Frozen, x.Unnamed = true, c.Snapshot == "" })
 	f.prune(d.Epoch)
@@ -495,7 +496,7 @@ func (s *State) encodeSnapshots(p *metapb.State) {
 		snap := &metapb.DiskSnapshot{Disk: x.Disk[:], Name: x.Name, Epoch: uint32(x.Epoch), Size: x.Size,
 			CreatedMs: toMs(x.Created), Labels: x.Labels, Cut: x.Cut[:], First: uint32(x.First), Ending: x.Ending}
 		snap.Lost, snap.LostMs, snap.LastWrites = x.Loss.encode()
-		snap.Gaps, snap.Lock = x.Gaps.encode(), x.Lock.encode()
+		snap.Gaps, snap.Lock, snap.Charged = x.Gaps.encode(), x.Lock.encode(), x.Charged
 		snap.ArrivedMs, snap.Expires = toMs(x.Arrived), x.Expires.encode()
 		if x.Family != s.disks.get(x.Disk).Family {
 			snap.Family = uint32(x.Family)
@@ -534,7 +535,7 @@ func (s *State) decodeSnapshots(p *metapb.State) error {
 		}
 		s.snapshots.set(snapshotKey{disk, x.Name}, &Snapshot{Loss: loss, Disk: disk, Name: x.Name, Family: family,
 			Receipt:   Receipt{unixMs(x.ArrivedMs), deadlineOf(x.Expires)},
-			BlockSize: d.BlockSize, Epoch: placement.Epoch(x.Epoch), Size: x.Size, Lock: deadlineOf(x.Lock),
+			BlockSize: d.BlockSize, Epoch: placement.Epoch(x.Epoch), Size: x.Size, Lock: deadlineOf(x.Lock), Charged: x.Charged,
 			Created: unixMs(x.CreatedMs), Labels: x.Labels, Cut: cut, First: placement.Epoch(x.First), Ending: x.Ending})
 	}
 	for _, m := range p.Schedules {

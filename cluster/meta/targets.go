@@ -2,6 +2,7 @@ package meta
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"math"
 	"net/netip"
@@ -88,6 +89,9 @@ func portalGroupsOf(numbers []uint32) (out []uint16, _ error) {
 func (n *State) maskLUN(c *metapb.MaskLun) error {
 	t, err := n.targetForChange(c.Target)
 	if err != nil {
+		return err
+	}
+	if err := t.CheckVersion(c.IfVersion); err != nil {
 		return err
 	}
 	at := slices.IndexFunc(t.LUNs, func(l LUN) bool { return uint32(l.Number) == c.Number && bytes.Equal(l.Disk[:], c.Disk) })
@@ -327,7 +331,7 @@ func (n *State) setACL(c *metapb.SetAcl) error {
 	if err != nil {
 		return err
 	}
-	if err := checkACL(c.Acl, c.Text); err != nil {
+	if err := cmp.Or(checkACL(c.Acl, c.Text), t.CheckVersion(c.IfVersion)); err != nil {
 		return err
 	}
 	t.ACL = slices.Clone(c.Acl)

@@ -121,6 +121,16 @@ func except(refusal meta.Kind, err error) error {
 	return err
 }
 
+// Prunable returns the snapshots that a schedule with the given settings would delete now. It returns none if the
+// schedule's time zone is unknown.
+func Prunable(s *meta.State, x *meta.Schedule) []*meta.Snapshot {
+	zone, err := LoadZone(x.Zone)
+	if err != nil {
+		return nil
+	}
+	return prunable(s, x, zone)
+}
+
 // prunable returns the expired snapshots of a schedule, except those that are locked, and those that a
 // replication, a backup, a running copy or an automatic lock still reads.
 func prunable(s *meta.State, x *meta.Schedule, zone *time.Location) (out []*meta.Snapshot) {

@@ -105,6 +105,7 @@ type call struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
+	version string // see IfVersion
 	record  Change
 	reached bool           // the request has reached the Service
 	request map[string]any // from protocol.TreeOf; nil unless the request has reached the Service and is audited
@@ -118,6 +119,14 @@ func callOf(ctx context.Context) *call {
 	return c
 }
 
+// IfVersion returns the version of a target on which the request in ctx depends, or "". See api.IfVersion.
+func IfVersion(ctx context.Context) string {
+	if c := callOf(ctx); c != nil {
+		return c.version
+	}
+	return ""
+}
+
 var errAborted = errors.New("the request was aborted")
 
 // serve takes each request through the same steps. It checks the caller's role and the size limits. It then
@@ -126,6 +135,7 @@ var errAborted = errors.New("the request was aborted")
 func (o *operation) serve(h huma.Context, next func(huma.Context)) {
 	r, w := humago.Unwrap(h)
 	c := &call{operation: o, origin: originOf(r.Context()), record: recordOf(r, o.summary, !o.secret)}
+	c.version = strings.Trim(r.Header.Get(protocol.VersionHeader), `"*`)
 	c.record.Err = errAborted // until end is called
 	c.ctx, c.cancel = context.WithCancelCause(o.router.attribute(context.WithValue(r.Context(), callKey{}, c), c.Name, c.address))
 	defer c.cancel(nil)

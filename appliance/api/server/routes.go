@@ -90,7 +90,7 @@ func targetRoutes(s api.Service) []route {
 		{operator, ofTarget, "POST /v1/targets/{name}/rename", "rename target", nameBody(s.RenameTarget)},
 		{operator, ofTarget, "POST /v1/targets/{name}/luns", "map lun",
 			nameBody(func(ctx context.Context, target string, b protocol.MapBody) (api.Target, error) {
-				return s.MapLUN(ctx, target, b.LUN, b.Disk, b.Initiators...)
+				return s.MapDisk(ctx, target, api.Mapping(b))
 			})},
 		{operator, ofTarget, "DELETE /v1/targets/{name}/luns/{lun}", "unmap lun", action(func(ctx context.Context, in *byLUN) error {
 			return s.UnmapLUN(ctx, in.Name, in.LUN, in.Force)

@@ -112,9 +112,9 @@ func (r *recorder) DeleteTarget(_ context.Context, n string, force bool) error {
 func (r *recorder) Logins(_ context.Context, t string) ([]api.Login, error) {
 	return []api.Login{{Initiator: "a host", Node: "n2"}}, r.note("Logins", t)
 }
-func (r *recorder) MapLUN(_ context.Context, t string, lun *uint16, disk string, initiators ...string) (api.Target, error) {
-	args := []any{t, lun, disk}
-	for _, name := range initiators {
+func (r *recorder) MapDisk(_ context.Context, t string, m api.Mapping) (api.Target, error) {
+	args := []any{t, m.LUN, m.Disk}
+	for _, name := range m.Initiators {
 		args = append(args, name)
 	}
 	return aTarget, r.note("MapLUN", args...)

@@ -61,7 +61,7 @@ func newRecorder() *recorder {
 			Classes: []api.ClassSpace{{Class: "hdd"}, {Class: "ssd"}}},
 		"/v1/backup-stores":  []api.BackupStore{{Name: "s3", Limit: 1 << 20}},
 		"/v1/backup-plans":   []api.BackupPlan{{NewBackupPlan: api.NewBackupPlan{Disks: []string{"data"}, Store: "s3", Every: 3600, Keep: 86400}}},
-		"/v1/replications":   []api.Replication{{Disks: []string{"data"}, To: []string{"far:3261"}, Keep: 3}},
+		"/v1/replications":   []api.Replication{{Disks: []string{"data"}, Names: []string{"data"}, To: []string{"far:3261"}, Keep: 3}},
 		"/v1/scrub":          api.Scrub{Every: 86400, Rate: 1 << 26, Between: "always"},
 		"/v1/status":         api.Status{Cluster: api.Cluster{TimeScale: &api.TimeScale{Scale: 1}}},
 		"/v1/locks":          api.Locks{Limit: 86400},
@@ -69,6 +69,7 @@ func newRecorder() *recorder {
 		"/v1/oidc":           api.OIDCProvider{Issuer: "https://login.example.com", AdminGroups: []string{"Storage Admins"}},
 		"/v1/notify":         api.NotifySettings{Receivers: []api.Receiver{{Kind: "mail", Source: "cluster", To: []string{"a@example.com"}, User: "petal"}}},
 		"/v1/moves":          api.Moves{},
+		"/v1/sync":           nil,
 		"/v1/discovery/chap": api.CHAP{},
 	}}
 }

@@ -55,6 +55,8 @@ func (f *Form) commandLine() string {
 	for _, x := range t.flags() {
 		if entries := f.values[x.name]; x.required && len(entries) == 0 && !x.file && x.kind != secret && x.kind != toggle {
 			line = append(line, "--"+x.flag, x.blank())
+		} else if f.empties(x) {
+			line = append(line, x.asRemoval()...)
 		} else if f.sends(x) && !(x.implied && f.value(x.name) == x.initial) {
 			line = append(line, x.asFlag(entries)...)
 		}
@@ -101,6 +103,17 @@ func (x field) arguments(entries []string) []string {
 
 // fileName returns the name of the file from which the command reads the field's value.
 func (x field) fileName() string { return strings.TrimSuffix(x.flag, "-file") + ".txt" }
+
+// asRemoval returns the flag with which a command removes the field's value.
+func (x field) asRemoval() []string {
+	switch x.kind {
+	case toggle:
+		return []string{"--" + x.flag + "=false"}
+	case integer, duration:
+		return []string{"--" + x.flag, "0"}
+	}
+	return []string{"--" + x.flag, ""}
+}
 
 func (x field) asFlag(entries []string) (words []string) {
 	flag := "--" + x.flag

@@ -163,9 +163,9 @@ var snapshotRows = []row{
 		about: "You will not be able to return {.disk} to its contents at {.created}.\nThe disk and all clones keep their data.",
 		done:  "Snapshot {snapshot} was deleted."},
 	{name: "set-schedule", route: "PUT /v1/schedules", label: "Schedule snapshots", button: "Save", command: "petal snapshot schedule set {name} {disks}",
-		identity: []string{"name"},
+		identity: []string{"name"}, fixed: map[string]string{"delete_now": ""},
 		about: "The cluster takes snapshots of these disks at the same instant, and deletes those that none of the rules keeps. " +
-			"A schedule with the same name is replaced.",
+			"If the name exists, the fields that you do not change keep their present values. A shorter retention takes effect after 24 hours.",
 		fields: []field{nameField, disksField, {key: "every_seconds", label: "Every", initial: "1h", help: "Such as 15m, 1h or 1d."},
 			{key: "keep.hourly", label: "Hourly snapshots to keep", initial: "24", optional: true},
 			{key: "keep.daily", label: "Daily snapshots to keep", initial: "7", optional: true},

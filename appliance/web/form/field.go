@@ -51,6 +51,7 @@ type field struct {
 	having   string            // a property that the offered objects must have
 	captions map[string]string // how the picker shows values, if not as they are
 	open     bool              // a value that is not offered may be typed
+	follows  string            // the list that has one entry for each entry of this one
 	initial  string
 	implied  bool // the command has the same default as initial
 	// zero is how the command spells the value 0 or an empty list, such as none. If it begins with dashes, it is a flag.

@@ -47,6 +47,7 @@ type Form struct {
 	object tree                // the last subject, if there is only one
 	values map[string][]string // the entries of subjects and inputs, by name
 	was    map[string][]string // the entries that the inputs had before the change; absent if they are unknown
+	kept   []string            // the labels of the inputs to which merge has given another value than the form showed
 }
 
 // Open reads the present state of the subjects that query names. Other parameters of query prefill the fields. posted
@@ -69,6 +70,7 @@ func (f *Form) open() error {
 		f.prefill()
 	} else {
 		f.read()
+		f.merge()
 	}
 	t := f.Task
 	f.Title, f.Confirm = t.titleFor(f.query), f.expand(t.confirm)
@@ -214,7 +216,10 @@ func (f *Form) present() tree {
 	list, _ := answer.([]any)
 	for _, element := range list {
 		object, _ := element.(map[string]any)
-		if !slices.ContainsFunc(t.identity, func(key string) bool { return !slices.Contains(field{}.format(object[key]), f.value(key)) }) {
+		differs := func(key string) bool {
+			return !slices.ContainsFunc(field{}.format(object[key]), func(entry string) bool { return slices.Contains(f.values[key], entry) })
+		}
+		if !slices.ContainsFunc(t.identity, differs) {
 			return object
 		}
 	}

@@ -59,7 +59,7 @@ func (f *Form) input(x field) Input {
 	in := Input{Name: x.name, Label: x.label, Help: f.expand(x.help), Control: Line, Required: x.required, Open: x.open, Confirms: x.confirms}
 	before, known := f.was[x.name]
 	in.Rare = x.rare && !f.changes(x) && (known || len(entries) == 0 || f.value(x.name) == x.initial)
-	if known && f.Task.patches() {
+	if known && (f.Task.patches() || f.Task.merges(x)) {
 		for _, entry := range append([]string{""}, before...) {
 			in.Hidden = append(in.Hidden, Option{Label: wasPrefix + x.name, Value: api.Excerpt(entry, maxEcho)})
 		}
@@ -85,20 +85,20 @@ func (f *Form) input(x field) Input {
 		in.Control, in.Value = Area, api.Excerpt(strings.Join(entries, "\n"), maxEcho)
 	default:
 		if offered := f.offered(x); len(offered) <= maxOptions && (len(offered) > 0 || x.pick != "" && !x.open) {
-			in.offer(x, offered, entries)
+			in.offer(x, offered, entries, known && f.Task.patches())
 		}
 	}
 	return in
 }
 
-// offer turns the input into a picker.
-func (in *Input) offer(x field, offered []Option, entries []string) {
+// offer turns the input into a picker. final means that a value cannot be removed again.
+func (in *Input) offer(x field, offered []Option, entries []string, final bool) {
 	if in.Options = offered; x.open && !x.isList() {
 		return
 	}
 	in.Options = nil
 	if in.Control = Checklist; !x.isList() {
-		if in.Control = Select; x.initial == "" && (len(entries) == 0 || !x.required && in.Hidden == nil) {
+		if in.Control = Select; x.initial == "" && (len(entries) == 0 || !x.required && !final) {
 			in.Options = []Option{{Label: "default"}}
 			if x.required && len(offered) == 0 {
 				in.Options[0].Label = "There are none to choose from"

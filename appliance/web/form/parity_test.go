@@ -31,6 +31,8 @@ var withoutForm = map[string]string{
 	"PUT /v1/schedules pending":      "ignored in requests",
 
 	"PUT /v1/backup-plans delete_now": "on the admin socket only",
+	"PUT /v1/replications delete_now": "on the admin socket only",
+	"PUT /v1/schedules delete_now":    "on the admin socket only",
 }
 
 // withoutEquivalent lists the forms whose command is not compared with their request.

@@ -2,7 +2,7 @@ package form
 
 var replicationRows = []row{
 	{name: "set-replication", route: "PUT /v1/replications", label: "Replicate", title: "Replicate disks to another cluster", button: "Save",
-		command: "petal replicate set {disks}", identity: []string{"disks"},
+		command: "petal replicate set {disks}", identity: []string{"disks"}, fixed: map[string]string{"delete_now": ""},
 		about: "The other cluster receives snapshots of these disks, all of the same moment, and can take over if this cluster is lost.",
 		fields: []field{disksField,
 			{key: "to", label: "Nodes of the other cluster", help: "The addresses of their dashboards, such as 198.51.100.7:3261, separated by commas."},
@@ -10,8 +10,9 @@ var replicationRows = []row{
 				help: "Create it there, with the role replica. If empty, an existing replication keeps its token."},
 			{key: "every_seconds", label: "Send a new snapshot every", initial: "1h",
 				help: "Such as 15m or 1d. If empty, the snapshots that you or a schedule take are sent."},
-			{key: "keep", label: "Snapshots that the other cluster keeps", initial: "7"},
-			{key: "names", label: "Names of the replicas", flag: "as", rare: true, help: "One for each disk. If empty, they have the names of the disks."},
+			{key: "keep", label: "Snapshots that the other cluster keeps", initial: "7", help: "A lower number takes effect after 24 hours."},
+			{key: "names", label: "Names of the replicas", flag: "as", rare: true, follows: "disks",
+				help: "One for each disk. If empty, they have the names of the disks."},
 			{key: "scheme", label: "Scheme of new replicas", rare: true},
 			{key: "class", label: "Class of new replicas", rare: true, help: "A class of the other cluster, such as hdd. Existing replicas keep their class."},
 			{key: "sealed_class", label: "Class for their sealed data", rare: true, help: "For replicas with parity: a class of the other cluster."}},

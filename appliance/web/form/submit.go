@@ -15,6 +15,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/api/server"
+	"petal/cluster/phrase"
 )
 
 // Result is the outcome of a form for one object.
@@ -73,8 +74,11 @@ func (f *Form) send(r *Result) error {
 	}
 	done := f.expand(cmp.Or(t.done, "Done.")) // before the change, which may alter what the text refers to
 	f.client.OnWarning = func(text string) { r.Warnings = append(r.Warnings, text) }
-	if err := api.Call(f.ctx, f.client, t.op.Method, path, body, answer); err != nil {
+	if err := api.Call(f.condition(), f.client, t.op.Method, path, body, answer); err != nil {
 		return err
+	}
+	if f.kept != nil {
+		r.Warnings = append(r.Warnings, "kept the present settings of "+phrase.And(f.kept)+", which you have not changed in the form")
 	}
 	r.Done, r.Next = done, cmp.Or(f.address(t.next), f.Back())
 	for _, l := range t.then {

@@ -17,6 +17,8 @@ const (
 	QuorumHeader = "Petal-Quorum"
 	// WarningHeader carries one warning, quoted as in Go so that it is ASCII.
 	WarningHeader = "Petal-Warning"
+	// VersionHeader carries the version of a target on which a change depends, in double quotes.
+	VersionHeader = "If-Match"
 	// ErrorTrailer follows a download that failed midway. It carries an api.Error as JSON, quoted as in Go.
 	ErrorTrailer = "Petal-Error"
 	// StreamType is the content type of a snapshot stream.
@@ -41,6 +43,8 @@ const (
 type (
 	// WarningsKey is the key of the *[]string that collects the warnings of a request.
 	WarningsKey struct{}
+	// VersionKey is the key of the string that a client sends in VersionHeader.
+	VersionKey struct{}
 	// DashboardKey marks a request that the dashboard has sent from within the node's process.
 	DashboardKey struct{}
 )
@@ -52,7 +56,8 @@ type (
 	MapBody struct {
 		Disk       string   `json:"disk" scope:"disk"`
 		LUN        *uint16  `json:"lun,omitempty" maximum:"255"`
-		Initiators []string `json:"initiators,omitempty" scope:"host" doc:"initiators and groups that see the LUN; default: all that may log in"`
+		Initiators []string `json:"initiators,omitempty" scope:"host" doc:"initiators and groups that see the LUN; default: those of the disk's stored access rules, or all that may log in"`
+		Open       bool     `json:"open,omitempty" doc:"do not apply the stored access rules of the disk"`
 	}
 	NameBody struct {
 		Name string `json:"name" scope:"target"`

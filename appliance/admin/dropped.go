@@ -1,0 +1,68 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"petal/appliance/api"
+	"petal/appliance/api/server"
+	"petal/appliance/apierr"
+	"petal/cluster/meta"
+	"petal/cluster/phrase"
+)
+
+// reportDropped tells the caller and the event log what a completed request has taken away by replacing a setting as a
+// whole. Each loss continues a sentence that begins with the subject.
+func (a *core) reportDropped(ctx context.Context, code meta.EventCode, about meta.About, subject string, losses ...string) {
+	if len(losses) == 0 {
+		return
+	}
+	text := subject + " " + phrase.And(losses)
+	api.Warn(ctx, text)
+	if _, err := a.node.Propose(ctx, meta.Note(code, about, text)); err != nil {
+		api.Warn(ctx, fmt.Sprintf("the change is made, but this warning is missing from the events: %v", err))
+	}
+}
+
+// without returns the elements of a list that the other list lacks.
+func without[T comparable](list, other []T) []T {
+	return slices.DeleteFunc(slices.Clone(list), func(x T) bool { return slices.Contains(other, x) })
+}
+
+// reportDroppedNames reports the names that a new access list or mask omits. A conditional request is not reported,
+// because its sender has seen the old list. Neither is an empty list, which admits everybody.
+func (a *core) reportDroppedNames(ctx context.Context, target, list string, old, now []string) {
+	if gone := without(old, now); len(gone) > 0 && len(now) > 0 && server.IfVersion(ctx) == "" {
+		a.reportDropped(ctx, "target.rules-dropped", meta.AboutName("target", target), list+" of "+target, "no longer has "+someNames(gone))
+	}
+}
+
+// mustWait reports whether a shorter retention has to wait for meta.WeakeningDelay. It need not if the request asks for
+// the change now, which only the admin socket accepts. While a node is too old to wait, mustWait refuses a change that
+// would delete snapshots.
+func mustWait(ctx context.Context, s *meta.State, now, deletes bool) (bool, error) {
+	switch {
+	case now && !server.OnSocket(ctx):
+		return false, &api.Error{Kind: api.Forbidden, Message: "a shorter retention can be confirmed only on a node itself",
+			Advice: "omit --delete-now and wait " + phrase.Duration(meta.WeakeningDelay) + ", or run the command as root on a node"}
+	case now || s.Supports(meta.DelayedRetention):
+		return !now, nil
+	case deletes:
+		return false, &api.Error{Kind: api.Invalid, Message: "the shorter retention would delete snapshots, and cannot be delayed until all nodes are upgraded",
+			Advice: "finish the upgrade, or run the command with --delete-now as root on a node"}
+	}
+	return false, nil
+}
+
+// currentTarget catches up with the cluster state, and returns a target. It fails if the request expects another version.
+func (a *core) currentTarget(ctx context.Context, name string) (*meta.Target, error) {
+	if err := a.node.Sync(ctx); err != nil {
+		return nil, apierr.From(err)
+	}
+	t, err := findTarget(a.node.State(), name)
+	if err != nil {
+		return nil, err
+	}
+	return t, apierr.From(t.CheckVersion(server.IfVersion(ctx)))
+}

@@ -1,0 +1,230 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"petal/appliance/api"
+	"petal/appliance/api/server"
+	"petal/appliance/apierr"
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/cluster/phrase"
+)
+
+// admission gives the targets of a disk the protection that the disk or its hosts have.
+//
+// A host that gets a disk by any command also gets its CHAP account at the disk's target. A new target is created with
+// the accounts (protectHosts). An existing one gets them before the change that admits the host (admitHosts), so an
+// interruption never leaves the disk without them. As with `petal host add`, a target gets no account that would lock
+// out other initiators; warnWithoutCHAP reports that case.
+type admission struct{ *core }
+
+// visibleHosts returns the hosts that the caller may name.
+func (a admission) visibleHosts(ctx context.Context, s *meta.State) []*meta.InitiatorGroup {
+	who := server.CallerOf(ctx)
+	return slices.DeleteFunc(s.InitiatorGroups(), func(g *meta.InitiatorGroup) bool {
+		return g.System == "" || who.Narrow() && !a.api.Scope(who).Includes(server.Host, g.Name)
+	})
+}
+
+// asHosts replaces initiators in a list with the name of their host, if the list has all initiators of that host.
+func (a admission) asHosts(ctx context.Context, s *meta.State, names []string) []string {
+	for _, h := range a.visibleHosts(ctx, s) {
+		if len(h.Initiators) > 0 && containsAll(names, h.Initiators) {
+			names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == h.Name || slices.Contains(h.Initiators, name) })
+			names = append(names, h.Name)
+		}
+	}
+	return names
+}
+
+func containsAll(list, names []string) bool {
+	return every(names, func(name string) bool { return slices.Contains(list, name) })
+}
+
+// covered reports whether the accounts of the given hosts would let all initiators and groups of a list log in.
+func covered(s *meta.State, names, hosts []string) bool {
+	members := s.Initiators(hosts...)
+	return every(names, func(name string) bool { return slices.Contains(hosts, name) || slices.Contains(members, name) })
+}
+
+// accountsOfHost returns the accounts that petal has created for a host, at the targets where the host has disks.
+func (a admission) accountsOfHost(s *meta.State, host string) (out []cluster.Account) {
+	for _, x := range meta.LUNsOfHost(s, host) {
+		old, err := a.node.Targets.DecryptCHAPUser(x.Target.Name, x.Target.Account(host))
+		if err == nil && old.User == host && len(old.Secret) <= secretLength {
+			out = append(out, cluster.Account{User: old.User, Secret: old.Secret})
+		}
+	}
+	return out
+}
+
+// hostAccount returns the account for a target that a host gets. A host keeps one secret for all its targets.
+func (a admission) hostAccount(s *meta.State, host string) cluster.Account {
+	if have := a.accountsOfHost(s, host); len(have) > 0 {
+		return have[0]
+	}
+	return cluster.Account{User: host, Secret: newSecret()}
+}
+
+// withPresentSecrets returns g with the secrets that its hosts have now. Stored rules would otherwise bring back a
+// secret that `petal host set --renew-chap` has replaced.
+func (a admission) withPresentSecrets(s *meta.State, g cluster.Guard) *cluster.Guard {
+	g.Accounts = maps.Clone(g.Accounts)
+	for who, account := range g.Accounts {
+		if account.User != who || len(account.Secret) > secretLength || meta.HostNamed(s, who) == nil {
+			continue
+		}
+		if have := a.accountsOfHost(s, who); len(have) > 0 && !slices.Contains(have, cluster.Account{User: who, Secret: account.Secret}) {
+			account.Secret = have[0].Secret
+			g.Accounts[who] = account
+		}
+	}
+	return &g
+}
+
+// protectHosts returns the rules for exporting a disk through a target. g holds the rules that the disk inherits. If g is
+// nil, the disk is for the given initiators, and the result is nil unless they are hosts. If the target exists,
+// protectHosts adds the hosts' accounts to it instead.
+func (a admission) protectHosts(ctx context.Context, target string, initiators []string, g *cluster.Guard) (*cluster.Guard, error) {
+	s, rules := a.node.State(), cluster.Guard{Initiators: initiators}
+	if g != nil {
+		rules = *g
+	}
+	switch t := s.Target(target); {
+	case target == "" || rules.Closed, t != nil && (len(initiators) > 0 || len(rules.Accounts) > 0): // the cluster checks the target
+		return g, nil
+	case t != nil:
+		return g, a.admitHostsToLUN(ctx, t, meta.LUN{Mask: rules.Initiators})
+	case len(rules.Accounts) > 0:
+		return a.withPresentSecrets(s, rules), nil
+	}
+	rules.Initiators, rules.Accounts = a.asHosts(ctx, s, rules.Initiators), map[string]cluster.Account{}
+	hosts := slices.DeleteFunc(slices.Clone(rules.Initiators), func(name string) bool { return meta.HostNamed(s, name) == nil })
+	if len(hosts) == 0 || len(hosts) > meta.MaxUsers || !covered(s, rules.Initiators, hosts) {
+		return g, nil
+	}
+	for _, host := range hosts {
+		rules.Accounts[host] = a.hostAccount(s, host)
+	}
+	noteAccounts(ctx, target, hosts)
+	return &rules, nil
+}
+
+func noteAccounts(ctx context.Context, target string, hosts []string) {
+	api.Warn(ctx, fmt.Sprintf("target %s needs the CHAP %s of %s; `petal host script %s` prints the script that connects the host",
+		target, phrase.Pick(len(hosts), "account", "accounts"), phrase.Named("host", hosts), hosts[0]))
+}
+
+// admitHostsToLUN is admitHosts for a LUN that is about to be added to a target, or to get another mask.
+func (a admission) admitHostsToLUN(ctx context.Context, t *meta.Target, l meta.LUN) error {
+	others := slices.DeleteFunc(slices.Clone(t.LUNs), func(x meta.LUN) bool { return x.Disk == l.Disk })
+	next := *t
+	next.LUNs = append(slices.Clone(others), l)
+	return a.admitHosts(ctx, t, &next, others)
+}
+
+// admitHosts adds the accounts of the hosts that will get a disk when the target t changes to next. The argument
+// "others" lists the LUNs that the change is not about. An account must not change who can use them, or how.
+func (a admission) admitHosts(ctx context.Context, t, next *meta.Target, others []meta.LUN) error {
+	s := a.node.State()
+	hosts := slices.DeleteFunc(next.NewHosts(s, t), func(host string) bool { return next.Reaches(s, host, others) })
+	if len(hosts) == 0 || !t.NeedsCHAP() && (len(others) > 0 || !covered(s, next.Named(), hosts)) {
+		return nil
+	}
+	accounts := map[string]cluster.Account{}
+	for _, host := range hosts {
+		accounts[host] = a.hostAccount(s, host)
+	}
+	noteAccounts(ctx, t.Name, hosts)
+	return a.addAccounts(ctx, t, accounts)
+}
+
+// addAccounts sets accounts of a target, by owner. The key "" stands for the target's own account.
+func (a admission) addAccounts(ctx context.Context, t *meta.Target, accounts map[string]cluster.Account) (err error) {
+	for _, who := range slices.Sorted(maps.Keys(accounts)) {
+		if who == "" {
+			err = a.node.Targets.SetCHAP(ctx, t.Name, accounts[who])
+		} else {
+			err = a.node.Targets.SetCHAPUser(ctx, t.Name, who, accounts[who])
+		}
+		if err != nil {
+			return apierr.From(err)
+		}
+	}
+	a.warnAboutLogins(ctx, t)
+	return nil
+}
+
+// warnWithoutCHAP reports the hosts that the rules of a target admit to a disk, but that have no account of their own
+// there. If the argument disk is not empty, it checks only that disk.
+func (a admission) warnWithoutCHAP(ctx context.Context, target, disk string) {
+	s := a.node.State()
+	t := s.Target(target)
+	if t == nil {
+		return
+	}
+	for _, h := range a.visibleHosts(ctx, s) {
+		var disks []string
+		for _, l := range t.LUNs {
+			names := l.Mask
+			if len(names) == 0 {
+				names = t.ACL
+			}
+			named := slices.ContainsFunc(names, func(name string) bool { return name == h.Name || slices.Contains(h.Initiators, name) })
+			if name := s.DiskByID(l.Disk).Name; named && (disk == "" || name == disk) && t.Reaches(s, h.Name, []meta.LUN{l}) {
+				disks = append(disks, name)
+			}
+		}
+		if len(disks) > 0 && slices.ContainsFunc(h.Initiators, func(name string) bool { return len(t.AccountsOf(s, name)) == 0 }) {
+			result := "any machine that takes its initiator name can use the data"
+			if t.NeedsCHAP() {
+				result = "it cannot log in"
+			}
+			api.Warn(ctx, fmt.Sprintf("host %s has no CHAP account for %s, so %s; `petal host set %[1]s --add-disk %[4]s` adds one, "+
+				"unless that would lock out other initiators", h.Name, phrase.Named("disk", disks), result, disks[0]))
+		}
+	}
+}
+
+// warnAboutLogins reports the initiators that are logged in to a target, and whose accounts have changed since it had
+// the settings old. Their sessions continue, so they would otherwise notice only when they have to log in again.
+func (a admission) warnAboutLogins(ctx context.Context, old *meta.Target) {
+	s := a.node.State()
+	t := s.Target(old.Name)
+	if t == nil || !t.NeedsCHAP() {
+		return
+	}
+	accounts := func(t *meta.Target, initiator string) (out []cluster.Account) {
+		for _, u := range t.AccountsOf(s, initiator) {
+			account, _ := a.node.Targets.DecryptCHAPUser(t.Name, u) // an unreadable account differs from every new one
+			out = append(out, account)
+		}
+		return out
+	}
+	in, err := a.node.Sessions.Logins(ctx, t.Name)
+	var names []string
+	for _, at := range in.At {
+		names = append(names, at...)
+	}
+	slices.Sort(names)
+	names = slices.DeleteFunc(slices.Compact(names), func(name string) bool {
+		was, is := accounts(old, name), accounts(t, name)
+		return len(was) > 0 && every(was, func(x cluster.Account) bool { // a host that does not verify the target can still log in
+			return slices.Contains(is, x) || x.MutualUser == "" && slices.ContainsFunc(is, func(y cluster.Account) bool {
+				return y.User == x.User && y.Secret == x.Secret
+			})
+		})
+	})
+	if len(names) > 0 {
+		api.Warn(ctx, fmt.Sprintf("%s %s logged in to %s without the CHAP account that it now needs; the next login will fail, "+
+			"also after a lost connection or the restart of a node: give the account to the host now, and log it in again",
+			someNames(names), phrase.Pick(len(names), "is", "are"), t.Name))
+	} else if err != nil || len(in.Silent) > 0 {
+		api.Warn(ctx, fmt.Sprintf("not all nodes have listed their sessions; "+
+			"a host that is logged in to %s needs the present account at its next login", t.Name))
+	}
+}

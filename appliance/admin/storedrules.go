@@ -1,0 +1,106 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"petal/appliance/api"
+	"petal/appliance/apierr"
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/cluster/phrase"
+)
+
+// A disk that is in no target keeps its access rules, for example after it was restored or unmapped. They apply again
+// when it is mapped or shared, unless the administrator gives the disk to other initiators.
+
+// rulesToApply returns the stored access rules of a disk, without the groups that no longer exist. It returns nil if the
+// disk has none, or is in a target.
+func (a admission) rulesToApply(s *meta.State, d *meta.Disk) (*cluster.Guard, error) {
+	if len(s.Exports(d.ID)) > 0 || len(s.Guards(d.ID)) == 0 || d.Replica {
+		return nil, nil
+	}
+	stored, _, err := a.node.Targets.GuardOf(s, d)
+	if err != nil {
+		return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q: %v", d.Name, err), Advice: adviceOpen}
+	}
+	g, gone := a.withPresentSecrets(s, *stored), func(name string) bool { return s.CheckGroups([]string{name}) != nil }
+	g.Initiators = slices.DeleteFunc(slices.Clone(g.Initiators), gone)
+	maps.DeleteFunc(g.Accounts, func(who string, _ cluster.Account) bool { return gone(who) })
+	g.Closed = g.Closed || len(g.Initiators) == 0 && len(stored.Initiators) > 0 || len(g.Accounts) == 0 && len(stored.Accounts) > 0
+	return g, nil
+}
+
+const adviceOpen = "to export it under the target's rules alone, run `petal target map` with --open"
+
+// meantFor reports whether the rules g, which may be nil, admit all the given initiators and groups.
+func meantFor(s *meta.State, g *cluster.Guard, names []string) bool {
+	return g != nil && !g.Closed && (len(g.Initiators) == 0 || containsAll(s.Initiators(g.Initiators...), s.Initiators(names...)))
+}
+
+// applyStoredRules prepares a target for a disk that has stored rules, and returns the mask for the disk's LUN. The
+// argument mask is the one that the request asks for.
+func (a admission) applyStoredRules(ctx context.Context, t *meta.Target, d *meta.Disk, mask []string) ([]string, error) {
+	s := a.node.State()
+	g, err := a.rulesToApply(s, d)
+	switch {
+	case g == nil:
+		return mask, err
+	case g.Closed && len(mask)+len(t.ACL) == 0 && !t.NeedsCHAP():
+		return nil, &api.Error{Kind: api.Invalid, Advice: "name its hosts with --to; or " + adviceOpen,
+			Message: fmt.Sprintf("disk %q: its stored access rules are unknown or admit no initiator, and target %s is open to all", d.Name, t.Name)}
+	case g.Closed, len(mask) > 0 && !meantFor(s, g, mask):
+		return mask, nil
+	case len(mask) > 0 || len(g.Initiators) == 0:
+	case len(s.Admitted(t, g.Initiators)) == 0:
+		api.Warn(ctx, fmt.Sprintf("disk %s was only for %s, which target %s does not admit; it is now for %s",
+			d.Name, someNames(g.Initiators), t.Name, someNames(t.ACL)))
+		return nil, nil
+	case len(t.ACL) == 0 || !meantFor(s, g, t.ACL):
+		mask = a.asHosts(ctx, s, g.Initiators)
+		api.Warn(ctx, fmt.Sprintf("only %s can see disk %s, as its stored access rules say; `petal target mask` changes that", someNames(mask), d.Name))
+	}
+	return mask, a.applyLoginRules(ctx, t, d, g)
+}
+
+// applyLoginRules gives a target the accounts, subnets and portals of the rules g, unless it has its own rules of that kind.
+// These rules concern all its LUNs, so applyLoginRules refuses a target that lacks accounts or subnets and has disks.
+func (a admission) applyLoginRules(ctx context.Context, t *meta.Target, d *meta.Disk, g *cluster.Guard) error {
+	s := a.node.State()
+	var lacks []string
+	var limits cluster.TargetLimits
+	accounts := maps.Clone(g.Accounts)
+	if t.NeedsCHAP() { // add only the accounts that change nothing for the other LUNs
+		maps.DeleteFunc(accounts, func(who string, _ cluster.Account) bool {
+			return who == "" || t.CHAP.Enabled() || t.Account(who).Enabled() || t.Reaches(s, who, t.LUNs)
+		})
+	} else if len(accounts) > 0 {
+		lacks = append(lacks, "CHAP accounts")
+	}
+	if len(g.Subnets) > 0 && len(t.Subnets) == 0 {
+		lacks, limits.Subnets = append(lacks, "subnets"), &g.Subnets
+	}
+	if len(lacks) > 0 && len(t.LUNs) > 0 {
+		return &api.Error{Kind: api.InUse, Advice: "choose a target that has no disks; or " + adviceOpen,
+			Message: fmt.Sprintf("disk %q is protected by %s, but target %s has none, and they would also apply to its other disks",
+				d.Name, phrase.And(lacks), t.Name)}
+	}
+	portals := cluster.TargetLimits{Nodes: &g.Nodes, PortalGroups: &g.PortalGroups}
+	if len(g.Nodes)+len(g.PortalGroups) > 0 && len(t.LUNs)+len(t.Nodes)+len(t.PortalGroups) == 0 && checkOffered(s, *t, portals) == nil {
+		lacks, limits.Nodes, limits.PortalGroups = append(lacks, "portals"), portals.Nodes, portals.PortalGroups
+	}
+	if limits != (cluster.TargetLimits{}) {
+		if err := a.node.Targets.LimitTarget(ctx, t.Name, limits); err != nil {
+			return apierr.From(err)
+		}
+	}
+	if len(lacks) > 0 {
+		api.Warn(ctx, fmt.Sprintf("target %s has got the stored %s of disk %s", t.Name, phrase.And(lacks), d.Name))
+	}
+	if len(accounts) == 0 {
+		return nil
+	}
+	return a.addAccounts(ctx, t, accounts)
+}

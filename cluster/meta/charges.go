@@ -1,0 +1,92 @@
+package meta
+
+import (
+	"math"
+	"math/bits"
+	"slices"
+	"strings"
+)
+
+// A lock that a token with a prefix has requested is charged: it counts against the quotas that cover its disk. Nobody
+// can free the space of a locked snapshot, so the token could otherwise fill the bricks for as long as a lock may last.
+// Like a clone, the snapshot counts with its full size. See docs/internals/tokens.md.
+
+func addCapped(a, b uint64) uint64 { return a + min(b, math.MaxUint64-a) }
+
+// chargedBytes returns what the charged locks of the disks with a prefix count, including those in the trash. A disk
+// counts the sizes of its locked snapshots, or what its schedules reserve if that is more.
+func chargedBytes(s *State, prefix string) (sum uint64) {
+	if prefix == "" {
+		return 0
+	}
+	locked, reserved := map[ID]uint64{}, map[ID]uint64{}
+	for _, x := range s.snapshots.locked.all() {
+		if x.Charged {
+			locked[x.Disk] = addCapped(locked[x.Disk], x.Size)
+		}
+	}
+	for name, x := range s.schedules.all() {
+		versions := []*Schedule{x}
+		if pending := s.pendingSchedules.get(name); pending != nil && pending.To != nil {
+			versions = append(versions, pending.To)
+		}
+		for id, bytes := range reservations(s, versions) {
+			reserved[id] = addCapped(reserved[id], bytes)
+		}
+	}
+	for id, bytes := range reserved {
+		locked[id] = max(locked[id], bytes)
+	}
+	for id, bytes := range locked {
+		if strings.HasPrefix(s.disks.get(id).Name, prefix) {
+			sum = addCapped(sum, bytes)
+		}
+	}
+	return sum
+}
+
+// reservations returns, for each disk, the most bytes that any version of one schedule keeps locked at a time. The
+// reservation ensures that a token cannot stop a schedule from locking by using up its quota.
+func reservations(s *State, versions []*Schedule) map[ID]uint64 {
+	out := map[ID]uint64{}
+	for _, x := range slices.DeleteFunc(versions, func(x *Schedule) bool { return !x.Charged }) {
+		// The first snapshot is taken ahead of the interval, and a lock can end up to two steps of the clock late.
+		count := uint64((x.Lock+2*MaxClockStep)/x.Every) + 2
+		for _, id := range x.Disks {
+			overflow, bytes := bits.Mul64(count, s.disks.get(id).Size)
+			if overflow != 0 {
+				bytes = math.MaxUint64
+			}
+			out[id] = max(out[id], bytes)
+		}
+	}
+	return out
+}
+
+// newlyCharged returns the first disk with a prefix for which the step from old to n adds a charged lock, or changes a
+// schedule that has such locks. It returns nil if there is none.
+func newlyCharged(old, n *State, prefix string) (first *Disk) {
+	note := func(ids ...ID) {
+		for _, id := range ids {
+			if d := n.disks.get(id); strings.HasPrefix(d.Name, prefix) && (first == nil || d.Name < first.Name) {
+				first = d
+			}
+		}
+	}
+	changes(&old.snapshots.locked, &n.snapshots.locked, func(then, x *Snapshot) {
+		if x != nil && x.Charged && (then == nil || !then.Charged) {
+			note(x.Disk)
+		}
+	})
+	changes(&old.schedules, &n.schedules, func(_, x *Schedule) {
+		if x != nil && x.Charged {
+			note(x.Disks...)
+		}
+	})
+	changes(&old.pendingSchedules, &n.pendingSchedules, func(_, x *PendingSchedule) {
+		if x != nil && x.To != nil && x.To.Charged {
+			note(x.To.Disks...)
+		}
+	})
+	return first
+}
