@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 
@@ -21,11 +22,27 @@ type contested struct {
 	list  []string // the target exists unless this is nil
 	rival []string // what the other host writes, if anything
 	luns  []api.LUN
+	early []string // what the other host writes just before the next change arrives, if anything
+}
+
+func (c *contested) version() string {
+	if c.list == nil {
+		return api.NotExported
+	}
+	return strings.Join(c.list, " ")
 }
 
 func (c *contested) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if r.Method != http.MethodGet && c.early != nil {
+		c.list, c.early = c.early, nil
+	}
+	if expected := strings.Trim(r.Header.Get("If-Match"), `"`); r.Method != http.MethodGet && expected != "" && expected != c.version() {
+		w.WriteHeader(http.StatusServiceUnavailable)
+		json.NewEncoder(w).Encode(api.Error{Kind: api.Unavailable, Message: "the target has changed"})
+		return
+	}
 	var answer any
 	switch r.Method + " " + r.URL.Path {
 	case "GET /v1/nodes":
@@ -39,7 +56,7 @@ func (c *contested) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		answer = d
 	case "GET /v1/targets/" + testTarget:
-		answer = api.Target{Name: testTarget, Initiators: c.list, LUNs: append([]api.LUN{{}}, c.luns...)}
+		answer = api.Target{Name: testTarget, Initiators: c.list, Version: c.version(), LUNs: append([]api.LUN{{}}, c.luns...)}
 	case "DELETE /v1/targets/" + testTarget:
 		c.list = nil
 	case "PUT /v1/targets/" + testTarget + "/acl", "POST /v1/disks/data/share":
@@ -100,6 +117,31 @@ func TestTwoHostsAtOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.want(t, nil, nil)
+}
+
+// TestSlowHostDisplacesNobody lets another host complete its change between this host's reading and writing.
+func TestSlowHostDisplacesNobody(t *testing.T) {
+	const third = "iqn.2026-11.example:third"
+	c := &contested{early: []string{other}}
+	if _, err := c.admit(t, Options{}); !api.IsKind(err, api.InUse) {
+		t.Errorf("after another host has taken the disk: %v", err)
+	}
+	c.want(t, []string{other}, nil)
+
+	c = &contested{list: []string{other}, early: []string{other, third}}
+	op, err := c.admit(t, Options{Shared: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.want(t, []string{other, third, self}, nil)
+
+	c.mu.Lock()
+	c.list, c.early = []string{self}, []string{self, third} // as the last host, this one would delete the target
+	c.mu.Unlock()
+	if err := op.revoke(t.Context(), op.note); err != nil {
+		t.Fatal(err)
+	}
+	c.want(t, []string{third}, nil)
 }
 
 // TestRevokeSparesOtherDisks checks that a host keeps its access to a disk that has joined the target later.
