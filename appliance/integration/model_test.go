@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"flag"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -18,6 +19,9 @@ import (
 //	modelshadow_test.go    the shadows, and how an operation chooses among them
 //	modelcluster_test.go   the two clusters, and the commands that are sent to them
 //	modelhost_test.go      operations of hosts
+//	modelflush_test.go     flushes of write-back disks before a crash
+//	modelpaths_test.go     commands whose host loses its path or its disk
+//	modelrelay_test.go     the network of the nodes and of those hosts
 //	modeldisks_test.go     operations on disks and snapshots
 //	modelclasses_test.go   operations on classes
 //	modellocks_test.go     operations on locks
@@ -50,6 +54,8 @@ var modelOps = []modelOp{
 	{"copy by token", 5, opCopyByToken},
 	{"copy by map", 4, opCopyByMap},
 	{"delete the sources of copies by map", 2, opDeleteSources},
+	{"flush through another node", 0, opFlushElsewhere},
+	{"lose paths", 0, opLosePaths},
 
 	{"disk create", 3, opCreateDisk},
 	{"disk delete", 5, opDeleteDisk},
@@ -176,6 +182,8 @@ const (
 	modelExtra     = 10 // the most calm phases that are added until every operation has been performed
 )
 
+var modelOnly = flag.String("op", "", "of TestModel: perform only this operation, once")
+
 // modelRun is one run: two clusters, and the shadows of what they hold.
 type modelRun struct {
 	t         *testing.T
@@ -233,6 +241,12 @@ func runModel(t *testing.T, seed uint64, soak bool) {
 		}
 	}()
 	m.startSites()
+	if m.calm = true; *modelOnly != "" {
+		if !m.insist(*modelOnly) {
+			m.fatalf("the operation %q is not possible in an empty cluster", *modelOnly)
+		}
+		return
+	}
 
 	phases := slices.Clone(modelPhases)
 	if soak {
@@ -257,6 +271,7 @@ func runModel(t *testing.T, seed uint64, soak bool) {
 func (m *modelRun) phase(conditions ...modelCondition) {
 	for _, c := range conditions {
 		m.logf("=== begins: %s", c.name)
+		m.calm = c.name == whileCalm.name
 		if c.begin != nil {
 			c.begin(m)
 		}

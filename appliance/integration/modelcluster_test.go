@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"petal/appliance/api"
+	"petal/cluster/times"
 )
 
 // modelSite is one of the two clusters of the model test.
@@ -20,7 +21,8 @@ type modelSite struct {
 type modelNode struct {
 	*node
 	name  string
-	admin string // the address for replication
+	admin string       // the address for replication
+	relay *faultyRelay // through which the other nodes reach it
 }
 
 // modelConfig gives a brick about 186 MiB for disks with more than one copy. The times are a compromise: a node keeps its
@@ -38,12 +40,19 @@ listen = %q
 socket = %q
 listen = %q
 [cluster]
-listen = "127.0.0.1:%d"
+listen = %q
+advertise = %q
 [[brick]]
 path = %q
 journal = "256MiB"
 capacity = "512MiB"
 `
+
+// These times follow from the scale in modelConfig.
+var (
+	modelHostTimeout = times.Default().Scale(1.5).HostTimeout() // R13
+	modelGuardTime   = times.Default().Scale(1.5).Guard         // after which a write-back disk is cached
+)
 
 func (m *modelRun) startSites() {
 	m.home, m.far = &modelSite{name: "home"}, &modelSite{name: "far"}
@@ -58,7 +67,9 @@ func (m *modelRun) addNode(site *modelSite) {
 	t := m.t
 	n := &modelNode{node: &node{dir: t.TempDir(), log: &syncBuffer{}}, name: m.newName(site.name)}
 	n.portals[0], n.admin = fmt.Sprint("127.0.0.1:", freePort(t)), fmt.Sprint("127.0.0.1:", freePort(t))
-	config := fmt.Sprintf(modelConfig, n.name, n.dir, n.portals[0], filepath.Join(n.dir, "admin.sock"), n.admin, freePort(t), n.brick())
+	listen := fmt.Sprint("127.0.0.1:", freePort(t))
+	n.relay = startFaultyRelay(t, listen)
+	config := fmt.Sprintf(modelConfig, n.name, n.dir, n.portals[0], filepath.Join(n.dir, "admin.sock"), n.admin, listen, n.relay.address, n.brick())
 	if site == m.home {
 		config += fmt.Sprintf(modelSecondBrick, n.secondBrick(), m.secondClass)
 	}
