@@ -1,0 +1,60 @@
+package integration
+
+import (
+	"bytes"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// TestUpgradeFlush checks flushes between a node of petal 0.3 and an upgraded one, in both directions. The node that has
+// acknowledged the writes is killed just after the flush.
+func TestUpgradeFlush(t *testing.T) {
+	d := startDemoOf(t, releasedBinary(t, release4), t.TempDir(), "--nodes", "3", "--size", "64MiB")
+	d.want(1, "", "disk", "create", "cached", "--size", "64MiB", "--block-size", "4096", "--scheme", "stripe", "--write-back")
+	restart := func(end func(*demo, int), node int) {
+		end(d, node)
+		d.play("start", node)
+		eventually(t, healLimit, "petal cluster status is well", func() bool { return d.at(node, "cluster", "status").status == 0 })
+	}
+	restart(stopped, 1)
+	for _, x := range []struct{ writer, flusher int }{{1, 2}, {2, 1}} {
+		writer, flusher := d.diskNamed(x.writer, "cached"), d.diskNamed(x.flusher, "cached")
+		want, got := bytes.Repeat([]byte{byte(x.writer)}, 4096), make([]byte, 4096)
+		const places, step = 24, 256 // a block in each MiB
+		for i := range uint64(places) {
+			retryTimeouts(t, func() error { return writer.Write(t.Context(), i*step, want) })
+		}
+		retryTimeouts(t, func() error { return flusher.Sync(t.Context()) })
+		restart(func(d *demo, node int) {
+			pid := d.pidOf(node)
+			if err := syscall.Kill(pid, syscall.SIGKILL); err != nil { // `petal demo kill` may take longer than the cache waits
+				t.Fatal(err)
+			}
+			eventually(t, stopLimit, "the node has ended", func() bool { return !running(pid) })
+		}, x.writer)
+		for i := range uint64(places) {
+			if retryTimeouts(t, func() error { return flusher.Read(t.Context(), i*step, got) }); !bytes.Equal(got, want) {
+				t.Errorf("written through n%d and flushed through n%d: block %d is lost", x.writer, x.flusher, i*step)
+			}
+		}
+	}
+}
+
+// TestWriteBackWarning checks that the administrator is told when a host may not know that it has to flush.
+func TestWriteBackWarning(t *testing.T) {
+	d := startDemo(t, t.TempDir(), "--size", "64MiB")
+	warns := func(mode string) bool {
+		o := d.at(1, "disk", "set", "demo", "--write", mode)
+		if o.status != 0 {
+			t.Fatal(o.stderr)
+		}
+		return strings.Contains(o.stderr, "send no flushes")
+	}
+	if warns("back") || warns("through") {
+		t.Error("there is a warning although no host is logged in")
+	}
+	if d.diskNamed(1, "demo"); !warns("back") {
+		t.Error("there is no warning although a host is logged in")
+	}
+}
