@@ -54,8 +54,6 @@ var modelOps = []modelOp{
 	{"copy by token", 5, opCopyByToken},
 	{"copy by map", 4, opCopyByMap},
 	{"delete the sources of copies by map", 2, opDeleteSources},
-	{"flush through another node", 0, opFlushElsewhere},
-	{"lose paths", 0, opLosePaths},
 
 	{"disk create", 3, opCreateDisk},
 	{"disk delete", 5, opDeleteDisk},
@@ -182,7 +180,16 @@ const (
 	modelExtra     = 10 // the most calm phases that are added until every operation has been performed
 )
 
-var modelOnly = flag.String("op", "", "of TestModel: perform only this operation, once")
+// A trial brings its own disks and faults, and needs a healthy cluster. The short run performs each after the last phase, and
+// the soak also performs one after every phase.
+type modelTrial struct {
+	name string
+	run  func(*modelRun)
+}
+
+var modelTrials = []modelTrial{{"flush", flushElsewhere}, {"paths", losePaths}}
+
+var modelOnly = flag.String("trial", "", "of TestModel: perform only the trial with this name")
 
 // modelRun is one run: two clusters, and the shadows of what they hold.
 type modelRun struct {
@@ -241,10 +248,12 @@ func runModel(t *testing.T, seed uint64, soak bool) {
 		}
 	}()
 	m.startSites()
-	if m.calm = true; *modelOnly != "" {
-		if !m.insist(*modelOnly) {
-			m.fatalf("the operation %q is not possible in an empty cluster", *modelOnly)
+	if *modelOnly != "" {
+		at := slices.IndexFunc(modelTrials, func(x modelTrial) bool { return x.name == *modelOnly })
+		if at < 0 {
+			m.fatalf("there is no trial %q", *modelOnly)
 		}
+		m.trials(modelTrials[at])
 		return
 	}
 
@@ -255,7 +264,9 @@ func runModel(t *testing.T, seed uint64, soak bool) {
 	m.rng.Shuffle(len(phases), func(i, j int) { phases[i], phases[j] = phases[j], phases[i] })
 	m.steps() // so that the first condition has disks to act on
 	for _, conditions := range phases {
-		m.phase(conditions...)
+		if m.phase(conditions...); soak {
+			m.trials(modelTrials[m.rng.IntN(len(modelTrials))])
+		}
 	}
 	for i := 0; i < modelExtra && len(m.unperformed()) > 0; i++ {
 		m.phase(whileCalm)
@@ -263,6 +274,7 @@ func runModel(t *testing.T, seed uint64, soak bool) {
 	if missing := m.unperformed(); len(missing) > 0 && !soak {
 		t.Errorf("the operation %q was never possible; add what it needs to modelPreparations or modelChances", missing[0].name)
 	}
+	m.trials(modelTrials...)
 	m.deleteEverything()
 	m.logf("the run has ended")
 	t.Logf("%d steps of %d kinds", m.step, len(m.performed))
@@ -271,7 +283,6 @@ func runModel(t *testing.T, seed uint64, soak bool) {
 func (m *modelRun) phase(conditions ...modelCondition) {
 	for _, c := range conditions {
 		m.logf("=== begins: %s", c.name)
-		m.calm = c.name == whileCalm.name
 		if c.begin != nil {
 			c.begin(m)
 		}
@@ -290,6 +301,16 @@ func (m *modelRun) phase(conditions ...modelCondition) {
 	}
 	m.awaitJobs()
 	m.awaitHealthy()
+	m.check()
+}
+
+func (m *modelRun) trials(list ...modelTrial) {
+	for _, x := range list {
+		m.step++
+		m.logf("=== trial: %s", x.name)
+		x.run(m)
+		m.awaitHealthy()
+	}
 	m.check()
 }
 

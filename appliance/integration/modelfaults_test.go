@@ -20,7 +20,6 @@ import (
 
 // modelFaults is what the present conditions mean for the operations.
 type modelFaults struct {
-	calm    bool // no condition holds
 	dead    *modelNode
 	drained *modelNode
 	moving  bool // data moves between nodes

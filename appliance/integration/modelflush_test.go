@@ -23,10 +23,10 @@ var modelFlushes = []struct {
 	{"START STOP UNIT", func() initiator.CDB { return initiator.StartStopUnit(0) }, 0},
 }
 
-// cachedSize is the size of the disks of opFlushElsewhere. Each MiB belongs to another link.
+// cachedSize is the size of the disks of flushElsewhere. Each MiB belongs to another link.
 const cachedSize = 12 << 20
 
-// scratchDisk creates a disk that belongs to one operation, which must delete it.
+// scratchDisk creates a disk that belongs to one trial, which must delete it.
 func (m *modelRun) scratchDisk(size int, scheme string, flags ...string) *shadowDisk {
 	d := &shadowDisk{site: m.home, name: m.newName("scratch"), block: modelBlock, sessions: map[*node]*initiator.Disk{}}
 	d.shadow = shadow{data: make([]byte, size), scheme: scheme}
@@ -41,13 +41,9 @@ func (m *modelRun) pickTwoNodes() (a, b *modelNode) {
 	return a, pickFrom(m, m.live(m.home), func(n *modelNode) bool { return n != a })
 }
 
-// opFlushElsewhere writes to write-back disks through one node, flushes them through another, and immediately kills the
+// flushElsewhere writes to write-back disks through one node, flushes them through another, and immediately kills the
 // first node or all. One disk is spread over all nodes, and the other lies on the first.
-func opFlushElsewhere(m *modelRun) bool {
-	if !m.calm {
-		return false
-	}
-	m.awaitHealthy()
+func flushElsewhere(m *modelRun) {
 	writer, flusher := m.pickTwoNodes()
 	disks := []*shadowDisk{
 		m.scratchDisk(cachedSize, "stripe", "--write-back", "--home", api.NoHome),
@@ -91,6 +87,4 @@ func opFlushElsewhere(m *modelRun) bool {
 		m.verify(d)
 		m.deleteDisk(d)
 	}
-	m.awaitHealthy()
-	return true
 }

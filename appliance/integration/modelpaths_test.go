@@ -276,11 +276,7 @@ func (m *modelRun) setDelay(d time.Duration) {
 	}
 }
 
-func opLosePaths(m *modelRun) bool {
-	if !m.calm {
-		return false
-	}
-	m.awaitHealthy()
+func losePaths(m *modelRun) {
 	cases := m.pickPathCases()
 	for _, c := range cases {
 		c.prepare(m)
@@ -320,6 +316,4 @@ func opLosePaths(m *modelRun) bool {
 	for _, c := range cases {
 		m.deleteDisk(c.disk)
 	}
-	m.awaitHealthy()
-	return true
 }
