@@ -15,6 +15,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/operator"
+	"petal/appliance/stream"
 )
 
 // operate carries out a plan on real processes, in parallel with other plans.
@@ -187,6 +188,27 @@ var processScenarios = map[string]func(processScript){
 		s.Petal("backup now a --full --no-wait")
 		s.Await(s.code)
 		s.Petal("backup store set s --limit 0")
+	},
+	"backup-damaged": func(s processScript) {
+		dir := s.backUp("--every 366d")
+		s.Do(func() error { return os.RemoveAll(filepath.Join(dir, "data")) })
+		s.Petal("backup now a")
+		s.Await(s.code)
+		s.Petal("backup now a")
+	},
+	"backup-incomplete": func(s processScript) { // the disk comes from one that had lost writes
+		var file strings.Builder
+		s.Do(func() error {
+			w, _ := stream.NewWriter(&file, stream.Header{Disk: "b", Snapshot: "s", ID: "1", Size: 1 << 20, BlockSize: 512, Loss: &stream.Loss{Since: time.Now()}})
+			return w.End()
+		})
+		s.backUp("--every 366d")
+		s.Petal("snapshot receive " + fileWith(s.w.t, file.String()) + " b")
+		s.Petal("backup set b --to s --every 366d")
+		s.Await(s.code)
+		s.Petal("disk set b --clear-loss")
+		s.Petal("backup now b")
+		s.Petal("disk delete b --snapshots")
 	},
 	"replication-failing": func(s processScript) {
 		other := s.replicate("a")
