@@ -148,7 +148,7 @@ func (c planChange) forecast() string {
 	case len(c.expired) > 0:
 		byTime := func(a, b backup.Backup) int { return a.Created.Compare(b.Created) }
 		first, last := slices.MinFunc(c.expired, byTime).Created.Local(), slices.MaxFunc(c.expired, byTime).Created.Local()
-		return fmt.Sprintf("; %d of %s, taken from %s to %s, will be deleted unless a backup that stays needs them", len(c.expired),
+		return fmt.Sprintf("; %d of %s, taken from %s to %s, will be deleted unless their chains must stay", len(c.expired),
 			phrase.Count(c.stored, "existing backup"), first.Format(time.DateTime), last.Format(time.DateTime))
 	case c.stored > 0:
 		return fmt.Sprintf("; this also applies to %s, of which none is that old yet", phrase.Count(c.stored, "existing backup"))

@@ -108,6 +108,10 @@ func TestBackupOfLostBlocks(t *testing.T) {
 	s.want(6, "has zeros there", s.vault.restore("data", "--image", filepath.Join(t.TempDir(), "image"))...)
 	s.want(0, "", "snapshot", "create", "data", "--name", "lossy")
 	s.want(0, "lacks the data that data@lossy has lost", "snapshot", "clone", "data@lossy", "clone")
+	s.want(0, "unreadable blocks", "disk", "copy", "data", "copy")
+	eventually(t, healLimit, "the status lists the lost blocks of all three, without a scrub", func() bool {
+		return len(slices.DeleteFunc(s.status(t).Lost, func(x api.LostData) bool { return x.Disk == "data" || x.Snapshot != "" })) == 3
+	})
 
 	s.want(0, "", "disk", "set", "data", "--clear-loss")
 	s.want(0, "full", "backup", "now", "data")

@@ -26,20 +26,25 @@ func RetentionJob(node *cluster.Node) job.Job {
 	return job.Job{Name: "replica-retention", Items: items, Every: 2 * time.Second, Pause: 5 * time.Second, MaxPause: 10 * time.Minute, ReportAfter: time.Hour}
 }
 
-// surplus is meta.Surplus. It spares the snapshot that holds the replica's current contents, the last whole one,
-// and the snapshots that a lock, a replication or a backup needs.
+// surplus is meta.Surplus, for any disk.
 func surplus(s *meta.State, d *meta.Disk, now time.Time) []*meta.Snapshot {
 	if d == nil || d.Trash != nil || d.Sender == "" || s.CopyOf(d.ID) != nil {
 		return nil
 	}
+	return meta.Surplus(s, d, now, neededBy(s, d))
+}
+
+// neededBy returns a function that reports whether a snapshot of a replica holds its current contents, is its last whole
+// one, or is needed by a lock, a replication or a backup.
+func neededBy(s *meta.State, d *meta.Disk) func(*meta.Snapshot) bool {
 	current, held := s.Family(d.Family).Epoch(d.Epoch).Parent, meta.AutoLockHeld(s, d.ID)
 	received := slices.DeleteFunc(s.Snapshots(d.ID), func(x *meta.Snapshot) bool { return !isReceived(x) })
 	if at := lastWhole(received, func(x *meta.Snapshot) bool { return !slices.Contains(x.Labels, lossLabel) }); at >= 0 {
 		held = append(slices.Clip(held), received[at])
 	}
-	return meta.Surplus(s, d, now, func(x *meta.Snapshot) bool {
+	return func(x *meta.Snapshot) bool {
 		return x.Family == d.Family && x.Epoch == current || x.Locked() || meta.IsBeingSent(s, x) || slices.Contains(held, x)
-	})
+	}
 }
 
 // deleteSurplus deletes one snapshot at a time, each chosen from the latest state, so that it stops promptly after a
