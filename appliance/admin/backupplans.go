@@ -57,10 +57,8 @@ func (a backups) SetBackupPlan(ctx context.Context, n api.NewBackupPlan) (api.Ba
 	}
 	out := health.BackupPlan(s, x, time.Now())
 	if code, text := change.report(out); text != "" {
-		api.Warn(ctx, text)
-		if _, err := a.node.Propose(context.WithoutCancel(ctx), meta.Note(code, x.About(s), text)); err != nil {
-			api.Warn(ctx, fmt.Sprintf("the plan is changed, but no event records that: %v", err))
-		}
+		subject := fmt.Sprintf("the backups of %s in store %s", phrase.Named("disk", out.Disks), out.Store)
+		a.reportDropped(context.WithoutCancel(ctx), code, x.About(s), subject, text) // the caller must not be able to skip the event
 	}
 	return out, nil
 }
@@ -156,7 +154,8 @@ func (c planChange) forecast() string {
 	return ""
 }
 
-// report returns the event for the change, given the resulting plan. The text is empty if nothing is taken away.
+// report returns the event for the change, given the resulting plan. The text continues a sentence about the plan's
+// backups, and is empty if nothing is taken away.
 func (c planChange) report(plan api.BackupPlan) (meta.EventCode, string) {
 	settings := c.dropped
 	if c.longest == 0 && c.forecast() != "" {
@@ -166,7 +165,7 @@ func (c planChange) report(plan api.BackupPlan) (meta.EventCode, string) {
 		return "", ""
 	}
 	var text strings.Builder
-	fmt.Fprintf(&text, "the backups of %s in store %s are now %s%s", phrase.Named("disk", plan.Disks), plan.Store, phrase.And(settings), c.forecast())
+	fmt.Fprintf(&text, "are now %s%s", phrase.And(settings), c.forecast())
 	if plan.ExpiryPaused != nil {
 		fmt.Fprintf(&text, "; nothing is deleted before %s", plan.ExpiryPaused.Local().Format(time.DateTime))
 	}

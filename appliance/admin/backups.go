@@ -89,7 +89,7 @@ func (a backups) setStore(ctx context.Context, old *meta.BackupStore, x meta.Bac
 	if err := a.commit(ctx, a.node.Submit(ctx, x.Command(old)), "backup store set", "name", x.Name, "url", x.URL); err != nil || old == nil {
 		return describeStore(&x), err
 	}
-	if dropped := slices.DeleteFunc(slices.Clone(old.Recipients), func(key string) bool { return slices.Contains(x.Recipients, key) }); len(dropped) > 0 {
+	if dropped := without(old.Recipients, x.Recipients); len(dropped) > 0 {
 		api.Warn(ctx, fmt.Sprintf("new backups in store %s are no longer encrypted for %s; keep the private keys until the earlier backups have expired",
 			x.Name, phrase.And(dropped)))
 	}

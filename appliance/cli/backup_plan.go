@@ -35,7 +35,7 @@ would expire earlier than before, the command says which, and none is deleted fo
 		&cli.StringFlag{Name: "zone", Usage: "time `ZONE` of --at, such as Europe/Berlin; the default is UTC"},
 		&cli.StringFlag{Name: "keep", Usage: "keep each backup for at least this `TIME`", Value: "30d"},
 		&cli.BoolFlag{Name: "lock", Usage: "lock each backup in the bucket for as long as it is kept"},
-		&cli.BoolFlag{Name: "delete-now", Usage: "delete expired backups without the delay of a day; only as root on a node"},
+		deleteNowFlag(),
 	),
 	run: func(c *call) (err error) {
 		req := api.NewBackupPlan{Disks: config.Words(c.Args().Slice()...), Store: c.String("to"),
@@ -49,19 +49,19 @@ would expire earlier than before, the command says which, and none is deleted fo
 		if req.Keep, err = c.seconds("keep", time.Minute, "7d or 30d"); err != nil {
 			return err
 		}
-		plans, err := c.node().BackupPlans(c.ctx())
+		plans, err := current(c, c.node(), (*api.Client).BackupPlans)
 		if err != nil {
 			return err
 		}
-		keepOmitted(&req, plans, c.IsSet)
+		keepOmittedOfPlans(c, &req, plans)
 		made, err := c.node().SetBackupPlan(c.ctx(), req)
 		return c.line(made, err, "%s: backed up to %s every %s, %s", strings.Join(made.Disks, ","), made.Store, planInterval(made), planRetention(made))
 	},
 }
 
-// keepOmitted gives a request the present values of the flags that are not set. If the request joins several plans, it
+// keepOmittedOfPlans gives a request the present values of the flags that are not set. If the request joins several plans, it
 // gets the longest retention and the shortest interval, and locks if any of them does.
-func keepOmitted(req *api.NewBackupPlan, plans []api.BackupPlan, isSet func(flag string) bool) {
+func keepOmittedOfPlans(c *call, req *api.NewBackupPlan, plans []api.BackupPlan) {
 	plans = slices.DeleteFunc(plans, func(x api.BackupPlan) bool {
 		return x.Store != req.Store || !slices.ContainsFunc(x.Disks, func(disk string) bool { return slices.Contains(req.Disks, disk) })
 	})
@@ -74,20 +74,10 @@ func keepOmitted(req *api.NewBackupPlan, plans []api.BackupPlan, isSet func(flag
 			old.At, old.Zone = x.At, x.Zone
 		}
 	}
-	if !isSet("every") {
-		req.Every = old.Every
-	}
-	if !isSet("keep") {
-		req.Keep = old.Keep
-	}
-	if !isSet("lock") {
-		req.Lock = old.Lock
-	}
-	if !isSet("at") {
-		req.At = old.At
-	}
-	if !isSet("zone") && (req.At != "" || !isSet("at")) {
-		req.Zone = old.Zone
+	req.Every, req.Keep = ifSet(c, "every", req.Every, old.Every), ifSet(c, "keep", req.Keep, old.Keep)
+	req.Lock, req.At = ifSet(c, "lock", req.Lock, old.Lock), ifSet(c, "at", req.At, old.At)
+	if req.At != "" { // a zone goes with its time of day
+		req.Zone = ifSet(c, "zone", req.Zone, old.Zone)
 	}
 }
 

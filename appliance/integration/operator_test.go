@@ -199,7 +199,8 @@ var processScenarios = map[string]func(processScript){
 	"backup-incomplete": func(s processScript) { // the disk comes from one that had lost writes
 		var file strings.Builder
 		s.Do(func() error {
-			w, _ := stream.NewWriter(&file, stream.Header{Disk: "b", Snapshot: "s", ID: "1", Size: 1 << 20, BlockSize: 512, Loss: &stream.Loss{Since: time.Now()}})
+			loss := &stream.Loss{Since: time.Now()}
+			w, _ := stream.NewWriter(&file, stream.Header{Disk: "b", Snapshot: "s", ID: "1", Size: 1 << 20, BlockSize: 512, Loss: loss})
 			return w.End()
 		})
 		s.backUp("--every 366d")
