@@ -46,6 +46,8 @@ type BrickEnv struct {
 	OpenPath func(path string) (vfs.FS, error)
 	// PendingBytes is brick.Options.PendingBytes.
 	PendingBytes int64
+	// JournalFirst makes a Manual node write the journal before the extents, so that a crash can leave a record without its data.
+	JournalFirst bool
 	// Works, if set, reports whether the drive of a Manual node currently accepts work.
 	Works func() bool
 	// Encrypted reports whether the directory lies on encrypted drives; nil means that it does not. Only the first

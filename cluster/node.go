@@ -276,7 +276,7 @@ func (n *Node) Step() bool {
 	if s := n.storage.Load(); s != nil {
 		for _, b := range s.bricks {
 			if works := b.conf.env.Works; works == nil || works() {
-				did = b.Step() || did
+				did = b.conf.env.JournalFirst && b.StepJournal() || b.Step() || did
 			}
 		}
 	}

@@ -87,7 +87,7 @@ func (b *store) env(m *machine, l *life) cluster.BrickEnv {
 		return true
 	}
 	return cluster.BrickEnv{FS: s.outages.attach(m, b, at.disk, l), MapFS: mapFS{at.maps, b.mapFault}, Path: "brick", Works: works,
-		OpenPath: s.outages.openPath(m, b, l), PendingBytes: s.outages.pendingBytes}
+		OpenPath: s.outages.openPath(m, b, l), PendingBytes: s.outages.pendingBytes, JournalFirst: s.outages.on()}
 }
 
 // rest stalls the brick for d.

@@ -124,6 +124,7 @@ const jobFaults = Snapshots | Schedules | Kill | Pause | Reset | Isolate | CutDa
 var foundBy = map[string]string{
 	"collected-while-filling":    "TestHeadMissesSeals",
 	"moved-while-filling":        "TestHeadMissesSeals",
+	"moved-despite-read-errors":  "TestShardsWaitForDrives",
 	"moved-without-shards":       "TestMoveWaitsForPuts",
 	"lost-while-a-place-is-away": "TestTooManyPlacesAway",
 }

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"io/fs"
 	"math/rand/v2"
 	"slices"
@@ -8,7 +9,8 @@ import (
 	"syscall"
 	"time"
 
-	"petal/cluster"
+	"petal/cluster/brick"
+	"petal/cluster/meta"
 	"petal/cluster/volume"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -31,10 +33,13 @@ type outages struct {
 
 	pendingBytes, cacheBytes int64 // so small in some runs that the destager reads everything from the drives
 
-	cold     []uint64 // blocks that are still to be written, once each, so that no later write hides their loss
-	coldAt   time.Duration
-	coldPace time.Duration
-	over     bool // the cluster has recovered, so hosts must get no more errors
+	cold      []uint64 // blocks that are still to be written, once each, so that no later write hides their loss
+	whole     []uint64 // chunks that are to be written next, each by one command
+	resting   []uint64 // chunks that are written at the start and then only read, so that they stay sealed
+	lastFresh uint64   // the last result of freshChunk
+	coldAt    time.Duration
+	coldPace  time.Duration
+	over      bool // the cluster has recovered, so hosts must get no more errors
 }
 
 // outage is a failure of one drive.
@@ -43,6 +48,18 @@ type outage struct {
 	kinds  []vfs.Kind // of the operations that fail; nil for all
 	prefix string     // of the files that are affected
 	oneIn  int        // if not 0, only one operation in so many fails
+	every  int64      // if not 0, only one block in so many fails
+}
+
+// fails reports whether the outage fails an operation.
+func (x *outage) fails(op vfs.Op, rng *rand.Rand) bool {
+	switch {
+	case x.kinds != nil && !slices.Contains(x.kinds, op.Kind) || !strings.HasPrefix(op.Name, x.prefix):
+		return false
+	case x.every != 0:
+		return op.Off/vfs.BlockSize%x.every+op.Len/vfs.BlockSize >= x.every
+	}
+	return x.oneIn == 0 || rng.IntN(x.oneIn) == 0
 }
 
 var (
@@ -53,7 +70,7 @@ var (
 		{name: "reads of the journal", kinds: reads, prefix: "journal"},
 		{name: "reads", kinds: reads},
 		{name: "some reads", kinds: reads, oneIn: 2},
-		{name: "a few reads", kinds: reads, oneIn: 16},
+		{name: "reads of some sectors", kinds: reads, every: 7},
 		{name: "writes", kinds: []vfs.Kind{vfs.OpWrite}},
 		{name: "syncs", kinds: []vfs.Kind{vfs.OpSync, vfs.OpSyncDir}},
 		{name: "everything"},
@@ -113,9 +130,7 @@ func (o *outages) attach(m *machine, b *store, d *disk, l *life) vfs.FS {
 	}
 	f := vfs.NewFault(d.attach(l), nil, 0)
 	f.OnOp = func(op vfs.Op) error {
-		x := d.outage
-		if x == nil || l.over || x.kinds != nil && !slices.Contains(x.kinds, op.Kind) || !strings.HasPrefix(op.Name, x.prefix) ||
-			x.oneIn != 0 && o.rng.IntN(x.oneIn) != 0 {
+		if d.outage == nil || l.over || !d.outage.fails(op, o.rng) {
 			return nil
 		}
 		if b.troubled = true; op.Kind == vfs.OpWrite || op.Kind == vfs.OpSync {
@@ -135,16 +150,19 @@ func (o *outages) openPath(m *machine, b *store, l *life) func(string) (vfs.FS, 
 // begin chooses the cold blocks, and starts outages until the faults end.
 func (o *outages) begin() {
 	s := o.s
-	for c := uint64(diskChunks / 2); len(o.cold) < 240; c++ {
-		if !slices.Contains(s.work.hot, c) && c != s.work.hosts {
-			for _, i := range o.rng.Perm(placement.BlocksPerChunk)[:6] { // a chunk leaves its slots at the fifth block
-				o.cold = append(o.cold, c*placement.BlocksPerChunk+uint64(i))
-			}
+	for o.lastFresh = diskChunks / 2; len(o.cold) < 240; {
+		c := o.freshChunk()
+		for _, i := range o.rng.Perm(placement.BlocksPerChunk)[:6] { // a chunk leaves its slots at the fifth block
+			o.cold = append(o.cold, c*placement.BlocksPerChunk+uint64(i))
 		}
 	}
+	for range 12 {
+		o.resting = append(o.resting, o.freshChunk())
+	}
+	o.whole = slices.Clone(o.resting)
 	o.rng.Shuffle(len(o.cold), func(i, j int) { o.cold[i], o.cold[j] = o.cold[j], o.cold[i] })
 	o.coldPace = s.cfg.Faulty / time.Duration(2*len(o.cold))
-	pace := s.scaled([]time.Duration{4 * time.Second, 12 * time.Second, 30 * time.Second}[o.rng.IntN(3)])
+	pace := s.scaled([]time.Duration{3 * time.Second, 8 * time.Second, 20 * time.Second}[o.rng.IntN(3)])
 	var next func()
 	next = func() {
 		o.strike()
@@ -153,13 +171,29 @@ func (o *outages) begin() {
 	s.faults.later(between(o.rng, 0, s.cfg.Faulty/2), next)
 }
 
-// draw turns a command into the write of a cold block if one is due, and reports whether it did.
+// freshChunk returns a chunk that no host has used.
+func (o *outages) freshChunk() uint64 {
+	for {
+		if o.lastFresh++; !slices.Contains(o.s.work.hot, o.lastFresh) && o.lastFresh != o.s.work.hosts {
+			return o.lastFresh
+		}
+	}
+}
+
+// draw turns a command into a write or read of cold data if one is due, and reports whether it did.
 func (o *outages) draw(op *command) bool {
+	if len(o.whole) > 0 {
+		op.kind, op.off, op.n, o.whole = opWrite, o.whole[0]*placement.ChunkSize, placement.ChunkSize, o.whole[1:]
+		return true
+	}
 	if len(o.cold) == 0 || o.s.e.now < o.coldAt {
 		return false
 	}
-	op.kind, op.off, op.n = opWrite, o.cold[0]*placement.BlockSize, placement.BlockSize
-	o.cold, o.coldAt = o.cold[1:], o.s.e.now+o.coldPace
+	if op.n, o.coldAt = placement.BlockSize, o.s.e.now+o.coldPace; o.rng.IntN(2) == 0 {
+		op.kind, op.off, o.cold = opWrite, o.cold[0]*placement.BlockSize, o.cold[1:]
+	} else {
+		op.off = o.resting[o.rng.IntN(len(o.resting))]*placement.ChunkSize + uint64(o.rng.IntN(placement.BlocksPerChunk))*placement.BlockSize
+	}
 	return true
 }
 
@@ -169,9 +203,9 @@ func (o *outages) strike() {
 	x, lasts := allOutages[o.rng.IntN(len(allOutages))], s.scaled(between(o.rng, time.Second, time.Minute))
 	m := s.faults.target()
 	o.fail(m, x, lasts)
-	if o.rng.IntN(3) == 0 {
+	if o.rng.IntN(2) == 0 {
 		for _, other := range s.members() {
-			if o.rng.IntN(4) > 0 {
+			if o.rng.IntN(8) > 0 {
 				o.fail(other, x, lasts)
 			}
 		}
@@ -182,18 +216,25 @@ func (o *outages) strike() {
 		s.guests.drain(via, m, true)
 	case what == 1 && s.faults.has(Snapshots):
 		s.switchDisk(via, o.rng)
-	case what == 2:
-		o.interrupt(m)
+	case what == 2 && o.lastFresh < diskChunks*3/4: // the last chunks are for copies by map
+		o.interrupt()
+	case what == 3:
+		m.kill("during an outage")
+		m.start()
 	}
 }
 
-// interrupt cuts a machine's power at the next write to a data file of its first brick, and restarts it.
-func (o *outages) interrupt(m *machine) {
+// interrupt has a whole chunk written. It cuts the power of the chunk's head just before the write to its extent, and restarts it.
+func (o *outages) interrupt() {
+	s, c := o.s, o.freshChunk()
+	l := s.state().LinkInfo(s.linkOf(c * placement.BlocksPerChunk))
+	m := s.machine(l.Nodes[l.Head])
 	d := m.brick.disk
-	d.trouble = func(op vfs.Op) (v verdict) {
-		if op.Kind == vfs.OpWrite && strings.HasPrefix(op.Name, "data") {
-			d.trouble, d.crashIn = nil, 1+o.rng.IntN(2)
-			o.s.faults.later(o.s.scaled(between(o.rng, 200*time.Millisecond, 2*time.Second)), m.start)
+	o.whole, d.trouble = append(o.whole, c), func(op vfs.Op) (v verdict) {
+		if op.Kind == vfs.OpWrite && op.Len == placement.ChunkSize && strings.HasPrefix(op.Name, "data") {
+			d.trouble = nil
+			m.powerOff("between a record and its extent")
+			s.faults.later(s.scaled(between(o.rng, 200*time.Millisecond, 2*time.Second)), m.start)
 		}
 		return v
 	}
@@ -219,12 +260,20 @@ func (o *outages) fail(m *machine, x outage, lasts time.Duration) {
 	})
 }
 
-// restart does what an administrator does after an outage: it restarts the node if a brick is out of service.
+// restart does what an administrator does after an outage: it restarts the node if a brick is out of service. That brick must
+// not be called damaged, because the administrator would then erase it.
 func (o *outages) restart(m *machine) {
-	failed := func(b cluster.BrickStatus) bool { return b.Failed != nil }
-	if w, ok := m.proc.(*fullNode); ok && slices.ContainsFunc(m.bricks(), func(b *store) bool { return b.troubled }) &&
-		(!m.up() || slices.ContainsFunc(m.disks(), func(d *disk) bool { return d.hurt }) || slices.ContainsFunc(w.node.Status().Bricks, failed)) {
-		m.kill("for its drive works again")
+	w, ok := m.proc.(*fullNode)
+	if ok && slices.ContainsFunc(m.bricks(), func(b *store) bool { return b.troubled }) {
+		failed := !m.up() || slices.ContainsFunc(m.disks(), func(d *disk) bool { return d.hurt })
+		for _, b := range w.node.Status().Bricks {
+			if failed = failed || b.Failed != nil; errors.Is(b.Failed, brick.ErrCorrupt) || errors.Is(b.Failed, meta.ErrInvalid) {
+				o.s.failf("machine %d takes an outage for damage: %v", m.id, b.Failed)
+			}
+		}
+		if failed {
+			m.kill("for its drive works again")
+		}
 	}
 	m.start()
 }

@@ -20,3 +20,21 @@ func TestOutages(t *testing.T) {
 		t.Errorf("not all has happened: %+v", c)
 	}
 }
+
+// TestShardsWaitForDrives checks that a place does not move without its shards while they can be neither read nor rebuilt.
+func TestShardsWaitForDrives(t *testing.T) {
+	x := newScenario(t)
+	logRun(t, x.run(x.form, x.begin, x.write, x.settle, func() {
+		for _, m := range x.machines {
+			m.brick.trouble = dataUnreadable
+		}
+		holder := x.machine(x.places()[5].At.Server)
+		x.until(endWithin, func() bool { return x.drained(holder, true) })
+		if x.e.run(x.e.now + x.scaled(time.Minute)); x.places()[5].At.Server != holder.id {
+			x.failf("the place has moved without its shards")
+		}
+		for _, m := range x.machines {
+			m.brick.trouble = nil
+		}
+	}, x.end, x.audit))
+}
