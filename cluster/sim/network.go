@@ -21,6 +21,8 @@ import (
 // From the moment that one end closes, the messages in flight to that end are lost. No message of an old
 // connection arrives on a new one.
 type network struct {
+	distance time.Duration // added to the delay of every message
+
 	e     *engine
 	rng   *rand.Rand
 	edges map[[2]placement.NodeID]*edge // of each ordered pair
@@ -335,7 +337,7 @@ func (n *network) delay(from, to placement.NodeID) time.Duration {
 	if slow := n.edge(from, to).slow; slow > 0 {
 		d += between(n.rng, slow/2, 2*slow)
 	}
-	return d
+	return d + n.distance
 }
 
 // carry sends a frame to the other side, behind the earlier frames of its connection.

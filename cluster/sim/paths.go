@@ -48,10 +48,7 @@ func runPaths(cfg Config) *Report {
 }
 
 func (s *Sim) losePaths() {
-	for _, m := range s.machines { // a long zeroing must be able to outlast the host's wait
-		slow := s.scaled(between(m.rng, 20*time.Millisecond, 200*time.Millisecond))
-		m.brick.speed = [2]time.Duration{slow / 2, slow}
-	}
+	s.net.distance = s.scaled(between(s.e.rng("distance"), 20*time.Millisecond, 120*time.Millisecond)) // a long zeroing can outlast the host's wait
 	end := s.e.now + s.cfg.Faulty
 	s.guests.watch()
 	s.faults.pace = max(s.faults.pace, s.scaled(10*time.Second)) // most commands must be able to run for long
