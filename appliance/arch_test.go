@@ -47,9 +47,10 @@ cluster/wire              > cluster/cache, cluster/slab, placement
 cluster/link              > placement
 cluster/credential
 cluster/dmcrypt
+cluster/mounts
 cluster/peer/pki          > cluster/credential, placement
 cluster/peer              > cluster/peer/pki, cluster/cache, cluster/loop, cluster/wire, cluster/slab, cluster/times, placement
-cluster/brick             > journal, journal/vfs, journal/record, cluster/slab, cluster/cache, cluster/loop, placement
+cluster/brick             > journal, journal/vfs, journal/record, cluster/slab, cluster/cache, cluster/loop, cluster/mounts, placement
 cluster/phrase
 cluster/meta/metapb
 cluster/meta              > cluster/meta/metapb, cluster/times, placement
@@ -67,7 +68,7 @@ cluster/snapshot          > cluster/barrier, cluster/job, cluster/meta, cluster/
 cluster                   > cluster/barrier, cluster/query, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper
                           > cluster/shard, cluster/meta, cluster/meta/metapb, cluster/peer, cluster/peer/pki, cluster/qos, cluster/replica
                           > cluster/slab, cluster/times, cluster/volume, cluster/wire, journal, journal/vfs, placement, cluster/snapshot, cluster/loop
-                          > cluster/credential, cluster/dmcrypt
+                          > cluster/credential, cluster/dmcrypt, cluster/mounts
 cluster/sim               > cluster, cluster/volume, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper, cluster/link
                           > cluster/meta, cluster/meta/metapb, cluster/replica, cluster/slab, cluster/times, cluster/wire, journal, journal/vfs
                           > placement, placement/erasure
@@ -79,7 +80,7 @@ appliance/api             > appliance/api/internal/protocol
 appliance/api/server      > appliance/api, appliance/api/internal/protocol
 appliance/stream
 appliance/image           > appliance/stream
-appliance/backup          > appliance/api, appliance/stream
+appliance/backup          > appliance/api, appliance/stream, cluster/mounts
 appliance/backup/s3test
 appliance/drive           > cluster/dmcrypt
 appliance/health          > appliance/drive, appliance/api, appliance/config, cluster/meta, cluster/meta/metapb, cluster/times, placement
@@ -96,7 +97,7 @@ appliance/export          > cluster, cluster/meta, cluster/query, cluster/volume
                           > cluster/loop, target/session
 appliance/doctor          > placement, cluster/meta, cluster/peer, appliance/api, appliance/config, appliance/export, appliance/keypair
 appliance/offline         > cluster, cluster/brick, cluster/meta, cluster/slab, cluster/times, journal/vfs, placement, appliance/api
-                          > appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging, cluster/credential
+                          > appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging, cluster/credential, cluster/mounts
 appliance/telemetry       > cluster, cluster/job, cluster/meta, cluster/query, placement, target, target/scsi, appliance/api, appliance/config
                           > appliance/export, appliance/health, appliance/apierr, appliance/audit, appliance/history
 appliance/transfer        > cluster, cluster/job, cluster/meta, cluster/volume, placement, appliance/api, appliance/apierr, appliance/health

@@ -22,13 +22,17 @@ func (o *BrickOptions) journalPathProblem() error {
 // Without its journal, the brick is an older copy of itself. It therefore reports an older incarnation, and the cluster
 // treats it like a brick that was restored from a backup (R14): other members replace its copies and shards, and the disks
 // without another copy are marked as having lost data. Nothing changes on the drive until the cluster has recorded that.
+// A brick that was closed cleanly has lost nothing, and opens as usual.
 func (x *openingBrick) acceptJournalLoss(o brick.Options) {
 	node := x.n.State().Node(x.n.self)
 	if !x.mayLoseJournal || node == nil || x.journalPathProblem() != nil {
 		return
 	}
 	if b, _ := node.BrickWithID(x.super.Brick); b.Confirmed > 0 && brick.JournalMissing(o, x.JournalPath) {
-		x.givesUpJournal, x.super.Incarnation = true, min(x.super.Incarnation, uint32(b.Confirmed-1))
+		x.givesUpJournal, x.restored = true, uint64(x.super.Incarnation) < b.Confirmed
+		if x.losesWrites = x.restored || !brick.ClosedCleanly(o); x.losesWrites {
+			x.super.Incarnation = min(x.super.Incarnation, uint32(b.Confirmed-1))
+		}
 	}
 }
 
@@ -36,12 +40,15 @@ func (x *openingBrick) acceptJournalLoss(o brick.Options) {
 // move fails, the brick opens with the journal that it has, and the node's status gives the reason.
 func (x *openingBrick) openWithJournal(o brick.Options) (*brick.Brick, *brick.Recovery, error) {
 	if x.givesUpJournal {
-		x.n.opt.Log.Warn("the brick's journal is missing, and its loss was accepted; the brick continues without its last writes", "path", x.Path)
+		outcome := "continues without its last writes"
+		if !x.losesWrites {
+			outcome = "lacks no writes, because the node had stopped cleanly"
+		}
+		x.n.opt.Log.Warn("the brick's journal is missing, and its loss was accepted; the brick "+outcome, "path", x.Path)
 		if err := brick.GiveUpJournal(o, x.JournalPath); err != nil {
 			return nil, nil, err
 		}
-		x.n.logEvent(meta.JournalGivenUp, fmt.Sprintf("brick %s of node %s has lost its journal, and continues like a brick that was restored from a backup",
-			x.Path, x.n.State().NameOf(x.n.self)), nil)
+		x.n.logEvent(meta.JournalGivenUp, fmt.Sprintf("brick %s of node %s has lost its journal, and %s", x.Path, x.n.State().NameOf(x.n.self), outcome), nil)
 	}
 	problem := x.journalPathProblem()
 	unmoved := problem

@@ -181,13 +181,19 @@ func lostJournalIsGivenUp(t *testing.T, number int) {
 	check("after a restart")
 }
 
-// loseSSD replaces the SSD of the first node, which is down, and starts that node with the loss accepted.
-func (c *withSSD) loseSSD() {
+// openWithoutSSD replaces the SSD of the first node, which is down, and starts that node with the loss accepted.
+func (c *withSSD) openWithoutSSD() {
 	c.t.Helper()
 	c.ssd, c.nodes[0].opt.Bricks[c.brick].AcceptLoss = vfs.NewMemory(1<<30), true
-	began := time.Now()
 	c.start(0)
 	eventually(c.t, c.nodes[0].Node, func(s *meta.State) bool { return !s.Node(1).Absent(uint32(c.brick)) })
+}
+
+// loseSSD is like openWithoutSSD, for a node that has crashed.
+func (c *withSSD) loseSSD() {
+	c.t.Helper()
+	began := time.Now()
+	c.openWithoutSSD()
 	if took := time.Since(began); took < c.nodes[0].opt.Times.Guard {
 		c.t.Errorf("the brick serves after %v, while a member that it has excluded may still have an old lease", took)
 	}

@@ -9,8 +9,10 @@ import (
 	"path/filepath"
 	"time"
 
+	"petal/cluster/brick"
 	"petal/cluster/dmcrypt"
 	"petal/cluster/meta"
+	"petal/cluster/mounts"
 	"petal/cluster/times"
 	"petal/journal/vfs"
 )
@@ -62,6 +64,9 @@ func lazyEnv(opt *Options) (env Env, id *identity, err error) {
 	if err := opt.check(); err != nil {
 		return env, nil, err
 	}
+	if err := checkMounted(opt.Dir, "meta"); err != nil {
+		return env, nil, fmt.Errorf("the node's directory %s: %w", opt.Dir, err)
+	}
 	if err := os.MkdirAll(opt.Dir, 0o700); err != nil {
 		return env, nil, err
 	}
@@ -82,11 +87,14 @@ func lazyEnv(opt *Options) (env Env, id *identity, err error) {
 	return env, id, err
 }
 
-// openBrickDir opens the directory of a brick, and creates it if it is missing. It refuses the bare mount point of
-// an encrypted drive, where a new brick would be stored in clear on the system drive.
+// openBrickDir opens the directory of a brick, and creates it if it is missing. It refuses a bare mount point,
+// where a new brick would be stored on the system drive, and in clear if the brick's own drive is encrypted.
 func openBrickDir(path string, log *slog.Logger) (vfs.FS, error) {
 	if dmcrypt.Locked(path) {
 		return nil, meta.ErrDriveLocked
+	}
+	if err := checkMounted(path, "super", brick.CreateMarker); err != nil {
+		return nil, err
 	}
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return nil, err
@@ -99,6 +107,17 @@ func openBrickDir(path string, log *slog.Logger) (vfs.FS, error) {
 		log.Warn("the file system does not support direct I/O (O_DIRECT), so the brick uses the page cache with synchronous writes (O_DSYNC)", "brick", path)
 	}
 	return dir, nil
+}
+
+// checkMounted refuses a directory whose drive is not mounted, unless it is in use already: it then has one of the files.
+func checkMounted(dir string, files ...string) error {
+	for _, name := range files {
+		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
+			return nil
+		}
+	}
+	dir, _ = filepath.Abs(dir)
+	return mounts.Check(dir)
 }
 
 // lazyBrickEnv returns the storage of a brick whose directory is opened at its first use.

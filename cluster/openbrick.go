@@ -33,6 +33,8 @@ type openingBrick struct {
 	newer      error // set if the brick is newer than the cluster state (R14), and explains how
 
 	givesUpJournal bool // see acceptJournalLoss; set together with super
+	restored       bool // the brick is an older copy of itself, even apart from that journal
+	losesWrites    bool // the journal that is given up may have held writes
 	hadFailed      bool // the cluster state lists the brick as failed until it is registered
 
 	id          brick.Identity
@@ -174,7 +176,7 @@ func (x *openingBrick) identify() bool {
 // A brick that gives up its journal may exclude other members of its links. They must first have learned of this node's
 // start, or have lost their leases (R6).
 func registerBricks(list []*openingBrick, then func()) {
-	if !slices.ContainsFunc(list, func(x *openingBrick) bool { return x.givesUpJournal }) {
+	if !slices.ContainsFunc(list, func(x *openingBrick) bool { return x.losesWrites }) {
 		registerInTurn(list, then)
 		return
 	}
@@ -189,7 +191,8 @@ func registerInTurn(list []*openingBrick, then func()) {
 	}
 	x, n := list[0], list[0].n
 	cmd := &metapb.OpenBrick{Node: uint32(n.self), Incarnation: x.incarnation, Id: x.id.Brick[:], Path: x.Path, AcceptLoss: x.AcceptLoss}
-	cmd.JournalLost = x.givesUpJournal && n.State().Supports(meta.DriveClasses)
+	cmd.JournalLost = x.losesWrites && n.State().Supports(meta.DriveClasses)
+	cmd.LastWrites = cmd.JournalLost && !x.restored && n.State().Supports(meta.LastWrites)
 	if x.super != nil {
 		cmd.Witnessed, cmd.Links = uint64(x.super.Incarnation), seenLinks(x.super)
 	}

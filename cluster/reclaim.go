@@ -27,6 +27,9 @@ func (r *reclaimer) freeDropped(s, old *meta.State) {
 		return
 	}
 	st.sweepShards(s, old)
+	if s.KeptChanged(old) && len(r.keeping(s)) < len(r.keeping(old)) {
+		r.run(func() { r.freeForgotten(s) })
+	}
 	s.FamiliesSince(old, func(then, now *meta.Family) {
 		if then != nil && now != nil && r.missedDrop(then, now) {
 			for _, b := range st.bricks {
@@ -110,7 +113,7 @@ func (r *reclaimer) free(st *storage, what placement.Key, freed []placement.Node
 	var left atomic.Int32
 	left.Store(int32(len(st.bricks)))
 	for _, b := range st.bricks {
-		b.drop(what, func(err error) {
+		r.drop(&b, what, func(err error) {
 			if err != nil {
 				r.opt.Log.Error("could not free the space of a deleted disk or snapshot",
 					"family", what.Family, "node", what.Node, "brick", b.number, "error", err)
@@ -123,13 +126,34 @@ func (r *reclaimer) free(st *storage, what placement.Key, freed []placement.Node
 	}
 }
 
-// drop erases a family or one of its epochs.
-func (b *openBrick) drop(what placement.Key, done func(error)) {
+// drop erases a family or one of its epochs. It skips an epoch that was merged while the brick has a kept copy, because
+// that copy still has the blocks in this epoch. freeForgotten erases the epoch when the copy has been released.
+func (r *reclaimer) drop(b *openBrick, what placement.Key, done func(error)) {
+	s := r.State()
 	if what.Node == 0 {
 		b.DropFamily(what.Family, done)
 		return
 	}
+	if f := s.Family(what.Family); f != nil && r.keeping(s)[keptPart{f.GMap, b.number}] {
+		if _, merged := meta.HeirOf(f, what.Node); merged {
+			done(nil)
+			return
+		}
+	}
 	b.DropEpoch(what.Family, what.Node, done)
+}
+
+type keptPart struct{ gmap, brick uint32 }
+
+// keeping returns the bricks of this node that have kept copies, for each placement.
+func (r *reclaimer) keeping(s *meta.State) map[keptPart]bool {
+	parts := map[keptPart]bool{}
+	for _, k := range s.Kept() {
+		if at, exists := k.At(s); exists && k.Node == r.self {
+			parts[keptPart{k.Link.GMap, at.Number}] = true
+		}
+	}
+	return parts
 }
 
 func (r *reclaimer) reportFreed(what placement.Key) {
@@ -181,7 +205,7 @@ func (r *reclaimer) freeForgottenEpochs(b *openBrick, f *meta.Family) {
 	}
 	for _, x := range found {
 		if x < f.NextEpoch && (!f.Has(x) || slices.Contains(f.Epoch(x).Freed, r.self)) {
-			b.DropEpoch(f.ID, x, func(error) {})
+			r.drop(b, placement.Key{Family: f.ID, Node: x}, func(error) {})
 		}
 	}
 }

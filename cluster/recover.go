@@ -12,6 +12,7 @@ import (
 
 	"petal/cluster/consensus"
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 	"petal/cluster/peer"
 	"petal/cluster/peer/pki"
 	"petal/placement"
@@ -77,6 +78,7 @@ type Outlook struct {
 	// SealedLost counts the buckets whose links have too few shards left. It is independent of Parts, which
 	// describes only the copies.
 	SealedLost int
+	Damaged    bool // the disk had lost data even before the failure
 }
 
 // OutlookPart is a part of a disk that has the same outlook throughout.
@@ -293,7 +295,10 @@ func outlook(s *meta.State, d *meta.Disk, left []placement.NodeID, absent []plac
 	if parts[0].Copy == WholeCopy {
 		parts = []OutlookPart{{Copy: WholeCopy, Buckets: placement.Buckets}}
 	}
-	return Outlook{Disk: d.Name, Parts: parts, SealedLost: sealedLost}
+	damaged := d.Loss != meta.Loss{} || slices.ContainsFunc(s.LinksIn(g.ID), func(id placement.LinkID) bool {
+		return slices.ContainsFunc(meta.LostBlocks(s, id), func(p *metapb.LostPart) bool { return meta.ID(p.Disk) == d.ID && meta.ID(p.Cut) == meta.ID{} })
+	})
+	return Outlook{Disk: d.Name, Parts: parts, SealedLost: sealedLost, Damaged: damaged}
 }
 
 // probeLost sets r.Answer to the lost nodes that answer.

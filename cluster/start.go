@@ -10,6 +10,7 @@ import (
 	"petal/cluster/loop"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/mounts"
 	"petal/cluster/replica"
 	"petal/placement"
 )
@@ -83,7 +84,7 @@ func (n *Node) requestIncarnation(cmd *metapb.Start, bricks []*openingBrick) {
 func (n *Node) brickOptions(b *configuredBrick, number uint32) brick.Options {
 	e, bad := b.env, badBlocks{n, number, b.Path}
 	o := brick.Options{
-		FS: e.FS, MapFS: e.MapFS, Path: e.Path, OpenPath: e.OpenPath, Pool: n.pool, Cache: n.cache.Part(number),
+		FS: e.FS, MapFS: e.MapFS, Path: e.Path, OpenPath: e.OpenPath, MountOf: mounts.Of, Pool: n.pool, Cache: n.cache.Part(number),
 		JournalBytes: b.Journal, SegmentBytes: b.Segment, CapacityBytes: b.Capacity, MapCacheBytes: n.opt.mapCacheBytes(len(n.bricks.all())),
 		PendingBytes: e.PendingBytes, AcceptLoss: b.AcceptLoss, HoldPrepared: true, Manual: n.env.Manual, Log: n.opt.Log.With("brick", b.Path),
 		DoneFor: func() time.Duration { return 4 * n.times.Longest().Lease },
@@ -151,6 +152,7 @@ func (n *Node) serve(incarnation uint64, bricks []*openingBrick) {
 	n.proposeIfAny(meta.InitialTrash(n.State(), n.opt.InitialTrash)) // the next start tries again
 	n.jobs.Add(spaceJob(n))
 	n.jobs.Add(trashJob(n))
+	n.jobs.Add(salvageJob(n))
 	n.snapshots.Start()
 	n.run(n.reclaimer.resume) // in the background, because it reads the map of every brick
 	n.resumeTrims()
@@ -223,7 +225,7 @@ func (n *Node) recordJournalLoss(rec *brick.Recovery) error {
 		lost = nil
 	}
 	cmd := meta.Note(meta.JournalLoss, meta.AboutNode(n.self), text)
-	cmd.GetNote().Lost = lost
+	cmd.GetNote().Lost, cmd.GetNote().LastWrites = lost, n.State().Supports(meta.LastWrites)
 	_, err := n.Propose(n.ctx, cmd)
 	return err
 }

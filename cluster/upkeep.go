@@ -46,9 +46,9 @@ func (n *Node) brickAt(number uint32) *brick.Brick {
 }
 
 // sweepShards deletes the shards that this node no longer has to keep. It does nothing unless shard places
-// have changed between old and s, or a family with parity was dropped.
+// or kept copies have changed between old and s, or a family with parity was dropped.
 func (st *storage) sweepShards(s, old *meta.State) {
-	due := old.Index() == 0 || s.ShardsChanged(old)
+	due := old.Index() == 0 || s.ShardsChanged(old) || s.KeptChanged(old)
 	s.FamiliesSince(old, func(then, now *meta.Family) {
 		due = due || then != nil && !then.Dropped && (now == nil || now.Dropped) && old.Shards(placement.LinkID{GMap: then.GMap}) != nil
 	})

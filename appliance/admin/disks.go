@@ -208,6 +208,12 @@ func (a disks) ChangeDisk(ctx context.Context, name string, c api.DiskChange) (a
 	if change.Labels, change.RemoveLabels, err = labelsChange(c.Labels); err != nil {
 		return api.Disk{}, err
 	}
+	if c.ClearLoss && len(a.node.State().NeededBy(d)) > 0 {
+		if err := a.salvage(ctx, d); err != nil {
+			return api.Disk{}, err
+		}
+		change.ClearLoss = false
+	}
 	before := a.node.State()
 	if c.Size != nil && *c.Size < d.Size && c.Shrink {
 		if err := a.api.trash.keepBeforeShrink(ctx, d, *c.Size); err != nil {

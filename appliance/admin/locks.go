@@ -168,6 +168,9 @@ func checkMayLoseData(ctx context.Context, s *meta.State) error {
 	for _, id := range s.Links() {
 		awaited[id.GMap] = awaited[id.GMap] || len(meta.AwaitedBy(s, id)) > 0
 	}
+	for _, k := range s.Wanted() {
+		awaited[k.Link.GMap] = true
+	}
 	var disks []string
 	for _, x := range meta.AllLockedSnapshots(s) {
 		if awaited[s.Family(x.Family).GMap] {

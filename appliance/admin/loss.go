@@ -4,9 +4,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/apierr"
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
@@ -20,22 +23,34 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 	}
 	out := api.AcceptedLoss{Nodes: []string{}}
 	var bricks []placement.Brick
+	var kept []meta.KeptCopy // on bricks in service
 	for _, id := range ids {
-		own := meta.OutOfService(s, id)
-		if len(own) == 0 {
+		own, wanted := meta.OutOfService(s, id), slices.DeleteFunc(s.Wanted(), func(k meta.KeptCopy) bool { return k.Node != id })
+		switch {
+		case len(own) > 0:
+			bricks = append(bricks, own...)
+		case len(wanted) > 0:
+			kept = append(kept, wanted...)
+		default:
 			return out, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("there is nothing to give up on node %s: its bricks are in service", s.NameOf(id)),
 				Advice: "`petal cluster status` shows which nodes are down and which bricks have failed"}
 		}
-		out.Nodes, bricks = append(out.Nodes, s.NameOf(id)), append(bricks, own...)
+		out.Nodes = append(out.Nodes, s.NameOf(id))
 	}
-	out.GivenUp, out.Losses = append([]string{}, meta.BrickNames(s, bricks)...), append([]string{}, meta.ForecastLoss(s, bricks)...)
-	if in.DryRun || len(bricks) == 0 {
+	given := append(slices.Clone(bricks), meta.KeptBricks(s, kept)...)
+	out.GivenUp = append([]string{}, meta.BrickNames(s, given)...)
+	out.Losses = append(append([]string{}, meta.ForecastLoss(s, bricks)...), meta.ForecastRisks(s, bricks, given)...)
+	if in.DryRun || len(given) == 0 {
 		return out, nil
 	}
-	if err := checkMayLoseData(ctx, s); err != nil {
-		return out, err
+	err = checkMayLoseData(ctx, s)
+	if err == nil && len(bricks) > 0 {
+		err = a.node.Submit(ctx, meta.AcceptLoss(bricks))
 	}
-	return out, a.commit(ctx, a.node.Submit(ctx, meta.AcceptLoss(bricks)), "loss accepted", "nodes", out.Nodes)
+	if err == nil && len(kept) > 0 {
+		err = a.node.Submit(ctx, meta.ReleaseKept(kept))
+	}
+	return out, a.commit(ctx, err, "loss accepted", "nodes", out.Nodes)
 }
 
 // nodesToGiveUp resolves node names. It also accepts the name of a node that is no longer a member, if the
@@ -67,7 +82,7 @@ func nodesToGiveUp(s *meta.State, names []string) (ids []placement.NodeID, _ err
 // checkClearable refuses a request that only clears a disk's loss, if the disk has lost blocks and the request would have no
 // effect. Blocks that were lost individually, as in a received disk, stay unreadable until a host overwrites them.
 func checkClearable(s *meta.State, d *meta.Disk, c api.DiskChange) error {
-	if c != (api.DiskChange{ClearLoss: true}) || d.Loss != (meta.Loss{}) {
+	if c != (api.DiskChange{ClearLoss: true}) || d.Loss != (meta.Loss{}) || len(s.NeededBy(d)) > 0 {
 		return nil
 	}
 	for _, x := range meta.ListLost(s) {
@@ -82,5 +97,29 @@ func checkClearable(s *meta.State, d *meta.Disk, c api.DiskChange) error {
 			"--clear-loss cannot make the lost blocks of disk %q (%s) readable, so nothing was changed",
 			d.Name, phrase.Size(min(d.Size, x.Blocks*placement.BlockSize)))}
 	}
+	return nil
+}
+
+// salvageWait is how long a request waits for the lost blocks of a disk to be filled.
+const salvageWait = 20 * time.Second
+
+// salvage clears the loss of a disk after filling its lost blocks from the kept copies. If that takes long, it continues
+// in the background.
+func (a disks) salvage(ctx context.Context, d *meta.Disk) error {
+	if err := a.node.Submit(ctx, &metapb.Salvage{Disk: d.ID[:]}); err != nil {
+		return apierr.From(err)
+	}
+	for end := time.Now().Add(salvageWait); slices.ContainsFunc(a.node.State().Kept(), func(k meta.KeptCopy) bool { return k.Salvaging(d.ID) }); {
+		if time.Now().After(end) {
+			api.Warn(ctx, "the lost blocks are still being filled from an older copy; the loss is cleared afterwards (see `petal job list`)")
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return apierr.From(ctx.Err())
+		case <-time.After(100 * time.Millisecond):
+		}
+	}
+	api.Warn(ctx, "the lost blocks were filled from an older copy, which lacks later writes: check the data on a host")
 	return nil
 }

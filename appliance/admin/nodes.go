@@ -152,8 +152,9 @@ func (a nodes) MaintainNode(ctx context.Context, name string, on bool) (api.Main
 		return api.Maintenance{}, err
 	}
 	a.log.Info("maintenance", "node", member.Name, "on", on)
-	s := a.node.State()
-	return api.Maintenance{Node: member.Name, On: on, Stops: health.StopsWithout(s, member), Needed: slices.Contains(health.NeededVoters(s), member.Name)}, nil
+	m := health.OfMaintenance(a.node.State(), member)
+	m.On = on
+	return m, nil
 }
 
 func (a nodes) Sync(ctx context.Context) error { return apierr.From(a.node.Sync(ctx)) }

@@ -1,6 +1,9 @@
 package api
 
-import "time"
+import (
+	"strings"
+	"time"
+)
 
 // Cluster is the state of the cluster, as far as the node knows it.
 type Cluster struct {
@@ -30,8 +33,9 @@ type Health struct {
 	Fix    []string   `json:"fix,omitempty" doc:"what to do about it"`
 	Risks  []Risk     `json:"risks,omitempty" doc:"effects that the failure of one more node would have"`
 	// A permanent loss is reported until an administrator clears it.
-	LostLinks int        `json:"lost_links,omitempty" doc:"links that have permanently lost data; hosts read zeros or older data there"`
-	LostSince *time.Time `json:"lost_since,omitempty"`
+	LostLinks  int        `json:"lost_links,omitempty" doc:"links that have permanently lost data; hosts read zeros or older data there"`
+	LostSince  *time.Time `json:"lost_since,omitempty"`
+	LastWrites bool       `json:"last_writes,omitempty" doc:"the loss is that of a journal: at most its writes are missing, and perhaps none"`
 
 	Conditions []Condition `json:"conditions,omitempty" doc:"state, why and fix are derived from these"`
 }
@@ -83,6 +87,15 @@ type Maintenance struct {
 	On     bool     `json:"on"`
 	Stops  []string `json:"stops" doc:"disks that are partly or wholly unavailable without the node"`
 	Needed bool     `json:"needed,omitempty" doc:"the cluster would lose its quorum without the node, and no disk would be served"`
+	Others []string `json:"others,omitempty" doc:"the other nodes in maintenance; stops and needed assume that they are off too"`
+}
+
+// WhoIsOff returns the case that Stops and Needed describe, such as "it is off".
+func (m Maintenance) WhoIsOff() string {
+	if len(m.Others) == 0 {
+		return "it is off"
+	}
+	return "it is off together with " + strings.Join(m.Others, " and ") + " (also in maintenance)"
 }
 
 // NodeBrick is a brick as the cluster state records it.

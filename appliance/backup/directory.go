@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/cluster/mounts"
 )
 
 // directory is a backend in a file system. It has no versions and no locks. All access goes through an os.Root, so
@@ -48,6 +49,11 @@ func (d directory) in(do func(*os.Root) error) error {
 }
 
 func (d directory) mark() error {
+	if _, err := os.Stat(path.Join(string(d), markFile)); err != nil {
+		if bare, unmounted := errors.AsType[*mounts.Error](mounts.Check(string(d))); unmounted {
+			return refuse(api.NotFound, bare.Hint(), "backup store %s: %v", d, bare)
+		}
+	}
 	return d.in(func(root *os.Root) error {
 		return writeFile(root, markFile, strings.NewReader("This directory holds backups of petal. `petal backup list DIRECTORY` lists them.\n"))
 	})

@@ -113,6 +113,7 @@ func showCluster(w io.Writer, r clusterReport) {
 	if r.Cluster.Encrypted {
 		about = append(about, "encryption", "required")
 	}
+	about = append(about, maintenanceFacts(r.Conditions)...)
 	about = append(about, spaceFacts(r.Space)...)
 	if r.Scrub != nil {
 		about = append(about, "scrub", scrubProgress(*r.Scrub))

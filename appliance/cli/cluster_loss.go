@@ -19,7 +19,8 @@ var clusterAcceptLossCommand = spec{
 it may have the only good copy of some data. This command gives up the data on the nodes
 that you name. Without names, it applies to all nodes that the cluster is waiting for. If a
 node is up, only its bricks that are out of service are given up. This cannot be undone: if
-these nodes or bricks return, their data is discarded.
+these nodes or bricks return, their data is at most an older copy of lost blocks. For a node
+whose bricks are all in service, the command gives up such older copies.
 
 The command first shows what will be lost, and asks for confirmation. Scripts need --yes.
 

@@ -24,6 +24,8 @@ func healthWord(h api.Health) string {
 	switch {
 	case h.State == api.DiskUnavailable:
 		return fmt.Sprintf("UNAVAILABLE, %d%% served", h.Served)
+	case h.LastWrites:
+		return "LAST WRITES MAY BE LOST"
 	case h.LostLinks > 0:
 		return "DATA LOST"
 	}
@@ -84,6 +86,16 @@ func problemFacts(problems []string, conditions []api.Condition) (lines []string
 		lines = append(lines, "problem", health.Tagged(c.Code, c.Message))
 		for _, f := range c.Fixes {
 			lines = append(lines, "  fix", f.String())
+		}
+	}
+	return lines
+}
+
+// maintenanceFacts returns the nodes in maintenance, as arguments for the function facts.
+func maintenanceFacts(conditions []api.Condition) (lines []string) {
+	for _, c := range conditions {
+		if c.Code == string(health.NodeInMaintenance) {
+			lines = append(lines, "maintenance", c.Message)
 		}
 	}
 	return lines

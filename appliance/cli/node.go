@@ -72,7 +72,7 @@ var nodeMaintenanceCommand = spec{
 	description: nodeArg + `Normally, when a node is off for more than five minutes, its copies are
 recreated on other nodes. During maintenance, petal waits for the node instead. Other
 nodes take over its work where they can. The command lists the disks that would be
-unavailable while the node is off.`,
+unavailable while the node is off, together with the other nodes in maintenance.`,
 	flags: nodeFlags(),
 	run: func(c *call) error {
 		name, word := c.arg(0), c.arg(1)
@@ -89,11 +89,11 @@ func showMaintenance(w io.Writer, m api.Maintenance) {
 	case !m.On:
 		return
 	case m.Needed:
-		fmt.Fprintf(w, "%s is in maintenance, but the cluster needs its vote: all disks will be unavailable while it is off\n", m.Node)
+		fmt.Fprintf(w, "%s is in maintenance, but the cluster will lose its quorum: all disks will be unavailable while %s\n", m.Node, m.WhoIsOff())
 	case len(m.Stops) > 0:
-		fmt.Fprintf(w, "%s is in maintenance; these disks will be unavailable while it is off: %s\n", m.Node, strings.Join(m.Stops, ", "))
+		fmt.Fprintf(w, "%s is in maintenance; these disks will be unavailable while %s: %s\n", m.Node, m.WhoIsOff(), strings.Join(m.Stops, ", "))
 	default:
-		fmt.Fprintf(w, "%s is in maintenance: all disks stay available while it is off\n", m.Node)
+		fmt.Fprintf(w, "%s is in maintenance: all disks stay available while %s\n", m.Node, m.WhoIsOff())
 	}
 }
 

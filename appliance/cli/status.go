@@ -65,6 +65,7 @@ func showStatus(w io.Writer, st statusReport) {
 		"cluster", clusterName(st.Cluster),
 	}
 	lines = append(lines, quorumFacts(st.Cluster)...)
+	lines = append(lines, maintenanceFacts(st.Conditions)...)
 	disks := phrase.Count(st.Disks, "disk")
 	if st.Snapshots > 0 {
 		disks += " with " + phrase.Count(st.Snapshots, "snapshot")

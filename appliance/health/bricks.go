@@ -34,7 +34,7 @@ func brickFixes(s *meta.State, brick api.Subject) []api.Fix {
 		return []api.Fix{restart, remove, replace}
 	case b.JournalFailed:
 		return journalFixes(s, brick, placement.Brick{Server: node.ID, Number: b.Number})
-	case len(s.PartsOn(node.ID, b.Number)) > 0 || len(meta.AllDisks(s)) == 0:
+	case len(s.PartsOn(node.ID, b.Number))+len(s.WantedOn(placement.Brick{Server: node.ID, Number: b.Number})) > 0 || len(meta.AllDisks(s)) == 0:
 	case len(node.AllBricks()) > 1: // the brick's data was given up or rebuilt elsewhere, so a restart would bring nothing back
 		replace.Description = "or replace its drive"
 		return []api.Fix{remove, replace}
@@ -75,16 +75,16 @@ func journalFixes(s *meta.State, brick api.Subject, at placement.Brick) []api.Fi
 	if len(meta.OnlyOnBrick(s, at)) > 0 {
 		return []api.Fix{reopen, giveUpJournal(s, at)}
 	}
-	refill := look(ifJournalLost+"empty the directory "+path+", whose data has other copies, and run this on "+brick.Node, "petal brick replace "+path)
 	replace := fixOn(brick.Node, "or move the brick to another drive, together with its journal", "petal brick replace "+path+" --drive DRIVE --journal-path=")
 	replace.Needs = api.NeedsDrive
-	return []api.Fix{reopen, refill, replace}
+	return []api.Fix{reopen, giveUpJournal(s, at), replace}
 }
 
 // giveUpJournal returns the fix that opens a brick without its lost journal.
 //
 // Giving up a journal invalidates the brick's copy in each link that has another complete copy. If that other copy is on a node
-// that never returns, nothing would be left. In that case the fix gives up the other copy first.
+// that never returns, the disks would get gaps, and the brick would count only as an older copy. In that case the fix gives
+// up the other copy first.
 func giveUpJournal(s *meta.State, at placement.Brick) api.Fix {
 	var others []placement.Brick
 	for _, id := range s.LinksOn(at.Server, at.Number) {
@@ -100,7 +100,7 @@ func giveUpJournal(s *meta.State, at placement.Brick) api.Fix {
 		return acceptLoss(s, others)
 	}
 	node := s.Node(at.Server)
-	keep := lossyFix(ifJournalLost+"stop "+node.Name+" and start it once by hand, which keeps the brick's data without its last writes",
+	keep := lossyFix(ifJournalLost+"stop "+node.Name+" and start it once by hand, which keeps the brick's data except for writes that were only in the journal",
 		"petal serve --accept-loss-of "+phrase.ShellWord(node.Brick(at.Number).Path))
 	keep.Node = node.Name
 	return keep

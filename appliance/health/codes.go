@@ -58,6 +58,7 @@ var (
 	blocksLost      = declare("blocks-lost", critical, recordedByNode)
 	rangesLost      = declare("ranges-lost", critical, byEvent)
 	copyAwaited     = declare("copy-awaited", critical, byEvent)
+	copyKept        = declare("copy-kept", warning, noAlert) // a loss alerts by itself
 	CopyDamaged     = declare("copy-damaged", critical, onlyEvent)
 
 	snapshotDegraded    = declare("snapshot-degraded", warning, noAlert) // the failure that caused it already alerts

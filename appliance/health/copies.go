@@ -110,10 +110,10 @@ func merged(links []linkView) (out []linkView) {
 	return out
 }
 
-// isServed reports whether all data of the link would still be served if the named node failed. With an empty
-// name it reports on the present state.
+// isServed reports whether all data of the link would still be served if the named node failed, and the nodes in
+// maintenance were off. With an empty name it reports on the present state.
 func (l *linkView) isServed(without string) bool {
-	if slices.ContainsFunc(l.members, func(m memberView) bool { return m.up() && m.name != without && m.isComplete() }) {
+	if slices.ContainsFunc(l.members, func(m memberView) bool { return m.serves() && m.remains(without) }) {
 		return true
 	}
 	if _, gone := l.onlyPartial(); without != "" || len(gone) > 0 {
@@ -122,6 +122,12 @@ func (l *linkView) isServed(without string) bool {
 	// A member that lacks blocks can still serve them, because it fetches them from another member that has
 	// them.
 	return slices.ContainsFunc(l.members, func(m memberView) bool { return m.up() && m.inSync && !m.coming })
+}
+
+// stopsWithout reports whether the link is served at present, but would not be without the named node and those in maintenance.
+func (l *linkView) stopsWithout(name string) bool {
+	concerned := slices.ContainsFunc(l.members, func(m memberView) bool { return !m.remains(name) })
+	return (concerned && !l.isServed(name) || !l.shards.isServed(name)) && l.isServed("") && l.shards.isServed("")
 }
 
 // onlyPartial detects the case in which the link's only member in sync still lacks blocks. It returns that
@@ -221,8 +227,7 @@ func risks(links []linkView) (out []api.Risk) {
 		gone, lost := 0, false
 		for i := range links {
 			l := &links[i]
-			stops := slices.ContainsFunc(l.members, func(m memberView) bool { return m.name == name }) && !l.isServed(name) || !l.shards.isServed(name)
-			if !stops || !l.isServed("") || !l.shards.isServed("") {
+			if !l.stopsWithout(name) || !slices.ContainsFunc(l.holders(), func(m memberView) bool { return m.name == name }) {
 				continue
 			}
 			gone += l.buckets

@@ -151,14 +151,28 @@ func (a assessment) withLoss(s *meta.State, d *meta.Disk) assessment {
 	}
 	a.LostSince = new(d.LostSince)
 	a.Since = cmp.Or(a.Since, a.LostSince)
+	if a.LastWrites = d.LastWrites; d.LastWrites {
+		a.findings = append(findings{{Condition: lastWritesLost(s, d)}}, a.findings...)
+		return a
+	}
 	message := fmt.Sprintf("permanently lost data at %s: hosts read zeros or older data there, without an error", localTime(d.LostSince))
 	if g.Scheme.Seals() {
 		message += ", or get an I/O error where too few shards are left"
 	}
-	loss := dataLost.of(api.Subject{}, message, api.Fix{Description: "delete the disk, or restore it from a backup and then clear this condition",
+	loss := dataLost.of(api.Subject{}, message, api.Fix{Description: "check the data on a host, or restore the disk from a backup; then clear this condition",
 		Command: "petal disk set " + d.Name + " --clear-loss", Needs: api.NeedsBackup})
 	a.findings = append(findings{{Condition: loss, buckets: shareOf(s, d, d.MayBeOld)}}, a.findings...)
 	return a
+}
+
+// lastWritesLost returns the condition of a disk whose only copy was on a brick that has lost records of its journal.
+func lastWritesLost(s *meta.State, d *meta.Disk) api.Condition {
+	return dataLost.of(subjectOf(s, meta.AboutDisk(d)), fmt.Sprintf("disk %q may lack the last writes before the loss of a journal, which was accepted at %s: "+
+		"only blocks that were written, moved or merged in the last minutes before that brick stopped can have their earlier contents",
+		d.Name, localTime(d.LostSince)),
+		look("find the blocks that were left half written, which the status then lists", "petal scrub now"),
+		api.Fix{Description: "on a host, check the file system (fsck, chkdsk) and the latest data of its applications, " +
+			"and restore what is missing; then clear this condition", Command: "petal disk set " + d.Name + " --clear-loss", Needs: api.NeedsBackup})
 }
 
 // shareOf returns the share of a disk's blocks that the selected links hold, on a scale from 1 to
@@ -236,24 +250,6 @@ func describeLink(s *meta.State, v linkView, disks []string) api.Link {
 		out.Since = &l.Degraded
 	}
 	return out
-}
-
-// StopsWithout lists the disks that are served at present and would be interrupted, wholly or
-// partly, while a node is off.
-func StopsWithout(s *meta.State, node *meta.Node) []string {
-	stops, seen := []string{}, map[uint32]bool{}
-	for _, d := range s.Disks() {
-		gmap := s.Family(d.Family).GMap
-		stop, known := seen[gmap]
-		if !known {
-			stop = slices.ContainsFunc(risks(viewLinks(s, gmap)), func(r api.Risk) bool { return r.Node == node.Name })
-			seen[gmap] = stop
-		}
-		if stop {
-			stops = append(stops, d.Name)
-		}
-	}
-	return stops
 }
 
 // Links describes all links of the cluster.

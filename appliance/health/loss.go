@@ -77,7 +77,7 @@ func (c *checker) checkGaps() {
 	}
 	if len(lost) > 0 {
 		c.add(rangesLost, wholeCluster, fmt.Sprintf("parts of %s are permanently lost: hosts get an I/O error when they read them", phrase.Some(names)),
-			lossFixes(lost, "")...)
+			lossFixes(c.s, lost, "")...)
 	}
 }
 
@@ -86,21 +86,17 @@ func lostName(x api.LostData) string { return strings.TrimSuffix(x.Disk+"@"+x.Sn
 // lossFixes returns the fixes for data that is permanently lost: overwriting the lost ranges of disks, and
 // deleting damaged snapshots. If command is not empty, the administrator should run it after overwriting the
 // ranges.
-func lossFixes(lost []api.LostData, command string) (fixes []api.Fix) {
-	const mostSnapshots = 5
-	var deletes []string
+func lossFixes(s *meta.State, lost []api.LostData, command string) (fixes []api.Fix) {
+	var damaged snapshotSet
 	for _, x := range lost {
-		if x.Snapshot != "" && len(x.Awaited) == 0 && len(deletes) < mostSnapshots {
-			deletes = append(deletes, "petal snapshot delete "+lostName(x))
+		if d := s.Disk(x.Disk); d != nil && len(x.Awaited) == 0 && s.Snapshot(d.ID, x.Snapshot) != nil {
+			damaged = append(damaged, s.Snapshot(d.ID, x.Snapshot))
 		}
 	}
-	if len(deletes) == 0 || lost[0].Snapshot == "" {
+	if len(damaged) == 0 || lost[0].Snapshot == "" {
 		fixes = append(fixes, overwrite(command))
 	}
-	if len(deletes) > 0 {
-		fixes = append(fixes, lossyFix("a snapshot cannot be overwritten: save what you need from it, then delete it", strings.Join(deletes, "; ")))
-	}
-	return fixes
+	return append(fixes, damaged.deletion(s, "a snapshot cannot be overwritten: save what you need, then delete ")...)
 }
 
 func overwrite(command string) api.Fix {
@@ -122,9 +118,11 @@ func (a assessment) withGaps(s *meta.State, d *meta.Disk, blocks uint64) assessm
 		message = "was lost: hosts get an I/O error when they read blocks that have not been overwritten since"
 		share = shareOf(s, d, func(p uint32) bool { return d.Gaps.In(p) != nil })
 	}
-	loss := rangesLost.of(api.Subject{}, message, overwrite(""),
-		lossyFix("or let hosts read zeros or older data there, without an error", "petal disk set "+d.Name+" --clear-loss"))
-	if d.Replica {
+	loss := rangesLost.of(api.Subject{}, message, overwrite(""), useOlderData(s, d))
+	if d.Replica && meta.HasLocks(s, d.ID) {
+		loss.Fixes = []api.Fix{look("if the original disk is intact, replicate it again under another name; "+
+			"this replica can be deleted when its locks have ended", "petal lock list")}
+	} else if d.Replica {
 		loss.Fixes = []api.Fix{lossyFix("if the original disk is intact, delete this replica, and replicate the disk again",
 			"petal disk delete "+d.Name+" --snapshots")}
 	}

@@ -13,7 +13,7 @@ import (
 	"petal/placement"
 )
 
-// Members returns the conditions of nodes and bricks that are out of service. These conditions do not make
+// Members returns the conditions of nodes and bricks that are out of service, in maintenance or being checked. These do not make
 // the status of the reporting node degraded. A failed brick of the reporting node does make it degraded, so
 // Problems returns that condition instead.
 func Members(s *meta.State, f Facts) (out []api.Condition) {
@@ -22,7 +22,7 @@ func Members(s *meta.State, f Facts) (out []api.Condition) {
 		case node.Leaving || node.Incarnation == 0:
 		case !node.Down.IsZero():
 			c := viewBrick(s, placement.Brick{Server: node.ID}).outage(false, false)
-			if node.Draining && len(s.PartsOf(node.ID)) == 0 {
+			if node.Draining && len(s.PartsOf(node.ID)) == 0 && !slices.ContainsFunc(s.Wanted(), func(k meta.KeptCopy) bool { return k.Node == node.ID }) {
 				c.Fixes = slices.Insert(c.Fixes, 1, fix(node.Name+" is drained and holds no data; if it will not return, remove it",
 					"petal node remove "+phrase.ShellWord(node.Name)))
 			}
@@ -33,6 +33,9 @@ func Members(s *meta.State, f Facts) (out []api.Condition) {
 					"the cluster will continue without that node", s.NameOf(f.Self), node.Name),
 				startNode(node.Name)))
 		default:
+			if node.Maintenance {
+				out = append(out, stillRunning(s, node))
+			}
 			for _, b := range node.AllBricks() {
 				listed := node.ID == f.Self && slices.ContainsFunc(f.Bricks, func(o Brick) bool { return o.Path == b.Path || b.Path == "" })
 				if !b.Failed.IsZero() && !listed {
@@ -45,7 +48,7 @@ func Members(s *meta.State, f Facts) (out []api.Condition) {
 			}
 		}
 	}
-	return out
+	return append(out, unchecked(s)...)
 }
 
 // memberView is a copy of a link's data on one brick, or a place for its shards.
@@ -61,6 +64,8 @@ type memberView struct {
 	brick     api.Subject // set only if the brick has failed, so that views of working bricks are equal
 	brickName string      // also set only if the brick has failed
 	state     *meta.State // also set only if the brick has failed
+
+	maintenance bool // the node is in maintenance
 
 	inSync  bool
 	filling bool // in sync, but blocks are missing
@@ -81,6 +86,11 @@ func (m memberView) isComplete() bool { return m.inSync && !m.filling }
 
 func (m memberView) serves() bool { return m.isComplete() && m.up() }
 
+// remains reports whether the member's node is neither the named one nor in maintenance. For an empty name it returns true.
+func (m memberView) remains(without string) bool {
+	return without == "" || m.name != without && !m.maintenance
+}
+
 // withSpaceOf returns the view with its field freeSpace set. Only the member's own node knows for certain that it has no
 // room, so the other nodes go by the fullness of the brick b in the cluster state.
 func (m memberView) withSpaceOf(s *meta.State, b placement.Brick) memberView {
@@ -97,6 +107,7 @@ func viewBrick(s *meta.State, b placement.Brick) memberView {
 	if view.lost {
 		return view
 	}
+	view.maintenance = node.Maintenance
 	view.down, view.failed, view.locked = node.Down, node.Brick(b.Number).Failed, isLocked(s, b)
 	if !node.Down.IsZero() {
 		view.replace = meta.ReplaceCommand(node)

@@ -66,6 +66,7 @@ func Problems(s *meta.State, f Facts) []api.Condition {
 	c.checkLoss()
 	c.checkGaps()
 	c.checkAwaited()
+	c.checkKept()
 	c.checkSpace()
 	c.checkBricks()
 	c.checkEncryption()
@@ -170,15 +171,25 @@ func (c *checker) checkExports() {
 }
 
 func (c *checker) checkLoss() {
-	var lost []string
+	var lost, doubtful []string
 	for _, d := range c.s.Disks() {
-		if !d.LostSince.IsZero() {
+		if d.LastWrites {
+			doubtful = append(doubtful, d.Name)
+		} else if !d.LostSince.IsZero() {
 			lost = append(lost, d.Name)
 		}
 	}
+	var parts []string
+	next := "see how to check that"
+	if len(doubtful) > 0 {
+		parts = append(parts, "the last writes to "+phrase.Named("disk", doubtful)+" before the loss of a journal may be missing")
+	}
 	if len(lost) > 0 {
-		c.add(dataLost, wholeCluster, "data of "+phrase.Named("disk", lost)+" is permanently lost: hosts read zeros or older data in its place",
-			look("see how much is lost, and restore it from a backup", "petal disk show "+lost[0]))
+		parts = slices.Insert(parts, 0, "data of "+phrase.Named("disk", lost)+" is permanently lost: hosts read zeros or older data in its place")
+		next = "see how much is lost, and restore it from a backup"
+	}
+	if len(parts) > 0 {
+		c.add(dataLost, wholeCluster, strings.Join(parts, "; "), look(next, "petal disk show "+append(lost, doubtful...)[0]))
 	}
 }
 
@@ -256,7 +267,7 @@ func (c *checker) checkResync() {
 	if lost > 0 {
 		c.add(blocksLost, c.self, fmt.Sprintf("this node lacks %s of data, and no other node has a copy: "+
 			"hosts get an I/O error when they read that data", phrase.Size(lost)),
-			lossFixes(c.Lost, "")...)
+			lossFixes(c.s, c.Lost, "")...)
 	}
 	if i := slices.IndexFunc(c.Resync, func(r api.Resync) bool { return r.Full }); i >= 0 {
 		brick := brickOfLink(c.s, c.Self, c.Resync[i].Link)
@@ -287,7 +298,7 @@ func (c *checker) checkScrub() {
 		where := phrase.Size(bytes)
 		if i := slices.IndexFunc(c.Scrub.Findings, func(f api.Finding) bool { return f.Kind == kind }); i >= 0 {
 			where += fmt.Sprintf(", first in %s at LBA %d", c.Scrub.Findings[i].Disk, c.Scrub.Findings[i].LBA)
-			if disk, _, _ := strings.Cut(c.Scrub.Findings[i].Disk, "@"); meta.IsEntryName(disk) {
+			if disk, _, _ := strings.Cut(c.Scrub.Findings[i].Disk, "@"); meta.IsEntryName(disk) && removable(c.s, disk) {
 				fixes = append(fixes, lossyFix(disk+" is in the trash, where no host reads it; if nobody needs it, delete it", "petal trash empty "+disk))
 			}
 		}
@@ -295,7 +306,7 @@ func (c *checker) checkScrub() {
 	}
 	const again, scrub = ", then scrub again", "petal scrub now"
 	damage(scrubDataLost, "lost", c.Scrub.Lost-min(c.Scrub.Lost, c.Scrub.Awaited),
-		"a scrub has found data without a good copy (%s): hosts get an I/O error when they read it", lossFixes(c.Lost, scrub)...)
+		"a scrub has found data without a good copy (%s): hosts get an I/O error when they read it", lossFixes(c.s, c.Lost, scrub)...)
 	damage(scrubCopiesDiffer, "differing", c.Scrub.Differing, "a scrub has found copies that differ (%s): hosts may read either version",
 		fix("write the correct data from a host"+again, scrub))
 	damage(scrubRepairFailed, "unmended", c.Scrub.Unmended, "a scrub could not repair a damaged copy or a missing shard (%s): hosts can still read that data",

@@ -63,9 +63,9 @@ func (v *shardsView) count(without string, matches func(memberView) bool) (n int
 // lacks reports whether a place is out of service or lacks shards.
 func (v *shardsView) lacks() bool { return v.count("", memberView.serves) < len(v.places) }
 
-// isServed reports whether all sealed data could still be read if the named node failed.
+// isServed reports whether all sealed data could still be read if the named node failed. See linkView.isServed.
 func (v *shardsView) isServed(without string) bool {
-	return v.count(without, memberView.serves) >= v.data
+	return v.count(without, func(m memberView) bool { return m.serves() && m.remains(without) }) >= v.data
 }
 
 // survives reports whether all sealed data would still exist if the named node were lost.

@@ -44,8 +44,8 @@ func healthOfShards(t *testing.T) {
 	s = agree(checked(0), down(2))
 	is(s, "degraded", 100, "n1 100; n3 100; n4 100; n5 100", "n2 is down", "--replace n2", "because n2 is out of service")
 	if l := describeLink(s, viewLinks(s, 1)[0], nil); l.Shards[1] != (api.ShardPlace{Node: "n2", Away: true}) ||
-		!slices.Equal(StopsWithout(s, s.Node(4)), []string{"d"}) {
-		t.Errorf("the link is %+v, and without n4 stop %v", l, StopsWithout(s, s.Node(4)))
+		!slices.Equal(OfMaintenance(s, s.Node(4)).Stops, []string{"d"}) {
+		t.Errorf("the link is %+v, and without n4 stop %v", l, OfMaintenance(s, s.Node(4)).Stops)
 	}
 	is(agree(down(4)), "unavailable", 0, "", `100% of disk "data" is partly unavailable`, "n2 is down", "n4 is down")
 }

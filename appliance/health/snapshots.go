@@ -74,6 +74,7 @@ func (all snapshotSet) conversions(s *meta.State) (fixes []api.Fix) {
 		d := s.DiskByID(x.Disk)
 		switch scheme := s.GMap(s.Family(d.Family).GMap).Scheme; {
 		case !s.Supports(meta.Conversions) || !x.Convertible() || d.Replica || !d.LostSince.IsZero():
+		case x.Locked() && scheme.Copies() < s.GMap(s.Family(x.Family).GMap).Scheme.Copies(): // the lock forbids less redundancy
 		case s.CopyOf(d.ID) != nil:
 			fixes = union(fixes, []api.Fix{fix("wait until the copy of disk "+d.Name+" is complete", "")})
 		default:
@@ -84,35 +85,68 @@ func (all snapshotSet) conversions(s *meta.State) (fixes []api.Fix) {
 	return fixes
 }
 
-// deletion returns the fix that deletes the snapshots. If a replication uses one of them as its base, the
-// replication cannot continue without it, so the fix deletes the replication first.
-func (all snapshotSet) deletion(s *meta.State) api.Fix {
-	description, command := "if nobody needs "+phrase.Pick(len(all), "it, delete the snapshot", "them, delete the snapshots"), ""
-	if slices.ContainsFunc(all, (*meta.Snapshot).Locked) {
-		return look("locked snapshots can be deleted only after their locks have ended", "petal lock list")
-	}
-	var ended []*meta.Replication
+// mostNamed limits the disks or snapshots for which a condition prints commands. The next ones follow when these are gone.
+const mostNamed = 20
+
+// deletion returns the fixes that get rid of the snapshots. Their commands name only the snapshots that petal would delete
+// at present. The argument begins the description.
+func (all snapshotSet) deletion(s *meta.State, why string) (fixes []api.Fix) {
+	var free, needed, locked, copied snapshotSet
 	for _, x := range all {
-		if r := s.Replication(x.Disk); s.Replicates(x) && !slices.Contains(ended, r) {
-			ended, command = append(ended, r), command+"petal replicate delete "+s.DiskByID(x.Disk).Name+" && "
+		switch {
+		case x.Locked():
+			locked = append(locked, x)
+		case meta.BeingCopied(s, x):
+			copied = append(copied, x)
+		case s.Replicates(x) || len(meta.BackupPlansNeeding(s, x)) > 0:
+			needed = append(needed, x)
+		default:
+			free = append(free, x)
 		}
 	}
-	if len(ended) > 0 {
-		description += ", and the replication that depends on " + phrase.Pick(len(all), "it", "them")
+	if free = free[:min(len(free), mostNamed)]; len(free) > 0 {
+		fixes = append(fixes, lossyFix(why+phrase.Pick(len(free), "the snapshot", "the snapshots"), "petal snapshot delete "+strings.Join(free.names(s), " ")))
 	}
+	if needed = needed[:min(len(needed), mostNamed)]; len(needed) > 0 {
+		fixes = append(fixes, needed.forcedDeletion(s, why))
+	}
+	if len(locked) > 0 {
+		fixes = append(fixes, look(phrase.Named("snapshot", locked.names(s))+" can be deleted only after the end of "+
+			phrase.Pick(len(locked), "its lock", "their locks"), "petal lock list"))
+	}
+	if len(copied) > 0 {
+		fixes = append(fixes, look(phrase.Named("snapshot", copied.names(s))+" can be deleted only after the copy of the disk has ended", "petal job list"))
+	}
+	return fixes
+}
+
+// forcedDeletion returns the fix that deletes snapshots on which replications or backups depend, together with those.
+func (all snapshotSet) forcedDeletion(s *meta.State, why string) api.Fix {
+	var commands []string
+	var ended []*meta.Replication
 	var plans []*meta.BackupPlan
 	for _, x := range all {
+		disk := s.DiskByID(x.Disk).Name
+		if r := s.Replication(x.Disk); s.Replicates(x) && !slices.Contains(ended, r) {
+			ended, commands = append(ended, r), append(commands, "petal replicate delete "+disk)
+		}
 		for _, plan := range meta.BackupPlansNeeding(s, x) {
 			if !slices.Contains(plans, plan) {
-				plans, command = append(plans, plan), command+fmt.Sprintf("petal backup delete %s --to %s && ", s.DiskByID(x.Disk).Name, plan.Store)
+				plans, commands = append(plans, plan), append(commands, fmt.Sprintf("petal backup delete %s --to %s", disk, plan.Store))
 			}
 		}
+	}
+	description := why + phrase.Pick(len(all), "the snapshot", "the snapshots")
+	if len(ended) > 0 {
+		description += ", and the replication that depends on " + phrase.Pick(len(all), "it", "them")
 	}
 	if len(plans) > 0 {
 		description += "; this stops backups, so repeat `petal backup set` afterwards"
 	}
-	return lossyFix(description, command+"petal snapshot delete "+strings.Join(all.names(s), " "))
+	return lossyFix(description, strings.Join(append(commands, "petal snapshot delete "+strings.Join(all.names(s), " ")), " && "))
 }
+
+const ifUnneeded = "if nobody needs that data, delete "
 
 // checkSnapshots reports the snapshots that are less healthy than their disks, and the drains that they block.
 func (c *checker) checkSnapshots() {
@@ -153,12 +187,15 @@ func (all snapshotSet) condition(j Disks, d *meta.Disk, state string) api.Condit
 	case state == api.DiskDegraded:
 		return snapshotDegraded.of(subject, which+because, union(fixes, all.conversions(j.s))...)
 	case state == api.DiskUnavailable:
-		return snapshotUnavailable.of(subject, which+because, append(fixes, all.deletion(j.s))...)
+		return snapshotUnavailable.of(subject, which+because, append(fixes, all.deletion(j.s, ifUnneeded)...)...)
 	case slices.ContainsFunc(all, func(x *meta.Snapshot) bool { return x.LostSince.IsZero() }):
-		return snapshotLost.of(subject, which+because, append(fixes, all.deletion(j.s))...)
+		return snapshotLost.of(subject, which+because, append(fixes, all.deletion(j.s, ifUnneeded)...)...)
+	case !slices.ContainsFunc(all, func(x *meta.Snapshot) bool { return !x.LastWrites }):
+		return snapshotLost.of(subject, which+" may lack the last writes before the loss of a journal; to check that, clone "+
+			phrase.Pick(len(all), "it", "them")+" and check the file system of the clone", all.deletion(j.s, ifUnneeded)...)
 	}
 	return snapshotLost.of(subject, which+phrase.Pick(len(all), " has", " have")+" permanently lost data; a clone or a rollback would lack the same data",
-		all.deletion(j.s))
+		all.deletion(j.s, ifUnneeded)...)
 }
 
 // SnapshotObstacle returns why the drain of a node is blocked by snapshots that predate a change of scheme,
@@ -201,10 +238,11 @@ func (all snapshotSet) obstacle(j Disks, node *meta.Node, now time.Time) (why st
 	case len(unreadable) > 0:
 		_, fixes = unreadable.causes(j)
 		return fmt.Sprintf("it holds a part of %s that cannot be read, and so cannot be moved", phrase.Named("snapshot", unreadable.names(j.s))),
-			append(fixes, unreadable.deletion(j.s))
+			append(fixes, unreadable.deletion(j.s, ifUnneeded)...)
 	case len(tooWide) > 0:
 		return "too few nodes would remain for the earlier scheme of " + phrase.Named("snapshot", tooWide.names(j.s)),
-			append(tooWide.conversions(j.s), ofClass(j.s, lacking, newNode("start a node that is down, or add a node")), tooWide.deletion(j.s))
+			slices.Concat(tooWide.conversions(j.s), []api.Fix{ofClass(j.s, lacking, newNode("start a node that is down, or add a node"))},
+				tooWide.deletion(j.s, ifUnneeded))
 	}
 	return "", nil
 }

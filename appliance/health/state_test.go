@@ -134,7 +134,7 @@ func healthOfAState(t *testing.T) {
 	healthy(s, "unavailable", 67, "the brick of n3 failed", "n1 100 lost")
 	members(s, "brick-failed node-down")
 	s = agree(down(1, 3))
-	if v := viewVotes(s); !slices.Equal(v, []voteView{{"n1", true}}) || spareVoters(s) {
+	if v := viewVotes(s); !slices.Equal(v, []voteView{{name: "n1", down: true}}) || spareVoters(s) {
 		t.Errorf("all are down: voters %v, others could vote: %t", v, spareVoters(s))
 	}
 	healthy(s, "unavailable", 0, "n1 is down", "")

@@ -32,3 +32,9 @@ func checkTrash(c *checker) {
 			fmt.Sprintf("a part of %s in the trash is lost or unavailable: hosts are not affected, but it cannot be restored whole", d.Name), fixes...)
 	}
 }
+
+// removable reports whether the named entry is in the trash, and can be deleted.
+func removable(s *meta.State, name string) bool {
+	d := meta.DiskOrEntry(s, name)
+	return d != nil && d.Trash != nil && meta.Removable(s, d)
+}

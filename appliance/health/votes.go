@@ -14,8 +14,9 @@ import (
 )
 
 type voteView struct {
-	name string
-	down bool
+	name        string
+	down        bool
+	maintenance bool
 }
 
 // viewVotes returns the voters. A node that runs alone has none, because it needs no agreement.
@@ -28,7 +29,7 @@ func viewVotesOf(s *meta.State, voters []placement.NodeID) []voteView {
 	var out []voteView
 	for _, id := range voters {
 		node := s.Node(id)
-		out = append(out, voteView{s.NameOf(id), node == nil || !node.Down.IsZero()})
+		out = append(out, voteView{s.NameOf(id), node == nil || !node.Down.IsZero(), node != nil && node.Maintenance})
 	}
 	return out
 }
@@ -49,9 +50,34 @@ func pivotal(votes []voteView) []string {
 	return up
 }
 
+// stopsWithout reports whether the voters have a majority at present, but would have none without the named node and those in
+// maintenance.
+func stopsWithout(votes []voteView, name string) bool {
+	up, left := 0, 0
+	for _, v := range votes {
+		if v.down {
+			continue
+		}
+		if up++; v.name != name && !v.maintenance {
+			left++
+		}
+	}
+	return up > len(votes)/2 && left <= len(votes)/2
+}
+
+// needed returns the voters that are up, and for which stopsWithout is true.
+func needed(votes []voteView) (names []string) {
+	for _, v := range votes {
+		if !v.down && stopsWithout(votes, v.name) {
+			names = append(names, v.name)
+		}
+	}
+	return names
+}
+
 // withVotes adds a risk for each voter whose failure would leave the cluster without a majority.
 func withVotes(risks []api.Risk, votes []voteView) []api.Risk {
-	for _, name := range pivotal(votes) {
+	for _, name := range needed(votes) {
 		i := slices.IndexFunc(risks, func(r api.Risk) bool { return r.Node == name })
 		if i < 0 {
 			i, risks = len(risks), append(risks, api.Risk{Node: name})
@@ -164,5 +190,5 @@ func voterAddresses(s *meta.State) string {
 // NeededVoters returns the nodes that the cluster cannot lose without losing its majority. During a change of voters, it
 // also needs a majority of the outgoing ones.
 func NeededVoters(s *meta.State) []string {
-	return union(pivotal(viewVotes(s)), pivotal(viewVotesOf(s, s.Conf().Outgoing)))
+	return union(needed(viewVotes(s)), needed(viewVotesOf(s, s.Conf().Outgoing)))
 }

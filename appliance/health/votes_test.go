@@ -13,7 +13,7 @@ import (
 func TestVotes(t *testing.T) {
 	voters := func(down string, names ...string) (out []voteView) {
 		for _, n := range names {
-			out = append(out, voteView{n, strings.Contains(down, n)})
+			out = append(out, voteView{name: n, down: strings.Contains(down, n)})
 		}
 		return out
 	}

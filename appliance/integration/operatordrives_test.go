@@ -153,11 +153,8 @@ func corruptFile(name string, seed uint64) error {
 }
 
 // Bricks implements operator.World. It suspends each node while it copies the node's drives.
-func (w *processWorld) Bricks(except []string) (all []brick.Options, err error) {
+func (w *processWorld) Bricks() (all []brick.Options, err error) {
 	for _, name := range slices.Sorted(maps.Keys(w.machines)) {
-		if slices.Contains(except, name) {
-			continue
-		}
 		m := w.machines[name]
 		resume := m.suspend()
 		for _, drive := range m.drives {

@@ -13,6 +13,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/cluster/mounts"
 	"petal/cluster/phrase"
 )
 
@@ -48,8 +49,8 @@ func configuredJournals(conf *config.Config) Journals {
 
 // checkJournalPath explains why a directory cannot hold journals. The results are empty if it can.
 func checkJournalPath(conf *config.Config, dir string, all Journals) (problem, advice string) {
-	if at, err := checkMounted(dir); err != nil {
-		return err.Error(), fmt.Sprintf("run `mount %s`", at)
+	if bare, unmounted := errors.AsType[*mounts.Error](mounts.Check(dir)); unmounted {
+		return bare.Error(), fmt.Sprintf("run `mount %s`", bare.Point)
 	}
 	if info, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) || err == nil && !info.IsDir() {
 		return "there is no such directory", "mount the drive, create the directory, and give it to the user that runs the node"

@@ -18,7 +18,9 @@ import (
 
 	"petal/appliance/config"
 	"petal/appliance/keypair"
+	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/mounts"
 	"petal/cluster/phrase"
 )
 
@@ -198,13 +200,14 @@ func checkFiles(conf *config.Config) (warnings, errs config.Errors) {
 	return warnings, errs
 }
 
-// contentsOf lists a directory without lost+found, which every new file system has. A missing directory is empty.
+// contentsOf lists a directory without lost+found, which every new file system has, and without brick.CreateMarker.
+// A missing directory is empty.
 func contentsOf(dir string) ([]fs.DirEntry, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	return slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "lost+found" }), err
+	return slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "lost+found" || e.Name() == brick.CreateMarker }), err
 }
 
 // serviceUser is the user that the service runs as: see packaging/petal.service.
@@ -239,7 +242,7 @@ func ownerOfNode(dir string) (*syscall.Stat_t, error) {
 	if owner, known := ownerOf(filepath.Join(dir, "meta")); known {
 		return owner, nil
 	}
-	if _, err := os.Stat(dir); dir == config.DefaultDir && errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(dir); dir == config.DefaultDir && errors.Is(err, fs.ErrNotExist) && mounts.Check(dir) == nil {
 		if u, err := user.Lookup(serviceUser); err == nil {
 			uid, _ := strconv.Atoi(u.Uid) // always numeric on Linux
 			gid, _ := strconv.Atoi(u.Gid)
@@ -259,9 +262,8 @@ func dirsToChown(conf *config.Config) (dirs []string) {
 	if _, err := os.Stat(filepath.Dir(conf.Admin.Socket)); err != nil {
 		dirs = append(dirs, filepath.Dir(conf.Admin.Socket))
 	}
-	fstab, mounts := readText("/etc/fstab"), readText("/proc/self/mountinfo")
 	for _, b := range conf.Bricks {
-		if entries, err := contentsOf(b.Path); err == nil && len(entries) == 0 && unmounted(b.Path, fstab, mounts) == "" {
+		if entries, err := contentsOf(b.Path); err == nil && len(entries) == 0 && mounts.Check(b.Path) == nil {
 			dirs = append(dirs, b.Path)
 		}
 	}

@@ -7,11 +7,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/cluster/brick"
+	"petal/cluster/mounts"
 	"petal/cluster/phrase"
 )
 
@@ -26,9 +27,9 @@ func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 	if why, advice := checkDir(b.Path); why != "" {
 		return refuse(why, advice)
 	}
-	if at, err := checkMounted(b.Path); err != nil && !force {
-		return refuse(err.Error(),
-			fmt.Sprintf("run `mount %s` first; --force uses the directory anyway", at))
+	bare, unmounted := errors.AsType[*mounts.Error](mounts.Check(b.Path))
+	if unmounted && !force {
+		return refuse(bare.Error(), fmt.Sprintf("run `mount %s` first; --force uses the directory anyway", bare.Point))
 	}
 	for _, o := range conf.Bricks {
 		if sameFileSystem(b.Path, o.Path) && !force {
@@ -53,13 +54,16 @@ func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 	}
 	owner, known := ownerOf(conf.Node.Dir)
 	nearest, _, _ := nearestExisting(b.Path)
-	if known && os.Geteuid() == 0 && owner.Uid != 0 && len(names) == 0 && !mayWrite(nearest, owner) {
+	if known && os.Geteuid() == 0 && owner.Uid != 0 && len(names) == 0 && (unmounted || !mayWrite(nearest, owner)) {
 		if err := createOwned(b.Path, owner); err != nil {
 			return refuse(err.Error(), "")
 		}
 	}
 	if why, advice := checkAccess(b.Path, owner, known); why != "" {
 		return refuse(why, advice)
+	}
+	if unmounted && len(names) == 0 { // the node would refuse the directory too
+		return errors.Join(os.MkdirAll(b.Path, 0o700), os.WriteFile(filepath.Join(b.Path, brick.CreateMarker), nil, 0o644))
 	}
 	return nil
 }
@@ -72,51 +76,6 @@ func createOwned(dir string, owner *syscall.Stat_t) error {
 		return err
 	}
 	return os.Chown(dir, int(owner.Uid), int(owner.Gid))
-}
-
-func readText(file string) string {
-	text, _ := os.ReadFile(file)
-	return string(text)
-}
-
-// checkMounted returns an error, and the mount point, if a directory belongs on a drive that is not mounted. That drive
-// would later hide the directory's contents.
-func checkMounted(dir string) (at string, err error) {
-	if at = unmounted(dir, readText("/etc/fstab"), readText("/proc/self/mountinfo")); at != "" {
-		err = fmt.Errorf("/etc/fstab lists a drive for %s, but it is not mounted", at)
-	}
-	return at, err
-}
-
-// unmounted returns a mount point at or above path that fstab lists but that is not mounted, or "". The path and fstab may
-// use symbolic links, whereas the kernel lists mounts without them.
-func unmounted(path, fstab, mounts string) string {
-	mounted, spaced := map[string]bool{}, strings.NewReplacer(`\040`, " ")
-	for line := range strings.Lines(mounts) {
-		if f := strings.Fields(line); len(f) > 4 {
-			mounted[spaced.Replace(f[4])] = true
-		}
-	}
-	for line := range strings.Lines(fstab) {
-		f := strings.Fields(line)
-		if len(f) < 2 || strings.HasPrefix(f[0], "#") || !filepath.IsAbs(f[1]) {
-			continue
-		}
-		// Only an entry above the path is resolved, because another one may be on a drive that hangs.
-		at := filepath.Clean(spaced.Replace(f[1]))
-		if !mounted[at] && (strings.HasPrefix(path+"/", at+"/") || strings.HasPrefix(resolved(path)+"/", at+"/")) && !mounted[resolved(at)] {
-			return at
-		}
-	}
-	return ""
-}
-
-// resolved returns a path without symbolic links, or the path itself if it does not exist.
-func resolved(path string) string {
-	if target, err := filepath.EvalSymlinks(path); err == nil {
-		return target
-	}
-	return path
 }
 
 // sameFileSystem reports whether two directories, which need not exist, are on the same file system.

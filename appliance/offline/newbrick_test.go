@@ -11,35 +11,6 @@ import (
 	"petal/appliance/config"
 )
 
-// TestUnmounted checks that a directory at or below an unmounted entry of fstab is detected.
-func TestUnmounted(t *testing.T) {
-	const fstab = "# <file system> <mount point>\nUUID=1 / ext4\nUUID=2 /srv/a xfs defaults 0 2\nUUID=3 /srv/b\\040c ext4\n" +
-		"UUID=4 none swap\n#UUID=5 /srv/d ext4\n"
-	const mounts = "22 1 8:1 / / rw - ext4 /dev/sda1 rw\n30 22 8:2 / /srv/a rw - xfs /dev/sdb rw\n"
-	for path, want := range map[string]string{"/srv/a": "", "/srv/a/x": "", "/srv/b c/petal": "/srv/b c", "/srv/b": "", "/srv/d": "", "/srv": ""} {
-		if got := unmounted(path, fstab, mounts); got != want {
-			t.Errorf("%s: %q should be mounted, want %q", path, got, want)
-		}
-	}
-	if got := unmounted("/srv/a/x", fstab, "22 1 8:1 / / rw - ext4 /dev/sda1 rw\n"); got != "/srv/a" {
-		t.Errorf("%q should be mounted", got)
-	}
-}
-
-// TestUnmountedBehindLink checks paths and entries of fstab with symbolic links, which the kernel's list never has.
-func TestUnmountedBehindLink(t *testing.T) {
-	ssd, link := resolved(t.TempDir()), filepath.Join(t.TempDir(), "link")
-	if err := os.Symlink(ssd, link); err != nil {
-		t.Fatal(err)
-	}
-	if got := unmounted(link, "UUID=1 "+link+" xfs\n", "30 22 8:2 / "+ssd+" rw - xfs /dev/sdb rw\n"); got != "" {
-		t.Errorf("%q is mounted, but was reported", got)
-	}
-	if got := unmounted(link, "UUID=1 "+ssd+" xfs\n", ""); got != ssd {
-		t.Errorf("%q should be mounted, want %q", got, ssd)
-	}
-}
-
 // TestRoomForJournals checks that journals on one file system must fit together, and that their present sizes count as room.
 func TestRoomForJournals(t *testing.T) {
 	ssd := t.TempDir()

@@ -15,6 +15,7 @@ import (
 	"petal/appliance/config"
 	"petal/appliance/export"
 	"petal/cluster"
+	"petal/cluster/mounts"
 	"petal/cluster/times"
 	"petal/journal/vfs"
 )
@@ -47,7 +48,7 @@ func BrickOptions(b config.Brick, log *slog.Logger) cluster.BrickOptions {
 	}
 	o := cluster.BrickOptions{Path: b.Path, Journal: b.Journal, JournalPath: b.JournalPath, Capacity: b.Capacity, Class: b.Class}
 	if b.JournalPath != "" {
-		o.CheckJournalPath = func() error { _, err := checkMounted(b.JournalPath); return err }
+		o.CheckJournalPath = func() error { return mounts.Check(b.JournalPath) }
 	}
 	return o
 }

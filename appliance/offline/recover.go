@@ -236,6 +236,9 @@ func describeOutlook(d cluster.Outlook) (out RecoverDisk, next []string) {
 	if out.Text = strings.Join(text, ", "); out.Left == "whole" {
 		out.Text = "whole"
 	}
+	if d.Damaged {
+		out.Text += ", except for the data that it had lost before"
+	}
 	if d.SealedLost > 0 {
 		out.Left, out.Text = "gone", fmt.Sprintf("sealed data: %d %% gone; data that is not sealed yet: %s", health.Percent(d.SealedLost), out.Text)
 	}

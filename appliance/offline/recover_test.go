@@ -15,3 +15,11 @@ func TestOutlookOfSealedData(t *testing.T) {
 		t.Errorf("%+v", left)
 	}
 }
+
+// TestOutlookOfDamagedDisk checks that a disk with an earlier loss is not simply called whole.
+func TestOutlookOfDamagedDisk(t *testing.T) {
+	left, _ := describeOutlook(cluster.Outlook{Parts: []cluster.OutlookPart{{Copy: cluster.WholeCopy}}, Damaged: true})
+	if !strings.Contains(left.Text, "lost") {
+		t.Errorf("%+v", left)
+	}
+}

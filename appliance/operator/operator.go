@@ -74,7 +74,6 @@ type view struct {
 	conditions []api.Condition
 	answering  []string // the nodes that were asked and have answered, or that are reported to be up
 	via        string   // a node for the commands that may run anywhere
-	retired    []string // see retiredNodes
 	healthy    bool
 	progress   string // summarizes the conditions and the remaining work
 }
@@ -158,7 +157,7 @@ func (o *Operator) look(all bool) (v view) {
 	}
 	v.progress = strings.Join(v.keys(), ", ")
 	if current != nil {
-		o.lost, v.retired = current.Lost, retiredNodes(current)
+		o.lost = current.Lost
 		work := workLeft(current, len(v.conditions) == 0)
 		v.healthy = v.healthy && len(v.conditions) == 0 && work == ""
 		v.progress += work
@@ -167,20 +166,6 @@ func (o *Operator) look(all bool) (v view) {
 		o.Codes[c.Code] = true
 	}
 	return v
-}
-
-// retiredNodes returns the nodes that are down and whose copies and shards have all been rebuilt on other nodes. The
-// result is empty unless every disk has its full redundancy.
-func retiredNodes(r *report) (names []string) {
-	if slices.ContainsFunc(r.Disks, func(d api.Disk) bool { return d.Health.State != api.DiskHealthy }) {
-		return nil
-	}
-	for _, n := range r.Nodes {
-		if n.State == api.NodeDown && n.Links == 0 {
-			names = append(names, n.Name)
-		}
-	}
-	return names
 }
 
 // add adds the conditions of a report. outvoted is true if the reporting node lacks a quorum while other

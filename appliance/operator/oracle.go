@@ -20,14 +20,10 @@ import (
 //
 // The oracle does not compute parity. If more nodes are damaged than a scheme tolerates, an older version must survive
 // only if a brick held it intact.
-//
-// The oracle takes only one fact from the status: the bricks of a node do not count if the cluster had completely replaced
-// them before a later failure. Petal does not use such bricks again; see "Giving up data" in docs/internals/protocol.md.
 type oracle struct {
 	beforeFirst, beforeLast version         // the newest versions at the first and at the last failure
 	damaged                 map[string]bool // the nodes on which data was destroyed
-	retired                 []string        // the nodes that were completely replaced before a later failure
-	bricks                  []brick.Options // copies of the bricks of all other nodes after the last failure
+	bricks                  []brick.Options // copies of the bricks of all nodes after the last failure
 
 	found map[version]string // the intact versions on those bricks, with the path of one brick each; nil until it is needed
 }

@@ -26,8 +26,8 @@ type World interface {
 	Inject(Failure) error
 	// FillLimit returns how many bytes hosts write at most to fill a small drive.
 	FillLimit() int
-	// Bricks returns copies of the bricks on all drives that still work, except for those of the given nodes.
-	Bricks(except []string) ([]brick.Options, error)
+	// Bricks returns copies of the bricks on all drives that still work.
+	Bricks() ([]brick.Options, error)
 	// Every calls f periodically, also during Run and Sleep, until the world ends.
 	Every(d time.Duration, f func())
 }
@@ -224,10 +224,7 @@ func (r *run) fail() (err error) {
 		r.forget(work)
 	}
 	for _, f := range r.plan.Failures {
-		if r.Sleep(f.After); f.After >= rebuildAfter {
-			r.oracle.retired = r.operator.look(false).retired
-			r.operator.Logf("completely replaced: %v", r.oracle.retired)
-		}
+		r.Sleep(f.After)
 		if err := r.inject(f); err != nil {
 			return err
 		}
@@ -252,7 +249,7 @@ func (r *run) inject(f Failure) error {
 func (r *run) noteSurvivors() (err error) {
 	r.load.locked(func() { r.oracle.beforeLast = r.load.last })
 	r.oracle.found = nil
-	r.oracle.bricks, err = r.Bricks(r.oracle.retired)
+	r.oracle.bricks, err = r.Bricks()
 	return err
 }
 

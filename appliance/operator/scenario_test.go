@@ -53,6 +53,22 @@ var scenarios = []scenario{
 		s.Fix("petal link force")
 		s.Await("data-lost")
 	}},
+	{"replaced node returns", 4, "parity:2+1", []Failure{{Kind: PowerOff, Node: "n3"}, {After: rebuildAfter + 10*time.Second, Kind: Rot, Node: "n1"},
+		{Kind: Rot, Node: "n2"}, {Kind: Rot, Node: "n4"}}, func(s *Script, _ *simWorld) {
+		s.On("n3", "systemctl start petal")
+		s.Await("copy-kept")
+	}},
+	{"maintenance", 3, "mirror", nil, func(s *Script, _ *simWorld) {
+		s.Petal("node maintenance n3 on")
+		s.Do(func() error {
+			second, err := s.r.petal("node maintenance n2 on")
+			status, _ := s.r.petal("status")
+			if !strings.Contains(second.Out, "all disks will be unavailable") || !strings.Contains(status.Out, "node n3 is in maintenance") {
+				return fmt.Errorf("the second node in maintenance: %s%s", second.Out, status.Out)
+			}
+			return err
+		})
+	}},
 	{"scrub window", 3, "mirror", nil, func(s *Script, _ *simWorld) {
 		s.Petal("scrub set --every 1m --between 12:00-13:00")
 		s.Await("scrub-overdue")

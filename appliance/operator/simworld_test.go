@@ -252,6 +252,7 @@ func (w *simWorld) start(m *simMachine) error {
 		w.lab.After(0, func() {
 			if m.exports == exports {
 				exports.Apply(node.State())
+				synctest.Wait() // the exporter may report from a goroutine, which must not run concurrently with the nodes
 			}
 		})
 	})
@@ -393,9 +394,9 @@ func (w *simWorld) Inject(f Failure) error {
 	return nil
 }
 
-func (w *simWorld) Bricks(except []string) (all []brick.Options, _ error) {
+func (w *simWorld) Bricks() (all []brick.Options, _ error) {
 	for _, name := range w.names {
-		if m := w.machines[name]; m.Machine != nil && !slices.Contains(except, name) {
+		if m := w.machines[name]; m.Machine != nil {
 			for _, d := range m.Drives {
 				if !d.Dead() {
 					o := d.Copy()

@@ -82,7 +82,7 @@ var nodeHeadlines = []struct {
 }{
 	{health.NodeDown, "is down", "are down", bad},
 	{health.NodeSilent, "does not answer", "do not answer", bad},
-	{health.NodeInMaintenance, "is off for maintenance", "are off for maintenance", warning},
+	{health.NodeInMaintenance, "is in maintenance", "are in maintenance", warning},
 	{health.BrickFailed, "has a brick that has failed", "have bricks that have failed", warning},
 	{health.BrickLocked, "has a drive that is not unlocked", "have drives that are not unlocked", warning},
 	{health.BrickMissing, "has a brick that is not open", "have bricks that are not open", warning},
@@ -127,10 +127,12 @@ func (a *alarm) addNodes(conditions []api.Condition) {
 }
 
 func (a *alarm) addDisks(unwell []api.Unwell) {
-	var lost []string
+	var lost, doubtful []string
 	inState := map[string][]string{}
 	for _, u := range unwell {
-		if u.Health.LostLinks > 0 {
+		if u.Health.LastWrites {
+			doubtful = append(doubtful, u.Disk)
+		} else if u.Health.LostLinks > 0 {
 			lost = append(lost, u.Disk)
 		}
 		if onlyLoss := u.Health.LostLinks > 0 && len(u.Health.Conditions) == 1; !onlyLoss {
@@ -139,6 +141,9 @@ func (a *alarm) addDisks(unwell []api.Unwell) {
 	}
 	if len(lost) > 0 {
 		a.say(bad, "Data is permanently lost: "+phrase.Some(lost)+".")
+	}
+	if len(doubtful) > 0 {
+		a.say(bad, "The last writes before the loss of a journal may be missing: "+phrase.Some(doubtful)+".")
 	}
 	if names := inState[api.DiskUnavailable]; len(names) > 0 {
 		a.say(bad, "Partly or completely unavailable: "+phrase.Some(names)+".")

@@ -160,7 +160,7 @@ func TestAlarm(t *testing.T) {
 	st.Conditions = []api.Condition{off}
 	st.Unhealthy = []api.Unwell{{Disk: "x", Health: api.Health{State: "degraded", Conditions: []api.Condition{off}}},
 		{Disk: "y", Health: api.Health{State: "unavailable", Conditions: []api.Condition{off, half}}}}
-	want := alarm{Tone: bad, Headline: "b is off for maintenance. Partly or completely unavailable: y. Served, but with too few copies: x.",
+	want := alarm{Tone: bad, Headline: "b is in maintenance. Partly or completely unavailable: y. Served, but with too few copies: x.",
 		Why: []string{"[node-in-maintenance] b is down", "[disk-unavailable] half of y is gone"},
 		Fix: []api.Fix{{Description: "start b"}, {Description: "for details, open a disk's page or run `petal cluster status`"}}}
 	if a := alarmOf(st); !reflect.DeepEqual(a, want) {

@@ -30,6 +30,8 @@ type Options struct {
 
 	// OpenPath opens the directory of a journal on another device (see MoveJournal). nil means the real file system.
 	OpenPath func(path string) (vfs.FS, error)
+	// MountOf, if not nil, returns the mount point of the file system that holds such a directory.
+	MountOf func(path string) string
 
 	JournalBytes  int64 // default 1 GiB
 	SegmentBytes  int64 // default 64 MiB
@@ -296,6 +298,7 @@ func (b *Brick) Close() error {
 			e = b.updateStateCopy() // the last change of the state may not have its marker yet
 		}
 		err = errors.Join(err, e)
+		b.noteCleanClose()
 	}
 	b.pending.releaseBuffers()
 	return errors.Join(err, b.pmap.close(), b.closeFiles())

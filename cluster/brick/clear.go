@@ -20,7 +20,7 @@ func Clear(fsys vfs.FS) error {
 	if _, err := fsys.Stat(superName); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	f, err := fsys.Create(createMarker, 0)
+	f, err := fsys.Create(CreateMarker, 0)
 	if err == nil {
 		err = f.Close()
 	} else if errors.Is(err, fs.ErrExist) {

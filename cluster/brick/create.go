@@ -10,7 +10,7 @@ import (
 	"petal/journal/vfs"
 )
 
-// createMarker is a file that exists while a brick is being created. Create takes these steps:
+// CreateMarker is a file that exists while a brick is being created. Create takes these steps:
 //
 //  1. Create the marker.
 //  2. Create the directories, the map and the journal.
@@ -20,7 +20,9 @@ import (
 //
 // A crash before step 4 leaves no brick, and the marker allows the next Create to remove the leftovers. A
 // crash after step 4 leaves a brick, and Open performs step 5.
-const createMarker = "creating"
+//
+// CreateMarker is the name of the marker. A directory that contains only this file counts as empty.
+const CreateMarker = "creating"
 
 // Create makes a new, empty brick, which is durable on return. The directory must be empty or hold the
 // leftovers of an interrupted Create. Anything else could be a brick that has lost its superblock, so Create
@@ -68,7 +70,7 @@ func (o *Options) prepareDirectory() error {
 	if err != nil {
 		return fmt.Errorf("brick: %w", err)
 	}
-	if slices.Contains(names, createMarker) {
+	if slices.Contains(names, CreateMarker) {
 		if err := o.clearParts(); err != nil {
 			return fmt.Errorf("brick: %w", err)
 		}
@@ -80,7 +82,7 @@ func (o *Options) prepareDirectory() error {
 				"specify an empty directory; if this directory was a brick, its superblock is missing: run `petal brick check` for details"}
 		}
 	}
-	f, err := o.FS.Create(createMarker, 0)
+	f, err := o.FS.Create(CreateMarker, 0)
 	if err != nil {
 		return fmt.Errorf("brick: %w", err)
 	}
@@ -91,10 +93,10 @@ func (o *Options) prepareDirectory() error {
 }
 
 func (o *Options) removeMarker() error {
-	if _, err := o.FS.Stat(createMarker); err != nil {
+	if _, err := o.FS.Stat(CreateMarker); err != nil {
 		return nil
 	}
-	if err := errors.Join(o.FS.Remove(createMarker), o.FS.SyncDir(".")); err != nil {
+	if err := errors.Join(o.FS.Remove(CreateMarker), o.FS.SyncDir(".")); err != nil {
 		return fmt.Errorf("brick: %w", err)
 	}
 	return nil

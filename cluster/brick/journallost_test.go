@@ -3,6 +3,7 @@ package brick
 import (
 	"errors"
 	"io/fs"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -89,5 +90,37 @@ func TestBlameJournal(t *testing.T) {
 			t.Errorf("an error of %s: %v", path, g.b.Failed())
 		}
 		g.b.Close()
+	}
+}
+
+// TestJournalAndMounts checks that a journal does not move to the bare mount point of its former drive, and that a journal
+// which a later mount has hidden is not given up.
+func TestJournalAndMounts(t *testing.T) {
+	g := rigWithDevices(t, 1, "/a")
+	if err := g.b.Close(); err != nil {
+		t.Fatal(err)
+	}
+	mount := func(point string, device *vfs.Memory) Options {
+		o := g.o
+		o.MountOf, g.devices["/a"] = func(string) string { return point }, device
+		return o
+	}
+	if err := MoveJournal(mount("/a", g.devices["/a"]), "/a"); err != nil { // as at every start
+		t.Fatal(err)
+	}
+	bare := vfs.NewMemory(1 << 24)
+	o := mount("/", bare)
+	if err := GiveUpJournal(o, "/a"); err != nil {
+		t.Fatal(err)
+	}
+	if err := MoveJournal(o, "/a"); err == nil || len(bare.Files()) > 0 {
+		t.Fatalf("the move to the bare mount point reports %v, and has written %v", err, bare.Files())
+	}
+	if err := errors.Join(MoveJournal(o, ""), MoveJournal(o, "/a")); err != nil || len(bare.Files()) == 0 {
+		t.Fatalf("after a start without the path, the move reports %v", err)
+	}
+	o = mount("/a", vfs.NewMemory(1<<24))
+	if _, _, err := Open(o); JournalMissing(o, "/a") || err == nil || !strings.Contains(err.Error(), "hides it") {
+		t.Errorf("a hidden journal counts as missing, or the brick reports %v", err)
 	}
 }

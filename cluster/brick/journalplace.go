@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"petal/cluster/mounts"
 	"petal/journal/vfs"
 )
 
@@ -52,6 +53,56 @@ type journalPlaces struct {
 	Moves  uint64        `json:"moves"`
 	Now    journalPlace  `json:"now"`
 	Former *journalPlace `json:"former,omitempty"` // a former journal or an unfinished copy that has not been deleted yet
+
+	// Mount is the mount point of the file system that held the configured directory when the journal was last there.
+	Mount *journalMount `json:"mount,omitempty"`
+	// Closed is the sequence of the superblock at the last close after which the map had every record. A node changes
+	// the superblock before it appends a record, so the journal holds nothing that is needed while the two are equal.
+	Closed uint64 `json:"closed,omitempty"`
+}
+
+type journalMount struct {
+	Path  string `json:"path"`
+	Point string `json:"point"`
+}
+
+// mountOf returns what Mount must be for a journal in the directory path.
+func (o *Options) mountOf(path string) *journalMount {
+	if path == "" || o.MountOf == nil {
+		return nil
+	}
+	return &journalMount{path, o.MountOf(path)}
+}
+
+// checkSameMount returns an error if the directory path was on a drive that is no longer mounted, or has been covered by one.
+func (o *Options) checkSameMount(p journalPlaces, path string) (unmounted, covered error) {
+	switch now := o.mountOf(path); {
+	case now == nil || p.Mount == nil || p.Mount.Path != path:
+	case mounts.Above(now.Point, p.Mount.Point):
+		unmounted = fmt.Errorf("it was on a drive at %s, and none is mounted there now; to use the bare directory, "+
+			"first start the node once without journal_path", p.Mount.Point)
+	case mounts.Above(p.Mount.Point, now.Point):
+		covered = fmt.Errorf("it was written while nothing was mounted at %s, and the drive that is mounted there now hides it; "+
+			"unmount that drive, and start the node once without journal_path", now.Point)
+	}
+	return unmounted, covered
+}
+
+// noteMount updates Mount for a journal that is in the configured place. It ignores errors, since the next start tries again.
+func (o *Options) noteMount(p journalPlaces) {
+	now := o.mountOf(p.Now.Path)
+	if now == p.Mount || now != nil && p.Mount != nil && *now == *p.Mount {
+		return
+	}
+	lock, err := o.FS.Lock("lock")
+	if err != nil {
+		return
+	}
+	defer lock.Close()
+	if _, err := o.holdsJournal(p.Now); err == nil {
+		p.Mount = now
+		writePlaces(o.FS, p)
+	}
 }
 
 func readPlaces(fsys vfs.FS) (journalPlaces, error) {
@@ -138,7 +189,10 @@ func (o *Options) findJournal() error {
 		return err
 	}
 	if o.journalFS, err = o.holdsJournal(p.Now); err != nil && p.Now.Path != "" { // journal.Open reports a missing own journal
-		return &JournalError{o.Path, p.Now.external(), err}
+		if _, covered := o.checkSameMount(p, p.Now.Path); covered != nil {
+			err = covered
+		}
+		return &JournalError{o.Path, p.Now.external(), err, o.closedCleanly(p)}
 	}
 	o.journalAt = p.Now
 	return nil
@@ -153,8 +207,11 @@ func JournalDir(b *Brick) string { return b.o.journalAt.external() }
 // has its whole journal in either the old or the new place.
 func MoveJournal(o Options, path string) error {
 	p, err := readPlaces(o.FS)
-	if err != nil || p.Now.Path == path && p.Former == nil {
+	if err != nil {
 		return err
+	} else if p.Now.Path == path && p.Former == nil {
+		o.noteMount(p)
+		return nil
 	}
 	lock, err := o.FS.Lock("lock")
 	if err != nil {
@@ -177,8 +234,11 @@ func MoveJournal(o Options, path string) error {
 		if _, missing := o.holdsJournal(remounted); missing != nil || path == "" || p.Now.Path == "" {
 			return err
 		}
-		p.Now = remounted
+		p.Now, p.Mount = remounted, o.mountOf(path)
 		return writePlaces(o.FS, p)
+	}
+	if unmounted, _ := o.checkSameMount(p, path); unmounted != nil {
+		return unmounted
 	}
 	next := ownJournal
 	if path != "" {
@@ -196,7 +256,7 @@ func MoveJournal(o Options, path string) error {
 		o.deleteFormer(&p) // free the space; the next call would do so too
 		return err
 	}
-	p.Now, p.Former = next, new(p.Now)
+	p.Now, p.Former, p.Mount = next, new(p.Now), o.mountOf(path)
 	if err := writePlaces(o.FS, p); err != nil {
 		return err
 	}

@@ -129,7 +129,8 @@ func TestJournalMissing(t *testing.T) {
 	}
 
 	g.devices["/a"], g.devices["/b"] = g.devices["/b"], g.devices["/a"]
-	if _, _, err := Open(g.o); errors.Is(err, ErrCorrupt) || !regexp.MustCompile(`^its journal /a/journal-\S+ is missing$`).MatchString(fmt.Sprint(err)) {
+	missing := regexp.MustCompile(`^its journal /a/journal-\S+ is missing, but held no writes`)
+	if _, _, err := Open(g.o); errors.Is(err, ErrCorrupt) || !missing.MatchString(fmt.Sprint(err)) {
 		t.Errorf("with an empty mount point: %v", err)
 	}
 	if !JournalMissing(g.o, "/a") || JournalMissing(g.o, "/b") || GiveUpJournal(g.o, "/b") != nil {

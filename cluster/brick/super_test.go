@@ -178,14 +178,14 @@ func TestCreateWipesNothing(t *testing.T) {
 	if err := Create(o, testID); !errors.Is(err, ErrForeign) {
 		t.Fatalf("%v, want ErrForeign", err)
 	}
-	f, err := o.FS.Create(createMarker, 0)
+	f, err := o.FS.Create(CreateMarker, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	f.Close()
 	b := openNew(t, o)
 	defer b.Close()
-	if _, err := o.FS.Stat(createMarker); err == nil {
+	if _, err := o.FS.Stat(CreateMarker); err == nil {
 		t.Error("the marker is left behind")
 	}
 }

@@ -39,8 +39,21 @@ func (w *work) scrubItem() job.Item {
 	now, outdated := w.c.Wall(), lossesOutdated(w.state, w.head)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	due := w.notes.scrubRequests > 0 || outdated || w.state.ScrubDue(w.ID, now)
+	due := w.notes.scrubRequests > 0 || outdated || w.state.ScrubDue(w.ID, now) || w.keptToCheck() != nil
 	return job.Item{Idle: !due || w.state.ScrubPaused(w.ID, now)}
+}
+
+// keptToCheck returns the bricks whose kept copies wait for a scrub. That scrub must wait for the members that are about to
+// rejoin, because it would report no lost blocks.
+func (w *work) keptToCheck() [][]byte {
+	bricks := w.state.Unchecked(w.ID)
+	if bricks == nil {
+		return nil
+	}
+	if _, returning := (&scrub{work: w}).outOfSync(); returning {
+		return nil
+	}
+	return bricks
 }
 
 // lossesOutdated reports whether the lost blocks of a link have changed since its last scrub: some were
@@ -78,7 +91,8 @@ func (w *work) scrub() error {
 	w.mu.Lock()
 	requests := w.notes.scrubRequests
 	w.mu.Unlock()
-	x.chooseRound(requests > 0)
+	x.result.Kept = w.keptToCheck()
+	x.chooseRound(requests > 0 || x.result.Kept != nil)
 	l := w.state.LinkInfo(w.ID)
 	x.result.Partial = w.state.ScrubLeavesOut(w.ID)
 	var copies []placement.Brick

@@ -56,8 +56,9 @@ func AwaitedForRepair(s *State, id placement.LinkID) []placement.Brick {
 	return AwaitedBy(s, id)
 }
 
-// OutOfService returns the sorted bricks of a node that hold data and do not serve it.
-func OutOfService(s *State, node placement.NodeID) (bricks []placement.Brick) {
+// OutOfService returns the sorted bricks of a node that hold data, or a wanted kept copy, and do not serve it.
+func OutOfService(s *State, node placement.NodeID) []placement.Brick {
+	bricks := KeptBricks(s, s.Wanted())
 	for _, id := range s.PartsOf(node) {
 		bricks = append(bricks, bricksOfLink(s, id)...)
 	}
@@ -316,7 +317,11 @@ func ForecastLoss(s *State, bricks []placement.Brick) (out Forecast) {
 	for _, id := range s.Links() {
 		l := s.LinkInfo(id)
 		if on := l.membersOn(bricks) &^ l.Blank; on != 0 {
-			left[l.remainder(on)] = append(left[l.remainder(on)], id)
+			best := l.remainder(on)
+			if best == noCopy && len(slices.DeleteFunc(KeptBricks(s, s.KeptOf(id)), given)) > 0 {
+				best = outdatedCopy
+			}
+			left[best] = append(left[best], id)
 		}
 		if x := s.shards.get(id); x != nil && slices.ContainsFunc(x.Places, func(p ShardPlace) bool { return given(p.At) }) &&
 			!s.SealedSurvives(id, func(b placement.Brick) bool { return !given(b) }) {
@@ -336,6 +341,30 @@ func ForecastLoss(s *State, bricks []placement.Brick) (out Forecast) {
 	add(sealed, "the erasure-coded data of %s that cannot be rebuilt from the remaining shards (up to "+
 		phrase.Size(bytesIn(s, sealed))+", not counting snapshots)")
 	add(damaged, phrase.Size(blocks*placement.BlockSize)+" of %s whose remaining copies are damaged")
+	return out
+}
+
+// ForecastRisks returns what ForecastLoss leaves out: the data whose other copies are all out of service once some bricks are
+// given up, and the wanted kept copies on the bricks in the last argument.
+func ForecastRisks(s *State, bricks, keeping []placement.Brick) (out Forecast) {
+	var links, kept []placement.LinkID
+	var away []placement.Brick
+	for _, id := range s.Links() {
+		l := s.LinkInfo(id)
+		if on := l.membersOn(bricks) &^ l.Blank; on != 0 && l.remainder(on) == completeCopy && servingMembers(s, &l, l.whole()&^on) == 0 {
+			links, away = append(links, id), append(away, s.LinkBricks(id)[(l.whole()&^on).First()])
+		}
+	}
+	if disks := s.disksOn(links); len(disks) > 0 {
+		out = append(out, fmt.Sprintf("parts of %s, unless %s returns: the only other copies are out of service too",
+			phrase.Named("disk", disks), phrase.And(BrickNames(s, sortedBricks(away)))))
+	}
+	for _, b := range keeping {
+		kept = unionOf(kept, s.WantedOn(b))
+	}
+	if disks := s.disksOn(kept); len(disks) > 0 {
+		out = append(out, "the older copy from which `petal disk set --clear-loss` could fill lost blocks of "+phrase.Named("disk", disks))
+	}
 	return out
 }
 

@@ -313,6 +313,11 @@ func (n *State) forceLink(c *metapb.ForceLink) error {
 	if !c.AcceptLoss {
 		return refuse(ErrInvalid, linkThing(l.ID), lost+" would be lost", adviceAcceptLoss)
 	}
+	for other, at := range n.LinkBricks(l.ID) {
+		if (l.Slots &^ l.Blank).Without(m).Has(placement.Member(other)) {
+			n.keep(l.ID, at, true)
+		}
+	}
 	l.force(m)
 	n.newVersion(l)
 	n.recordLoss(l.ID)

@@ -2,6 +2,7 @@ package meta
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -225,7 +226,7 @@ func (n *State) checkRemovable(v *Node, thing string) error {
 	}
 	disks := n.disksOn(n.PartsOf(v.ID))
 	if len(disks) == 0 {
-		return nil
+		return cmp.Or(mapAll(v.AllBricks(), func(b Brick) error { return n.checkNotWanted(v, b) })...)
 	}
 	last := n.onlyOn(v.ID)
 	why := fmt.Sprintf("it holds copies of disks %s", someOf(disks))

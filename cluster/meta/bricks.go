@@ -286,7 +286,9 @@ func (n *State) numberBrick(node *Node, c *metapb.OpenBrick, thing string) (b Br
 	}
 	b.Confirmed, b.Draining = 0, false
 	switch {
-	case b.ID == ID{} || len(n.PartsOn(node.ID, b.Number)) == 0: // the ID is zero if replaceBrick added the entry before the brick was created
+	case b.ID == ID{}: // replaceBrick has added the entry before the brick was created
+		return b, asKnown, nil
+	case len(n.PartsOn(node.ID, b.Number))+len(n.WantedOn(placement.Brick{Server: node.ID, Number: b.Number})) == 0:
 		return b, asKnown, nil
 	case !c.AcceptLoss:
 		return b, 0, refuse(ErrNotFound, thing, "the directory no longer contains the brick that held the node's data",
@@ -468,6 +470,9 @@ func (n *State) removeBrick(c *metapb.RemoveBrick) error {
 	if links := n.PartsOn(node.ID, c.Brick); len(links) > 0 {
 		return refuse(ErrInUse, brickThing(node, &b), fmt.Sprintf("it holds data of %s (%s)", n.disksText(links), phrase.Count(len(links), "link")),
 			fmt.Sprintf("`petal brick drain %s %d --wait` moves the data to other bricks; then remove the brick", node.Name, c.Brick))
+	}
+	if err := n.checkNotWanted(node, b); err != nil {
+		return err
 	}
 	node.dropBrick(c.Brick)
 	n.nodes[node.ID] = node

@@ -439,3 +439,9 @@ func detachDisk(n *State, d *Disk) {
 		}
 	}
 }
+
+// BeingCopied reports whether a snapshot cannot be deleted, because an unfinished copy reads it or contains it.
+func BeingCopied(s *State, snap *Snapshot) bool {
+	x := s.CopyOf(snap.Disk)
+	return s.disks.get(snap.Disk).Copy != nil || x != nil && x.reads(snap.Name) && (!x.converts(snap.Disk) || snap.Internal())
+}

@@ -49,9 +49,13 @@ func (k KeptCopy) Readable(s *State) bool {
 	return ok && s.Serves(at)
 }
 
-// Release returns the command that lets the brick erase the copy, even if the copy may be needed.
-func (k KeptCopy) Release() *metapb.UpdateKept {
-	return &metapb.UpdateKept{Gmap: k.Link.GMap, Position: k.Link.Position, Brick: k.Brick[:], AcceptLoss: true}
+// ReleaseKept returns the command that lets the bricks erase one or more copies, even if these may be needed.
+func ReleaseKept(copies []KeptCopy) *metapb.UpdateKept {
+	all := mapAll(copies, func(k KeptCopy) *metapb.UpdateKept {
+		return &metapb.UpdateKept{Gmap: k.Link.GMap, Position: k.Link.Position, Brick: k.Brick[:], AcceptLoss: true}
+	})
+	all[0].More = all[1:]
+	return all[0]
 }
 
 // Salvaged returns the command that ends the salvage of a disk from the copy.
@@ -99,17 +103,24 @@ func (s *State) keepsAny(gmap uint32) bool {
 	return false
 }
 
-// keep records that a brick has former data of a link, if the command that is being applied asks for that.
+// AskToKeep sets Command.keeps if the command can take a copy out of its link, and all nodes support kept copies.
+func AskToKeep(s *State, cmd *metapb.Command) {
+	switch cmd.Kind.(type) {
+	case *metapb.Command_DropMember, *metapb.Command_ShardsChecked, *metapb.Command_AcceptLoss, *metapb.Command_ForceLink,
+		*metapb.Command_Start, *metapb.Command_OpenBrick, *metapb.Command_ReplaceNode:
+		cmd.Keeps = s.Supports(KeptCopies)
+	}
+}
+
+// keep records that a brick has former data of a link, if the command that is being applied asks for that. A salvage
+// from an earlier copy on that brick ends without clearing the loss.
 func (n *State) keep(id placement.LinkID, at placement.Brick, givenUp bool) {
 	node := n.nodes[at.Server]
 	if !n.keeps || node == nil || node.Brick(at.Number).ID == (ID{}) {
 		return
 	}
 	k, all := KeptCopy{Link: id, Node: at.Server, Brick: node.Brick(at.Number).ID, GivenUp: givenUp}, slices.Clone(n.kept.get(id))
-	if i := slices.IndexFunc(all, func(o KeptCopy) bool { return o.Brick == k.Brick }); i >= 0 {
-		k.Salvages, all = all[i].Salvages, slices.Delete(all, i, i+1)
-	}
-	n.kept.set(id, append(all, k))
+	n.kept.set(id, append(slices.DeleteFunc(all, func(o KeptCopy) bool { return o.Brick == k.Brick }), k))
 }
 
 // changeKept calls change with a modifiable copy of each kept copy of a link.
@@ -165,6 +176,31 @@ func (s *State) NeededBy(d *Disk) []KeptCopy {
 	})
 }
 
+// Wanted returns the result of Needed without the copies that were given up and have not returned.
+func (s *State) Wanted() []KeptCopy {
+	return slices.DeleteFunc(s.Needed(), func(k KeptCopy) bool { return k.GivenUp && !k.Readable(s) })
+}
+
+// WantedOn returns the links of which a brick has a copy that Wanted lists.
+func (s *State) WantedOn(b placement.Brick) (links []placement.LinkID) {
+	for _, k := range s.Wanted() {
+		if at, _ := k.At(s); at == b {
+			links = append(links, k.Link)
+		}
+	}
+	return links
+}
+
+// checkNotWanted refuses to remove a brick that may have the only good copy of some lost blocks.
+func (n *State) checkNotWanted(node *Node, b Brick) error {
+	links := n.WantedOn(placement.Brick{Server: node.ID, Number: b.Number})
+	if len(links) == 0 {
+		return nil
+	}
+	return refuse(ErrInUse, brickThing(node, &b), "it keeps an older copy of lost data of "+n.disksText(links),
+		"`petal cluster status` shows how to use that copy; `petal cluster accept-loss "+node.Name+"` gives it up")
+}
+
 // KeptBricks returns the sorted bricks of some kept copies.
 func KeptBricks(s *State, copies []KeptCopy) (bricks []placement.Brick) {
 	for _, k := range copies {
@@ -189,9 +225,8 @@ func (v *Situation) releases() *metapb.UpdateKept {
 	var all []*metapb.UpdateKept
 	for _, k := range due {
 		if !slices.ContainsFunc(needed, func(o KeptCopy) bool { return o.Link == k.Link && o.Brick == k.Brick }) {
-			c := k.Release()
 			_, exists := k.At(s)
-			c.AcceptLoss, all = !exists, append(all, c)
+			all = append(all, &metapb.UpdateKept{Gmap: k.Link.GMap, Position: k.Link.Position, Brick: k.Brick[:], AcceptLoss: !exists})
 		}
 	}
 	if len(all) == 0 {

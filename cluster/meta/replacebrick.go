@@ -34,7 +34,7 @@ func OnlyOnBrick(s *State, at placement.Brick) (disks []string) {
 	damaged := slices.DeleteFunc(s.PartsOn(at.Server, at.Number), func(id placement.LinkID) bool {
 		return !slices.Contains(AwaitedForRepair(s, id), at)
 	})
-	return s.disksOn(unionOf(unionOf(copies, places), damaged))
+	return s.disksOn(unionOf(unionOf(copies, places), unionOf(damaged, s.WantedOn(at))))
 }
 
 // CheckReplaceable returns an error of kind ErrInUse if OnlyOnBrick names any disk.

@@ -146,7 +146,7 @@ func (s *Server) updateMembers(v *view) {
 	s.view.Store(v)
 	s.mu.Unlock()
 	for _, x := range over {
-		s.discardLink(x)
+		s.discardLink(x, s.keeps(v, x.id, x.store))
 	}
 	for _, st := range stores {
 		st.holdSuperWrites()
@@ -175,7 +175,7 @@ func (s *Server) addAndRemove(v *view) (over []leftover, fresh []*linkMember) {
 		x.store.leaving[x.id] = true
 	}
 	for _, st := range s.stores {
-		for _, id := range s.leftBehind(st, v) {
+		for _, id := range append(s.leftBehind(st, v), s.released(st, v)...) {
 			leave(leftover{id, st, nil})
 		}
 	}
@@ -189,6 +189,7 @@ func (s *Server) addAndRemove(v *view) (over []leftover, fresh []*linkMember) {
 		switch st := s.storeOf(x); {
 		case st == nil || st.leaving[x.id] || slices.ContainsFunc(s.members[x.id], func(l *linkMember) bool { return l.store == st }):
 		case x.blank() && st.Failed() != nil: // a failed brick cannot host a new member
+		case x.blank() && st.kept[x.id]:
 		case x.blank() && !st.empty[x.id]:
 			leave(leftover{x.id, st, nil})
 		default:
@@ -227,6 +228,7 @@ func (s *Server) addMember(st *store, v *linkView) *linkMember {
 	l.restore(st.inDoubt[v.id])
 	delete(st.inDoubt, v.id)
 	delete(st.empty, v.id)
+	delete(st.kept, v.id)
 	s.members[v.id] = append(slices.Clone(s.members[v.id]), l)
 	s.order = append(slices.Clone(s.order), l)
 	slices.SortFunc(s.order, func(a, b *linkMember) int { return compareLinks(a.id, b.id) })

@@ -19,7 +19,8 @@ import (
 //  3. If the node still belongs to the link, it creates a new member.
 //
 // Meanwhile operations are redirected to other nodes. If the node crashes between the steps, its next start
-// discards the data of every link in which the node is blank or is not a member.
+// discards the data of every link in which the node is blank or is not a member. Step 2 waits while the cluster state
+// lists the data as a kept copy.
 
 // continues reports whether the member survives the change to configuration v.
 func (l *linkMember) continues(v *linkView) bool {
@@ -96,11 +97,15 @@ type leftover struct {
 	member *linkMember // nil if the link has no member on the brick
 }
 
-// discardLink stops the member, if any, and discards the link's data on the brick. The link stays in
+// discardLink stops the member, if any, and discards the link's data on the brick, unless keep is set. The link stays in
 // store.leaving until that completes.
-func (s *Server) discardLink(x leftover) {
-	s.c.Log.Info("discarding this node's copy of some data", "link", x.id, "brick", x.store.number)
-	then := func() { s.c.Clock.AfterFunc(0, func() { s.discardData(x.id, x.store) }) } // discardData may block on the drive
+func (s *Server) discardLink(x leftover, keep bool) {
+	message, next := "discarding this node's copy of some data", s.discardData
+	if keep {
+		message, next = "keeping this node's older copy of some data until the current copies are verified", s.keepData
+	}
+	s.c.Log.Info(message, "link", x.id, "brick", x.store.number)
+	then := func() { s.c.Clock.AfterFunc(0, func() { next(x.id, x.store) }) } // discardData may block on the drive
 	if x.member != nil {
 		x.member.quit(then)
 		return
@@ -109,6 +114,9 @@ func (s *Server) discardLink(x leftover) {
 	records := x.store.inDoubt[x.id]
 	delete(x.store.inDoubt, x.id)
 	s.mu.Unlock()
+	for ; keep && len(records) > 0; records = records[1:] { // they may have been acknowledged
+		x.store.Commit(records[0])
+	}
 	x.store.abandon(records, then)
 }
 

@@ -54,6 +54,9 @@ type Op struct {
 	Local bool
 	// Lazy allows a write to be acknowledged before it is durable (docs/internals/target.md).
 	Lazy bool
+	// IfLost makes a Write replace only the first run of its blocks that no copy can supply. Result.Bad lists that run,
+	// and is empty if there is none. From must be the start of a block.
+	IfLost bool
 
 	// Key identifies the chunk. Key.Family and Key.Node (the disk's first epoch) identify the disk.
 	Key placement.Key
@@ -157,7 +160,7 @@ func (op *Op) valid() bool {
 	case Read, Zero, Erase, MoveSeals, Lose, Move:
 		return true
 	case Write:
-		return op.Buf != nil && op.Buf.Len() == op.count()*placement.BlockSize
+		return op.Buf != nil && op.Buf.Len() == op.count()*placement.BlockSize && !(op.IfLost && op.partialFirst())
 	case CompareAndWrite:
 		return op.Buf != nil && op.Buf.Len() == 2*op.bytes()
 	}

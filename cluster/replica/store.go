@@ -26,6 +26,7 @@ type store struct {
 	arrivals arrivals
 
 	leaving map[placement.LinkID]bool // links whose data is being discarded; guarded by Server.mu
+	kept    map[placement.LinkID]bool // links without a member whose data stays (see meta.KeptCopy); guarded by Server.mu
 	empty   map[placement.LinkID]bool // links that were discarded and not written since; guarded by Server.mu
 
 	inDoubt map[placement.LinkID][]*brick.Record // records found by recovery, until the link's member takes them; guarded by Server.mu
@@ -42,7 +43,7 @@ type store struct {
 
 func (s *Server) addStore(number uint32, b Store, rec *brick.Recovery) {
 	st := &store{Store: b, s: s, number: number, lostRecords: rec != nil && len(rec.Lost) > 0,
-		leaving: map[placement.LinkID]bool{}, empty: map[placement.LinkID]bool{}}
+		leaving: map[placement.LinkID]bool{}, kept: map[placement.LinkID]bool{}, empty: map[placement.LinkID]bool{}}
 	st.history.init(s.c.Times)
 	s.takeRecovery(st, rec)
 	s.mu.Lock()

@@ -93,6 +93,10 @@ func (t *task) unref() {
 
 // reply answers the operation with st and recycles the task, which must have no record in flight.
 func (t *task) reply(st wire.Status) {
+	if st == wire.Medium && t.op != nil && t.op.IfLost {
+		t.replaceLost()
+		return
+	}
 	t.release()
 	t.answer(st)
 	t.recycle()
@@ -158,6 +162,8 @@ func (t *task) locked() {
 	switch {
 	case op.Kind >= Erase:
 		t.background()
+	case op.IfLost:
+		t.reader.start(op.first(), op.count(), (*task).nothingLost)
 	case op.Kind == CompareAndWrite:
 		t.reader.start(op.first(), op.count(), (*task).compare)
 	case op.Kind == Zero && (op.partialFirst() || op.partialLast() && !endsDisk(t)):

@@ -114,17 +114,26 @@ func (h *holder) putLabels(from placement.NodeID, m *wire.Message) {
 
 // listLabels handles Link.Labels.
 func (r *request) listLabels() {
-	after := r.key
+	labels, err := ListLabels(r.b, r.key)
+	if err != nil {
+		r.end(err)
+		return
+	}
+	r.reply(wire.OK, appendLabels(nil, labels))
+}
+
+// ListLabels returns up to ListMax labels of one place on a local brick. They follow the label with the given key, which
+// has the seal 0 for the beginning of the place. ListLabels may wait for the drive.
+func ListLabels(b *brick.Brick, key placement.Key) (labels []Label, err error) {
+	after := key
 	if after.Node == 0 {
 		after = placement.Key{}
 	}
-	var labels []Label
 	for more := true; more && len(labels) < ListMax; {
 		most := ListMax - len(labels)
-		list, err := r.b.List(r.key.Family, shardsOf(r.key.Label().Chunk), after, most)
+		list, err := b.List(key.Family, shardsOf(key.Label().Chunk), after, most)
 		if err != nil {
-			r.end(err)
-			return
+			return nil, err
 		}
 		for i := range list {
 			if after = list[i].Key; list[i].Seals.Mask == labelWords { // otherwise its deletion is not destaged yet
@@ -133,5 +142,5 @@ func (r *request) listLabels() {
 		}
 		more = len(list) == most
 	}
-	r.reply(wire.OK, appendLabels(nil, labels))
+	return labels, nil
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"petal/cluster/brick"
+	"petal/cluster/meta"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -193,7 +194,7 @@ func (h *holder) sweepFamily(b *brick.Brick, number uint32, families []placement
 		return place{placement.LinkID{GMap: family.GMap, Position: position}, i, number}
 	}
 	marks, err := listMarks(b, f, func(c placement.Chunk) placement.Chunk {
-		for h.has(s, placeOf(c)) {
+		for h.retains(s, placeOf(c)) {
 			c = (c | placement.MaxSealCount) + 1
 		}
 		return c
@@ -206,8 +207,13 @@ func (h *holder) sweepFamily(b *brick.Brick, number uint32, families []placement
 	p, end := placeOf(marks[0].Key.Chunk), marks[0].Key.Chunk|placement.MaxSealCount
 	marks = slices.DeleteFunc(marks, func(m wire.Mark) bool { return m.Key.Chunk > end })
 	next := func(error) { h.sweepLater(number, families, marks[len(marks)-1].Key) }
-	if !h.write(b, p, zeroing(marks), func() bool { return !h.has(h.s.c.State(), p) }, next) {
+	if !h.write(b, p, zeroing(marks), func() bool { return !h.retains(h.s.c.State(), p) }, next) {
 		next(nil)
 	}
 	return true
+}
+
+// retains reports whether the shards of a place must stay on a brick.
+func (h *holder) retains(s *meta.State, p place) bool {
+	return h.has(s, p) || s.Keeps(p.link, placement.Brick{Server: h.s.c.Self, Number: p.brick})
 }

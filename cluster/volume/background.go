@@ -44,6 +44,30 @@ func (v *Volume) Lose(off uint64, n int, done func(error)) {
 	v.background(replica.Lose, off, n, func(_ placement.Mask, err error) { done(err) })
 }
 
+// WriteIfLost writes the first run of blocks within the range of data that cannot be read, and passes that run to done. The
+// check and the write are atomic. off must be a multiple of 4 KiB. All nodes must run petal 0.4 or later.
+func (v *Volume) WriteIfLost(off uint64, data []byte, done func(written placement.Mask, err error)) {
+	if off%placement.BlockSize != 0 || len(data) == 0 || spansOf(off, uint64(len(data))) != 1 {
+		done(0, syscall.EINVAL)
+		return
+	}
+	vec, loan, err := v.Reserve(off, len(data))
+	if err != nil {
+		done(0, err)
+		return
+	}
+	copy(vec[0], data)
+	p := loan.(*writeOp).ops[0]
+	p.IfLost = true
+	v.Write(loan, true, func(err error) {
+		if err != nil { // p may still be in use by a node
+			done(0, err)
+			return
+		}
+		done(p.Bad, nil)
+	})
+}
+
 func (v *Volume) background(kind replica.OpKind, off uint64, n int, done func(placement.Mask, error)) {
 	st := v.state.Load()
 	err := v.checkWrite(st, off, uint64(n))

@@ -102,7 +102,7 @@ func (p *chunkOp) free() {
 	bufs := p.Bufs
 	p.Result = replica.Result{Bufs: bufs}
 	p.Buf, p.v, p.owner, p.next, p.prev = nil, nil, nil, nil, nil
-	p.Again, p.Lazy, p.Local, p.Age, p.Ahead = false, false, false, 0, 0
+	p.Again, p.Lazy, p.IfLost, p.Local, p.Age, p.Ahead = false, false, false, false, 0, 0
 	p.held, p.inDoubt, p.wasInDoubt, p.cancelling, p.relocated, p.orphan, p.atReplica = false, false, false, false, false, false, false
 	p.place, p.cancelErr = unlisted, nil
 	p.hedge, p.second, p.mayFetch, p.streamFrom = nil, false, false, 0

@@ -282,7 +282,9 @@ func (c *Coordinator) sendRemote(p *chunkOp, r *route, to placement.NodeID) {
 			m.Flags |= wire.FlagLocal
 		}
 	case replica.Write:
-		m.Sum = p.Sum
+		if m.Sum = p.Sum; p.IfLost {
+			m.Flags |= wire.FlagIfLost
+		}
 		m.Data.Add(p.Buf, int(p.From%placement.BlockSize), int(p.To-p.From))
 	case replica.CompareAndWrite:
 		m.Data.Add(p.Buf, 0, p.Buf.Len())

@@ -277,14 +277,15 @@ type Flags uint16
 
 // A receiver rejects a message with any other flag.
 const (
-	FlagLazy     Flags = 1 << 0 // write-back: may be acknowledged before it is durable (docs/internals/target.md)
-	FlagZero     Flags = 1 << 1 // Replicate: the blocks read as zeros, or have Seals; there is no data
-	FlagRecovery Flags = 1 << 2 // Replicate: resent with its original Stamp while the link opens (R10)
-	FlagMore     Flags = 1 << 3 // the list continues in the next message
-	FlagLocal    Flags = 1 << 4 // Read: serve only from this node; otherwise reply Redirect
-	FlagMerge    Flags = 1 << 5 // Replicate: a record of a merge, which may use the brick's reserve; since petal 0.3
-	FlagErase    Flags = 1 << 6 // Replicate, with FlagZero: remove the blocks from the epoch; since petal 0.3
-	FlagMove     Flags = 1 << 7 // Replicate, with FlagZero: move the blocks from the epoch in VVer to the epoch in Key; since petal 0.3
+	FlagLazy     Flags = 1 << 0  // write-back: may be acknowledged before it is durable (docs/internals/target.md)
+	FlagZero     Flags = 1 << 1  // Replicate: the blocks read as zeros, or have Seals; there is no data
+	FlagRecovery Flags = 1 << 2  // Replicate: resent with its original Stamp while the link opens (R10)
+	FlagMore     Flags = 1 << 3  // the list continues in the next message
+	FlagLocal    Flags = 1 << 4  // Read: serve only from this node; otherwise reply Redirect
+	FlagMerge    Flags = 1 << 5  // Replicate: a record of a merge, which may use the brick's reserve; since petal 0.3
+	FlagErase    Flags = 1 << 6  // Replicate, with FlagZero: remove the blocks from the epoch; since petal 0.3
+	FlagMove     Flags = 1 << 7  // Replicate, with FlagZero: move the blocks from the epoch in VVer to the epoch in Key; since petal 0.3
+	FlagIfLost   Flags = 1 << 12 // Write: replace only blocks that are lost; since petal 0.4
 
-	flagsKnown = FlagLazy | FlagZero | FlagRecovery | FlagMore | FlagLocal | FlagMerge | FlagErase | FlagMove
+	flagsKnown = FlagIfLost | FlagLazy | FlagZero | FlagRecovery | FlagMore | FlagLocal | FlagMerge | FlagErase | FlagMove
 )

@@ -58,7 +58,7 @@ var nodeRows = []row{
 			case m.Needed:
 				r.Done += "Do not stop it yet: the other nodes would have no majority, and would serve no disks."
 			case len(m.Stops) > 0:
-				r.Done += "While it is off, these disks are not served: " + phrase.Some(m.Stops) + "."
+				r.Done += "While " + m.WhoIsOff() + ", these disks are not served: " + phrase.Some(m.Stops) + "."
 			default:
 				r.Done += "All disks stay available without it."
 			}

@@ -1,0 +1,24 @@
+package backup
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"petal/cluster/mounts"
+)
+
+// TestNoStoreOnBareMountPoint checks that a directory does not become a store while its share is not mounted.
+func TestNoStoreOnBareMountPoint(t *testing.T) {
+	etc, share := t.TempDir(), t.TempDir()
+	if err := os.WriteFile(filepath.Join(etc, "fstab"), []byte("nas:/backups "+share+" nfs nofail\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	defer func(was string) { mounts.Etc = was }(mounts.Etc)
+	mounts.Etc = etc
+	err := directory(share).mark()
+	if left, _ := os.ReadDir(share); err == nil || !strings.Contains(err.Error(), "not mounted") || len(left) > 0 {
+		t.Errorf("the store reports %v, and has the files %v", err, left)
+	}
+}

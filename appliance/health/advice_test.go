@@ -1,0 +1,105 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"petal/appliance/api"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// TestMaintenanceCountsAsOff puts one node after the other into maintenance.
+func TestMaintenanceCountsAsOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agree := agreeing(t)
+		agree(start(1), join("n2"), start(2), join("n3"), start(3), join("n4"), start(4), create("two", 1, "mirror"), create("three", 2, "mirror3"))
+		for _, x := range []struct {
+			node, stops, status string
+		}{
+			{"n3", "", "node n3 is in maintenance, and is running"},
+			{"n2", "two", "while it is off together with n2 (also in maintenance), hosts cannot use disk two"},
+			{"n4", "three two", "hosts cannot use disks three and two"},
+		} {
+			s := agree(meta.Command(&metapb.Maintain{Name: x.node}))
+			if m := OfMaintenance(s, s.NodeByName(x.node)); strings.Join(m.Stops, " ") != x.stops {
+				t.Errorf("with %s in maintenance: %+v, want %q", x.node, m, x.stops)
+			}
+			if text := fmt.Sprint(Members(s, Facts{Self: 1})); !strings.Contains(text, x.status) {
+				t.Errorf("want %q in: %s", x.status, text)
+			}
+		}
+	})
+	votes := []voteView{{name: "n1"}, {name: "n2"}, {name: "n3", maintenance: true}}
+	if got := needed(votes); !slices.Equal(got, []string{"n1", "n2"}) {
+		t.Errorf("with n3 in maintenance, the needed voters are %v", got)
+	}
+	if votes[1].maintenance = true; !stopsWithout(votes, "n4") {
+		t.Error("the cluster is said to keep its quorum while two of three voters are off")
+	}
+}
+
+// TestPrintedDeletionsWork loses a brick under snapshots that are locked, needed by a backup plan, or neither. Every printed
+// command must be accepted, and the locked snapshots must be explained.
+func TestPrintedDeletionsWork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agree := agreeing(t)
+		s := agree(start(1), join("n2"), start(2), create("one", 1, "stripe"))
+		disk, plan := s.Disk("one").ID, meta.ID{9}
+		for i, name := range []string{"locked", "based", "free"} {
+			cut := &metapb.Cut{Cut: append(make([]byte, 15), byte(i+1)), Disks: []*metapb.CutDisk{{Disk: disk[:], Snapshot: name}},
+				Versions: []*metapb.GMapVersions{{Gmap: s.GMaps()[0].ID, Sum: s.Versions(s.GMaps()[0].ID)}}}
+			s = agree(meta.Command(&metapb.Hold{Cut: cut.Cut, Disks: [][]byte{disk[:]}}), meta.Command(cut))
+		}
+		s = agree(meta.Command(&metapb.LockSnapshot{Disk: "one", Name: "locked", ForS: 3600}),
+			meta.Command((&meta.BackupStore{Name: "nas", URL: "s3://b", Recipients: []string{"age1"}, Secrets: []byte("x")}).Command(nil)),
+			meta.Command(&metapb.BackupPlan{Id: plan[:], Store: "nas", EveryS: 3600, KeepS: 86400, Disks: [][]byte{disk[:]}}))
+		agree(meta.Command(meta.BackupPlanByID(s, plan).Note(meta.Replicated{Sent: s.Snapshot(disk, "based").Cut}, meta.BackupResult{})))
+		s = agree(meta.Command(&metapb.BrickFailed{Node: 2, Incarnation: 1}), meta.Command(meta.AcceptLoss([]placement.Brick{{Server: 2}})))
+		var fixes []api.Fix
+		for _, c := range Problems(s, Facts{Self: 1, Cluster: working, Lost: Lost(s)}) {
+			fixes = union(fixes, c.Fixes)
+		}
+		for _, f := range fixes {
+			for command := range strings.SplitSeq(strings.ReplaceAll(f.Command, "; ", " && "), " && ") {
+				if words := strings.Fields(command); strings.HasPrefix(command, "petal backup delete") {
+					s = agree(meta.Command(&metapb.RemoveBackupPlan{Id: plan[:]}))
+				} else if strings.HasPrefix(command, "petal snapshot delete") {
+					for _, name := range words[3:] {
+						s = agree(meta.Command(&metapb.DeleteSnapshot{Disk: "one", Name: strings.TrimPrefix(name, "one@")}))
+					}
+				}
+			}
+		}
+		if left := s.Snapshots(s.Disk("one").ID); len(left) != 1 || !strings.Contains(fmt.Sprint(fixes), "one@locked can be deleted only after") {
+			t.Errorf("%d snapshots are left after the fixes %v", len(left), fixes)
+		}
+	})
+}
+
+// TestLastWritesAreNotCalledLost checks what the status says after a brick with the only copy has lost its journal.
+func TestLastWritesAreNotCalledLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agree := agreeing(t)
+		s := agree(start(1), create("one", 1, "stripe"))
+		note := meta.Note(meta.JournalLoss, meta.AboutNode(1), "test")
+		note.GetNote().Lost, note.GetNote().LastWrites = []*metapb.SeenLink{{Gmap: s.Links()[0].GMap}}, true
+		status := func(s *meta.State) string {
+			return fmt.Sprint(Problems(s, Facts{Self: 1, Cluster: working}), NewDisks(s, true).Of(s.Disk("one")).Conditions)
+		}
+		text := status(agree(note))
+		if strings.Contains(text, "permanently") || strings.Contains(text, "delete") || strings.Contains(text, "%") ||
+			!strings.Contains(text, "may lack the last writes") || !strings.Contains(text, "fsck") {
+			t.Errorf("after the loss of a journal: %s", text)
+		}
+		note = meta.Note(meta.JournalLoss, meta.AboutNode(1), "test")
+		note.GetNote().Lost = []*metapb.SeenLink{{Gmap: s.Links()[0].GMap}}
+		if text := status(agree(note)); !strings.Contains(text, "permanently lost") {
+			t.Errorf("after a larger loss: %s", text)
+		}
+	})
+}

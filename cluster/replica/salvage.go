@@ -1,0 +1,92 @@
+package replica
+
+import (
+	"math/bits"
+	"slices"
+
+	"petal/cluster/brick"
+	"petal/cluster/meta"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+// A Write with Op.IfLost first reads its blocks under the block lock, and replaces only those that are lost. It can
+// therefore never overwrite what a host has written. See docs/internals/protocol.md, Kept copies.
+
+// nothingLost ends a Write with IfLost whose blocks are all readable.
+func (t *task) nothingLost() { t.reply(wire.OK) }
+
+// replaceLost continues a Write with IfLost whose read has failed. It writes the first run of the lost blocks.
+func (t *task) replaceLost() {
+	op, r := t.op, t.rec
+	lost, err := t.lostBlocks()
+	if err != nil || lost == 0 {
+		op.Bad = 0
+		t.reply(t.s.statusOf(err))
+		return
+	}
+	first := bits.TrailingZeros16(uint16(lost))
+	count := bits.TrailingZeros16(^uint16(lost >> first))
+	op.Bad, t.buf = placement.Span(first, count), t.s.c.Pool.Get(count*bs)
+	mem, skip := t.buf.Bytes(), (first-op.first())*bs
+	clear(mem[copy(mem, op.Buf.Bytes()[skip:op.bytes()]):]) // a disk may end inside a block
+	t.sum(mem)
+	r.Kind, r.Buf, r.Key, r.Mask, r.Link, r.Bucket, r.Op = brick.Write, t.buf, op.Key, op.Bad, t.l.id, t.bucket, op.ID
+	r.Key.Node = t.d.target()
+	t.admit()
+}
+
+// lostBlocks returns those of the unreadable blocks that may be replaced. It leaves out the blocks that a gap merely
+// hides, because they are newer than any kept copy. It also leaves out the blocks for which a drive has returned an
+// error, unless the last scrub has failed to read them too.
+func (t *task) lostBlocks() (placement.Mask, error) {
+	op, lost := t.op, t.op.Bad
+	if found := t.s.view.Load().state.Scrubbed(t.l.id).Findings; op.Cause == DriveError && len(found) < meta.MaxFindings &&
+		!slices.ContainsFunc(found, func(f meta.Finding) bool { return f.Family == op.Key.Family && f.Chunk == op.Key.Chunk }) {
+		return 0, nil
+	}
+	above, inGap := t.d.gapAt(op.Key.Family, op.Key.Chunk)
+	if !inGap {
+		return lost, nil
+	}
+	hidden, err := t.l.store.Provisioned(op.Key.Family, t.d.lineage[len(above):], op.Key.Chunk, true)
+	if err != nil {
+		return 0, err
+	}
+	written, err := t.l.store.Provisioned(op.Key.Family, above, op.Key.Chunk, true)
+	return lost &^ (hidden &^ written), err
+}
+
+// keeps reports whether a brick of this node must not erase its former copy of a link.
+func (s *Server) keeps(v *view, id placement.LinkID, st *store) bool {
+	return v.state != nil && v.state.Keeps(id, placement.Brick{Server: s.c.Self, Number: st.number})
+}
+
+// keepData takes the place of discardData for a kept copy.
+func (s *Server) keepData(id placement.LinkID, st *store) {
+	if s.closed.Load() {
+		return
+	}
+	st.history.drop(id.GMap, s.bucketsOf(id))
+	s.notifyMu.Lock()
+	defer s.notifyMu.Unlock()
+	s.mu.Lock()
+	delete(st.leaving, id)
+	st.kept[id] = true
+	s.mu.Unlock()
+	s.updateMembers(s.view.Load())
+}
+
+// released returns the kept copies of a brick that v no longer lists, and that belong to no member. s.mu is held.
+func (s *Server) released(st *store, v *view) (links []placement.LinkID) {
+	for id := range st.kept {
+		if s.keeps(v, id, st) {
+			continue
+		}
+		if delete(st.kept, id); v.onBrick(id, st.number) == nil {
+			links = append(links, id)
+		}
+	}
+	slices.SortFunc(links, compareLinks)
+	return links
+}

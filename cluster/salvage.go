@@ -1,0 +1,195 @@
+package cluster
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math/bits"
+	"slices"
+	"time"
+
+	"petal/cluster/brick"
+	"petal/cluster/job"
+	"petal/cluster/meta"
+	"petal/cluster/shard"
+	"petal/cluster/volume"
+	"petal/placement"
+)
+
+// salvageJob fills the lost blocks of disks from the kept copies on this node's bricks (docs/internals/protocol.md,
+// Kept copies).
+func salvageJob(n *Node) job.Job {
+	lease := n.times.Current().Lease
+	return job.Job{Name: "salvage", Local: true, Every: lease / 2, Scale: n.times, Pause: lease / 2, MaxPause: 8 * lease,
+		ReportAfter: 30 * lease, Gone: "has ended", Items: func() []job.Item { return salvageItems(n) }}
+}
+
+// salvageItems returns an item for each disk and kept copy. The newest copy of a link goes first, because a block is
+// filled only once.
+func salvageItems(n *Node) (items []job.Item) {
+	s := n.State()
+	for _, k := range s.Kept() {
+		at, exists := k.At(s)
+		if !exists || k.Node != n.self {
+			continue
+		}
+		all := s.KeptOf(k.Link)
+		newer := all[1+slices.IndexFunc(all, func(o meta.KeptCopy) bool { return o.Brick == k.Brick }):]
+		for _, x := range k.Salvages {
+			if slices.ContainsFunc(newer, func(o meta.KeptCopy) bool { return o.Salvaging(x.Disk) }) {
+				continue
+			}
+			type key struct {
+				link  placement.LinkID
+				brick uint32
+			}
+			type lane uint32
+			name := "a deleted disk"
+			if d := s.DiskByID(x.Disk); d != nil {
+				name = "disk " + d.Name
+			}
+			items = append(items, job.Item{Subject: fmt.Sprintf("%x", x.Disk[:]), Key: key{k.Link, at.Number}, Lane: lane(at.Number),
+				Name: "the filling of the lost blocks of " + name, Run: func(t *job.Task) error { return runSalvage(n, t, k, x.Disk) }})
+		}
+	}
+	return items
+}
+
+// salvage is the filling of one disk from one kept copy.
+type salvage struct {
+	n       *Node
+	from    *brick.Brick
+	to      *volume.Volume
+	size    uint64 // of the disk, in bytes
+	family  *meta.Family
+	lineage []placement.Epoch
+}
+
+func runSalvage(n *Node, t *job.Task, k meta.KeptCopy, disk meta.ID) (err error) {
+	s := n.State()
+	if d := s.DiskByID(disk); d != nil && d.Trash == nil && s.Family(d.Family).GMap == k.Link.GMap {
+		at, _ := k.At(s)
+		x := salvage{n: n, from: n.brickAt(at.Number), size: d.Size, family: s.Family(d.Family)}
+		if x.from == nil {
+			return errors.New("the brick with the older copy is not open")
+		}
+		if x.to, err = n.Volume(disk); err != nil {
+			return err
+		}
+		x.lineage = x.family.Lineage(d.Epoch)
+		g := s.GMap(k.Link.GMap)
+		if err := x.copies(t, g.Chunks(d.Family, k.Link.Position)); err != nil {
+			return err
+		}
+		if err := x.shards(t, g.Scheme, k.Link.Position); err != nil {
+			return err
+		}
+	}
+	_, err = job.Call(t, func(done func(*meta.State, error)) { n.ProposeAsync(meta.Command(k.Salvaged(disk)), done) })
+	return err
+}
+
+// reads reports whether the disk reads the blocks that were written in an epoch, which may have been merged since.
+func (x *salvage) reads(epoch placement.Epoch) bool {
+	heir, ok := meta.HeirOf(x.family, epoch)
+	return ok && slices.Contains(x.lineage, heir)
+}
+
+// source is a chunk on the brick, and the blocks of the disk that it holds.
+type source struct {
+	read   placement.Key     // its field Node is not used
+	epochs []placement.Epoch // newest first
+	chunk  placement.Chunk
+	blocks placement.Mask
+}
+
+// salvageChunks is the number of chunks that are filled concurrently.
+const salvageChunks = 16
+
+// copies fills the disk from the chunks of the former copy.
+func (x *salvage) copies(t *job.Task, chunks func(placement.Chunk) placement.Chunk) error {
+	var found []source
+	for after, more := (placement.Key{}), true; more; {
+		list, err := x.from.List(x.family.ID, chunks, after, shard.ListMax)
+		if err != nil {
+			return err
+		}
+		for _, c := range list {
+			if after = c.Key; !x.reads(c.Key.Node) {
+				continue
+			}
+			if len(found) == 0 || found[len(found)-1].chunk != c.Key.Chunk {
+				found = append(found, source{read: c.Key, chunk: c.Key.Chunk, blocks: placement.Full})
+			}
+			last := &found[len(found)-1]
+			last.epochs = append(last.epochs, c.Key.Node)
+		}
+		ready := len(found)
+		if more = len(list) == shard.ListMax; more {
+			ready = max(0, ready-1) // the next page may have further epochs of the last chunk
+		}
+		if err := t.Each(ready, salvageChunks, func(t *job.Task, i int) error { return x.fill(t, found[i]) }); err != nil {
+			return err
+		}
+		found = found[ready:]
+	}
+	return nil
+}
+
+// shards fills the disk from the former data shards, beginning with those of the newest data.
+func (x *salvage) shards(t *job.Task, scheme placement.Scheme, position uint32) error {
+	k, _ := scheme.Shards()
+	for place := 0; place < k && scheme.Seals(); place++ {
+		var labels []shard.Label
+		for after, more := placement.Seal(0), true; more; {
+			page, err := shard.ListLabels(x.from, placement.ShardKey(x.family.ID, position, after, place, k).Label())
+			if err != nil {
+				return err
+			}
+			if more = len(page) == shard.ListMax; more {
+				after = page[len(page)-1].Seal
+			}
+			labels = append(labels, slices.DeleteFunc(page, func(l shard.Label) bool { return !x.reads(l.Epoch) })...)
+		}
+		slices.SortFunc(labels, func(a, b shard.Label) int { return cmp.Or(cmp.Compare(b.Epoch, a.Epoch), cmp.Compare(b.Seal, a.Seal)) })
+		for _, l := range labels {
+			key := placement.ShardKey(x.family.ID, position, l.Seal, place, k)
+			if err := x.fill(t, source{key, []placement.Epoch{key.Node}, l.First + placement.Chunk(place), l.Blocks[place]}); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// fill reads a chunk from the brick, and offers its intact blocks to the disk.
+func (x *salvage) fill(t *job.Task, c source) error {
+	op := &brick.ReadOp{Family: c.read.Family, Lineage: c.epochs, Chunk: c.read.Chunk, Count: placement.BlocksPerChunk, Raw: true}
+	if err := t.Await(func(done func(error)) { op.Done = func(*brick.ReadOp) { done(nil) }; x.from.Read(op) }); err != nil {
+		return err
+	}
+	var data []byte
+	for _, r := range op.Bufs {
+		data = append(data, r.Bytes()...)
+	}
+	op.Bufs.Release()
+	bad, err := op.Bad()
+	for wait := time.Duration(1); err == nil && wait > 0; {
+		if wait = x.n.storage.Load().replica.Throttle(len(data)); wait > 0 {
+			err = t.Sleep(wait)
+		}
+	}
+	for left := c.blocks &^ (bad | op.Missing | op.Seals.Mask | op.Absent | op.Zero); left != 0 && err == nil; {
+		first := bits.TrailingZeros16(uint16(left))
+		count := bits.TrailingZeros16(^uint16(left >> first))
+		off := uint64(c.chunk)*placement.ChunkSize + uint64(first)*placement.BlockSize
+		if off >= x.size {
+			break
+		}
+		run := data[first*placement.BlockSize:][:min(uint64(count)*placement.BlockSize, x.size-off)]
+		var written placement.Mask
+		written, err = job.Call(t, func(done func(placement.Mask, error)) { x.to.WriteIfLost(off, run, done) })
+		left &^= cmp.Or(written, placement.Span(first, count))
+	}
+	return err
+}

@@ -1,0 +1,153 @@
+package cluster
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/journal/vfs"
+	"petal/placement"
+)
+
+// useOlderData does what `petal disk set data --clear-loss` does.
+func (d *modelled) useOlderData() {
+	d.t.Helper()
+	d.until("the disk is writable", func(s *meta.State) bool { return !s.Disk("data").Gaps.Hide(s.Disk("data").Epoch) })
+	s := d.nodes[0].State()
+	disk := s.Disk("data")
+	if len(s.NeededBy(disk)) == 0 {
+		d.propose(&metapb.UpdateDisk{Name: "data", ClearLoss: true})
+		return
+	}
+	d.propose(&metapb.Salvage{Disk: disk.ID[:]})
+	d.until("the lost blocks are filled", func(s *meta.State) bool {
+		return !slices.ContainsFunc(s.Kept(), func(k meta.KeptCopy) bool { return k.Salvaging(disk.ID) })
+	})
+}
+
+// stop closes a node cleanly.
+func (c *memCluster) stop(i int) {
+	c.t.Helper()
+	if err := c.nodes[i].Close(c.t.Context()); err != nil {
+		c.t.Fatal(err)
+	}
+	c.kill(i)
+}
+
+// TestNoOrderErasesTheLastCopy loses the journal of one copy of a mirror, and the node of the other. All data must survive,
+// whichever loss is accepted first, and even if the node with the journal is given up by mistake.
+func TestNoOrderErasesTheLastCopy(t *testing.T) {
+	for _, order := range []string{"journal, node", "clean stop, journal, node", "node, journal", "both nodes, journal"} {
+		t.Run(order, func(t *testing.T) {
+			virtual(t, func(t *testing.T) {
+				c := newWithSSD(t, 3, 0)
+				d := c.flushedDisk("mirror")
+				if order == "clean stop, journal, node" {
+					d.stop(0)
+				} else {
+					d.kill(0)
+				}
+				d.kill(1)
+				giveUp := func(bricks ...placement.Brick) {
+					d.until("the node is down", func(s *meta.State) bool { return !s.Node(2).Down.IsZero() })
+					d.propose(meta.AcceptLoss(append(bricks, placement.Brick{Server: 2})))
+				}
+				c.ssd = vfs.NewMemory(1 << 30)
+				switch order {
+				case "node, journal", "both nodes, journal":
+					d.start(0)
+					if order == "node, journal" {
+						giveUp()
+					} else {
+						giveUp(placement.Brick{Server: 1})
+					}
+					d.kill(0)
+					c.openWithoutSSD()
+				default:
+					c.openWithoutSSD()
+					<-time.After(time.Minute) // enough to erase a copy
+					giveUp()
+				}
+				d.useOlderData()
+				d.holds("data", d.want)
+				d.until("all copies are complete, and none is kept", func(s *meta.State) bool {
+					return whole(s) && !slices.ContainsFunc(s.Kept(), func(k meta.KeptCopy) bool { return k.Node == 1 })
+				})
+				d.holds("data", d.want)
+			})
+		})
+	}
+}
+
+// TestLostJournalAfterCleanStop checks that no loss is recorded for a journal that held nothing, and that a journal which
+// has taken writes since is never mistaken for that one.
+func TestLostJournalAfterCleanStop(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c := newWithSSD(t, 1, 0)
+		d := modelledIn(c.memCluster, "stripe", modelledLinks<<20)
+		d.write(512, 8192)
+		d.stop(0)
+		c.openWithoutSSD()
+		d.holds("data", d.want)
+		if loss := d.nodes[0].State().Disk("data").Loss; loss != (meta.Loss{}) {
+			t.Errorf("after a clean stop, the loss is %+v", loss)
+		}
+		d.stop(0)
+		d.start(0)
+		d.write(512, 8192)
+		d.kill(0)
+		c.openWithoutSSD()
+		if loss := d.nodes[0].State().Disk("data").Loss; loss.LostSince.IsZero() || !loss.LastWrites {
+			t.Errorf("after a crash, the loss is %+v", loss)
+		}
+	})
+}
+
+// TestReplacedCopyIsKept lets a node return after its copies were rebuilt elsewhere and a snapshot was merged. Meanwhile, two
+// blocks have become corrupt on all current copies, which no read has noticed. A host overwrites one of them.
+func TestReplacedCopyIsKept(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
+		d.snapshot("first")
+		d.write(0, len(d.want))
+		d.snapshot("second")
+		s := d.nodes[0].State()
+		chunk := 0
+		for !slices.Contains(s.LinkNodes(s.GMap(s.Family(d.family).GMap).LinkOf(placement.BucketOf(d.family, placement.Chunk(chunk)))), 3) {
+			chunk++
+		}
+		d.die(2)
+		d.drain("n3", true)
+		d.until("the copies are rebuilt", func(s *meta.State) bool { return len(s.PartsOf(3)) == 0 })
+		d.drain("n3", false)
+		d.deleteSnapshots("first")
+		d.hasEpochs(2)
+		<-time.After(time.Minute) // the journals are destaged
+		d.rot(chunk, 1)
+		d.rot(chunk, 2)
+
+		d.start(2)
+		d.until("the loss is known", func(s *meta.State) bool { return len(s.NeededBy(s.Disk("data"))) == 1 })
+		d.until("only the copy of the damaged link is kept", func(s *meta.State) bool { return len(s.Kept()) == 1 })
+		if _, err := d.nodes[0].Propose(t.Context(), meta.Command(&metapb.Leave{Name: "n3"})); !errors.Is(err, meta.ErrInUse) {
+			t.Errorf("the removal of the node: %v", err)
+		}
+		d.kill(2)
+		d.start(2)
+		d.until("the copy is readable", func(s *meta.State) bool { return s.Kept()[0].Readable(s) })
+		d.write(chunk*placement.ChunkSize+placement.BlockSize, placement.BlockSize)
+		d.write(chunk*placement.ChunkSize+5*placement.BlockSize, placement.BlockSize)
+		d.useOlderData()
+		d.holds("data", d.want)
+
+		d.deleteSnapshots("second")
+		d.until("nothing is kept", func(s *meta.State) bool { return len(s.Kept()) == 0 && len(s.Moves(time.Now())) == 0 })
+		d.until("node 3 has only the copies of its links", func(s *meta.State) bool {
+			return !slices.ContainsFunc(d.nodes[2].brickAt(0).Links(), func(id placement.LinkID) bool { return !slices.Contains(s.LinksOf(3), id) })
+		})
+		d.holds("data", d.want)
+	})
+}
