@@ -288,4 +288,7 @@ func rottenSourceGoes(t *testing.T) {
 	d.must(d.nodes[0].Snapshots().Delete(t.Context(), "data", source.Snapshot))
 	d.sourcesGo()
 	d.lacksOnly("data", 3*mebi+bad)
+	if codes := lossEvents(d.nodes[0].State()); !slices.Contains(codes, "loss.merge") {
+		t.Errorf("no event says that the merge has given up the block: %v", codes)
+	}
 }
