@@ -114,8 +114,8 @@ func (u *upkeep) look(st *meta.State) {
 		u.scrubs[id] = x.Ended
 		s.report.Counts.Repaired += int(x.Repaired)
 		// The victim's blocks cannot be repaired while another brick is out of service. The scrub then reports them as awaited.
-		// An outage makes a scrub repair blocks, or fail to, but never report them as lost.
-		unexplained := x.Awaited > 0 && !x.Partial || (x.Awaited > 0 || x.Repaired+x.Unrepaired > 0 && !s.outages.on()) && s.faults.victim == 0
+		// Outages have the same effects, but never make a scrub report blocks as lost.
+		unexplained := x.Awaited > 0 && !x.Partial || x.Repaired+x.Unrepaired+x.Awaited > 0 && s.faults.victim == 0 && !s.outages.on()
 		if x.Lost-x.Awaited > u.mayLose || x.Differing > 0 || unexplained {
 			s.failf("a scrub of link %v has found %+v", id, x)
 		}

@@ -4,8 +4,9 @@ import "time"
 
 // GiveUp returns how long a drive must fail to read a block before the block counts as lost. Unlike a wrong checksum, a
 // read error is often temporary; the cause may be a loose cable, for example. A drive that reads nothing at all fails
-// its brick within this time, so only bad sectors are ever given up.
-func (t Times) GiveUp() time.Duration { return t.Replace }
+// its brick within this time, so only bad sectors are ever given up. A time scale below 1 does not shorten the
+// time, because it does not make drives recover sooner.
+func (t Times) GiveUp() time.Duration { return max(t.Replace, Default().Replace) }
 
 // Outage measures how long the attempts to read some data have ended with errors of a drive. Whatever would free that
 // data or declare it lost must wait while Passing returns true. The zero value is ready for use. It is not safe for
