@@ -153,6 +153,7 @@ func (n *Node) open() (err error) {
 		}
 	}
 	n.coord = volume.New(n.self, n.pool, n.env.Clock, n.times, n.net)
+	n.coord.Leased = n.Leased
 	n.openQueries()
 	n.Isolation = &Isolation{base: &n.base, coord: n.coord}
 	n.reservations = &reservationTable{base: &n.base, barriers: n.barriers, sessions: n.Sessions, byDisk: map[meta.ID]*Reservations{}}

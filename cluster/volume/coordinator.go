@@ -41,6 +41,10 @@ type Sender interface {
 // Coordinator is the state that the volumes of a node share. It tracks the ops in flight and the health of
 // the nodes, and chooses the node for each op. Its methods are safe for concurrent use.
 type Coordinator struct {
+	// Leased, if set, reports whether the node holds a lease at this moment. SetLapsed may come later, if the process
+	// was paused. Leased must be set before the first command.
+	Leased func() bool
+
 	self  placement.NodeID
 	pool  *slab.Pool
 	clock times.Clock

@@ -59,6 +59,20 @@ func (f *formerCaches) pending() *formerCaches {
 	return f
 }
 
+// cachesAtOpening returns the caches that a volume must assume when it is opened. Another node that holds all links may
+// have stopped caching a moment ago.
+func cachesAtOpening(c *Coordinator, r *routes) (x caches) {
+	if r.gmap.Scheme != placement.Stripe {
+		return x
+	}
+	for _, id := range r.links[0].nodes {
+		if id != 0 && id != c.self && r.slots[id] >= len(r.links) {
+			x.former = &formerCaches{nodes: []placement.NodeID{id}, index: c.volumes.now.Load().Index()}
+		}
+	}
+	return x
+}
+
 // next returns the caches after a change of the disk or its routes, and reports whether a node has stopped caching.
 func (old caches) next(c *Coordinator, d *meta.Disk, r *routes) (now caches, stopped bool) {
 	if d.WriteBack && d.Copy == nil { // the job that fills a copy does not flush
@@ -108,6 +122,11 @@ func (v *Volume) acknowledge(err error, done func(error)) {
 func (v *Volume) Flush(done func(error)) {
 	if !v.commands.begin() {
 		done(ErrClosed)
+		return
+	}
+	if leased := v.c.Leased; leased != nil && v.state.Load().routes.gmap.Scheme == placement.Stripe && !leased() {
+		v.commands.end()
+		done(errLapsed) // another node may have begun to cache
 		return
 	}
 	x := &v.state.Load().caches

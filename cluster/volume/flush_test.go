@@ -32,7 +32,8 @@ func TestFlushMessages(t *testing.T) {
 		writeBack bool
 		want      int
 	}{
-		{"write-through on another node", testRoutes(placement.Stripe, 2), false, 0},
+		{"write-through on another node, which may just have cached", testRoutes(placement.Stripe, 2), false, 2},
+		{"write-through and spread", testRoutes(placement.Stripe, 2, 3), false, 0},
 		{"mirror", testRoutes(placement.Mirror, 1, 2, 3), true, 0},
 		{"spread", testRoutes(placement.Stripe, 1, 2, 3), true, 0},
 		{"on this node", testRoutes(placement.Stripe, 1), true, 0},
@@ -162,5 +163,20 @@ func TestCachingBeginsAndEnds(t *testing.T) {
 	v = newVolume(b.c, &meta.Disk{Size: 1 << 30, BlockSize: 512, Family: 3, FirstEpoch: 1, WriteBack: true, Copy: &meta.DiskCopy{}}, oneNode())
 	if b.run(time.Minute); cached(func() <-chan error { return volumetest.Zero(v, 0, 4096) }) {
 		t.Error("a copy job's write was cached")
+	}
+}
+
+// TestFirstFlushAfterOpening checks that only the first flush of a write-through disk goes to the node that may have
+// cached it before the volume was opened, and that a node whose lease has expired unnoticed confirms no flush.
+func TestFirstFlushAfterOpening(t *testing.T) {
+	b := newBench(t, placement.Stripe, 2)
+	b.node[2] = flushReply(wire.OK)
+	for i, leased := range []bool{true, true, false} {
+		b.c.Leased = func() bool { return leased }
+		flush := volumetest.Flush(b.v)
+		b.run(0)
+		if err := result(b, flush); (err == nil) != leased || len(b.sent) != 1 {
+			t.Errorf("flush %d: %v; sent %v", i, err, b.sent)
+		}
 	}
 }

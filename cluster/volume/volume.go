@@ -78,6 +78,8 @@ func (v *Volume) update(d *meta.Disk, r *routes) {
 		if old.revoked != d.Revoked {
 			revokedAt = v.Generation()
 		}
+	} else {
+		before = cachesAtOpening(v.c, r)
 	}
 	now, stopped := before.next(v.c, d, r)
 	v.state.Store(&volumeState{
