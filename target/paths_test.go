@@ -134,13 +134,17 @@ func (h *pathHost) receive() {
 	}
 }
 
-func (h *pathHost) transmit(header *iscsi.BHS, data []byte) {
+func encode(header *iscsi.BHS, data []byte) []byte {
 	var w iscsi.Writer
 	var pdu bytes.Buffer
 	w.AppendBytes(header, data)
 	w.Flush(&pdu)
+	return pdu.Bytes()
+}
+
+func (h *pathHost) transmit(header *iscsi.BHS, data []byte) {
 	if !h.silent.Load() {
-		h.sending <- pdu.Bytes()
+		h.sending <- encode(header, data)
 	}
 }
 
@@ -336,4 +340,44 @@ func TestNewContentsEndLongCommands(t *testing.T) {
 			t.Errorf("%d more changes have started; %d of %d commands have an answer", started-16, len(h.statuses), h.sent)
 		}
 	})
+}
+
+// TestTrickle checks that commands that keep arriving are no proof by themselves. A host's kernel goes on sending what is
+// left in a closed socket, which can take long on a bad link.
+func TestTrickle(t *testing.T) {
+	for _, abandoned := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			h := newPathHost(t, false)
+			h.deaf.Store(abandoned)
+			lost := time.Now()
+			for sent := 1; sent <= 20; sent++ {
+				h.submit(commands.Write16(0, 1), make([]byte, 512))
+				synctest.Wait()
+				switch started, _, latest := h.disk.counts(); {
+				case abandoned && latest.Sub(lost) > proofWindow:
+					t.Fatalf("a change counted its age from %v after the loss", latest.Sub(lost))
+				case !abandoned && started != sent:
+					t.Fatalf("%d of %d writes of a living host have started", started, sent)
+				}
+				<-time.After(proofWindow * 2 / 5)
+			}
+		})
+	}
+}
+
+// TestSlowData checks that a write completes if its data arrives long after its header, even if the host ignores pings.
+func TestSlowData(t *testing.T) {
+	for _, deaf := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			h := newPathHost(t, deaf)
+			cdb, header := commands.Write16(0, 1), h.command(0, 512, true)
+			copy(header.SCSICommand().CDB(), cdb[:])
+			pdu := encode(header, make([]byte, 512))
+			h.sending <- pdu[:100]
+			<-time.After(2 * proofWindow)
+			h.sending <- pdu[100:]
+			h.sent++
+			h.wantGood()
+		})
+	}
 }

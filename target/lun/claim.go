@@ -193,6 +193,9 @@ func (c *changeCount) end() {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.n.Load() != 0 { // a change has begun meanwhile, and whenIdle may have been called for it
+		return
+	}
 	for _, idle := range c.idle {
 		close(idle)
 	}

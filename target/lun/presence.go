@@ -29,6 +29,9 @@ type PresenceConfig struct {
 //	        <-------------------------------
 //	          a ping is answered, with no such silence since it was sent
 //
+// Data can also be held up without any such silence: a host's kernel goes on sending what is left in a closed socket,
+// however slow the link is. Data is therefore proof only up to one window after the last ping that was answered.
+//
 // The boot code of iPXE and UEFI ignores pings. Presence therefore sends one at the start, and never doubts an
 // initiator that has answered none.
 //
@@ -39,6 +42,7 @@ type Presence struct {
 	mu       sync.Mutex
 	heard    time.Duration // when something last arrived
 	proven   time.Duration // when the initiator was last known to be present
+	echoed   time.Duration // when the last ping was sent that was answered before the next
 	doubted  bool
 	answers  bool          // the initiator has answered a ping
 	sent     uint32        // the tag of the latest ping; tags count from 1
@@ -60,7 +64,7 @@ func NewPresence(cfg PresenceConfig) *Presence {
 		cfg.Now = func() time.Duration { return time.Since(epoch) }
 	}
 	now := cfg.Now()
-	return &Presence{cfg: cfg, heard: now, proven: now}
+	return &Presence{cfg: cfg, heard: now, proven: now, echoed: now}
 }
 
 // Heard records that something has arrived from the initiator. It may resume waiting commands.
@@ -89,6 +93,9 @@ func (p *Presence) Answered(tag uint32) {
 	if tag > 0 && tag <= p.sent {
 		p.answers, p.answered = true, p.answered || tag == p.sent
 		p.doubted = p.doubted && tag < p.prompt
+		if tag == p.sent {
+			p.echoed = p.sentAt
+		}
 	}
 	p.proceed(p.cfg.Now(), p.cfg.Window())
 }
@@ -96,9 +103,14 @@ func (p *Presence) Answered(tag uint32) {
 // proceed resumes the waiting commands if there is proof, and otherwise asks for it. It is called with mu held, and
 // unlocks it.
 func (p *Presence) proceed(now, window time.Duration) {
+	if !p.answers {
+		p.proven = p.heard
+	} else if !p.doubted {
+		p.proven = max(p.proven, min(p.heard, p.echoed+window))
+	}
 	var resumed []waiter
-	if !p.doubted {
-		p.proven, resumed, p.waiting = p.heard, p.waiting, nil
+	if now-p.proven <= window {
+		resumed, p.waiting = p.waiting, nil
 	}
 	p.unlockAndPing(p.sent == 0 || len(p.waiting) > 0, now, window)
 	for _, w := range resumed {
@@ -125,8 +137,8 @@ func (p *Presence) Ping() {
 	p.unlockAndPing(true, p.cfg.Now(), p.cfg.Window())
 }
 
-// Age returns the age of the proof, and whether it is recent. From half the window on it also asks for new proof, so
-// that a long command on a working path seldom has to wait.
+// Age returns the age of the proof, and whether it is recent. It also asks for new proof from half the window on, or
+// when arriving data no longer counts, so that commands on a working path seldom have to wait.
 func (p *Presence) Age() (age time.Duration, recent bool) {
 	if p == nil {
 		return 0, true
@@ -134,7 +146,7 @@ func (p *Presence) Age() (age time.Duration, recent bool) {
 	p.mu.Lock()
 	now, window := p.cfg.Now(), p.cfg.Window()
 	age = now - p.proven
-	p.unlockAndPing(age > window/2, now, window)
+	p.unlockAndPing(age > window/2 || p.answers && p.heard > p.echoed+window, now, window)
 	return age, age <= window
 }
 

@@ -127,11 +127,16 @@ func (s *Session) receive(vec [][]byte) error {
 	if s.in.DataLength() == 0 {
 		return nil
 	}
-	if !s.in.DataBuffered() {
-		s.unlock()
-		defer s.lock()
+	if s.in.DataBuffered() {
+		return s.readSegment(vec)
 	}
-	return s.readSegment(vec)
+	s.unlock()
+	err := s.readSegment(vec)
+	s.lock()
+	if err == nil {
+		s.presence.Heard() // the header may have arrived long ago
+	}
+	return err
 }
 
 // next returns the next header.
