@@ -150,7 +150,7 @@ type Options struct {
 	// of space (see vfs.Full), the journal keeps its current size until a later attempt succeeds.
 	Allocate func(f vfs.File, bytes int64) error
 	// Pressure, if set, is called by the committer whenever a segment fills up, and whenever records start
-	// waiting because no segment is free. Only Trim ends that wait. Pressure must not block.
+	// waiting because no segment is free. Only Trim or Extend ends that wait. Pressure must not block.
 	Pressure func(used, capacity int64)
 	// BeforeWrite, if set, is called by the committer between taking records and writing them, so that the
 	// owner can make durable any data that the records depend on. An error fails the journal.
@@ -211,6 +211,7 @@ type Journal struct {
 	generation uint64     // highest generation assigned
 	preparing  bool       // a segment is being made ready
 	noSpace    bool       // the last attempt to create a segment found the file system full
+	extend     bool       // the next segment may exceed the capacity
 
 	files atomic.Int64 // number of segment files
 

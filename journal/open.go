@@ -164,13 +164,13 @@ func (j *Journal) create(found []uint32) error {
 	return nil
 }
 
-// makeSlots allocates slots for all files that exist or may be created.
+// makeSlots allocates slots for all files that exist or may be created, also by Extend.
 func (j *Journal) makeSlots(found []uint32) {
 	n := uint32(j.opts.Capacity / j.opts.Segment)
 	for _, slot := range found {
 		n = max(n, slot+1)
 	}
-	j.slots = newSlots(n)
+	j.slots = newSlots(min(2*n, slotsMax))
 }
 
 // recover scans all segments, analyzes the result, and continues the log.

@@ -88,7 +88,7 @@ func (j *Journal) prepareOne() bool {
 	switch {
 	case err == nil:
 		j.ready = append(j.ready, s)
-		j.noSpace = false
+		j.noSpace, j.extend = false, false
 	case s.file == nil && vfs.Full(err):
 		// The journal stays at its current size until space is freed.
 		j.noSpace = true
@@ -135,7 +135,7 @@ func (j *Journal) unused() (uint32, bool) {
 			slot = i
 		}
 	}
-	if slot < 0 || int64(made+1)*j.opts.Segment > j.opts.Capacity {
+	if slot < 0 || int64(made+1)*j.opts.Segment > j.opts.Capacity && !j.extend {
 		return 0, false
 	}
 	return uint32(slot), true
@@ -310,6 +310,24 @@ func (j *Journal) Trim(below LSN) {
 	if j.rebuildBroken() || freed {
 		signal(j.need)
 	}
+}
+
+// Extend lets a full journal create one segment beyond its capacity, for an owner that cannot call Trim until a queued
+// record is durable. It has no effect unless records wait for a segment and none is expected. It reports whether it
+// has allowed another segment, and does not wait for I/O. If the file system is full, each call tries again.
+//
+// The journal keeps the segment and reuses it, but Fill does not report a greater capacity. Between Open and Close, the
+// journal grows to at most twice its capacity or its size at Open, whichever is greater.
+func (j *Journal) Extend() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if !j.starved || j.expectsSegment() || j.files.Load() >= int64(len(j.slots)) {
+		return false
+	}
+	again := j.extend
+	j.extend = true
+	signal(j.need)
+	return !again
 }
 
 // Fill returns the bytes in use and the size to which the journal's files can grow. The bytes in use include

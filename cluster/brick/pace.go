@@ -124,11 +124,14 @@ func (b *Brick) mapFlushDue() bool {
 	if b.moves.needsFlush() {
 		return true
 	}
+	used, capacity := b.journal.Fill()
+	if used >= capacity/2 {
+		b.order.finish(nil) // no batch moves the mark past sync points, or past abandoned and relocated records
+	}
 	resting, slots := b.alloc.restingCount()
 	if journal.LSN(b.order.applied.Load()) == d.flushed && resting+slots == 0 {
 		return false
 	}
-	used, capacity := b.journal.Fill()
 	since := b.o.Now().Sub(d.flushAt)
 	return used >= capacity/2 || resting+slots/placement.BlocksPerChunk > 0 && b.alloc.unclaimed() < scarceExtents ||
 		since >= mapFlushInterval || resting > stepExtents && since >= mapFlushPause && (since >= mapFlushPauseMax || !mayKeepResting(&b.alloc))

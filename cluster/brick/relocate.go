@@ -39,6 +39,9 @@ func (b *Brick) relocate() {
 	if used < capacity/2 {
 		return
 	}
+	if b.destager.trimWaitsForQueue(b) && b.journal.Extend() {
+		b.o.Log.Warn("the brick's journal has filled up behind an unfinished write; petal makes it larger by one file")
+	}
 	bytes := int64(0)
 	for _, p := range b.order.oldUncommitted() {
 		if bytes >= capacity/8 {
@@ -46,6 +49,22 @@ func (b *Brick) relocate() {
 		}
 		bytes += b.relocateOne(p)
 	}
+}
+
+// trimWaitsForQueue reports whether the journal is trimmed up to a record whose copy or abort record is not durable
+// yet. If the journal is full then, only another segment helps, because records are written in order. That happens if
+// the journal's second half fills while the destager is held up, so that relocate comes too late.
+func (d *destager) trimWaitsForQueue(b *Brick) bool {
+	b.order.mu.Lock()
+	p := b.order.peek(uint64(d.flushed) + 1)
+	b.order.mu.Unlock()
+	if p == nil {
+		return false
+	}
+	s := b.pending.shard(p.key)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return p.relocating || p.pinned && !p.abandoned
 }
 
 // relocateRetry is the delay before an unreadable record is read again.

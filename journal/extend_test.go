@@ -1,0 +1,33 @@
+package journal
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"petal/journal/vfs"
+)
+
+// TestExtend checks that Extend adds one segment, only for records that wait, and only up to twice the capacity.
+func TestExtend(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := created(t, vfs.NewMemory(64<<20), func(o *Options) { o.Segment, o.Capacity = 1<<20, 4<<20 })
+		defer j.Close()
+		if j.Extend() {
+			t.Error("an empty journal was extended")
+		}
+		var out outcomes
+		for want := int64(4); want <= 8; want++ {
+			for j.Durable() == j.Next()-1 {
+				out.append(j, uint64(j.Next()), false)
+				synctest.Wait()
+			}
+			if got := j.files.Load(); got != want {
+				t.Fatalf("the journal is full with %d segments, want %d", got, want)
+			}
+			if got := j.Extend(); got != (want < 8) {
+				t.Fatalf("with %d segments, Extend returned %v", want, got)
+			}
+			synctest.Wait()
+		}
+	})
+}
