@@ -65,7 +65,8 @@ type Exporter struct {
 	changed  []*lun.Device          // the devices at which the state that is being applied may take rights away
 	settled  chan struct{}          // see settle; nil at first
 
-	names atomic.Pointer[meta.State]
+	names  atomic.Pointer[meta.State]
+	lapsed atomic.Pointer[time.Time] // when the node last lost its lease, or nil
 }
 
 // exportError records why a disk, a target or discovery is not served. Apply retries with every new state.

@@ -27,7 +27,12 @@ func (e *Exporter) Start(listeners []net.Listener) {
 		e.server.Serve(l, e.portal(e.own[i]))
 	}
 	e.node.Watch(func(*meta.State) { e.wakeFollower() })
-	e.node.OnLease(func(bool) { e.wakeFollower() })
+	e.node.OnLease(func(leased bool) {
+		if !leased {
+			e.lapsed.Store(new(time.Now()))
+		}
+		e.wakeFollower()
+	})
 	e.node.Isolation.Watch(e.wakeFollower)
 	e.applyState()
 }

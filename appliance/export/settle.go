@@ -32,12 +32,22 @@ func (e *Exporter) settle(index uint64, devices []*lun.Device) {
 				}
 			}
 		}
+		<-time.After(e.orphansLeft())
 		if earlier != nil {
 			<-earlier
 		}
 		e.node.Sessions.Served(index)
 		close(settled)
 	}()
+}
+
+// orphansLeft returns for how long heads may still accept writes that were sent before the node last lost its lease. Their
+// commands ended at that moment.
+func (e *Exporter) orphansLeft() time.Duration {
+	if lapsed := e.lapsed.Load(); lapsed != nil {
+		return e.node.Times().Longest().Admission - time.Since(*lapsed)
+	}
+	return 0
 }
 
 func isClosed(c <-chan struct{}) bool {

@@ -21,34 +21,22 @@ type PresenceConfig struct {
 // of data only while that proof is recent, because an initiator that has given up a path writes the same blocks
 // through another one.
 //
-// Anything that the initiator sends is proof, unless it follows a silence of more than the window. Such data may have
-// been held up in the network while the initiator gave up. Only a prompt answer to a ping ends that doubt:
+// The proof is the answer to a ping, and dates from the moment at which the ping was sent. A command is no proof by
+// itself: it may have been held up in the network, and a host's kernel even goes on sending from a closed socket.
 //
-//	        silent for more than the window
-//	trusted -------------------------------> doubted
-//	        <-------------------------------
-//	          a ping is answered, with no such silence since it was sent
-//
-// Data can also be held up without any such silence: a host's kernel goes on sending what is left in a closed socket,
-// however slow the link is. Data is therefore proof only up to one window after the last ping that was answered.
-//
-// The boot code of iPXE and UEFI ignores pings. Presence therefore sends one at the start, and never doubts an
-// initiator that has answered none.
+// The boot code of iPXE and UEFI ignores pings. Presence therefore sends one at the start, and until the initiator has
+// answered one, takes anything that arrives as proof.
 //
 // It is safe for concurrent use, and no method blocks. A nil *Presence always has proof.
 type Presence struct {
 	cfg PresenceConfig
 
 	mu       sync.Mutex
-	heard    time.Duration // when something last arrived
 	proven   time.Duration // when the initiator was last known to be present
-	echoed   time.Duration // when the last ping was sent that was answered before the next
-	doubted  bool
 	answers  bool          // the initiator has answered a ping
 	sent     uint32        // the tag of the latest ping; tags count from 1
 	sentAt   time.Duration // when that ping was sent
 	answered bool          // that ping has been answered
-	prompt   uint32        // the lowest tag whose answer would still be prompt
 	waiting  []waiter      // oldest first; empty while the proof is recent
 }
 
@@ -63,8 +51,7 @@ func NewPresence(cfg PresenceConfig) *Presence {
 		epoch := time.Now()
 		cfg.Now = func() time.Duration { return time.Since(epoch) }
 	}
-	now := cfg.Now()
-	return &Presence{cfg: cfg, heard: now, proven: now, echoed: now}
+	return &Presence{cfg: cfg, proven: cfg.Now()}
 }
 
 // Heard records that something has arrived from the initiator. It may resume waiting commands.
@@ -73,41 +60,32 @@ func (p *Presence) Heard() {
 		return
 	}
 	p.mu.Lock()
-	now, window := p.cfg.Now(), p.cfg.Window()
-	if now-p.heard > window {
-		p.doubted, p.prompt = p.answers, p.sent
-		if now-p.sentAt > window {
-			p.prompt++
-		}
+	if p.answers && len(p.waiting) == 0 {
+		p.mu.Unlock()
+		return
 	}
-	p.heard = now
-	p.proceed(now, window)
+	if !p.answers {
+		p.proven = p.cfg.Now()
+	}
+	p.proceed()
 }
 
-// Answered records the answer to a ping, after Heard has recorded its arrival. It may resume waiting commands.
+// Answered records the answer to a ping. It may resume waiting commands.
 func (p *Presence) Answered(tag uint32) {
 	if p == nil {
 		return
 	}
 	p.mu.Lock()
-	if tag > 0 && tag <= p.sent {
-		p.answers, p.answered = true, p.answered || tag == p.sent
-		p.doubted = p.doubted && tag < p.prompt
-		if tag == p.sent {
-			p.echoed = p.sentAt
-		}
+	if tag == p.sent && tag > 0 { // the answer to an earlier ping would be too old
+		p.answers, p.answered, p.proven = true, true, p.sentAt
 	}
-	p.proceed(p.cfg.Now(), p.cfg.Window())
+	p.proceed()
 }
 
 // proceed resumes the waiting commands if there is proof, and otherwise asks for it. It is called with mu held, and
 // unlocks it.
-func (p *Presence) proceed(now, window time.Duration) {
-	if !p.answers {
-		p.proven = p.heard
-	} else if !p.doubted {
-		p.proven = max(p.proven, min(p.heard, p.echoed+window))
-	}
+func (p *Presence) proceed() {
+	now, window := p.cfg.Now(), p.cfg.Window()
 	var resumed []waiter
 	if now-p.proven <= window {
 		resumed, p.waiting = p.waiting, nil
@@ -137,8 +115,8 @@ func (p *Presence) Ping() {
 	p.unlockAndPing(true, p.cfg.Now(), p.cfg.Window())
 }
 
-// Age returns the age of the proof, and whether it is recent. It also asks for new proof from half the window on, or
-// when arriving data no longer counts, so that commands on a working path seldom have to wait.
+// Age returns the age of the proof, and whether it is recent. From a quarter of the window on it also asks for new proof,
+// so that commands on a working path seldom have to wait, and keep nearly all of their time for retries.
 func (p *Presence) Age() (age time.Duration, recent bool) {
 	if p == nil {
 		return 0, true
@@ -146,7 +124,7 @@ func (p *Presence) Age() (age time.Duration, recent bool) {
 	p.mu.Lock()
 	now, window := p.cfg.Now(), p.cfg.Window()
 	age = now - p.proven
-	p.unlockAndPing(age > window/2 || p.answers && p.heard > p.echoed+window, now, window)
+	p.unlockAndPing(age > window/4, now, window)
 	return age, age <= window
 }
 
