@@ -132,6 +132,7 @@ func (m *Machine) begin(ctx context.Context, name string) (*operation, error) {
 		return nil, err
 	}
 	op := &operation{Machine: m, name: name, host: host.Host{Lock: l.file}, notes: StateDir, locks: l}
+	op.host.Warn = func(text string) { op.warn("%s", text) }
 	if err = l.take(ctx, "disk", name); err == nil {
 		op.note, op.known, err = op.notes.read(name)
 	}

@@ -33,6 +33,7 @@ type node struct {
 
 func newNode(conf Config) (*node, error) {
 	n := &node{host: host.Host{Root: conf.HostRoot}, notes: notes(conf.StateDir), site: conf.Site, log: conf.Log}
+	n.host.Warn = func(text string) { n.log.Warn("a volume has a problem", "problem", text) }
 	var err error
 	if n.id, err = n.host.InitiatorName(); err != nil {
 		return nil, err

@@ -176,7 +176,7 @@ func (h Host) removeMap(ctx context.Context, d Disk) error {
 		if err := dev.changeViews("--detach"); err != nil {
 			return err
 		}
-		dev.flush()
+		h.flush(dev)
 		err := h.run("multipath", "-f", dev.mapName())
 		if _, found := d.Device(); found {
 			return fmt.Errorf("device %s is still in use: %w", dev.Path(), cmp.Or(err, errors.New("its multipath map was not removed")))

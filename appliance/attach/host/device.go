@@ -60,12 +60,17 @@ func (d Device) hasNumber(number uint64) bool {
 	return attribute(d.dir, "dev") == fmt.Sprintf("%d:%d", unix.Major(number), unix.Minor(number))
 }
 
-// flush writes back the kernel's cache of the device. It ignores errors. They occur only if no path is left, for
-// example because the host's access was revoked. The disk must be detached even in that case.
-func (d Device) flush() {
-	if f, err := os.Open(d.Path()); err == nil {
-		f.Sync()
+// flush makes the writes to an unused device durable, and warns if it cannot; `multipath -f` would not notice that. The
+// disk must be detached even then, because the host's access may have been revoked. Keeping the device would save nothing,
+// since the kernel has written or dropped its cache at the last close.
+func (h Host) flush(d Device) {
+	f, err := os.Open(d.Path())
+	if err == nil {
+		err = f.Sync()
 		f.Close()
+	}
+	if err != nil && h.Warn != nil {
+		h.Warn(fmt.Sprintf("the final flush has failed, so writes that no program has synced may be lost; check the data before you use it again: %v", err))
 	}
 }
 

@@ -30,6 +30,8 @@ type Host struct {
 	// Lock, if set, is inherited by the programs that the methods run. A lock on that file therefore lasts until
 	// they have ended, even if this process is killed.
 	Lock *os.File
+	// Warn, if set, is told of problems that do not make a method fail.
+	Warn func(text string)
 }
 
 // InitiatorName returns the machine's iSCSI name, in lower case.
