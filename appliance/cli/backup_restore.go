@@ -95,12 +95,32 @@ func runBackupRestore(c *call) error {
 		if err := show(c, d, err, showNewDisk); err != nil {
 			return err
 		}
-		loss := cmp.Or(r.options.Losses, new(backup.Losses)).Of(r.last)
-		if r.resumed && r.last.HasLoss() { // this run has not seen all the data
-			loss = *r.last.Loss
+		loss, err := r.lossOfDisk(ctx)
+		if err != nil {
+			return config.WithHint(fmt.Errorf("the disk is restored, but it is unknown whether it has lost blocks: %w", err),
+				"check the backup with `petal backup verify --identity`")
 		}
 		return r.reportLoss(loss, "hosts get an I/O error when they read it")
 	})
+}
+
+// lossOfDisk returns what the restored disk lacks. A resumed run has not seen all the data. It relies on the manifest, or reads
+// the chain again if petal 0.3 has written a part of it.
+func (r *restore) lossOfDisk(ctx context.Context) (backup.Loss, error) {
+	switch {
+	case !r.resumed:
+		return cmp.Or(r.options.Losses, new(backup.Losses)).Of(r.last), nil
+	case !slices.ContainsFunc(r.chain, func(b backup.Backup) bool { return b.Loss == nil }):
+		return *r.last.Loss, nil
+	}
+	r.c.say("petal: the disk can be used now; reading the backup again, because petal 0.3 did not record whether it has lost blocks")
+	o := backup.VerifyOptions{Keys: r.options.Keys, Losses: new(backup.Losses)}
+	for _, b := range r.chain {
+		if err := r.store.Verify(ctx, b, o); err != nil {
+			return backup.Loss{}, err
+		}
+	}
+	return o.Losses.Of(r.last), nil
 }
 
 // reportLoss returns the error for a restored backup of a disk that had lost data, or nil. The argument "unreadable"
