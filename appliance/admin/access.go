@@ -78,9 +78,14 @@ func (a tokens) CreateAccess(ctx context.Context, n api.NewAccess) (api.Access, 
 
 // ChangeAccess changes the limits of a token.
 func (a tokens) ChangeAccess(ctx context.Context, name string, c api.AccessChange) (api.Access, error) {
+	old, _ := meta.AccessNamed(a.node.State(), name)
 	err := a.node.Submit(ctx, &metapb.ChangeAccess{Name: name, Quota: c.Quota, KeepForS: c.KeepFor, FollowRules: c.FollowRules})
 	if err := a.publish(ctx, err); err != nil {
 		return api.Access{}, err
+	}
+	if now, found := meta.AccessNamed(a.node.State(), name); found && now.KeepFor < old.KeepFor { // this deletes nothing, so it need not wait
+		api.Warn(ctx, fmt.Sprintf("the snapshots that token %s releases from now on stay for %s instead of %s; those that are already released keep their dates",
+			name, phrase.Duration(now.KeepFor), phrase.Duration(old.KeepFor)))
 	}
 	return a.changedAccess(ctx, name)
 }

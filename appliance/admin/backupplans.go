@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"petal/appliance/api"
-	"petal/appliance/api/server"
 	"petal/appliance/backup"
 	"petal/appliance/health"
 	"petal/appliance/transfer"
@@ -20,14 +19,13 @@ import (
 	"petal/cluster/snapshot"
 )
 
-// forecastTimeout limits how long a change of a plan lists the store to find the backups that it would delete.
+// forecastTimeout limits how long a change of a retention asks a store or another cluster what it would delete.
 const forecastTimeout = 10 * time.Second
 
 // SetBackupPlan replaces the plans that the disks have for the store, and reports whatever that takes away.
 func (a backups) SetBackupPlan(ctx context.Context, n api.NewBackupPlan) (api.BackupPlan, error) {
-	if n.DeleteNow && !server.OnSocket(ctx) {
-		return api.BackupPlan{}, &api.Error{Kind: api.Forbidden, Message: "backups cannot be deleted without a delay over the network",
-			Advice: "omit --delete-now, or run the command as root on a node"}
+	if err := checkDeleteNow(ctx, n.DeleteNow); err != nil {
+		return api.BackupPlan{}, err
 	}
 	disks, err := a.disksNamed(n.Disks)
 	if err != nil {

@@ -38,14 +38,22 @@ func (a *core) reportDroppedNames(ctx context.Context, target, list string, old,
 	}
 }
 
+// checkDeleteNow refuses a request that asks for a shorter retention now, unless it has come through the admin socket.
+func checkDeleteNow(ctx context.Context, now bool) error {
+	if now && !server.OnSocket(ctx) {
+		return &api.Error{Kind: api.Forbidden, Message: "a shorter retention can be confirmed only on a node itself",
+			Advice: "omit --delete-now and wait " + phrase.Duration(meta.WeakeningDelay) + ", or run the command as root on a node"}
+	}
+	return nil
+}
+
 // mustWait reports whether a shorter retention has to wait for meta.WeakeningDelay. It need not if the request asks for
-// the change now, which only the admin socket accepts. While a node is too old to wait, mustWait refuses a change that
+// the change now; see checkDeleteNow. While a node is too old to wait, mustWait refuses a change that
 // would delete snapshots.
 func mustWait(ctx context.Context, s *meta.State, now, deletes bool) (bool, error) {
-	switch {
-	case now && !server.OnSocket(ctx):
-		return false, &api.Error{Kind: api.Forbidden, Message: "a shorter retention can be confirmed only on a node itself",
-			Advice: "omit --delete-now and wait " + phrase.Duration(meta.WeakeningDelay) + ", or run the command as root on a node"}
+	switch err := checkDeleteNow(ctx, now); {
+	case err != nil:
+		return false, err
 	case now || s.Supports(meta.DelayedRetention):
 		return !now, nil
 	case deletes:

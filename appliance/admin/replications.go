@@ -80,10 +80,7 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 	if len(x.Names) == 0 {
 		x.Names = health.DiskNames(a.node.State(), x.Disks)
 	}
-	kept := x.Keep
-	for _, old := range replaced {
-		kept = max(kept, old.Keep)
-	}
+	kept := max(x.Keep, keptSoFar(ctx, before, &x, strings.TrimSpace(n.Token)))
 	if wait, err := mustWait(ctx, before, n.DeleteNow, kept > x.Keep); err != nil {
 		return api.Replication{}, err
 	} else if wait && kept > x.Keep && x.Keep > 0 {
@@ -98,6 +95,11 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 		for _, old := range replaced {
 			a.reportChange(ctx, before, old, now)
 		}
+		if len(replaced) == 0 && kept > now.Keep {
+			about := meta.AboutDisk(disks[0])
+			a.reportDropped(ctx, "snapshot.replication-reduced", about, "the replication of disk "+about.Name,
+				"deletes "+surplusText(kept, now.Keep)+" with its next transfer")
+		}
 		if now.NextKeep != 0 {
 			api.Warn(ctx, fmt.Sprintf("the shorter retention waits until %s; then the other cluster deletes %s; %s",
 				now.NextFrom.Expected(state, a.node.Now()).Local().Format(time.DateTime), surplusText(now.Keep, now.NextKeep), adviceNow))
@@ -108,6 +110,38 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 		return health.Replication(state, now, time.Now()), nil
 	}
 	return api.Replication{}, noReplication(n.Disks[0]) // removed concurrently
+}
+
+// keptSoFar returns how many snapshots the replicas of x have been keeping. If x begins to send to some of them, they may
+// remain from a deleted replication, so keptSoFar asks the other cluster. If that does not answer, and one of the disks is
+// known to have lost its replication, it assumes the most.
+func keptSoFar(ctx context.Context, s *meta.State, x *meta.Replication, token string) (kept int) {
+	var begins, resumes bool
+	for i, id := range x.Disks {
+		old := s.Replication(id)
+		if old == nil {
+			begins, resumes = true, resumes || wasReplicated(s, id)
+			continue
+		}
+		kept = max(kept, old.Keep)
+		begins = begins || !slices.Equal(old.To, x.To) || i >= len(x.Names) || old.Names[slices.Index(old.Disks, id)] != x.Names[i]
+	}
+	if !begins {
+		return kept
+	}
+	ctx, cancel := context.WithTimeout(ctx, forecastTimeout)
+	defer cancel()
+	held, err := transfer.HeldSnapshots(ctx, x, token)
+	if err != nil && resumes {
+		held = meta.MaxKeep
+	}
+	return max(kept, min(held, meta.MaxKeep))
+}
+
+// wasReplicated reports whether a disk has snapshots that it may share with a replica, and traces of a replication.
+func wasReplicated(s *meta.State, disk meta.ID) bool {
+	removed := func(e *meta.Event) bool { return e.Code == meta.ReplicationRemoved && e.About.ID == meta.UUID(disk) }
+	return len(s.Scheduled(disk, meta.ReplicationSchedule)) > 0 || len(s.Snapshots(disk)) > 0 && slices.ContainsFunc(s.Events(), removed)
 }
 
 func surplusText(old, keep int) string {

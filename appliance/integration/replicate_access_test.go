@@ -169,3 +169,34 @@ func TestReplicateReusedName(t *testing.T) {
 		t.Errorf("the replica has %v", there)
 	}
 }
+
+// TestReplicationSetAgain checks that deleting a replication does not get a lower --keep past the delay, whether or not
+// the other cluster answers.
+func TestReplicationSetAgain(t *testing.T) {
+	from, to, address := startNode(t, ""), startNode(t, ""), fmt.Sprintf("127.0.0.1:%d", freePort(t))
+	to.edit(t, "", fmt.Sprintf("listen = %q\n", address))
+	if err := to.client().Reload(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	token := fileWith(t, to.wants(t, 0, "", "access", "create", "r", "--role", "operator"))
+	set := func(keep, words string) {
+		t.Helper()
+		from.wants(t, 0, words, "replicate", "set", "data", "--to", "https://"+address, "--to-token-file", token, "--keep", keep)
+	}
+	from.wants(t, 0, "", "disk", "create", "data", "--size", "1MiB")
+	set("9", "")
+	for range 3 {
+		from.wants(t, 0, "", "replicate", "now", "data")
+	}
+	from.wants(t, 0, "", "replicate", "delete", "data")
+	set("1", "all but the newest 1 of up to 3 snapshots")
+	from.wants(t, 0, "", "replicate", "now", "data")
+	if list, err := to.client().Snapshots(t.Context(), "data"); len(list) != 3 {
+		t.Errorf("the replica has %d snapshots: %v", len(list), err)
+	}
+	to.wants(t, 0, "", "access", "create", "sender", "--role", "replica")
+	to.wants(t, 0, "stay for 1h instead of 7d", "access", "set", "sender", "--keep-for", "1h")
+	to.stop()
+	from.wants(t, 0, "", "replicate", "delete", "data")
+	set("1", "the shorter retention waits")
+}

@@ -144,8 +144,12 @@ func connect(ctx context.Context, node *cluster.Node, x *meta.Replication) (*api
 	if err != nil {
 		return nil, api.Status{}, apierr.From(err)
 	}
+	return connectTo(ctx, x.To, token)
+}
+
+func connectTo(ctx context.Context, addresses []string, token string) (*api.Client, api.Status, error) {
 	var first error
-	for _, to := range x.To {
+	for _, to := range addresses {
 		remote, err := api.NewRemoteClient(to, token)
 		if err != nil {
 			return nil, api.Status{}, err
@@ -335,6 +339,26 @@ func pruneReplica(ctx context.Context, remote *api.Client, name string, keep int
 		}
 	}
 	return nil
+}
+
+// HeldSnapshots returns the most snapshots that one of the existing replicas of x holds, apart from those that
+// are locked or released. A lower x.Keep would delete some of them. x need not be set up yet.
+func HeldSnapshots(ctx context.Context, x *meta.Replication, token string) (most int, _ error) {
+	remote, _, err := connectTo(ctx, x.To, token)
+	if remote == nil {
+		return 0, err
+	}
+	for _, name := range x.Names {
+		all, err := remote.Snapshots(ctx, name)
+		if err != nil && errorKind(err) != api.NotFound {
+			return 0, err
+		}
+		held := slices.DeleteFunc(all, func(x api.Snapshot) bool {
+			return x.Labels["received"] == "" || x.Expires != nil || x.LockedUntil != nil
+		})
+		most = max(most, len(held))
+	}
+	return most, nil
 }
 
 // CheckReplication checks that the other cluster is reachable and would accept the replicas. It warns of replicas that
