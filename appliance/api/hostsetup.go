@@ -3,6 +3,8 @@ package api
 import (
 	"context"
 	"net/url"
+	"slices"
+	"strings"
 	"time"
 )
 
@@ -116,6 +118,40 @@ func hostPath(name string) string { return "/v1/hosts/" + url.PathEscape(name) }
 // List returns all hosts, sorted by name. Warnings name the nodes whose paths are missing.
 func (h HostClient) List(ctx context.Context) ([]Host, error) {
 	return get[[]Host](ctx, h.c, "GET", "/v1/hosts", nil)
+}
+
+// Substitute returns the names for an access list or a mask of t, with the name of a host in place of all its initiators.
+// Only under that name does the host get its CHAP account. An initiator stays if t already names it or has another account
+// for it, or if its host cannot be looked up; the node then warns if it lacks an account. t is zero for a new target.
+func (h HostClient) Substitute(ctx context.Context, t Target, names []string) []string {
+	if len(names) == 0 || t.CHAP.User != "" {
+		return names
+	}
+	groups, _ := h.c.Groups(ctx)
+	known := slices.Clone(t.Initiators)
+	for _, l := range t.LUNs {
+		known = append(known, l.Initiators...)
+	}
+	for _, u := range t.Users {
+		known = append(known, u.For)
+		for _, g := range groups {
+			if g.Name == u.For && u.User != g.Name {
+				known = append(known, g.Initiators...)
+			}
+		}
+	}
+	has := func(list []string, name string) bool {
+		return slices.ContainsFunc(list, func(x string) bool { return strings.EqualFold(strings.TrimSpace(x), strings.TrimSpace(name)) })
+	}
+	for _, g := range groups {
+		if len(g.Initiators) == 0 || slices.ContainsFunc(g.Initiators, func(name string) bool { return !has(names, name) || has(known, name) }) {
+			continue
+		}
+		if _, err := h.Show(ctx, g.Name); err == nil {
+			names = append(slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == g.Name || has(g.Initiators, name) }), g.Name)
+		}
+	}
+	return names
 }
 
 // Show returns one host.

@@ -1,6 +1,7 @@
 package attach
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -163,7 +164,7 @@ func (op *operation) checkAlone(ctx context.Context, r rules) error {
 
 // export gives a disk that has no target its own, which admits only this host.
 func (op *operation) export(ctx context.Context, d api.Disk, o Options) error {
-	_, err := op.Node.ShareDisk(api.IfVersion(ctx, api.NotExported), d.Name, []string{op.self})
+	_, err := op.Node.ShareDisk(api.IfVersion(ctx, api.NotExported), d.Name, []string{op.note.GrantedAs})
 	if err == nil && d.WriteBack && !o.Shared { // ShareDisk has made it write-through
 		_, err = op.Node.ChangeDisk(ctx, d.Name, api.DiskChange{WriteBack: new(true)})
 	}
@@ -212,19 +213,22 @@ func (op *operation) overtaken(ctx context.Context, r rules, err error) bool {
 func (op *operation) revoke(ctx context.Context, n note) error {
 	began := time.Now()
 	r, found, err := op.grantedRules(ctx, n)
-	list := r.Initiators
+	list, entry := r.Initiators, cmp.Or(n.GrantedAs, op.self)
+	accounts := slices.DeleteFunc(slices.Clone(r.Users), func(u api.CHAPUser) bool { // the grant to a host has brought its account
+		return u == api.CHAPUser{For: entry, CHAP: api.CHAP{User: entry}} && !isInitiator(entry)
+	})
 	if n.Granted == inMask {
 		list = r.lun.Initiators
 	}
 	switch {
-	case !found || !slices.Contains(list, op.self):
+	case !found || !slices.Contains(list, entry):
 		return err
 	case n.Granted == inList && len(r.LUNs) > 1 && (len(n.Connected()) > 0 || op.sharesTarget(r.Name)):
 		op.warn("this host stays in the access list of target %s, because it uses other disks of that target", r.Name)
 		return nil
 	case len(list) > 1:
 		err := op.setList(ctx, r, n.Granted, func(list []string) []string {
-			return slices.DeleteFunc(list, func(name string) bool { return name == op.self })
+			return slices.DeleteFunc(list, func(name string) bool { return name == entry })
 		})
 		if err == nil {
 			err = op.awaitRivals(ctx, began)
@@ -233,7 +237,7 @@ func (op *operation) revoke(ctx context.Context, n note) error {
 			return err
 		}
 		return op.revoke(ctx, n)
-	case n.Granted == inMask || len(r.LUNs) > 1 || r.CHAP.User != "" || len(r.Users)+len(r.Subnets)+len(r.Nodes)+len(r.PortalGroups) > 0:
+	case n.Granted == inMask || len(r.LUNs) > 1 || r.CHAP.User != "" || len(accounts)+len(r.Subnets)+len(r.Nodes)+len(r.PortalGroups) > 0:
 		op.warn("this host stays in the %s of target %s, because an empty list would admit every host", n.Granted, r.Name)
 		return nil
 	}

@@ -210,11 +210,14 @@ func (op *operation) admit(ctx context.Context, p plan, o Options) (_ plan, err 
 		if exported && len(p.rules.lun.Initiators) > 0 { // the disk's default target has other disks
 			op.note.Granted = inMask
 		}
+		if p.grant != "" {
+			op.note.GrantedAs = op.Node.Hosts().Substitute(ctx, p.rules.Target, []string{op.self})[0]
+		}
 		if err := op.remember(p); err != nil || p.grant == "" {
 			return p, err
 		}
 		if p.rules.Name != "" {
-			err = op.setList(ctx, p.rules, p.grant, func(list []string) []string { return append(slices.Clone(list), op.self) })
+			err = op.setList(ctx, p.rules, p.grant, func(list []string) []string { return append(slices.Clone(list), op.note.GrantedAs) })
 		} else if err = op.export(ctx, p.disk, o); (api.IsKind(err, api.Exists) || api.IsKind(err, api.Unavailable)) && !exported {
 			err = nil // another host has just created the target
 		}

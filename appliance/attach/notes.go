@@ -24,6 +24,7 @@ type note struct {
 	MutualUser string `json:"mutual_user,omitempty"`
 	Persistent bool   `json:"persistent,omitempty"`
 	Granted    grant  `json:"granted,omitempty"`
+	GrantedAs  string `json:"granted_as,omitempty"` // the entry that Attach has added; if empty, the initiator name
 }
 
 // reachable is false for the note of a disk that was about to be exported when the command was interrupted.

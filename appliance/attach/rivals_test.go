@@ -23,6 +23,7 @@ type contested struct {
 	rival []string // what the other host writes, if anything
 	luns  []api.LUN
 	early []string // what the other host writes just before the next change arrives, if anything
+	host  string   // the name under which the cluster knows this host, if any
 }
 
 func (c *contested) version() string {
@@ -48,7 +49,9 @@ func (c *contested) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "GET /v1/nodes":
 		answer = []api.Node{{Name: "a", Kind: "data", Portals: []string{"192.0.2.1:3260"}}}
 	case "GET /v1/groups":
-		answer = groups
+		if answer = groups; c.host != "" {
+			answer = []api.Group{{Name: c.host, Initiators: []string{self}}}
+		}
 	case "GET /v1/disks/data":
 		d := api.Disk{Name: "data", WWID: "60000000000000000000000000000001"}
 		if c.list != nil {
@@ -56,7 +59,11 @@ func (c *contested) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		answer = d
 	case "GET /v1/targets/" + testTarget:
-		answer = api.Target{Name: testTarget, Initiators: c.list, Version: c.version(), LUNs: append([]api.LUN{{}}, c.luns...)}
+		t := api.Target{Name: testTarget, Initiators: c.list, Version: c.version(), LUNs: append([]api.LUN{{}}, c.luns...)}
+		if slices.Contains(c.list, c.host) {
+			t.Users = []api.CHAPUser{{For: c.host, CHAP: api.CHAP{User: c.host}}}
+		}
+		answer = t
 	case "DELETE /v1/targets/" + testTarget:
 		c.list = nil
 	case "PUT /v1/targets/" + testTarget + "/acl", "POST /v1/disks/data/share":
@@ -161,4 +168,22 @@ func TestRevokeSparesOtherDisks(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.want(t, []string{other, self}, nil)
+}
+
+// TestKnownHost checks that a known host takes a disk under its name, and so with its account, and gives it back.
+func TestKnownHost(t *testing.T) {
+	c := &contested{host: "db1"}
+	op, err := c.admit(t, Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.want(t, []string{"db1"}, nil)
+	n, _, err := op.notes.read("data")
+	if err != nil || n.User != "db1" {
+		t.Fatalf("the note is %+v: %v", n, err)
+	}
+	if err := op.revoke(t.Context(), n); err != nil {
+		t.Fatal(err)
+	}
+	c.want(t, nil, nil)
 }

@@ -64,7 +64,7 @@ func runTargetACL(c *call) error {
 
 // changeACL applies the flags to the access list of t, provided that it has not changed since t was read.
 func changeACL(c *call, node *api.Client, t api.Target) (api.Target, error) {
-	list, err := changedACL(c, t)
+	list, err := changedACL(c, node, t)
 	if err != nil {
 		return t, err
 	}
@@ -75,19 +75,19 @@ func changeACL(c *call, node *api.Client, t api.Target) (api.Target, error) {
 }
 
 // changedACL returns the access list of a target with the flags applied.
-func changedACL(c *call, t api.Target) ([]string, error) {
+func changedACL(c *call, node *api.Client, t api.Target) ([]string, error) {
 	list := slices.Clone(t.Initiators)
 	if c.Bool("clear") {
 		list = nil
 	}
-	for _, gone := range c.split(c.StringSlice("remove"), t.Initiators) {
+	for _, gone := range node.Hosts().Substitute(c.ctx(), api.Target{Initiators: t.Initiators}, c.split(c.StringSlice("remove"), t.Initiators)) {
 		i := slices.IndexFunc(list, sameName(gone))
 		if i < 0 {
 			return nil, c.misuse(gone+" is not in the list", "`petal target acl "+t.Name+"` shows it")
 		}
 		list = slices.Delete(list, i, i+1)
 	}
-	list = append(list, c.list("add")...)
+	list = append(list, node.Hosts().Substitute(c.ctx(), t, c.list("add"))...)
 	if len(list) == 0 && !c.Bool("clear") {
 		return nil, c.misuse("removing the last initiator would allow every initiator to log in", "use --clear to allow every initiator")
 	}

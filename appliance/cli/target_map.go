@@ -96,7 +96,11 @@ func runTargetMask(c *call) error {
 	if err := confirmLUNLoss(c, node, name, lun, *to); err != nil {
 		return err
 	}
-	return c.targetResult(node.MaskLUN(c.ctx(), name, lun, *to))
+	t, err := node.Target(c.ctx(), name)
+	if err != nil {
+		return err
+	}
+	return c.targetResult(node.MaskLUN(c.ctx(), name, lun, node.Hosts().Substitute(c.ctx(), t, *to)))
 }
 
 // confirmLUNLoss calls confirmLostAccess for a change of a LUN's mask. The parameter hosts is the new mask.
@@ -135,10 +139,14 @@ func runTargetShare(c *call) error {
 	if err == nil && len(d.Exports) == 1 {
 		err = confirmLUNLoss(c, node, d.Exports[0].Target, d.Exports[0].LUN, *to)
 	}
+	var t api.Target
+	if err == nil && len(d.Exports) == 1 {
+		t, err = node.Target(ctx, d.Exports[0].Target)
+	}
 	if err != nil {
 		return err
 	}
-	share, err := node.ShareDisk(ctx, d.Name, *to)
+	share, err := node.ShareDisk(ctx, d.Name, node.Hosts().Substitute(ctx, t, *to))
 	return show(c, share, err, func(w io.Writer, share api.Share) {
 		chap := "off"
 		if share.CHAP {

@@ -215,6 +215,7 @@ func attachHost(t *testing.T, d *demo, _, b *guest) {
 	if list := d.accessList("p-given"); !slices.Equal(list, []string{"p-host"}) {
 		t.Errorf("the access list is now %v", list)
 	}
+	d.well("host", "remove", "p-host", "--force") // the other tests expect this machine's initiator in the lists
 }
 
 // attachNames checks that a name never leads to the wrong disk.
