@@ -84,7 +84,7 @@ func (a tokens) ChangeAccess(ctx context.Context, name string, c api.AccessChang
 		return api.Access{}, err
 	}
 	if now, found := meta.AccessNamed(a.node.State(), name); found && now.KeepFor < old.KeepFor { // this deletes nothing, so it need not wait
-		api.Warn(ctx, fmt.Sprintf("the snapshots that token %s releases from now on stay for %s instead of %s; those that are already released keep their dates",
+		api.Warn(ctx, fmt.Sprintf("the snapshots that token %s releases from now on stay for %s instead of %s; released ones keep their dates",
 			name, phrase.Duration(now.KeepFor), phrase.Duration(old.KeepFor)))
 	}
 	return a.changedAccess(ctx, name)
