@@ -17,14 +17,11 @@ func (w *Writer) ExtendLocks(ctx context.Context, diskID string, cuts ...string)
 	if err != nil {
 		return next, err
 	}
-	good := c.ofCuts(cuts)
-	if c.endsWithLoss() {
-		whole, err := w.Store.lastWhole(ctx, c)
-		if err != nil {
-			return next, err
-		}
-		good = append(good, whole...)
+	whole, _, err := w.beforeLoss(ctx, c)
+	if err != nil {
+		return next, err
 	}
+	good := append(c.ofCuts(cuts), whole...)
 	// Locks are extended long before they end, so that an outage of the cluster or the store does not end them.
 	now, reserve := w.now(), min(w.Policy.Keep, w.Policy.chain())/2
 	until := now.Add(w.Policy.chain()).Truncate(time.Second)

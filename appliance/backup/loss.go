@@ -53,22 +53,35 @@ func (b Backup) canBase(src Source) bool {
 	return b.Loss.Bytes == 0 || src.Unreadable
 }
 
-// WholeCuts returns the cuts of the last backups of a disk from before its loss, or nil if its newest backup has no loss.
+// WholeCuts returns the cuts of the last backups of a disk from before its loss, or nil if it has no recent loss.
 // The caller passes them to Prune and ExtendLocks for the disks that were backed up together with this one.
 func (w *Writer) WholeCuts(ctx context.Context, diskID string) (cuts []string, _ error) {
 	c, err := w.list(ctx, diskID)
-	if err != nil || !c.endsWithLoss() {
+	if err != nil {
 		return nil, err
 	}
-	whole, err := w.Store.lastWhole(ctx, c)
+	whole, _, err := w.beforeLoss(ctx, c)
 	for _, b := range whole {
 		cuts = append(cuts, b.Cut)
 	}
 	return cuts, err
 }
 
-func (c *Catalog) endsWithLoss() bool {
-	return len(c.Backups) > 0 && c.Backups[len(c.Backups)-1].HasLoss()
+// beforeLoss returns the result of lastWhole for the time of a disk's latest loss, and the last backup that records that
+// loss. Both are nil once the disk has been whole again for Policy.Keep and at least a day. Until then the administrator
+// may still need the data that was given up to make the disk whole.
+func (w *Writer) beforeLoss(ctx context.Context, c *Catalog) (whole, lossy []Backup, err error) {
+	end := len(c.Backups)
+	for end > 0 && !c.Backups[end-1].HasLoss() {
+		end--
+	}
+	if end == 0 || end < len(c.Backups) && w.now().Sub(c.Backups[end].Written) >= max(w.Policy.Keep, day) {
+		return nil, nil, nil
+	}
+	then := *c
+	then.Backups = c.Backups[:end]
+	whole, err = w.Store.lastWhole(ctx, &then)
+	return whole, c.Backups[end-1 : end], err
 }
 
 // lastWhole returns the backups whose chains must stay because they may hold the last copy of lost data. The catalog must

@@ -41,7 +41,13 @@ func TestLastWholeBackupStays(t *testing.T) {
 			}
 			r.lost, r.lostSince = nil, time.Time{}
 			r.daily()
-			r.wantSequences(9, 10, 11)
+			r.wantSequences(1, 2, 9, 10, 11) // clearing the loss does not end the protection at once
+			for range r.Policy.Keep / day {
+				r.daily()
+			}
+			if first := r.catalog().Backups[0]; first.Sequence < 9 {
+				t.Errorf("backup %d has not expired", first.Sequence)
+			}
 		})
 	}
 }

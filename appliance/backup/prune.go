@@ -35,7 +35,11 @@ func (w *Writer) Prune(ctx context.Context, diskID string, cuts ...string) (Prun
 	if err != nil {
 		return Pruned{}, err
 	}
-	spared := c.sequencesInChains(append(whole, c.ofCuts(cuts)...))
+	before, lossy, err := w.beforeLoss(ctx, c)
+	if err != nil {
+		return Pruned{}, err
+	}
+	spared := c.sequencesInChains(slices.Concat(whole, before, lossy, c.ofCuts(cuts)))
 	intact := sync.OnceValue(func() error { return w.Store.checkChain(ctx, c, newest) })
 	var total Pruned
 	remove := func(prefix string, pick func(version) (bool, error)) error {

@@ -154,6 +154,8 @@ func backupState(x api.BackupPlan) string {
 		return fmt.Sprintf("backing up (%d%%)", x.Percent)
 	case x.Snapshot == "":
 		return "no backup yet"
+	case x.ExpiryPaused != nil:
+		return "ok; a shorter retention begins at " + x.ExpiryPaused.Local().Format(time.DateTime)
 	}
 	return "ok"
 }
@@ -243,7 +245,7 @@ func runBackupNow(c *call) error {
 	if err := c.line(x, err, "%s@%s is backed up to %s (%s)", disk, x.Snapshot, x.Store, backupSize(x)); err != nil || x.Loss == "" {
 		return err
 	}
-	return config.WithHint(fmt.Errorf("%w: %s", errDamage, x.Loss), "the last whole backup is kept; `petal backup list` shows it")
+	return config.WithHint(fmt.Errorf("%w: %s", errDamage, x.Loss), "if an earlier backup is whole, it is kept; `petal backup list` shows it")
 }
 
 var backupDeleteCommand = spec{

@@ -75,6 +75,9 @@ func TestPrintedDeletionsWork(t *testing.T) {
 				}
 			}
 		}
+		if !strings.Contains(fmt.Sprint(fixes), "`petal backup set one --to nas --every 1h --keep 24h`") {
+			t.Errorf("the fixes do not say how to restore the plan: %v", fixes)
+		}
 		if left := s.Snapshots(s.Disk("one").ID); len(left) != 1 || !strings.Contains(fmt.Sprint(fixes), "one@locked can be deleted only after") {
 			t.Errorf("%d snapshots are left after the fixes %v", len(left), fixes)
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"petal/appliance/api"
@@ -80,6 +81,19 @@ func TimeOfDay(x *meta.Schedule) string {
 	return time.Time{}.Add(x.At).Format("15:04")
 }
 
+// planCommand returns the command that creates a plan with its present settings.
+func planCommand(s *meta.State, x *meta.BackupPlan) string {
+	command := fmt.Sprintf("petal backup set %s --to %s --every %s --keep %s", strings.Join(DiskNames(s, x.Disks), ","), x.Store,
+		phrase.Duration(x.Every), phrase.Duration(x.KeepFor))
+	if at := TimeOfDay(x.Schedule); at != "" {
+		command += " --at " + at + " --zone " + cmp.Or(x.Zone, "UTC")
+	}
+	if x.Lock {
+		command += " --lock"
+	}
+	return command
+}
+
 func checkBackups(c *checker) {
 	for _, x := range SortedBackupPlans(c.s) {
 		b, subject := BackupPlan(c.s, x, c.Now), subjectOf(c.s, x.About(c.s))
@@ -93,7 +107,7 @@ func checkBackups(c *checker) {
 		again := fmt.Sprintf("petal backup now %s --to %s", b.Disks[0], b.Store)
 		if b.Loss != "" {
 			c.add(backupIncomplete, subject, fmt.Sprintf("the newest backup in store %s lacks data: %s", b.Store, b.Loss),
-				look("restore the lost data from the last whole backup, which is kept", "petal backup list URL"),
+				look("restore the lost data from the last whole backup, which is kept if there is one", "petal backup list URL"),
 				look("when the disk is whole again, make a new backup", again))
 		}
 		if b.Damage != "" {

@@ -140,8 +140,8 @@ func (all snapshotSet) forcedDeletion(s *meta.State, why string) api.Fix {
 	if len(ended) > 0 {
 		description += ", and the replication that depends on " + phrase.Pick(len(all), "it", "them")
 	}
-	if len(plans) > 0 {
-		description += "; this stops backups, so repeat `petal backup set` afterwards"
+	for _, plan := range plans {
+		description += "; this stops backups, so afterwards run `" + planCommand(s, plan) + "`"
 	}
 	return lossyFix(description, strings.Join(append(commands, "petal snapshot delete "+strings.Join(all.names(s), " ")), " && "))
 }

@@ -83,15 +83,16 @@ const (
 	lossLabel = lossKey + "=received"
 )
 
-// lastWhole takes the received snapshots of a replica, oldest first. If the newest has lost data, it returns the position
-// of the last whole one, which must stay because it may be the last copy of that data. Otherwise it returns -1.
+// lastWhole takes the received snapshots of a replica, oldest first. If some have lost data, it returns the position of
+// the last whole one before the latest of these, which must stay because it may be the last copy of that data.
+// Otherwise it returns -1.
 func lastWhole[T any](list []T, whole func(T) bool) int {
 	at := len(list) - 1
-	for at >= 0 && !whole(list[at]) {
+	for at >= 0 && whole(list[at]) {
 		at--
 	}
-	if at == len(list)-1 {
-		return -1
+	for at >= 0 && !whole(list[at]) {
+		at--
 	}
 	return at
 }

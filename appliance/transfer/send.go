@@ -121,7 +121,8 @@ func unreadable(c *contents, bad *volume.MediumError) error {
 	}
 	if bad.Final {
 		return &api.Error{Kind: api.Internal, Message: what + ": they are lost, and sending the snapshot could overwrite a good copy at the receiver",
-			Advice: "`petal status` lists the lost ranges; overwrite them from a host, then send a new snapshot"}
+			Advice: "`petal status` lists the lost ranges; overwrite them from a host, then send a new snapshot; " +
+				"`petal backup now --full` backs up the rest"}
 	}
 	return &api.Error{Kind: api.Internal, Message: what + ": they are damaged, and no node that is up has a good copy",
 		Advice: "`petal scrub now --wait` lists all damaged blocks; overwrite them from a host, and repeat the command with the disk or a new snapshot. " +
