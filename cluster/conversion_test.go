@@ -91,7 +91,7 @@ func (h *history) ancestry() (pairs []string) {
 	all := slices.DeleteFunc(s.Snapshots(s.Disk("data").ID), (*meta.Snapshot).Internal)
 	for _, a := range all {
 		for _, b := range all {
-			if a != b && a.CommonEpoch(s, b) == b.Epoch {
+			if a != b && s.CommonEpoch(a, b) == b.Epoch {
 				pairs = append(pairs, a.Name+" "+b.Name)
 			}
 		}
@@ -216,7 +216,7 @@ func convertUnrelatedSnapshots(t *testing.T) {
 	eventually(t, h.n, func(s *meta.State) bool { return s.Disk("to") == nil })
 	h.change()
 	h.snapshot()
-	if left := meta.Unconverted(h.n.State()); len(left) != 4 {
+	if left := h.n.State().Unconverted(); len(left) != 4 {
 		t.Fatalf("a copy in the manner of petal 0.2 has left %d snapshots behind", len(left))
 	}
 	h.convert("parity:2+1", func(meta.Conversion) {})

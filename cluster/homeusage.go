@@ -4,7 +4,6 @@ import (
 	"context"
 	"sync"
 
-	"petal/cluster/meta"
 	"petal/cluster/query"
 	"petal/placement"
 )
@@ -41,7 +40,7 @@ func StoredAnywhere(n *Node, only placement.Family, limit func() (context.Contex
 func homeUsage(n *Node, only placement.Family) []query.EpochUsage {
 	s, here := n.State(), map[uint32]bool{}
 	for _, g := range s.GMaps() {
-		here[g.ID] = meta.ActingHome(s, g) == n.self
+		here[g.ID] = s.ActingHome(g) == n.self
 	}
 	var totals, epochs []query.EpochUsage
 	usage := func(f placement.Family, at placement.Epoch) query.EpochUsage {

@@ -96,7 +96,7 @@ func orphanedShards(t *testing.T, history string) {
 		<-time.After(10 * time.Second) // virtual time, in which a tally updates the labels
 	}
 	d.die(int(dead[1]) - 1)
-	d.until("both nodes are down", func(s *meta.State) bool { return len(meta.AwaitedBricks(s)) == 2 })
+	d.until("both nodes are down", func(s *meta.State) bool { return len(s.AwaitedBricks()) == 2 })
 	d.acceptLoss(dead...)
 	d.until("the seals are restored", func(s *meta.State) bool { return s.Family(d.family).Orphaned == placement.Positions{} })
 	<-time.After(10 * time.Second) // a tally would delete the shards to which no seal refers

@@ -65,7 +65,7 @@ func TestAutomaticLock(t *testing.T) {
 		plan := meta.Schedule{Name: "plan", Disks: []meta.ID{id}, Every: time.Hour, Keep: meta.Keep{Last: 1}}
 		d.propose(plan.Command())
 		d.propose(&metapb.SetAutoLock{Disk: "data", ForS: 3600})
-		auto := func() *meta.AutoLock { return meta.AutoLockOf(d.nodes[0].State(), id) }
+		auto := func() *meta.AutoLock { return d.nodes[0].State().AutoLockOf(id) }
 		nextHour := func() {
 			d.nodes[0].ahead.Add(int64(time.Hour))
 			<-time.After(time.Second) // the node gives up its lease when it notices the jump
@@ -91,7 +91,7 @@ func TestAutomaticLock(t *testing.T) {
 			nextHour()
 		}
 		s := d.nodes[0].State()
-		if all := s.Snapshots(id); auto().Alarm != "" || meta.HasLocks(s, id) || len(all) > 27 {
+		if all := s.Snapshots(id); auto().Alarm != "" || s.HasLocks(id) || len(all) > 27 {
 			t.Fatalf("before the attack there are %d snapshots, and the alarm is %q", len(all), auto().Alarm)
 		}
 

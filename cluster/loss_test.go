@@ -35,7 +35,7 @@ func (d *modelled) die(i int) {
 
 // lostText describes the result of meta.ListLost.
 func lostText(s *meta.State) (text string) {
-	for _, x := range meta.ListLost(s) {
+	for _, x := range s.ListLost() {
 		if text += x.Disk.Name; x.Snapshot != nil {
 			text += "@" + x.Snapshot.Name
 		}
@@ -92,13 +92,13 @@ func (d *modelled) acceptLoss(want ...placement.NodeID) {
 	d.t.Helper()
 	s := d.nodes[0].State()
 	var got []placement.NodeID
-	for _, b := range meta.AwaitedBricks(s) {
+	for _, b := range s.AwaitedBricks() {
 		got = append(got, b.Server)
 	}
-	if !slices.Equal(got, want) || meta.ForecastLoss(s, meta.AwaitedBricks(s)).Lossless() {
-		d.t.Fatalf("nodes %v are awaited, not %v; the forecast is %q", got, want, meta.ForecastLoss(s, meta.AwaitedBricks(s)))
+	if !slices.Equal(got, want) || s.ForecastLoss(s.AwaitedBricks()).Lossless() {
+		d.t.Fatalf("nodes %v are awaited, not %v; the forecast is %q", got, want, s.ForecastLoss(s.AwaitedBricks()))
 	}
-	d.propose(meta.AcceptLoss(meta.AwaitedBricks(s)))
+	d.propose(meta.AcceptLoss(s.AwaitedBricks()))
 	d.until("the disk is writable", func(s *meta.State) bool { return !s.Disk("data").Gaps.Hide(s.Disk("data").Epoch) })
 }
 
@@ -322,7 +322,7 @@ func damageWhileAway(t *testing.T, returns bool) {
 	if x := s.Scrubbed(d.link()); x.Lost != 1 || x.Awaited != 1 || x.Unrepaired != 0 || !slices.Equal(s.PartsOf(dead), []placement.LinkID{d.link()}) {
 		t.Fatalf("the scrub has found %+v, and the dead node has the links %v", x, s.PartsOf(dead))
 	}
-	if err := meta.CheckReplaceable(s, placement.Brick{Server: dead}); !errors.Is(err, meta.ErrInUse) {
+	if err := s.CheckReplaceable(placement.Brick{Server: dead}); !errors.Is(err, meta.ErrInUse) {
 		t.Errorf("the brick with the only good copy may be replaced: %v", err)
 	}
 	if returns {
@@ -372,7 +372,7 @@ func tooFewShards(t *testing.T, corrupt bool) {
 		d.drain(fmt.Sprint("n", id), corrupt)
 	}
 	if corrupt {
-		d.until("the scrub finds the damage", func(s *meta.State) bool { return len(meta.AwaitedBricks(s)) > 0 })
+		d.until("the scrub finds the damage", func(s *meta.State) bool { return len(s.AwaitedBricks()) > 0 })
 	}
 	slices.Sort(dead)
 	d.acceptLoss(dead...)

@@ -299,7 +299,7 @@ func (x *openingBrick) fail(err error) {
 		n.reportBrickFailed(x.incarnation, b.Number, err)
 		return
 	default: // it has never served
-		n.proposeUntilDecided(meta.RemoveBrick(s, node, b.Number), func(*meta.State, error) {})
+		n.proposeUntilDecided(s.RemoveBrickCommand(node, b.Number), func(*meta.State, error) {})
 	}
 	n.logEvent(meta.BrickNotOpened, fmt.Sprintf("brick %s of node %s could not be opened: %v", x.Path, node.Name, err), nil)
 }

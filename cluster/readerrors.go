@@ -42,7 +42,7 @@ func (x badBlocks) givenUp(marks []brick.Mark) {
 			byFamily[m.Key.Family.Disks()] = append(byFamily[m.Key.Family.Disks()], m)
 		}
 		for _, f := range s.Families() {
-			if d := f.AnyDisk(s); d != nil && byFamily[f.ID] != nil {
+			if d := s.AnyDisk(f); d != nil && byFamily[f.ID] != nil {
 				x.report(s, d, byFamily[f.ID])
 			}
 		}

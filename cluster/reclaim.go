@@ -135,7 +135,7 @@ func (r *reclaimer) drop(b *openBrick, what placement.Key, done func(error)) {
 		return
 	}
 	if f := s.Family(what.Family); f != nil && r.keeping(s)[keptPart{f.GMap, b.number}] {
-		if _, merged := meta.HeirOf(f, what.Node); merged {
+		if _, merged := f.HeirOf(what.Node); merged {
 			done(nil)
 			return
 		}
@@ -149,7 +149,7 @@ type keptPart struct{ gmap, brick uint32 }
 func (r *reclaimer) keeping(s *meta.State) map[keptPart]bool {
 	parts := map[keptPart]bool{}
 	for _, k := range s.Kept() {
-		if at, exists := k.At(s); exists && k.Node == r.self {
+		if at, exists := s.KeptAt(k); exists && k.Node == r.self {
 			parts[keptPart{k.Link.GMap, at.Number}] = true
 		}
 	}

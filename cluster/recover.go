@@ -208,7 +208,7 @@ func (r *Recovery) inspect(opt *Options, self placement.NodeID, keep []string, b
 			absent = append(absent, placement.Brick{Server: id, Number: b.Number})
 		}
 	}
-	for _, d := range meta.AllDisks(s) {
+	for _, d := range s.AllDisks() {
 		r.Disks = append(r.Disks, outlook(s, d, left, absent))
 	}
 	r.change.Now, r.change.NewID = r.env.Wall(), r.env.newID
@@ -296,7 +296,7 @@ func outlook(s *meta.State, d *meta.Disk, left []placement.NodeID, absent []plac
 		parts = []OutlookPart{{Copy: WholeCopy, Buckets: placement.Buckets}}
 	}
 	damaged := d.Loss != meta.Loss{} || slices.ContainsFunc(s.LinksIn(g.ID), func(id placement.LinkID) bool {
-		return slices.ContainsFunc(meta.LostBlocks(s, id), func(p *metapb.LostPart) bool { return meta.ID(p.Disk) == d.ID && meta.ID(p.Cut) == meta.ID{} })
+		return slices.ContainsFunc(s.LostBlocks(id), func(p *metapb.LostPart) bool { return meta.ID(p.Disk) == d.ID && meta.ID(p.Cut) == meta.ID{} })
 	})
 	return Outlook{Disk: d.Name, Parts: parts, SealedLost: sealedLost, Damaged: damaged}
 }

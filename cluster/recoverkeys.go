@@ -87,7 +87,7 @@ func lostSecrets(s *meta.State, ring *keyring) (lost LostSecrets) {
 			lost.Replications = append(lost.Replications, s.DiskByID(x.Disks[0]).Name)
 		}
 	}
-	for _, x := range meta.BackupStores(s) {
+	for _, x := range s.BackupStores() {
 		if _, err := ring.decrypt(storeOwner, x.Secrets); err != nil {
 			lost.BackupStores = append(lost.BackupStores, x.Name)
 		}

@@ -97,7 +97,7 @@ func (r *Replacement) command(join *metapb.Join) *metapb.Command {
 // to done the data that the replacement gives up.
 func (r *Replacement) propose(b *base, join *metapb.Join, until time.Duration, done func(*meta.State, meta.Forecast, error)) {
 	cmd := r.command(join)
-	lost := meta.ForecastReplacement(b.State(), cmd.GetReplaceNode())
+	lost := b.State().ForecastReplacement(cmd.GetReplaceNode())
 	b.ProposeAsync(cmd, func(s *meta.State, err error) {
 		if errors.Is(err, meta.ErrNotYet) && b.env.Clock.Now() < until {
 			b.retry(err, func() { r.propose(b, join, until, done) })

@@ -62,7 +62,7 @@ func planBrickReplacement(n *Node, r BrickReplacement) (cmds []*metapb.Command, 
 	if !known {
 		return nil, false, &meta.Error{Kind: meta.ErrNotFound, Thing: thing, Advice: "see `petal brick list`"}
 	}
-	if err := meta.CheckSupported(s, meta.EqualBricks); err != nil {
+	if err := s.CheckSupported(meta.EqualBricks); err != nil {
 		return nil, false, err
 	}
 	var open openBrick
@@ -86,7 +86,7 @@ func planBrickReplacement(n *Node, r BrickReplacement) (cmds []*metapb.Command, 
 		}
 		return planDrain(s, node, old, r.New)
 	}
-	if err := meta.CheckReplaceable(s, placement.Brick{Server: n.self, Number: old.Number}); err != nil && !r.AcceptLoss {
+	if err := s.CheckReplaceable(placement.Brick{Server: n.self, Number: old.Number}); err != nil && !r.AcceptLoss {
 		return nil, false, err
 	}
 	if r.Check {
@@ -106,15 +106,15 @@ func planDrain(s *meta.State, node *meta.Node, old meta.Brick, to string) (cmds 
 	next, known := node.BrickAt(to)
 	switch {
 	case len(s.PartsOn(node.ID, old.Number)) == 0 && old.Draining:
-		return append(cmds, meta.RemoveBrick(s, node, old.Number)), true, nil
+		return append(cmds, s.RemoveBrickCommand(node, old.Number)), true, nil
 	case !known || next.Draining || !s.Serves(placement.Brick{Server: node.ID, Number: next.Number}):
 		return nil, false, &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("brick %s of node %s", to, node.Name),
 			Why: "it accepts no data, because it is out of service or being drained", Advice: "`petal status` shows its state"}
-	case old.Encrypted && meta.Barred(s, next):
+	case old.Encrypted && s.Barred(next):
 		return nil, false, &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("brick %s of node %s", to, node.Name),
 			Why: "it is not encrypted, and the cluster requires encryption", Advice: "remove it with `petal brick remove`, and use an encrypted drive"}
 	}
-	class, err := meta.Succeeds(s, node, old, next)
+	class, err := s.Succeeds(node, old, next)
 	if err != nil {
 		return nil, false, err
 	}

@@ -35,7 +35,7 @@ func revoke(t *testing.T, n *Node) {
 		t.Fatal(err)
 	}
 	s := n.State()
-	_, key := meta.AccessAuthority(s)
+	_, key := s.AccessAuthority()
 	if _, err := stolen.Decrypt(caOwner, key); err == nil || n.Trust.Authority() == pinned || len(s.Access())+len(s.Tokens()) > 0 {
 		t.Errorf("after the revocation: %v, %d access tokens, %d join tokens", err, len(s.Access()), len(s.Tokens()))
 	}

@@ -29,7 +29,7 @@ func salvageJob(n *Node) job.Job {
 func salvageItems(n *Node) (items []job.Item) {
 	s := n.State()
 	for _, k := range s.Kept() {
-		at, exists := k.At(s)
+		at, exists := s.KeptAt(k)
 		if !exists || k.Node != n.self {
 			continue
 		}
@@ -68,7 +68,7 @@ type salvage struct {
 func runSalvage(n *Node, t *job.Task, k meta.KeptCopy, disk meta.ID) (err error) {
 	s := n.State()
 	if d := s.DiskByID(disk); d != nil && d.Trash == nil && s.Family(d.Family).GMap == k.Link.GMap {
-		at, _ := k.At(s)
+		at, _ := s.KeptAt(k)
 		x := salvage{n: n, from: n.brickAt(at.Number), size: d.Size, family: s.Family(d.Family)}
 		if x.from == nil {
 			return errors.New("the brick with the older copy is not open")
@@ -91,7 +91,7 @@ func runSalvage(n *Node, t *job.Task, k meta.KeptCopy, disk meta.ID) (err error)
 
 // reads reports whether the disk reads the blocks that were written in an epoch, which may have been merged since.
 func (x *salvage) reads(epoch placement.Epoch) bool {
-	heir, ok := meta.HeirOf(x.family, epoch)
+	heir, ok := x.family.HeirOf(epoch)
 	return ok && slices.Contains(x.lineage, heir)
 }
 

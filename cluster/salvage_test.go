@@ -137,7 +137,7 @@ func TestReplacedCopyIsKept(t *testing.T) {
 		}
 		d.kill(2)
 		d.start(2)
-		d.until("the copy is readable", func(s *meta.State) bool { return s.Kept()[0].Readable(s) })
+		d.until("the copy is readable", func(s *meta.State) bool { return s.KeptReadable(s.Kept()[0]) })
 		d.write(chunk*placement.ChunkSize+placement.BlockSize, placement.BlockSize)
 		d.write(chunk*placement.ChunkSize+5*placement.BlockSize, placement.BlockSize)
 		d.useOlderData()

@@ -123,5 +123,5 @@ func isSpared(s *meta.State, at placement.Brick) bool {
 		m, _ := s.MemberOn(id, at)
 		return s.Link(id).InSync.Has(m)
 	})
-	return !inSync && len(meta.OnlyOnBrick(s, at)) == 0
+	return !inSync && len(s.OnlyOnBrick(at)) == 0
 }

@@ -65,7 +65,7 @@ func (a *standalone) check(ctx context.Context, id *identity) error {
 		return err
 	}
 	var holds []string
-	for _, d := range meta.AllDisks(s) {
+	for _, d := range s.AllDisks() {
 		holds = append(holds, "disk "+d.Name)
 	}
 	for _, t := range s.Targets() {
@@ -199,6 +199,6 @@ func openUnused(ctx context.Context, opt *Options) (*standalone, error) {
 
 // hasSettings reports whether an administrator has stored something in a state that has no disks.
 func hasSettings(s *meta.State) bool {
-	people := meta.PeopleOf(s)
-	return len(s.Access())+len(s.InitiatorGroups())+len(people.Users())+len(meta.Destinations(s)) > 0 || people.OpenID != nil
+	people := s.People()
+	return len(s.Access())+len(s.InitiatorGroups())+len(people.Users())+len(s.NotifyDestinations()) > 0 || people.OpenID != nil
 }

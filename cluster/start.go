@@ -47,7 +47,7 @@ func (n *Node) beginStart() {
 
 // start examines the bricks and requests an incarnation.
 func (n *Node) start(s *meta.State) {
-	cmd := &metapb.Start{Node: uint32(n.self), Release: meta.ReleaseToAnnounce(s, n.self), Addresses: n.opt.addresses(), Portals: n.opt.Portals,
+	cmd := &metapb.Start{Node: uint32(n.self), Release: s.ReleaseToAnnounce(n.self), Addresses: n.opt.addresses(), Portals: n.opt.Portals,
 		TimesPermille: scaleToRecord(&n.base, s)}
 	claimAddresses(&n.base, s, cmd)
 	bricks := examineBricks(n)
@@ -149,7 +149,7 @@ func (n *Node) serve(incarnation uint64, bricks []*openingBrick) {
 			}
 		}
 	}
-	n.proposeIfAny(meta.InitialTrash(n.State(), n.opt.InitialTrash)) // the next start tries again
+	n.proposeIfAny(n.State().InitialTrash(n.opt.InitialTrash)) // the next start tries again
 	n.jobs.Add(spaceJob(n))
 	n.jobs.Add(trashJob(n))
 	n.jobs.Add(salvageJob(n))

@@ -8,7 +8,7 @@ import (
 // followScale makes the node's intervals follow the time scale of a new state. It must run before the node
 // acts on that state, or on a lease that is based on it.
 func followScale(b *base, s *meta.State) {
-	scales, _ := meta.TimeScales(s)
+	scales, _ := s.TimeScales()
 	if b.times.Follow(scales, b.env.Clock.Now()) && (scales != times.Scales{Current: b.opt.Times.Permille()}) {
 		b.opt.Log.Info("using the cluster's time scale, which overrides petal.toml; change it with `petal cluster set --time-scale`",
 			"scale", scales.Current.String(), "changing", scales.Changing(), "host_timeout", b.times.Longest().HostTimeout().String())

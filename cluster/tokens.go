@@ -39,7 +39,7 @@ func (x *Trust) CreateAccess(ctx context.Context, a meta.Access, ttl time.Durati
 
 // Authority returns the fingerprint of the authority for access tokens, or zero if there is none.
 func (x *Trust) Authority() (fingerprint [32]byte) {
-	if cert, _ := meta.AccessAuthority(x.State()); len(cert) > 0 {
+	if cert, _ := x.State().AccessAuthority(); len(cert) > 0 {
 		if block, _ := pem.Decode(cert); block != nil {
 			fingerprint = sha256.Sum256(block.Bytes)
 		}
@@ -58,7 +58,7 @@ func (x *Trust) AdminTLS() *tls.Config {
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 			mu.Lock()
 			defer mu.Unlock()
-			cert, key := meta.AccessAuthority(x.State())
+			cert, key := x.State().AccessAuthority()
 			if now := x.env.Wall(); own == nil || !bytes.Equal(cert, own.AuthorityPEM()) || own.Due(now) <= 0 {
 				a, err := x.openAuthority(cert, key)
 				if err != nil {

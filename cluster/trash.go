@@ -28,11 +28,11 @@ func expiredTrashItems(n *Node) (items []job.Item) {
 	if !n.isFirstUp(s) {
 		return nil
 	}
-	if expired := meta.ExpiredTrash(s, now); len(expired) > 0 {
+	if expired := s.ExpiredTrash(now); len(expired) > 0 {
 		cmd := meta.Command(meta.EmptyTrash(metapb.EmptyTrash_EXPIRED, expired))
 		items = append(items, proposalItem(n, "expired", "the removal of expired entries from the trash", cmd))
 	}
-	if meta.TrashSettingsOf(s).Due(s, now) {
+	if s.TrashChangeDue(now) {
 		items = append(items, proposalItem(n, "settings", "the change of the trash's settings", meta.Command(&metapb.ShortenTrash{})))
 	}
 	return items
@@ -51,7 +51,7 @@ func crowdedTrashItems(n *Node, freeing map[uint32]freeingProgress) (items []job
 		if b.Failed() != nil || space.Used <= limit {
 			continue
 		}
-		entries := slices.Collect(meta.RemovableOn(s, placement.Brick{Server: n.self, Number: b.number}))
+		entries := slices.Collect(s.RemovableOn(placement.Brick{Server: n.self, Number: b.number}))
 		if len(entries) == 0 {
 			continue
 		}
@@ -61,7 +61,7 @@ func crowdedTrashItems(n *Node, freeing map[uint32]freeingProgress) (items []job
 		if used <= limit {
 			continue
 		}
-		cmd := meta.EmptyTrash(metapb.EmptyTrash_SPACE, enoughEntries(entries, meta.TrashSizes(s, entries, sizesOn(b)), used-limit))
+		cmd := meta.EmptyTrash(metapb.EmptyTrash_SPACE, enoughEntries(entries, s.TrashSizes(entries, sizesOn(b)), used-limit))
 		cmd.Node = uint32(n.self)
 		name := fmt.Sprintf("the removal of entries from the trash to make room on brick %s of node %s", b.conf.Path, s.NameOf(n.self))
 		items = append(items, proposalItem(n, fmt.Sprint("brick ", b.number), name, meta.Command(cmd)))

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
@@ -43,7 +42,7 @@ func (c trashCluster) fill(name string, bytes uint64) (written uint64, err error
 }
 
 func (c trashCluster) entries() (names []string) {
-	for _, d := range meta.Trash(c.nodes[0].State()) {
+	for _, d := range c.nodes[0].State().Trash() {
 		names = append(names, d.Name)
 	}
 	return names
@@ -66,7 +65,7 @@ func TestTrashGivesWay(t *testing.T) {
 				_, err := c.fill("fast", room*55/100)
 				c.must(err)
 				<-time.After(time.Minute)
-				if got := fmt.Sprint(c.entries()); got != "[c~3]" || meta.TrashGaveWay(n.State()) != 2 {
+				if got := fmt.Sprint(c.entries()); got != "[c~3]" || n.State().TrashGaveWay() != 2 {
 					t.Errorf("the trash holds %s", got)
 				}
 				written, err := c.fill("rest", 2*room)

@@ -210,7 +210,7 @@ func (x *Trust) replaceAuthority() {
 // the public keys of all members must be known. If it is due only because a machine was replaced, replaceable
 // returns false while more machines are expected to join. Several machines are often replaced together.
 func replaceable(s *meta.State, now time.Time) bool {
-	return s.AuthorityDue() && s.Supports(meta.NodeKeys) && (meta.RemovedNodeKnowsKey(s) || !expectsNodes(s, now)) &&
+	return s.AuthorityDue() && s.Supports(meta.NodeKeys) && (s.RemovedNodeKnowsKey() || !expectsNodes(s, now)) &&
 		!slices.ContainsFunc(s.Nodes(), func(node *meta.Node) bool { return s.PublicKey(node.ID) == nil })
 }
 
@@ -236,7 +236,7 @@ func (x *Trust) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
 	if err != nil || !s.Supports(meta.LastingTokens) {
 		return cmd, err
 	}
-	cert, encrypted := meta.AccessAuthority(s)
+	cert, encrypted := s.AccessAuthority()
 	private, err := x.ring.decrypt(caOwner, encrypted)
 	if err != nil {
 		return nil, err
@@ -351,10 +351,10 @@ func (x *Trust) reencrypt() {
 	for _, r := range s.Replications() {
 		addToken(tokenOwner, r.Token)
 	}
-	for _, store := range meta.BackupStores(s) {
+	for _, store := range s.BackupStores() {
 		addToken(storeOwner, store.Secrets)
 	}
-	meta.EncryptedSettings(s, func(owner meta.SettingOwner, was []byte) { addToken(string(owner), was) })
+	s.EncryptedSettings(func(owner meta.SettingOwner, was []byte) { addToken(string(owner), was) })
 	if len(cmd.Secrets) == 0 {
 		x.reencrypting.Store(false)
 		return

@@ -231,7 +231,7 @@ func tokensAreReencrypted(t *testing.T) {
 	if token, err := n.ReplicationToken(n.State().Replication(d.ID)); err != nil || token != "its token" {
 		t.Errorf("under the new key: %q, %v", token, err)
 	}
-	secrets, err := n.Trust.ring.now.Load().ciphers[0].Decrypt(storeOwner, meta.BackupStoreNamed(n.State(), "s").Secrets)
+	secrets, err := n.Trust.ring.now.Load().ciphers[0].Decrypt(storeOwner, n.State().BackupStoreNamed("s").Secrets)
 	if err != nil || string(secrets) != "its keys" {
 		t.Errorf("the store's secrets under the new key: %q, %v", secrets, err)
 	}

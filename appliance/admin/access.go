@@ -37,7 +37,7 @@ func (a tokens) describeAccess(t meta.Access) api.Access {
 	out := api.Access{Name: t.Name, Role: api.Role(t.Role), Created: t.Created, State: "good",
 		AccessLimits: api.AccessLimits{Prefix: t.Prefix, Quota: t.Quota, KeepFor: uint64(t.KeepFor / time.Second), FollowRules: t.FollowRules}}
 	if t.Prefix != "" || t.Role == meta.ReplicaRole {
-		out.Used = meta.QuotaUsed(a.node.State(), t)
+		out.Used = a.node.State().QuotaUsed(t)
 	}
 	if !t.Expires.IsZero() {
 		out.Expires = &t.Expires
@@ -78,12 +78,12 @@ func (a tokens) CreateAccess(ctx context.Context, n api.NewAccess) (api.Access, 
 
 // ChangeAccess changes the limits of a token.
 func (a tokens) ChangeAccess(ctx context.Context, name string, c api.AccessChange) (api.Access, error) {
-	old, _ := meta.AccessNamed(a.node.State(), name)
+	old, _ := a.node.State().AccessNamed(name)
 	err := a.node.Submit(ctx, &metapb.ChangeAccess{Name: name, Quota: c.Quota, KeepForS: c.KeepFor, FollowRules: c.FollowRules})
 	if err := a.publish(ctx, err); err != nil {
 		return api.Access{}, err
 	}
-	if now, found := meta.AccessNamed(a.node.State(), name); found && now.KeepFor < old.KeepFor { // this deletes nothing, so it need not wait
+	if now, found := a.node.State().AccessNamed(name); found && now.KeepFor < old.KeepFor { // this deletes nothing, so it need not wait
 		api.Warn(ctx, fmt.Sprintf("the snapshots that token %s releases from now on stay for %s instead of %s; released ones keep their dates",
 			name, phrase.Duration(now.KeepFor), phrase.Duration(old.KeepFor)))
 	}
@@ -92,7 +92,7 @@ func (a tokens) ChangeAccess(ctx context.Context, name string, c api.AccessChang
 
 // changedAccess describes a token that was just created or changed, and warns if its quota is exceeded.
 func (a tokens) changedAccess(ctx context.Context, name string) (api.Access, error) {
-	t, found := meta.AccessNamed(a.node.State(), name)
+	t, found := a.node.State().AccessNamed(name)
 	if !found { // removed concurrently
 		return api.Access{}, apierr.NotFound("access token", name, "petal access list")
 	}
@@ -106,7 +106,7 @@ func (a tokens) changedAccess(ctx context.Context, name string) (api.Access, err
 
 // ownAccess describes the token of the caller. It returns nil if the caller has no token.
 func (a tokens) ownAccess(ctx context.Context) *api.Access {
-	if t, found := meta.AccessNamed(a.node.State(), server.CallerOf(ctx).Access); found {
+	if t, found := a.node.State().AccessNamed(server.CallerOf(ctx).Access); found {
 		return new(a.describeAccess(t))
 	}
 	return nil

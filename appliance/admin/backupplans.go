@@ -56,7 +56,7 @@ func (a backups) SetBackupPlan(ctx context.Context, n api.NewBackupPlan) (api.Ba
 	out := health.BackupPlan(s, x, time.Now())
 	if code, text := change.report(out); text != "" {
 		subject := fmt.Sprintf("the backups of %s in store %s", phrase.Named("disk", out.Disks), out.Store)
-		a.reportDropped(context.WithoutCancel(ctx), code, x.About(s), subject, text) // the caller must not be able to skip the event
+		a.reportDropped(context.WithoutCancel(ctx), code, s.AboutPlan(x), subject, text) // the caller must not be able to skip the event
 	}
 	return out, nil
 }
@@ -77,7 +77,7 @@ type planChange struct {
 func (a backups) comparePlans(ctx context.Context, s *meta.State, x *meta.BackupPlan) (c planChange) {
 	var affected []meta.ID
 	for _, id := range x.Disks {
-		plans := meta.BackupPlansOf(s, id)
+		plans := s.BackupPlansOf(id)
 		at := slices.IndexFunc(plans, func(old *meta.BackupPlan) bool { return old.Store == x.Store })
 		if at < 0 {
 			affected = append(affected, id)
@@ -92,7 +92,7 @@ func (a backups) comparePlans(ctx context.Context, s *meta.State, x *meta.Backup
 			}
 		}
 	}
-	if len(affected) > 0 && meta.BackupStoreNamed(s, x.Store) != nil {
+	if len(affected) > 0 && s.BackupStoreNamed(x.Store) != nil {
 		ctx, cancel := context.WithTimeout(ctx, forecastTimeout)
 		defer cancel()
 		c.stored, c.expired, c.unlisted = transfer.Expiring(ctx, a.node, s, x, affected)

@@ -23,7 +23,7 @@ type backups struct{ *core }
 
 func (a backups) BackupStores(context.Context) ([]api.BackupStore, error) {
 	out := []api.BackupStore{}
-	for _, x := range meta.BackupStores(a.node.State()) {
+	for _, x := range a.node.State().BackupStores() {
 		out = append(out, describeStore(x))
 	}
 	return out, nil
@@ -35,7 +35,7 @@ func describeStore(x *meta.BackupStore) api.BackupStore {
 }
 
 func (a backups) AddBackupStore(ctx context.Context, n api.NewBackupStore) (api.BackupStore, error) {
-	if err := meta.CheckNewBackupStore(a.node.State(), n.Name); err != nil {
+	if err := a.node.State().CheckNewBackupStore(n.Name); err != nil {
 		return api.BackupStore{}, apierr.From(err)
 	}
 	x := meta.BackupStore{Name: n.Name, URL: n.URL, Endpoint: n.Endpoint, Region: n.Region}
@@ -43,7 +43,7 @@ func (a backups) AddBackupStore(ctx context.Context, n api.NewBackupStore) (api.
 }
 
 func (a backups) ChangeBackupStore(ctx context.Context, name string, c api.BackupStoreChange) (api.BackupStore, error) {
-	old := meta.BackupStoreNamed(a.node.State(), name)
+	old := a.node.State().BackupStoreNamed(name)
 	if old == nil {
 		return api.BackupStore{}, apierr.From(meta.NoBackupStore(name))
 	}
@@ -134,7 +134,7 @@ func backupPlanOf(s *meta.State, disk, store string) (*meta.BackupPlan, error) {
 	if d == nil {
 		return nil, apierr.NoDisk(disk)
 	}
-	plans := slices.DeleteFunc(meta.BackupPlansOf(s, d.ID), func(x *meta.BackupPlan) bool { return store != "" && x.Store != store })
+	plans := slices.DeleteFunc(s.BackupPlansOf(d.ID), func(x *meta.BackupPlan) bool { return store != "" && x.Store != store })
 	var stores []string
 	for _, x := range plans {
 		stores = append(stores, x.Store)
@@ -168,7 +168,7 @@ func (a backups) BackUpNow(ctx context.Context, disk string, n api.BackupNow) (a
 	if err != nil {
 		return api.Snapshot{}, err
 	}
-	if x.Follows(s) {
+	if s.PlanFollows(x) {
 		return api.Snapshot{}, &api.Error{Kind: api.Invalid,
 			Message: fmt.Sprintf("the plan of disk %q backs up replicas, of which petal cannot create snapshots", disk),
 			Advice:  "wait for the first snapshot that arrives in the next interval; `petal backup set --every` changes the interval"}

@@ -37,7 +37,7 @@ func (a classes) SetBrickClass(ctx context.Context, node string, brick uint32, t
 	if err := cmp.Or(errNode, errClass); err != nil {
 		return err
 	}
-	b, misplaced := member.Brick(brick), meta.Misplaced(s, placement.Brick{Server: member.ID, Number: brick})
+	b, misplaced := member.Brick(brick), s.Misplaced(placement.Brick{Server: member.ID, Number: brick})
 	if b.Class != class && len(s.PartsOn(member.ID, brick)) > len(misplaced) {
 		if err := a.checkLeavesClass(ctx, s, member, b, class); err != nil {
 			return err
@@ -77,7 +77,7 @@ func (a classes) checkLeavesClass(ctx context.Context, s *meta.State, member *me
 
 // orLeaveClass returns the end of a hint about a class that has too few bricks, or "" if the cluster has no other class.
 func orLeaveClass(s *meta.State) string {
-	if len(meta.Classes(s)) < 2 {
+	if len(s.Classes()) < 2 {
 		return ""
 	}
 	return "; or move the disks to another class (`petal disk set NAME --class CLASS`, or --sealed-class for sealed data)"
@@ -89,7 +89,7 @@ func (a classes) RenameClass(ctx context.Context, name string, to api.ClassChoic
 	if err := cmp.Or(errFrom, errNext); err != nil {
 		return err
 	}
-	merges := from != next && slices.Contains(meta.Classes(a.node.State()), next)
+	merges := from != next && slices.Contains(a.node.State().Classes(), next)
 	err := a.commit(ctx, a.node.Submit(ctx, &metapb.RenameClass{From: from.String(), To: next.String()}),
 		"class renamed", "from", from.String(), "to", next.String())
 	if err == nil && merges {
@@ -102,7 +102,7 @@ func (a classes) RenameClass(ctx context.Context, name string, to api.ClassChoic
 // of the placement "from". If that is nil, the disk is new, and an empty scheme is left for the cluster to choose.
 func (a *core) layout(ctx context.Context, from *placement.GMap, scheme, class, sealed string) (_ string, c placement.Classes, err error) {
 	s := a.node.State()
-	if c = placement.OneClass(meta.DefaultClass(s)); from != nil {
+	if c = placement.OneClass(s.DefaultClass()); from != nil {
 		c = from.Classes
 	}
 	seals := strings.HasPrefix(scheme, api.AnyParity) || scheme == "" && from != nil && from.Scheme.Seals()
@@ -128,8 +128,8 @@ func (a *core) layout(ctx context.Context, from *placement.GMap, scheme, class, 
 			api.Warn(ctx, text)
 		}
 	}
-	if kind, err := placement.ParseScheme(cmp.Or(scheme, meta.DefaultScheme(s))); err == nil && class+sealed != "" {
-		return scheme, c, apierr.From(meta.CheckClasses(s, kind, c))
+	if kind, err := placement.ParseScheme(cmp.Or(scheme, s.DefaultScheme())); err == nil && class+sealed != "" {
+		return scheme, c, apierr.From(s.CheckClasses(kind, c))
 	}
 	return scheme, c, nil // the cluster refuses an invalid scheme
 }
@@ -144,13 +144,13 @@ func describeClasses(c placement.Classes) (class, sealed string) {
 
 // classSpaces asks the nodes for the space of each class, until ctx ends.
 func (a *core) classSpaces(ctx context.Context, s *meta.State) []api.ClassSpace {
-	all := meta.Classes(s)
+	all := s.Classes()
 	out := make([]api.ClassSpace, len(all))
 	var wg sync.WaitGroup
 	for i, class := range all {
 		wg.Go(func() {
 			space := cluster.ClassSpace(ctx, a.node, class)
-			x := api.ClassSpace{Class: class.String(), Default: class == meta.DefaultClass(s),
+			x := api.ClassSpace{Class: class.String(), Default: class == s.DefaultClass(),
 				Capacity: capacities(newDiskNodes(s, class, time.Now()), limitByHomes(homeHolders(s, class), space))}
 			for _, v := range meta.NodesWith(s.DataNodes(), class) {
 				x.Nodes, x.Bricks = x.Nodes+1, x.Bricks+len(v.BricksIn(class))

@@ -32,7 +32,7 @@ func TestTrashByClass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		remove := func(name string) *metapb.Command { return meta.Command(&metapb.DeleteDisk{Name: name}) }
 		s := twoClasses(t)(meta.Command(&metapb.SetTrash{KeepS: 3600}), remove("fast"), remove("slow"), remove("tiered"))
-		all := meta.Trash(s)
+		all := s.Trash()
 		got := reclaimableOf(s, map[*meta.Disk]uint64{all[0]: 1, all[1]: 10, all[2]: 200})
 		if want := map[placement.Class]uint64{"ssd": 2, "hdd": 310}; !maps.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)

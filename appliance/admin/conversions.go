@@ -56,7 +56,7 @@ func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) (err
 			return err
 		}
 		api.Warn(ctx, fmt.Sprintf("the home of disk %s will be %s, because %s accepts no data%s",
-			d.Name, s.NameOf(to.Home), s.NameOf(g.Home), meta.InClass(s, classes.Copies)))
+			d.Name, s.NameOf(to.Home), s.NameOf(g.Home), s.InClass(classes.Copies)))
 	}
 	if err := a.checkSnapshotsMove(ctx, s, d, moving, to); err != nil {
 		return err
@@ -93,7 +93,7 @@ func checkSameConversion(s *meta.State, d, running *meta.Disk, c api.DiskChange,
 	if sameHome && sameClasses && (c.Scheme == nil || to.Scheme == g.Scheme.String()) {
 		return nil
 	}
-	target := g.Scheme.String() + meta.OnClasses(s, g.Classes)
+	target := g.Scheme.String() + s.OnClasses(g.Classes)
 	if g.Home != 0 || c.Home != nil {
 		target += " and the home " + home
 	}
@@ -132,7 +132,7 @@ func noSpaceForCopy(s *meta.State, source string, to cluster.DiskSpec, free uint
 	}
 	return &api.Error{Kind: api.NoSpace,
 		Message: fmt.Sprintf("there is not enough space for a copy of %s: %s have only %s%s left",
-			source, nodes, phrase.Size(free), meta.InClass(s, to.Classes.Shards)),
+			source, nodes, phrase.Size(free), s.InClass(to.Classes.Shards)),
 		Advice: advice + " (`" + health.BrickAddCommand(s, to.Classes.Shards) + "`), or delete unneeded snapshots or other data"}
 }
 
@@ -145,7 +145,7 @@ func warnLeftBehind(ctx context.Context, s *meta.State, d *meta.Disk, moving []*
 		}
 		f := s.Family(x.Family)
 		for child := range f.Children(x.Epoch) {
-			if other := f.DiskFrom(s, child.ID); other != nil && other != d {
+			if other := s.DiskFrom(f, child.ID); other != nil && other != d {
 				cloned = append(cloned, other.Name)
 			}
 		}
@@ -163,7 +163,7 @@ func warnLeftBehind(ctx context.Context, s *meta.State, d *meta.Disk, moving []*
 			phrase.Named("snapshot", left), d.Name, phrase.Pick(len(left), "its", "their"), why, phrase.Pick(len(left), "it", "them")))
 	}
 	g := gmapOf(s, d)
-	kept := "scheme" + meta.OnClasses(s, g.Classes)
+	kept := "scheme" + s.OnClasses(g.Classes)
 	if g.Home != 0 {
 		kept += " and the home " + s.NameOf(g.Home)
 	}

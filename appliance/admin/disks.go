@@ -394,7 +394,7 @@ func (a disks) freeSpace(ctx context.Context, s *meta.State, kind placement.Sche
 	if to.Home == 0 {
 		return free + inTrash, nil
 	}
-	holders, err := meta.HomeHolders(s, kind.String(), *to.Classes, to.Home, time.Now())
+	holders, err := s.HomeHolders(kind.String(), *to.Classes, to.Home, time.Now())
 	for _, id := range holders {
 		if answer, ok := space[id]; ok {
 			free = min(free, usableSpace(answer)*uint64(kind.Copies()))

@@ -30,8 +30,8 @@ func TestShorterRetentionWaits(t *testing.T) {
 		warnings = ""
 		must(c.SetSchedule(ctx, x))
 		s := a.node.State()
-		pending := meta.PendingScheduleOf(s, "x")
-		if pending == nil || len(snapshot.Prunable(s, meta.NamedSchedule(s, "x"))) > 0 || s.Snapshot(s.Disk("data").ID, "s0") == nil {
+		pending := s.PendingScheduleOf("x")
+		if pending == nil || len(snapshot.Prunable(s, s.NamedSchedule("x"))) > 0 || s.Snapshot(s.Disk("data").ID, "s0") == nil {
 			t.Fatalf("%s, the shorter retention applies immediately", when)
 		}
 		if !strings.Contains(warnings, "will then delete") || !strings.Contains(warnings, "data@s2") {

@@ -48,7 +48,7 @@ func newTree(s *meta.State, stored func(placement.Family, placement.Epoch) uint6
 
 // snapshotAt returns the snapshot that an epoch belongs to, as DISK@NAME, or "".
 func snapshotAt(s *meta.State, f *meta.Family, at placement.Epoch) string {
-	if x := f.SnapshotAt(s, at); x != nil {
+	if x := s.SnapshotAt(f, at); x != nil {
 		return s.DiskByID(x.Disk).Name + "@" + x.Name
 	}
 	return ""
@@ -56,7 +56,7 @@ func snapshotAt(s *meta.State, f *meta.Family, at placement.Epoch) string {
 
 // liveSnapshotAt is like snapshotAt, but treats a snapshot in the trash as deleted.
 func liveSnapshotAt(s *meta.State, f *meta.Family, at placement.Epoch) string {
-	if x := f.SnapshotAt(s, at); x != nil && s.DiskByID(x.Disk).Trash != nil {
+	if x := s.SnapshotAt(f, at); x != nil && s.DiskByID(x.Disk).Trash != nil {
 		return ""
 	}
 	return snapshotAt(s, f, at)
@@ -66,7 +66,7 @@ func liveSnapshotAt(s *meta.State, f *meta.Family, at placement.Epoch) string {
 func clonesOf(s *meta.State, x *meta.Snapshot) []string {
 	names, f := []string{}, s.Family(x.Family)
 	for child := range f.Children(x.Epoch) {
-		if d := f.DiskFrom(s, child.ID); d != nil && d.ID != x.Disk && d.Trash == nil {
+		if d := s.DiskFrom(f, child.ID); d != nil && d.ID != x.Disk && d.Trash == nil {
 			names = append(names, d.Name)
 		}
 	}
@@ -83,7 +83,7 @@ func originOf(s *meta.State, d *meta.Disk) (snapshot string, clone bool) {
 		return "", false
 	}
 	parent := f.Epoch(d.FirstEpoch).Parent
-	if x := f.SnapshotAt(s, parent); x != nil && x.Disk != d.ID {
+	if x := s.SnapshotAt(f, parent); x != nil && x.Disk != d.ID {
 		snapshot = liveSnapshotAt(s, f, parent)
 	}
 	return snapshot, parent != 0

@@ -21,7 +21,7 @@ func resolveHome(s *meta.State, d *meta.Disk, class placement.Class, name string
 	case name == "" || name == api.NoHome:
 		return 0, nil
 	case name == api.AutoHome:
-		if home := meta.AutoHome(s, d, class, time.Now()); home != 0 {
+		if home := s.AutoHome(d, class, time.Now()); home != 0 {
 			return home, nil
 		}
 		return 0, &api.Error{Kind: api.Invalid, Message: "no node can be the home of the disk, because none accepts data", Advice: "see `petal node list`"}
@@ -49,7 +49,7 @@ func describeHome(s *meta.State, d *meta.Disk) (home, acting string) {
 	if g.Home == 0 {
 		return "", ""
 	}
-	return s.NameOf(g.Home), s.NameOf(meta.ActingHome(s, g))
+	return s.NameOf(g.Home), s.NameOf(s.ActingHome(g))
 }
 
 // homeHolders returns the nodes that accept data and hold a copy of a disk of the class with a home. A node may

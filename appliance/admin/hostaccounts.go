@@ -53,7 +53,7 @@ func covered(s *meta.State, names, hosts []string) bool {
 
 // accountsOfHost returns the accounts that petal has created for a host, at the targets where the host has disks.
 func (a admission) accountsOfHost(s *meta.State, host string) (out []cluster.Account) {
-	for _, x := range meta.LUNsOfHost(s, host) {
+	for _, x := range s.LUNsOfHost(host) {
 		old, err := a.node.Targets.DecryptCHAPUser(x.Target.Name, x.Target.Account(host))
 		if err == nil && old.User == host && len(old.Secret) <= secretLength {
 			out = append(out, cluster.Account{User: old.User, Secret: old.Secret})
@@ -75,7 +75,7 @@ func (a admission) hostAccount(s *meta.State, host string) cluster.Account {
 func (a admission) withPresentSecrets(s *meta.State, g cluster.Guard) *cluster.Guard {
 	g.Accounts = maps.Clone(g.Accounts)
 	for who, account := range g.Accounts {
-		if account.User != who || len(account.Secret) > secretLength || meta.HostNamed(s, who) == nil {
+		if account.User != who || len(account.Secret) > secretLength || s.HostNamed(who) == nil {
 			continue
 		}
 		if have := a.accountsOfHost(s, who); len(have) > 0 && !slices.Contains(have, cluster.Account{User: who, Secret: account.Secret}) {
@@ -103,7 +103,7 @@ func (a admission) protectHosts(ctx context.Context, target string, initiators [
 		return a.withPresentSecrets(s, rules), nil
 	}
 	rules.Initiators, rules.Accounts = a.asHosts(ctx, s, rules.Initiators), map[string]cluster.Account{}
-	hosts := slices.DeleteFunc(slices.Clone(rules.Initiators), func(name string) bool { return meta.HostNamed(s, name) == nil })
+	hosts := slices.DeleteFunc(slices.Clone(rules.Initiators), func(name string) bool { return s.HostNamed(name) == nil })
 	if len(hosts) == 0 || len(hosts) > meta.MaxUsers || !covered(s, rules.Initiators, hosts) {
 		return g, nil
 	}
@@ -131,7 +131,7 @@ func (a admission) admitHostsToLUN(ctx context.Context, t *meta.Target, l meta.L
 // "others" lists the LUNs that the change is not about. An account must not change who can use them, or how.
 func (a admission) admitHosts(ctx context.Context, t, next *meta.Target, others []meta.LUN) error {
 	s := a.node.State()
-	hosts := slices.DeleteFunc(next.NewHosts(s, t), func(host string) bool { return next.Reaches(s, host, others) })
+	hosts := slices.DeleteFunc(s.NewHosts(next, t), func(host string) bool { return s.Reaches(next, host, others) })
 	if len(hosts) == 0 || !t.NeedsCHAP() && (len(others) > 0 || !covered(s, next.Named(), hosts)) {
 		return nil
 	}
@@ -175,11 +175,11 @@ func (a admission) warnWithoutCHAP(ctx context.Context, target, disk string) {
 				names = t.ACL
 			}
 			named := slices.ContainsFunc(names, func(name string) bool { return name == h.Name || slices.Contains(h.Initiators, name) })
-			if name := s.DiskByID(l.Disk).Name; named && (disk == "" || name == disk) && t.Reaches(s, h.Name, []meta.LUN{l}) {
+			if name := s.DiskByID(l.Disk).Name; named && (disk == "" || name == disk) && s.Reaches(t, h.Name, []meta.LUN{l}) {
 				disks = append(disks, name)
 			}
 		}
-		if len(disks) > 0 && slices.ContainsFunc(h.Initiators, func(name string) bool { return len(t.AccountsOf(s, name)) == 0 }) {
+		if len(disks) > 0 && slices.ContainsFunc(h.Initiators, func(name string) bool { return len(s.AccountsOf(t, name)) == 0 }) {
 			result := "any machine that takes its initiator name can use the data"
 			if t.NeedsCHAP() {
 				result = "it cannot log in"
@@ -199,7 +199,7 @@ func (a admission) warnAboutLogins(ctx context.Context, old *meta.Target) {
 		return
 	}
 	accounts := func(t *meta.Target, initiator string) (out []cluster.Account) {
-		for _, u := range t.AccountsOf(s, initiator) {
+		for _, u := range s.AccountsOf(t, initiator) {
 			account, _ := a.node.Targets.DecryptCHAPUser(t.Name, u) // an unreadable account differs from every new one
 			out = append(out, account)
 		}

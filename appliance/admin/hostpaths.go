@@ -51,7 +51,7 @@ func wwidOf(disk meta.ID) string { return fmt.Sprintf("%x", lun.NAA(disk)) }
 func describeHost(s *meta.State, g *meta.InitiatorGroup, sessions map[string][]api.NodeSession) api.Host {
 	h := api.Host{Name: g.Name, System: g.System, Initiators: append([]string{}, g.Initiators...), Disks: []api.HostDisk{}, Paths: []api.HostPath{}}
 	targets := map[string]bool{}
-	for _, x := range meta.LUNsOfHost(s, g.Name) {
+	for _, x := range s.LUNsOfHost(g.Name) {
 		targets[x.Target.Name] = true
 		h.Disks = append(h.Disks, api.HostDisk{Disk: s.DiskByID(x.Disk).Name, WWID: wwidOf(x.Disk),
 			Export: api.Export{Target: x.Target.Name, LUN: x.Number}, CHAP: x.Target.Account(g.Name).Enabled()})

@@ -21,7 +21,7 @@ import (
 type hosts struct{ *core }
 
 func findHost(s *meta.State, name string) (*meta.InitiatorGroup, error) {
-	if h := meta.HostNamed(s, targetName(name)); h != nil {
+	if h := s.HostNamed(targetName(name)); h != nil {
 		return h, nil
 	}
 	return nil, apierr.NotFound("host", name, "petal host list")
@@ -88,7 +88,7 @@ func (a hosts) change(ctx context.Context, cmd *metapb.ChangeHost, c api.HostCha
 
 // gifts chooses a target for each disk that the host gets. If the secret is renewed, it adds the host's other targets.
 func (a hosts) gifts(ctx context.Context, s *meta.State, cmd *metapb.ChangeHost, disks []string) (out []*metapb.ChangeHost_Gift, _ error) {
-	held, who := meta.LUNsOfHost(s, cmd.Name), server.CallerOf(ctx)
+	held, who := s.LUNsOfHost(cmd.Name), server.CallerOf(ctx)
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(disks))) {
 		d := s.Disk(name)
 		if d == nil {
@@ -159,7 +159,7 @@ func (a hosts) checkNobodyLockedOut(ctx context.Context, s *meta.State, cmd *met
 			return err
 		}
 	}
-	for _, x := range meta.LUNsOfHost(s, cmd.Name) {
+	for _, x := range s.LUNsOfHost(cmd.Name) {
 		disk, losers := s.DiskByID(x.Disk).Name, cmd.Remove
 		if cmd.Delete || slices.Contains(cmd.Take, disk) {
 			losers = members
@@ -213,7 +213,7 @@ func someNames(names []string) string {
 func (a hosts) warnAboutChange(ctx context.Context, before *meta.State, cmd *metapb.ChangeHost, given []string) {
 	after := a.node.State()
 	warnAboutLostDisks(ctx, before, after, cmd.Name)
-	host := meta.HostNamed(after, cmd.Name)
+	host := after.HostNamed(cmd.Name)
 	if host == nil {
 		return
 	}
@@ -227,7 +227,7 @@ func (a hosts) warnAboutChange(ctx context.Context, before *meta.State, cmd *met
 		api.Warn(ctx, fmt.Sprintf("host %s needs its new secret at its next login, also after a lost connection: "+
 			"log it out when you can, remove its stored logins on Windows, and run `petal host script %[1]s`", host.Name))
 	}
-	for _, x := range meta.LUNsOfHost(after, host.Name) {
+	for _, x := range after.LUNsOfHost(host.Name) {
 		if d := after.DiskByID(x.Disk); slices.Contains(given, d.Name) {
 			a.warnAboutGift(ctx, before, host, d, x)
 		}
@@ -289,8 +289,8 @@ func (a hosts) warnAboutGift(ctx context.Context, before *meta.State, host *meta
 // still use them under another name.
 func warnAboutLostDisks(ctx context.Context, before, after *meta.State, host string) {
 	var unexported, reachable []string
-	kept, members := meta.LUNsOfHost(after, host), before.Initiators(host)
-	for _, x := range meta.LUNsOfHost(before, host) {
+	kept, members := after.LUNsOfHost(host), before.Initiators(host)
+	for _, x := range before.LUNsOfHost(host) {
 		d := after.DiskByID(x.Disk)
 		if d == nil || slices.ContainsFunc(kept, func(y meta.HostLUN) bool { return y.Disk == x.Disk }) {
 			continue

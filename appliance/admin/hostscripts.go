@@ -33,10 +33,10 @@ func (a hosts) HostScript(ctx context.Context, name string, portals []string) (a
 		return api.HostScript{}, err
 	}
 	in := hostscript.Host{Name: h.Name, System: h.System, Initiators: h.Initiators, Wait: a.node.Times().Longest().HostTimeout()}
-	for _, x := range meta.LUNsOfHost(state, h.Name) {
+	for _, x := range state.LUNsOfHost(h.Name) {
 		d := state.DiskByID(x.Disk)
 		if n := len(in.Targets); n == 0 || in.Targets[n-1].Name != x.Target.Name {
-			t, err := a.scriptTarget(ctx, choice, x.Target, choice.portals(state, x.Target, meta.HomeOf(state, d)))
+			t, err := a.scriptTarget(ctx, choice, x.Target, choice.portals(state, x.Target, state.HomeOf(d)))
 			if err != nil {
 				return api.HostScript{}, err
 			}

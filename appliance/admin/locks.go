@@ -23,13 +23,13 @@ type locks struct{ *core }
 
 func (a locks) Locks(ctx context.Context) (api.Locks, error) {
 	s, stored, ids := a.node.State(), a.stored(ctx, 0), map[meta.ID]bool{}
-	for _, x := range meta.AllLockedSnapshots(s) {
+	for _, x := range s.AllLockedSnapshots() {
 		ids[x.Disk] = true
 	}
-	for _, x := range meta.AutoLocks(s) {
+	for _, x := range s.AutoLocks() {
 		ids[x.Disk] = true
 	}
-	out := api.Locks{Limit: uint64(meta.LockLimit(s) / time.Second), Disks: []api.DiskLocks{}}
+	out := api.Locks{Limit: uint64(s.LockLimit() / time.Second), Disks: []api.DiskLocks{}}
 	for id := range ids {
 		out.Disks = append(out.Disks, describeLocks(s, s.DiskByID(id), stored, a.node.Now()))
 	}
@@ -38,18 +38,18 @@ func (a locks) Locks(ctx context.Context) (api.Locks, error) {
 }
 
 func describeLocks(s *meta.State, d *meta.Disk, stored epochSizes, now time.Time) api.DiskLocks {
-	locked := meta.LockedSnapshots(s, d.ID)
+	locked := s.LockedSnapshots(d.ID)
 	out := api.DiskLocks{Disk: d.Name, Snapshots: len(locked), Bytes: health.KeptBytes(s, locked, stored)}
 	if len(locked) > 0 {
-		out.Until = new(meta.LocksEnd(s, d.ID, now))
+		out.Until = new(s.LocksEnd(d.ID, now))
 	}
-	if x := meta.AutoLockOf(s, d.ID); x != nil {
+	if x := s.AutoLockOf(d.ID); x != nil {
 		history := snapshot.DecodeHistory(x.History)
 		latest := history.Latest(x.Examined)
 		out.Auto = &api.AutoLock{For: uint64(x.For / time.Second), Learning: history.Learning(),
 			Rewritten: float64(slices.Max(latest[:])) / 1000, Alarm: x.Alarm}
 		if !x.Due.IsZero() {
-			out.Auto.Pending = &api.PendingLock{Change: "it will " + x.Weakening(), At: x.Due.Expected(s, now)}
+			out.Auto.Pending = &api.PendingLock{Change: "it will " + x.Weakening(), At: s.ExpectedEnd(x.Due, now)}
 		}
 	}
 	return out
@@ -105,7 +105,7 @@ func checkMayAutoLock(ctx context.Context, s *meta.State, disk string, l api.Loc
 		return t.Quota != 0 && t.Role != meta.ReplicaRole && strings.HasPrefix(disk, t.Prefix) && !t.Expired(time.Now())
 	}
 	if d == nil || !server.CallerOf(ctx).Narrow() || !slices.ContainsFunc(s.Access(), limits) ||
-		l.For <= uint64(cmp.Or(meta.AutoLockOf(s, d.ID), &meta.AutoLock{}).For/time.Second) {
+		l.For <= uint64(cmp.Or(s.AutoLockOf(d.ID), &meta.AutoLock{}).For/time.Second) {
 		return nil
 	}
 	return &api.Error{Kind: api.Forbidden, Advice: "use a token without a prefix, or a schedule with --lock",
@@ -118,7 +118,7 @@ func (a locks) DismissAlarm(ctx context.Context, disk string, in api.DismissAlar
 	if d == nil {
 		return api.DiskLocks{}, apierr.NoDisk(disk)
 	}
-	x := meta.AutoLockOf(s, d.ID)
+	x := s.AutoLockOf(d.ID)
 	if x == nil {
 		return api.DiskLocks{}, apierr.NotFound("automatic lock of disk", disk, "petal lock list")
 	}
@@ -134,11 +134,11 @@ func (a locks) DismissAlarm(ctx context.Context, disk string, in api.DismissAlar
 
 // pendingChange returns the pending change of the named schedule, or nil.
 func pendingChange(s *meta.State, name string, now time.Time) *api.PendingLock {
-	x := meta.PendingScheduleOf(s, name)
+	x := s.PendingScheduleOf(name)
 	if x == nil {
 		return nil
 	}
-	return &api.PendingLock{Change: "it will " + x.Weakening(s), At: x.Due.Expected(s, now)}
+	return &api.PendingLock{Change: "it will " + s.PendingWeakening(x), At: s.ExpectedEnd(x.Due, now)}
 }
 
 // warnPending warns the caller if a change of the named schedule has not taken effect yet.
@@ -148,7 +148,7 @@ func warnPending(ctx context.Context, s *meta.State, name string, now time.Time)
 		return
 	}
 	at := x.At.Local().Format(time.DateTime)
-	if meta.NamedSchedule(s, name).WeakensLocks(s, meta.PendingScheduleOf(s, name).To) {
+	if s.WeakensLocks(s.NamedSchedule(name), s.PendingScheduleOf(name).To) {
 		api.Warn(ctx, fmt.Sprintf("schedule %s locks its snapshots, so it stays unchanged until %s; then %s", name, at, x.Change))
 	} else {
 		api.Warn(ctx, fmt.Sprintf("the shorter retention of schedule %s waits until %s; then %s; %s", name, at, x.Change, adviceNow))
@@ -166,13 +166,13 @@ func checkMayLoseData(ctx context.Context, s *meta.State) error {
 	}
 	awaited := map[uint32]bool{}
 	for _, id := range s.Links() {
-		awaited[id.GMap] = awaited[id.GMap] || len(meta.AwaitedBy(s, id)) > 0
+		awaited[id.GMap] = awaited[id.GMap] || len(s.AwaitedBy(id)) > 0
 	}
 	for _, k := range s.Wanted() {
 		awaited[k.Link.GMap] = true
 	}
 	var disks []string
-	for _, x := range meta.AllLockedSnapshots(s) {
+	for _, x := range s.AllLockedSnapshots() {
 		if awaited[s.Family(x.Family).GMap] {
 			disks = append(disks, s.DiskByID(x.Disk).Name)
 		}
@@ -188,7 +188,7 @@ func checkMayLoseData(ctx context.Context, s *meta.State) error {
 // that joins is fully trusted, so a stolen token could otherwise move the locked snapshots to the thief's machines.
 func checkMayAddNode(ctx context.Context, s *meta.State) error {
 	locking := func(x *meta.Schedule) bool { return x.Lock > 0 }
-	usesLocks := len(meta.AllLockedSnapshots(s))+len(meta.AutoLocks(s)) > 0 || slices.ContainsFunc(s.Schedules(), locking)
+	usesLocks := len(s.AllLockedSnapshots())+len(s.AutoLocks()) > 0 || slices.ContainsFunc(s.Schedules(), locking)
 	if server.CallerOf(ctx).Role != api.Admin || !usesLocks { // the admin socket has a separate role
 		return nil
 	}

@@ -25,7 +25,7 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 	var bricks []placement.Brick
 	var kept []meta.KeptCopy // on bricks in service
 	for _, id := range ids {
-		own, wanted := meta.OutOfService(s, id), slices.DeleteFunc(s.Wanted(), func(k meta.KeptCopy) bool { return k.Node != id })
+		own, wanted := s.OutOfService(id), slices.DeleteFunc(s.Wanted(), func(k meta.KeptCopy) bool { return k.Node != id })
 		switch {
 		case len(own) > 0:
 			bricks = append(bricks, own...)
@@ -37,9 +37,9 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 		}
 		out.Nodes = append(out.Nodes, s.NameOf(id))
 	}
-	given := append(slices.Clone(bricks), meta.KeptBricks(s, kept)...)
-	out.GivenUp = append([]string{}, meta.BrickNames(s, given)...)
-	out.Losses = append(append([]string{}, meta.ForecastLoss(s, bricks)...), meta.ForecastRisks(s, bricks, given)...)
+	given := append(slices.Clone(bricks), s.KeptBricks(kept)...)
+	out.GivenUp = append([]string{}, s.BrickNames(given)...)
+	out.Losses = append(append([]string{}, s.ForecastLoss(bricks)...), s.ForecastRisks(bricks, given)...)
 	if in.DryRun || len(given) == 0 {
 		return out, nil
 	}
@@ -58,7 +58,7 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 // for which the cluster is waiting.
 func nodesToGiveUp(s *meta.State, names []string) (ids []placement.NodeID, _ error) {
 	var awaited []placement.NodeID
-	for _, b := range meta.AwaitedBricks(s) {
+	for _, b := range s.AwaitedBricks() {
 		awaited = append(awaited, b.Server)
 	}
 	if len(names) == 0 {
@@ -85,7 +85,7 @@ func checkClearable(s *meta.State, d *meta.Disk, c api.DiskChange) error {
 	if c != (api.DiskChange{ClearLoss: true}) || d.Loss != (meta.Loss{}) || len(s.NeededBy(d)) > 0 {
 		return nil
 	}
-	for _, x := range meta.ListLost(s) {
+	for _, x := range s.ListLost() {
 		if x.Disk.ID != d.ID || x.Snapshot != nil {
 			continue
 		}

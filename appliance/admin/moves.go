@@ -137,7 +137,7 @@ func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node)
 	if why, class := health.DrainObstacle(s, member, time.Now()); why != "" {
 		advice := "add a node (`petal cluster token`), start a node that is down, " +
 			"or give these disks a scheme that needs fewer nodes (`petal disk set NAME --scheme`)"
-		if meta.InClass(s, class) != "" {
+		if s.InClass(class) != "" {
 			advice = fmt.Sprintf("give a node without class %s a drive (`%s`), ", class, health.BrickAddCommand(s, class)) + advice + orLeaveClass(s)
 		}
 		if !member.Down.IsZero() {
@@ -148,11 +148,11 @@ func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node)
 	ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 	defer cancel()
 	inTrash := a.api.trash.reclaimable(ctx, s)
-	for _, class := range meta.Classes(s) {
+	for _, class := range s.Classes() {
 		others := health.DestinationsWithout(s, member, class, time.Now())
 		if why := spaceObstacle(member, others, cluster.ClassSpace(ctx, a.node, class), inTrash[class]); why != "" && len(others) > 0 {
 			return &api.Error{Kind: api.NoSpace,
-				Message: fmt.Sprintf("node %q cannot be drained: %s%s", member.Name, why, meta.OnClasses(s, placement.OneClass(class))),
+				Message: fmt.Sprintf("node %q cannot be drained: %s%s", member.Name, why, s.OnClasses(placement.OneClass(class))),
 				Advice:  "add space to the other nodes, add a node (`petal cluster token`), or delete or discard unneeded data"}
 		}
 	}
@@ -199,7 +199,7 @@ func (a moves) RemoveBrick(ctx context.Context, node string, brick uint32) error
 	if err != nil {
 		return err
 	}
-	_, err = a.node.Propose(ctx, meta.RemoveBrick(a.node.State(), member, brick))
+	_, err = a.node.Propose(ctx, a.node.State().RemoveBrickCommand(member, brick))
 	return a.commit(ctx, err, "brick removed", "node", member.Name, "brick", brick)
 }
 

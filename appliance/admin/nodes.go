@@ -80,7 +80,7 @@ func bricksOf(s *meta.State, member *meta.Node) []api.NodeBrick {
 		x := api.NodeBrick{Number: b.Number, Path: b.Path, State: "ok", Total: b.Capacity, Full: b.Full,
 			Links: len(s.PartsOn(member.ID, b.Number)), Shards: len(s.PlacesOn(member.ID, b.Number)), Draining: b.Draining,
 			Encrypted: b.Encrypted, Locked: b.Locked, Class: string(b.Class),
-			Misplaced: len(meta.Misplaced(s, placement.Brick{Server: member.ID, Number: b.Number}))}
+			Misplaced: len(s.Misplaced(placement.Brick{Server: member.ID, Number: b.Number}))}
 		switch {
 		case b.Locked:
 			x.State = "missing"

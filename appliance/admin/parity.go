@@ -102,7 +102,7 @@ func (a parity) Sealing(ctx context.Context, name string) (api.Sealing, error) {
 	if frozen := s.Family(d.Family).Frozen; !frozen.IsZero() {
 		out.Left = max(0, g.NumLinks-a.node.AllSealedLinks(ctx, d.Family, frozen))
 	}
-	if full := meta.FullBrickIn(s, d, g.Classes.Shards); full != "" && out.Left > 0 && out.Waits == "" {
+	if full := s.FullBrickIn(d, g.Classes.Shards); full != "" && out.Left > 0 && out.Waits == "" {
 		out.Waits = full + ", and may have no room for shards"
 	}
 	return out, nil
@@ -142,7 +142,7 @@ func (a parity) Space(ctx context.Context) (out api.Space, _ error) {
 
 // newDiskNodes returns the nodes on which the cluster may place new data of a class.
 func newDiskNodes(s *meta.State, class placement.Class, now time.Time) []*meta.Node {
-	return slices.DeleteFunc(meta.NodesWith(s.Destinations(now), class), func(v *meta.Node) bool { return !meta.CanEncrypt(s, v, class) })
+	return slices.DeleteFunc(meta.NodesWith(s.Destinations(now), class), func(v *meta.Node) bool { return !s.CanEncrypt(v, class) })
 }
 
 // capacities returns the usable space under each scheme. It ignores nodes that have not reported their space.
@@ -189,11 +189,11 @@ func chooseScheme(s *meta.State, asked string, class placement.Class, now time.T
 	k, m := kind.Shards()
 	if asked == api.AnyParity {
 		notes = append(notes, fmt.Sprintf("with %d nodes%s, petal chose %v: sealed data takes %g times its size, and survives the loss of %s",
-			nodes, meta.InClass(s, class), kind, float64(k+m)/float64(k), phrase.Count(m, "node")))
+			nodes, s.InClass(class), kind, float64(k+m)/float64(k), phrase.Count(m, "node")))
 	}
 	if nodes == k+m {
 		notes = append(notes, fmt.Sprintf("%v needs all %d nodes%s; until another node joins, "+
-			"you cannot drain a node, and petal cannot rebuild the shards of a lost node", kind, nodes, meta.InClass(s, class)))
+			"you cannot drain a node, and petal cannot rebuild the shards of a lost node", kind, nodes, s.InClass(class)))
 	}
 	if len(s.Nodes()) <= 2*m {
 		notes = append(notes, fmt.Sprintf("the data survives the loss of %s, "+

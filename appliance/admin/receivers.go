@@ -56,7 +56,7 @@ func (a receivers) NotifySettings(context.Context) (api.NotifySettings, error) {
 		}
 		out.Receivers = append(out.Receivers, r)
 	}
-	for _, d := range meta.Destinations(s) {
+	for _, d := range s.NotifyDestinations() {
 		progress := s.Delivery(d.Receiver)
 		r := api.Receiver{Kind: d.Kind, Source: "cluster", Since: &d.Created, Error: progress.Failed}
 		x, err := a.settingsOf(d)
@@ -127,7 +127,7 @@ func (a receivers) setDestination(ctx context.Context, kind string, change setti
 	if err := a.node.Sync(ctx); err != nil {
 		return api.NotifySettings{}, apierr.From(err)
 	}
-	d, _ := meta.DestinationOf(a.node.State(), kind)
+	d, _ := a.node.State().DestinationOf(kind)
 	old, _ := a.settingsOf(d) // empty if there are none, or if they are unreadable
 	x, text, err := change(old)
 	if err != nil {
@@ -156,12 +156,12 @@ func (a receivers) removeDestination(ctx context.Context, kind string) error {
 	if err := a.node.Sync(ctx); err != nil {
 		return apierr.From(err)
 	}
-	d, _ := meta.DestinationOf(a.node.State(), kind)
+	d, _ := a.node.State().DestinationOf(kind)
 	return a.publish(ctx, a.node.Submit(ctx, &metapb.SetDestination{Kind: kind, Replaces: d.Receiver}))
 }
 
 func (n notifiedNode) Destinations() (out []notify.Destination) {
-	for _, d := range meta.Destinations(n.a.node.State()) {
+	for _, d := range n.a.node.State().NotifyDestinations() {
 		x, err := receivers(n.a).settingsOf(d)
 		out = append(out, notify.Destination{Receiver: d.Receiver, Kind: d.Kind, Settings: x.config(), Err: err, After: d.After, Until: d.Until})
 	}

@@ -102,7 +102,7 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 		}
 		if now.NextKeep != 0 {
 			api.Warn(ctx, fmt.Sprintf("the shorter retention waits until %s; then the other cluster deletes %s; %s",
-				now.NextFrom.Expected(state, a.node.Now()).Local().Format(time.DateTime), surplusText(now.Keep, now.NextKeep), adviceNow))
+				state.ExpectedEnd(now.NextFrom, a.node.Now()).Local().Format(time.DateTime), surplusText(now.Keep, now.NextKeep), adviceNow))
 		}
 		if err := transfer.CheckReplication(ctx, a.node, now); err != nil {
 			api.Warn(ctx, fmt.Sprintf("the replication is set up, but nothing can be sent yet: %v; %s", err, meta.HintOf(err)))

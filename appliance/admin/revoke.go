@@ -53,14 +53,14 @@ func (a tokens) describeRevocation(s *meta.State) api.Revocation {
 	for _, r := range s.Replications() {
 		out.Replications = append(out.Replications, s.DiskByID(r.Disks[0]).Name)
 	}
-	for _, x := range meta.BackupStores(s) {
+	for _, x := range s.BackupStores() {
 		out.BackupStores = append(out.BackupStores, x.Name)
 	}
 	out.Users = describeUsers(s)
-	if x := meta.PeopleOf(s).OpenID; x != nil {
+	if x := s.People().OpenID; x != nil {
 		out.OIDCIssuer = x.Issuer
 	}
-	for _, d := range meta.Destinations(s) {
+	for _, d := range s.NotifyDestinations() {
 		if d.Until == 0 {
 			out.Notify = append(out.Notify, d.Kind)
 		}

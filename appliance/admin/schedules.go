@@ -81,7 +81,7 @@ func (a schedules) SetSchedule(ctx context.Context, in api.Schedule) (api.Schedu
 	for _, d := range disks {
 		x.Disks = append(x.Disks, d.ID)
 	}
-	old := meta.NamedSchedule(before, x.Name)
+	old := before.NamedSchedule(x.Name)
 	doomed := doomedBy(before, old, x)
 	wait, err := mustWait(ctx, before, in.DeleteNow, len(doomed) > 0)
 	if err != nil {
@@ -89,7 +89,7 @@ func (a schedules) SetSchedule(ctx context.Context, in api.Schedule) (api.Schedu
 	}
 	cmd := x.Command()
 	cmd.Shortens = wait && (len(doomed) > 0 || old != nil && longerOf(old.Keep, x.Keep) != x.Keep)
-	if cmd.Shortens && !old.WeakensLocks(before, x) { // only the retention waits
+	if cmd.Shortens && !before.WeakensLocks(old, x) { // only the retention waits
 		err = a.setMeanwhile(ctx, before, old, *x)
 	}
 	if err == nil {
@@ -100,7 +100,7 @@ func (a schedules) SetSchedule(ctx context.Context, in api.Schedule) (api.Schedu
 	}
 	state := a.node.State()
 	a.reportChange(ctx, before, state, x.Name, doomed)
-	return describeSchedule(state, cmp.Or(meta.NamedSchedule(state, x.Name), x), a.process.Started), nil
+	return describeSchedule(state, cmp.Or(state.NamedSchedule(x.Name), x), a.process.Started), nil
 }
 
 // doomedBy returns the snapshots that the settings x would delete now, and the settings old would not. old may be nil.
@@ -147,7 +147,7 @@ func (a schedules) setMeanwhile(ctx context.Context, s *meta.State, old *meta.Sc
 
 // reportChange reports what a change of the named schedule has dropped, what is pending, and which snapshots it deletes.
 func (a schedules) reportChange(ctx context.Context, before, after *meta.State, name string, doomed []*meta.Snapshot) {
-	old, x, pending := meta.NamedSchedule(before, name), meta.NamedSchedule(after, name), meta.PendingScheduleOf(after, name)
+	old, x, pending := before.NamedSchedule(name), after.NamedSchedule(name), after.PendingScheduleOf(name)
 	var losses []string
 	if old != nil && x != nil {
 		if gone := without(old.Disks, x.Disks); len(gone) > 0 {
@@ -171,8 +171,8 @@ func (a schedules) reportChange(ctx context.Context, before, after *meta.State, 
 	if len(doomed) > 0 && pending != nil {
 		api.Warn(ctx, fmt.Sprintf("of its present snapshots, schedule %s will then delete %s", name, snapshotNames(before, doomed)))
 	}
-	if was := meta.PendingScheduleOf(before, name); was != nil && pending == nil {
-		api.Warn(ctx, fmt.Sprintf("schedule %s no longer has a pending change; it was going to %s", name, was.Weakening(before)))
+	if was := before.PendingScheduleOf(name); was != nil && pending == nil {
+		api.Warn(ctx, fmt.Sprintf("schedule %s no longer has a pending change; it was going to %s", name, before.PendingWeakening(was)))
 	}
 }
 

@@ -71,7 +71,7 @@ func every[T any](list []T, ok func(T) bool) bool {
 func (x scope) Neighbours() (names []string) {
 	families, related := map[placement.Family]bool{}, map[meta.ID]bool{}
 	var foreign []*meta.Disk
-	for _, d := range meta.AllDisks(x.s) {
+	for _, d := range x.s.AllDisks() {
 		if !x.ownsDisk(d.ID) {
 			foreign = append(foreign, d)
 			continue

@@ -100,7 +100,7 @@ func describeScrub(s *meta.State, started, now time.Time) api.Scrub {
 		out.Read += last.Bytes
 		out.Mended += last.Repaired * placement.BlockSize
 		out.Lost += last.Lost * placement.BlockSize
-		if len(meta.AwaitedForRepair(s, id)) > 0 {
+		if len(s.AwaitedForRepair(id)) > 0 {
 			out.Awaited += last.Awaited * placement.BlockSize
 		}
 		out.Differing += last.Differing * placement.BlockSize
@@ -131,7 +131,7 @@ func addFindings(out *api.Scrub, s *meta.State, findings []meta.Finding) {
 			continue
 		}
 		disk, _, _ := strings.Cut(who[0], "@")
-		sectors := placement.BlockSize / meta.DiskOrEntry(s, disk).BlockSize
+		sectors := placement.BlockSize / s.DiskOrEntry(disk).BlockSize
 		x := api.Finding{Kind: kind, Disk: who[0], Also: who[1:], Nodes: []string{}}
 		for _, id := range f.Nodes {
 			x.Nodes = append(x.Nodes, s.NameOf(id))
@@ -154,7 +154,7 @@ func readers(s *meta.State) func(epoch) []string {
 		who, seen := known[of]
 		f := s.Family(of.family)
 		for next := []placement.Epoch{of.epoch}; !seen && f != nil && len(next) > 0; next = next[1:] {
-			if d := f.DiskAt(s, next[0]); d != nil {
+			if d := s.DiskAt(f, next[0]); d != nil {
 				who = append(who, d.Name)
 			} else if name := snapshotAt(s, f, next[0]); name != "" && len(who) == 0 {
 				who = append(who, name)

@@ -51,7 +51,7 @@ func scrubReport(t *testing.T) {
 		t.Errorf("no fix names the entry of the trash: %s", all)
 	}
 
-	s = agree(meta.Command(meta.EmptyTrash(metapb.EmptyTrash_REQUESTED, meta.Trash(s))))
+	s = agree(meta.Command(meta.EmptyTrash(metapb.EmptyTrash_REQUESTED, s.Trash())))
 	if x := describeScrub(s, now, now); x.Findings != nil || scrubProblems(x) != nil {
 		t.Errorf("after the disk is deleted: %+v", x)
 	}

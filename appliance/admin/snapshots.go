@@ -109,11 +109,11 @@ func (a snapshots) describeSnapshot(t tree, d *meta.Disk, s *meta.Snapshot) api.
 	if !s.Arrived.IsZero() {
 		out.Arrived = &s.Arrived
 	}
-	if _, ok := meta.SenderOf(t.state, d); ok && !s.Expires.IsZero() {
-		out.Expires = new(s.Expires.Expected(t.state, time.Now()))
+	if _, ok := t.state.SenderOf(d); ok && !s.Expires.IsZero() {
+		out.Expires = new(t.state.ExpectedEnd(s.Expires, time.Now()))
 	}
 	if s.Locked() {
-		out.LockedUntil = new(s.Lock.Expected(t.state, a.node.Now()))
+		out.LockedUntil = new(t.state.ExpectedEnd(s.Lock, a.node.Now()))
 	}
 	maps.Copy(out.Labels, describeLabels(s.Labels))
 	return out

@@ -143,7 +143,7 @@ func (a status) clusterStatus(s *meta.State) api.Cluster {
 	out := api.Cluster{ID: meta.UUID(s.ClusterID()), Name: s.Name(), Voters: []string{},
 		Quorum: agreed.Quorum, Lease: a.node.Leased(), CutOff: a.node.Isolation.From(),
 		Alone: a.conf.Cluster.Listen == "", Plain: a.conf.Cluster.Listen != "" && a.conf.Cluster.Plain, Release: s.Release(),
-		TimeScale: describeTimeScale(s, a.node.Times()), Encrypted: meta.RequiresEncryption(s)}
+		TimeScale: describeTimeScale(s, a.node.Times()), Encrypted: s.RequiresEncryption()}
 	if agreed.Leader != 0 {
 		out.Leader = s.NameOf(agreed.Leader)
 	}

@@ -74,7 +74,7 @@ func (a admission) applyLoginRules(ctx context.Context, t *meta.Target, d *meta.
 	accounts := maps.Clone(g.Accounts)
 	if t.NeedsCHAP() { // add only the accounts that change nothing for the other LUNs
 		maps.DeleteFunc(accounts, func(who string, _ cluster.Account) bool {
-			return who == "" || t.CHAP.Enabled() || t.Account(who).Enabled() || t.Reaches(s, who, t.LUNs)
+			return who == "" || t.CHAP.Enabled() || t.Account(who).Enabled() || s.Reaches(t, who, t.LUNs)
 		})
 	} else if len(accounts) > 0 {
 		lacks = append(lacks, "CHAP accounts")

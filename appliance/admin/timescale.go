@@ -36,7 +36,7 @@ func (a control) setTimeScale(ctx context.Context, scale float64) error {
 
 // describeTimeScale returns nil if the node has not received the cluster state yet.
 func describeTimeScale(s *meta.State, own times.Source) *api.TimeScale {
-	x, _ := meta.TimeScales(s)
+	x, _ := s.TimeScales()
 	if x.Current == 0 {
 		return nil
 	}

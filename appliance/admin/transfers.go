@@ -107,7 +107,7 @@ func (a transfers) receiveFromSender(ctx context.Context, name, sender string, a
 		return api.Disk{}, err
 	}
 	ctx = context.WithoutCancel(ctx) // the sender must not be able to skip the record of the arrival
-	if token, _ := meta.AccessNamed(a.node.State(), sender); token.FollowRules {
+	if token, _ := a.node.State().AccessNamed(sender); token.FollowRules {
 		if err := storeGuard(ctx, a.node, name, g); err != nil {
 			return api.Disk{}, err
 		}

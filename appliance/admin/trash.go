@@ -22,14 +22,14 @@ type trash struct{ *core }
 
 func (a trash) Trash(ctx context.Context) (api.Trash, error) {
 	s := a.node.State()
-	settings := meta.TrashSettingsOf(s)
-	out := api.Trash{Keep: uint64(settings.Keep / time.Second), GaveWay: meta.TrashGaveWay(s)}
+	settings := s.TrashSettings()
+	out := api.Trash{Keep: uint64(settings.Keep / time.Second), GaveWay: s.TrashGaveWay()}
 	if !settings.NextFrom.IsZero() {
-		out.Next = &api.PendingKeep{Keep: uint64(settings.Next / time.Second), From: settings.NextFrom.Expected(s, a.node.Now())}
+		out.Next = &api.PendingKeep{Keep: uint64(settings.Next / time.Second), From: s.ExpectedEnd(settings.NextFrom, a.node.Now())}
 	}
 	for d, size := range a.sizes(ctx, s) {
 		out.Entries, out.Used = out.Entries+1, out.Used+size
-		if meta.HasLocks(s, d.ID) {
+		if s.HasLocks(d.ID) {
 			out.Locked += size
 		}
 	}
@@ -40,15 +40,15 @@ func (a trash) Trash(ctx context.Context) (api.Trash, error) {
 // removed last.
 func (a trash) sizes(ctx context.Context, s *meta.State) map[*meta.Disk]uint64 {
 	var removable, others []*meta.Disk
-	for _, d := range meta.Trash(s) {
-		if meta.Removable(s, d) {
+	for _, d := range s.Trash() {
+		if s.Removable(d) {
 			removable = append(removable, d)
 		} else {
 			others = append(others, d)
 		}
 	}
 	all, out := append(removable, others...), map[*meta.Disk]uint64{}
-	for i, size := range meta.TrashSizes(s, all, a.stored(ctx, 0)) {
+	for i, size := range s.TrashSizes(all, a.stored(ctx, 0)) {
 		out[all[i]] = size
 	}
 	return out
@@ -65,7 +65,7 @@ func reclaimableOf(s *meta.State, sizes map[*meta.Disk]uint64) map[placement.Cla
 	for d, size := range sizes {
 		g := gmapOf(s, d)
 		switch k, m := g.Scheme.Shards(); {
-		case !meta.Removable(s, d):
+		case !s.Removable(d):
 		case k > 0:
 			bytes[g.Classes.Shards] += size / uint64(k) * uint64(k+m)
 		default:
@@ -85,27 +85,27 @@ func (a trash) SetTrash(ctx context.Context, c api.TrashChange) (api.Trash, erro
 func (a trash) TrashEntries(ctx context.Context) ([]api.TrashEntry, error) {
 	s, now, out := a.node.State(), a.node.Now(), []api.TrashEntry{}
 	sizes, states := a.sizes(ctx, s), health.NewDisks(s, a.hasQuorum())
-	for _, d := range meta.Trash(s) {
+	for _, d := range s.Trash() {
 		out = append(out, api.TrashEntry{Name: d.Name, Disk: d.FormerName(), ID: meta.UUID(d.ID), Cause: string(d.Trash.Cause), Size: d.Size, Used: sizes[d],
 			Snapshots: len(slices.DeleteFunc(s.Snapshots(d.ID), (*meta.Snapshot).Internal)), Health: states.Of(d).State,
-			Since: d.Trash.Since, Expires: expiryOf(s, d, now), Locked: meta.HasLocks(s, d.ID), Deleting: d.Trash.Ending})
+			Since: d.Trash.Since, Expires: expiryOf(s, d, now), Locked: s.HasLocks(d.ID), Deleting: d.Trash.Ending})
 	}
 	return out, nil
 }
 
 // expiryOf returns when an entry is expected to leave the trash.
 func expiryOf(s *meta.State, d *meta.Disk, now time.Time) time.Time {
-	return slices.MaxFunc([]time.Time{d.Trash.Expires.Expected(s, now), meta.LocksEnd(s, d.ID, now)}, time.Time.Compare)
+	return slices.MaxFunc([]time.Time{s.ExpectedEnd(d.Trash.Expires, now), s.LocksEnd(d.ID, now)}, time.Time.Compare)
 }
 
 func (a trash) RestoreTrash(ctx context.Context, entry string, r api.Restore) (api.Restored, error) {
 	s := a.node.State()
-	d, err := meta.FindInTrash(s, entry)
+	d, err := s.FindInTrash(entry)
 	if err != nil {
 		return api.Restored{}, apierr.From(err)
 	}
 	out := api.Restored{Disk: cmp.Or(r.As, d.FormerName())}
-	if to := meta.RestoreTarget(s, d); to != nil && r.As == "" {
+	if to := s.RestoreTarget(d); to != nil && r.As == "" {
 		out.Snapshot = s.UnusedSnapshotName("before-"+string(d.Trash.Cause), to.ID)
 	}
 	err = a.node.Submit(ctx, &metapb.RestoreTrash{Entry: uint64(d.Trash.Number), Name: out.Disk, Snapshot: out.Snapshot})
@@ -120,14 +120,14 @@ func (a trash) EmptyTrash(ctx context.Context, entry string) (api.Emptied, error
 	var entries []*meta.Disk
 	var locked []string
 	if entry == "" {
-		for _, d := range meta.Trash(s) {
-			if meta.HasLocks(s, d.ID) {
+		for _, d := range s.Trash() {
+			if s.HasLocks(d.ID) {
 				locked = append(locked, d.Name)
 			} else {
 				entries = append(entries, d)
 			}
 		}
-	} else if d, err := meta.FindInTrash(s, entry); err != nil {
+	} else if d, err := s.FindInTrash(entry); err != nil {
 		return api.Emptied{}, apierr.From(err)
 	} else {
 		entries = append(entries, d)
@@ -152,7 +152,7 @@ func (a trash) EmptyTrash(ctx context.Context, entry string) (api.Emptied, error
 func (a trash) keepBeforeShrink(ctx context.Context, d *meta.Disk, size uint64) error {
 	s := a.node.State()
 	replaced := s.CopyOf(d.ID) != nil && s.CopyOf(d.ID).Copy.Replaces
-	if meta.TrashSettingsOf(s).Keep == 0 || meta.CheckSize(size, d.BlockSize) != nil || d.Replica || d.Copy != nil || replaced {
+	if s.TrashSettings().Keep == 0 || meta.CheckSize(size, d.BlockSize) != nil || d.Replica || d.Copy != nil || replaced {
 		return nil
 	}
 	_, err := a.cutDisks(ctx, []cluster.CutDisk{{Disk: d.Name, BeforeShrink: true}}, nil)
@@ -171,7 +171,7 @@ func (a trash) warnTrashed(ctx context.Context, before *meta.State, disk meta.ID
 			what = "the earlier contents of disk " + d.FormerName() + " are"
 		}
 		text := fmt.Sprintf("%s in the trash until %s (`petal trash restore %s`)", what, expiryOf(s, d, a.node.Now()).Format(time.RFC3339), d.Name)
-		if cluster.Fullest(s)[gmapOf(s, d).ID] > 0 && !meta.HasLocks(s, d.ID) {
+		if cluster.Fullest(s)[gmapOf(s, d).ID] > 0 && !s.HasLocks(d.ID) {
 			text += fmt.Sprintf("; space is short, and the trash gives way as soon as a brick is %d%% full", meta.TrashPercent)
 		}
 		api.Warn(ctx, text)

@@ -30,7 +30,7 @@ func describeUser(u meta.User) api.User {
 
 func describeUsers(s *meta.State) []api.User {
 	out := []api.User{}
-	for _, u := range meta.PeopleOf(s).Users() {
+	for _, u := range s.People().Users() {
 		out = append(out, describeUser(u))
 	}
 	return out
@@ -50,7 +50,7 @@ func (a users) prepare(ctx context.Context) (*meta.People, error) {
 	if err := cmp.Or(server.CheckCaller(ctx), s.CheckRelease(meta.Command(&metapb.AddUser{}))); err != nil {
 		return nil, apierr.From(err)
 	}
-	return meta.PeopleOf(s), apierr.From(a.settings().EnsureAuthority(ctx))
+	return s.People(), apierr.From(a.settings().EnsureAuthority(ctx))
 }
 
 func (a users) encryptedPassword(ctx context.Context, name, password string) ([]byte, error) {
@@ -100,7 +100,7 @@ func (a users) changedUser(ctx context.Context, name string, err error) (api.Use
 	if err := a.publish(ctx, err); err != nil {
 		return api.User{}, err
 	}
-	u, found := meta.PeopleOf(a.node.State()).User(name)
+	u, found := a.node.State().People().User(name)
 	if !found { // removed concurrently
 		return api.User{}, apierr.NotFound("user", name, "petal user list")
 	}
@@ -116,7 +116,7 @@ func (a users) RemoveUser(ctx context.Context, name string) error {
 }
 
 func (a users) warnOfNoAdmin(ctx context.Context) {
-	p := meta.PeopleOf(a.node.State())
+	p := a.node.State().People()
 	if !slices.ContainsFunc(p.Users(), func(u meta.User) bool { return api.Role(u.Role) == api.Admin }) && (p.OpenID == nil || len(p.OpenID.AdminGroups) == 0) {
 		api.Warn(ctx, "no user has the role admin; `petal user link` on a node prints a link that logs in as one")
 	}
@@ -134,13 +134,13 @@ func (a users) CreateLoginLink(ctx context.Context) (api.LoginLink, error) {
 	if err := a.publish(ctx, a.node.Submit(ctx, &metapb.CreateLoginLink{Hash: hash})); err != nil {
 		return api.LoginLink{}, err
 	}
-	link, _ := meta.PeopleOf(a.node.State()).Link(hash)
+	link, _ := a.node.State().People().Link(hash)
 	return api.LoginLink{URL: url, Expires: link.Created.Add(meta.LoginLinkLife)}, nil
 }
 
 func (a users) OIDCProvider(ctx context.Context) (api.OIDCProvider, error) {
 	out := api.OIDCProvider{}
-	if x := meta.PeopleOf(a.node.State()).OpenID; x != nil {
+	if x := a.node.State().People().OpenID; x != nil {
 		out = api.OIDCProvider{Issuer: x.Issuer, ClientID: x.ClientID, Confidential: len(x.Secret) > 0, OwnCA: len(x.CA) > 0, Scopes: x.Scopes,
 			GroupsClaim: x.GroupsClaim, AdminGroups: x.AdminGroups, OperatorGroups: x.OperatorGroups, ViewerGroups: x.ViewerGroups}
 	}

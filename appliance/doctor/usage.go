@@ -71,7 +71,7 @@ func StrongTokens(s *meta.State, list []*meta.Replication) []api.Condition {
 func (r *report) checkSenders(s *meta.State) {
 	var all []string
 	for _, d := range s.Disks() {
-		if _, ok := meta.SenderOf(s, d); d.Replica && !ok {
+		if _, ok := s.SenderOf(d); d.Replica && !ok {
 			all = append(all, d.Name)
 		}
 	}
@@ -91,7 +91,7 @@ func (r *report) checkProtection(s *meta.State, now time.Time) {
 			replicated[id] = now.Sub(x.SentAt) < recent
 		}
 	}
-	for _, x := range meta.BackupPlans(s) { // a backup also survives the loss of the cluster
+	for _, x := range s.BackupPlans() { // a backup also survives the loss of the cluster
 		for _, id := range x.Disks {
 			replicated[id] = replicated[id] || now.Sub(x.SentAt) < recent
 		}
@@ -138,11 +138,11 @@ func (r *report) checkCommitment(s *meta.State) {
 		}
 		promised[g.Classes.Shards] += factor * float64(d.Size)
 	}
-	for _, class := range meta.Classes(s) {
+	for _, class := range s.Classes() {
 		if capacity[class] > 0 && promised[class] > capacity[class] {
 			r.add(overcommitted, advice("watch the line `room` of `petal status`, and make sure that alerts reach you: `petal notify test`"),
 				"if hosts filled all disks, the data would need %.1f times the capacity of the bricks%s (%s)",
-				promised[class]/capacity[class], meta.InClass(s, class), phrase.Size(uint64(capacity[class])))
+				promised[class]/capacity[class], s.InClass(class), phrase.Size(uint64(capacity[class])))
 		}
 	}
 }

@@ -13,7 +13,7 @@ func actingHomesIn(s *meta.State) actingHomes {
 	out := actingHomes{}
 	for _, g := range s.GMaps() {
 		if g.Home != 0 {
-			out[g.ID] = uint16(meta.ActingHome(s, g))
+			out[g.ID] = uint16(s.ActingHome(g))
 		}
 	}
 	return out

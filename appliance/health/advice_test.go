@@ -58,7 +58,7 @@ func TestPrintedDeletionsWork(t *testing.T) {
 		s = agree(meta.Command(&metapb.LockSnapshot{Disk: "one", Name: "locked", ForS: 3600}),
 			meta.Command((&meta.BackupStore{Name: "nas", URL: "s3://b", Recipients: []string{"age1"}, Secrets: []byte("x")}).Command(nil)),
 			meta.Command(&metapb.BackupPlan{Id: plan[:], Store: "nas", EveryS: 3600, KeepS: 86400, Disks: [][]byte{disk[:]}}))
-		agree(meta.Command(meta.BackupPlanByID(s, plan).Note(meta.Replicated{Sent: s.Snapshot(disk, "based").Cut}, meta.BackupResult{})))
+		agree(meta.Command(s.BackupPlanByID(plan).Note(meta.Replicated{Sent: s.Snapshot(disk, "based").Cut}, meta.BackupResult{})))
 		s = agree(meta.Command(&metapb.BrickFailed{Node: 2, Incarnation: 1}), meta.Command(meta.AcceptLoss([]placement.Brick{{Server: 2}})))
 		var fixes []api.Fix
 		for _, c := range Problems(s, Facts{Self: 1, Cluster: working, Lost: Lost(s)}) {

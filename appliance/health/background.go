@@ -174,7 +174,7 @@ func Replication(s *meta.State, x *meta.Replication, now time.Time) api.Replicat
 		out.Failing = &x.Since
 	}
 	if x.NextKeep != 0 {
-		out.Pending = &api.PendingLock{Change: fmt.Sprintf("it will keep %d snapshots instead of %d", x.NextKeep, x.Keep), At: x.NextFrom.Expected(s, now)}
+		out.Pending = &api.PendingLock{Change: fmt.Sprintf("it will keep %d snapshots instead of %d", x.NextKeep, x.Keep), At: s.ExpectedEnd(x.NextFrom, now)}
 	}
 	switch trouble := ownScheduleTrouble(s, x); {
 	case x.Failed != "":

@@ -17,7 +17,7 @@ const firstBackupTime = 24 * time.Hour
 
 // SortedBackupPlans returns all plans, sorted by the name of their first disk and then by their store.
 func SortedBackupPlans(s *meta.State) []*meta.BackupPlan {
-	all := meta.BackupPlans(s)
+	all := s.BackupPlans()
 	slices.SortFunc(all, func(a, b *meta.BackupPlan) int {
 		return cmp.Or(cmp.Compare(s.DiskByID(a.Disks[0]).Name, s.DiskByID(b.Disks[0]).Name), cmp.Compare(a.Store, b.Store))
 	})
@@ -26,7 +26,7 @@ func SortedBackupPlans(s *meta.State) []*meta.BackupPlan {
 
 // BackupPlan describes a plan, and whether it is late or failing. It does not fill in Percent.
 func BackupPlan(s *meta.State, x *meta.BackupPlan, now time.Time) api.BackupPlan {
-	out := api.BackupPlan{Replicas: x.Follows(s), Error: x.Failed, Hint: x.Advice, Failures: x.Failures,
+	out := api.BackupPlan{Replicas: s.PlanFollows(x), Error: x.Failed, Hint: x.Advice, Failures: x.Failures,
 		NewBackupPlan: api.NewBackupPlan{Disks: DiskNames(s, x.Disks), Store: x.Store, Every: uint64(x.Every / time.Second),
 			At: TimeOfDay(x.Schedule), Zone: x.Zone, Keep: uint64(x.KeepFor / time.Second), Lock: x.Lock}}
 	lacking := func(id meta.ID) bool { return SnapshotOfCut(s, id, x.Sent) == nil } // a disk may have joined the plan since
@@ -41,8 +41,8 @@ func BackupPlan(s *meta.State, x *meta.BackupPlan, now time.Time) api.BackupPlan
 	if next := SnapshotOfCut(s, x.Disks[0], x.Sending); next != nil {
 		out.Sending = next.Name
 	}
-	if out.Damage = backupDamage(s, x, sent); !x.ExpiryPaused.Passed(s, now) {
-		out.ExpiryPaused = new(x.ExpiryPaused.Expected(s, now))
+	if out.Damage = backupDamage(s, x, sent); !s.Passed(x.ExpiryPaused, now) {
+		out.ExpiryPaused = new(s.ExpectedEnd(x.ExpiryPaused, now))
 	}
 	if !x.Since.IsZero() {
 		out.Failing = &x.Since
@@ -96,7 +96,7 @@ func planCommand(s *meta.State, x *meta.BackupPlan) string {
 
 func checkBackups(c *checker) {
 	for _, x := range SortedBackupPlans(c.s) {
-		b, subject := BackupPlan(c.s, x, c.Now), subjectOf(c.s, x.About(c.s))
+		b, subject := BackupPlan(c.s, x, c.Now), subjectOf(c.s, c.s.AboutPlan(x))
 		opening := fmt.Sprintf("%s %s not backed up to store %s", phrase.Named("disk", b.Disks), phrase.Pick(len(b.Disks), "is", "are"), b.Store)
 		switch {
 		case x.Failed != "": // a failing schedule has its own condition

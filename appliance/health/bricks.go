@@ -34,7 +34,7 @@ func brickFixes(s *meta.State, brick api.Subject) []api.Fix {
 		return []api.Fix{restart, remove, replace}
 	case b.JournalFailed:
 		return journalFixes(s, brick, placement.Brick{Server: node.ID, Number: b.Number})
-	case len(s.PartsOn(node.ID, b.Number))+len(s.WantedOn(placement.Brick{Server: node.ID, Number: b.Number})) > 0 || len(meta.AllDisks(s)) == 0:
+	case len(s.PartsOn(node.ID, b.Number))+len(s.WantedOn(placement.Brick{Server: node.ID, Number: b.Number})) > 0 || len(s.AllDisks()) == 0:
 	case len(node.AllBricks()) > 1: // the brick's data was given up or rebuilt elsewhere, so a restart would bring nothing back
 		replace.Description = "or replace its drive"
 		return []api.Fix{remove, replace}
@@ -42,7 +42,7 @@ func brickFixes(s *meta.State, brick api.Subject) []api.Fix {
 		replace.Description = "the node needs no data from this brick; replace its drive"
 		return []api.Fix{replace}
 	}
-	if disks := meta.OnlyOnBrick(s, placement.Brick{Server: node.ID, Number: b.Number}); len(disks) > 0 {
+	if disks := s.OnlyOnBrick(placement.Brick{Server: node.ID, Number: b.Number}); len(disks) > 0 {
 		replace.Description += ", and give up the data of " + phrase.Named("disk", disks) + " that has no other copy in service"
 		replace.Command, replace.LosesData = replace.Command+" --accept-loss", true
 	}
@@ -72,7 +72,7 @@ const ifJournalLost = "if the journal's drive is lost, unmount it, and mount an 
 // gives up the brick's own drive while that has the only copy of some data.
 func journalFixes(s *meta.State, brick api.Subject, at placement.Brick) []api.Fix {
 	reopen, path := reopenBrick(s, brick, "if the journal's drive is mounted and works again"), phrase.ShellWord(brick.Name)
-	if len(meta.OnlyOnBrick(s, at)) > 0 {
+	if len(s.OnlyOnBrick(at)) > 0 {
 		return []api.Fix{reopen, giveUpJournal(s, at)}
 	}
 	replace := fixOn(brick.Node, "or move the brick to another drive, together with its journal", "petal brick replace "+path+" --drive DRIVE --journal-path=")
@@ -88,7 +88,7 @@ func journalFixes(s *meta.State, brick api.Subject, at placement.Brick) []api.Fi
 func giveUpJournal(s *meta.State, at placement.Brick) api.Fix {
 	var others []placement.Brick
 	for _, id := range s.LinksOn(at.Server, at.Number) {
-		awaited, l := meta.AwaitedBy(s, id), s.LinkInfo(id)
+		awaited, l := s.AwaitedBy(id), s.LinkInfo(id)
 		for m, b := range s.LinkBricks(id) {
 			if b.Server != at.Server && (l.InSync &^ l.Filling).Has(placement.Member(m)) && !onlyJournalFailed(s, b) &&
 				slices.Contains(awaited, b) && slices.Contains(awaited, at) && !slices.Contains(others, b) {
@@ -125,7 +125,7 @@ func freeSpace(s *meta.State, id placement.NodeID, brick uint32) api.Fix {
 		add = ofClass(s, node.Brick(brick).Class, add)
 	}
 	others := "delete disks or snapshots, discard unused blocks on hosts, "
-	if len(meta.Classes(s)) > 1 {
+	if len(s.Classes()) > 1 {
 		others = "delete disks or snapshots of this class, discard their unused blocks on hosts, move a disk to another class (`petal disk set`), "
 	}
 	add.Description = others + "or " + add.Description
@@ -136,7 +136,7 @@ func freeSpace(s *meta.State, id placement.NodeID, brick uint32) api.Fix {
 // no classes, and if the node is unknown.
 func classNote(s *meta.State, id placement.NodeID, brick uint32) string {
 	node := s.Node(id)
-	if node == nil || meta.InClass(s, node.Brick(brick).Class) == "" {
+	if node == nil || s.InClass(node.Brick(brick).Class) == "" {
 		return ""
 	}
 	return " (class " + node.Brick(brick).Class.String() + ")"

@@ -66,7 +66,7 @@ func (l *linkView) outages(nodes ...string) []string {
 // such node. If a node of the class is down or all its bricks have failed, the fix repairs that node. Otherwise the
 // fix adds a drive to a node that has none of the class, or a new node.
 func destinationsOf(s *meta.State, class placement.Class) (destinations []*meta.Node, more api.Fix) {
-	because := ", because no other node can store the missing copies or shards" + meta.InClass(s, class)
+	because := ", because no other node can store the missing copies or shards" + s.InClass(class)
 	more = ofClass(s, class, newNode("add a node"+because))
 	for _, v := range slices.Backward(s.DataNodes()) {
 		if len(v.BricksIn(class)) == 0 && !v.Draining && v.Down.IsZero() {
@@ -183,7 +183,7 @@ func viewLinks(s *meta.State, gmap uint32) []linkView {
 			view.inSync, view.filling, view.blank, view.coming = l.InSync.Has(m), l.Filling.Has(m), l.Blank.Has(m), l.Coming.Has(m)
 			v.members = append(v.members, view.withSpaceOf(s, at))
 		}
-		if awaited := meta.AwaitedBy(s, v.id); len(awaited) > 0 && s.Supports(meta.ExactLoss) {
+		if awaited := s.AwaitedBy(v.id); len(awaited) > 0 && s.Supports(meta.ExactLoss) {
 			v.giveUp = acceptLoss(s, awaited)
 			if at := slices.IndexFunc(awaited, func(b placement.Brick) bool { return isLocked(s, b) }); at >= 0 {
 				v.giveUp = unlock(s.NameOf(awaited[at].Server))

@@ -257,7 +257,7 @@ func Links(s *meta.State) []api.Link {
 	out := []api.Link{}
 	for _, g := range s.GMaps() {
 		disks := []string{}
-		for _, d := range meta.AllDisks(s) {
+		for _, d := range s.AllDisks() {
 			if f := s.Family(d.Family); f != nil && f.GMap == g.ID {
 				disks = append(disks, d.Name)
 			}

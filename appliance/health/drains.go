@@ -39,7 +39,7 @@ func (c *checker) checkDrains() {
 
 // checkMisplaced reports that a brick holds data of another class, which has nowhere to go.
 func (c *checker) checkMisplaced(node *meta.Node, b meta.Brick) {
-	if meta.InClass(c.s, b.Class) == "" {
+	if c.s.InClass(b.Class) == "" {
 		return
 	}
 	for _, class := range classesOn(c.s, node, b.Number) {
@@ -58,7 +58,7 @@ func (c *checker) checkMisplaced(node *meta.Node, b meta.Brick) {
 
 // ofClass returns a fix that adds a drive or a machine, changed so that the new bricks are in the given class.
 func ofClass(s *meta.State, class placement.Class, add api.Fix) api.Fix {
-	if meta.InClass(s, class) != "" {
+	if s.InClass(class) != "" {
 		add.Command += " --class " + class.String()
 	}
 	return add
@@ -113,7 +113,7 @@ func BrickDrainObstacle(s *meta.State, node *meta.Node, brick uint32, now time.T
 // ClassObstacle is like BrickDrainObstacle, but considers only the brick's data of one class.
 func ClassObstacle(s *meta.State, node *meta.Node, brick uint32, class placement.Class, now time.Time) string {
 	takes := func(b meta.Brick) bool {
-		return b.Number != brick && node.Takes(&b) && !(meta.Barred(s, b) && node.Brick(brick).Encrypted)
+		return b.Number != brick && node.Takes(&b) && !(s.Barred(b) && node.Brick(brick).Encrypted)
 	}
 	if slices.ContainsFunc(node.BricksIn(class), takes) {
 		return ""
@@ -125,7 +125,7 @@ func ClassObstacle(s *meta.State, node *meta.Node, brick uint32, class placement
 func DestinationsWithout(s *meta.State, but *meta.Node, class placement.Class, now time.Time) []*meta.Node {
 	encrypted := needsEncrypted(s, but)
 	return slices.DeleteFunc(meta.NodesWith(s.Destinations(now), class),
-		func(v *meta.Node) bool { return v.ID == but.ID || encrypted && !meta.CanEncrypt(s, v, class) })
+		func(v *meta.Node) bool { return v.ID == but.ID || encrypted && !s.CanEncrypt(v, class) })
 }
 
 // DrainObstacle returns why the other nodes are too few to take a node's data, or "" if there are enough. It also returns
@@ -133,7 +133,7 @@ func DestinationsWithout(s *meta.State, but *meta.Node, class placement.Class, n
 func DrainObstacle(s *meta.State, node *meta.Node, now time.Time) (why string, class placement.Class) {
 	classes := classesOn(s, node, brickNumbers(node)...)
 	if len(classes) == 0 && !slices.ContainsFunc(s.Destinations(now), func(v *meta.Node) bool { return v.ID != node.ID }) {
-		return "no other node could take its data", meta.DefaultClass(s)
+		return "no other node could take its data", s.DefaultClass()
 	}
 	for _, class := range classes {
 		if why := tooFewOthers(s, node, class, now); why != "" {
@@ -177,7 +177,7 @@ func tooFewOthers(s *meta.State, node *meta.Node, class placement.Class, now tim
 		}
 	}
 	advice := ""
-	for _, d := range meta.AllDisks(s) {
+	for _, d := range s.AllDisks() {
 		before := len(disks)
 		needsMore(d.Name, d.Family)
 		for _, x := range s.Snapshots(d.ID) {
@@ -189,7 +189,7 @@ func tooFewOthers(s *meta.State, node *meta.Node, class placement.Class, now tim
 			advice = fmt.Sprintf(" (%s is in the trash, and `petal trash empty %[1]s` deletes it)", d.Name)
 		}
 	}
-	switch in := meta.InClass(s, class); {
+	switch in := s.InClass(class); {
 	case len(destinations) == 0 && in != "" && len(disks) > 0: // moving these disks to another class is a way out
 		return "no other node could take its data" + in + ", which belongs to " + phrase.Named("disk", disks) + note + advice
 	case len(destinations) == 0:
@@ -206,6 +206,6 @@ func tooFewOthers(s *meta.State, node *meta.Node, class placement.Class, now tim
 		left = append(left, h.Name)
 	}
 	return fmt.Sprintf("%s %s %s%s for the %s, but without %s, only %s %s left", phrase.Named("disk", disks), phrase.Pick(len(disks), "needs", "need"),
-		phrase.Count(nodesNeeded(widest, class), "node"), meta.InClass(s, class), parts, node.Name, phrase.Some(left),
+		phrase.Count(nodesNeeded(widest, class), "node"), s.InClass(class), parts, node.Name, phrase.Some(left),
 		phrase.Pick(len(left), "is", "are")) + note + advice
 }

@@ -34,7 +34,7 @@ func giveKey(node string) api.Fix {
 func (c *checker) checkEncryption() {
 	for _, node := range c.s.DataNodes() {
 		for _, b := range node.AllBricks() {
-			if !meta.Barred(c.s, b) || b.Confirmed == 0 { // a brick reports its encryption when it first opens
+			if !c.s.Barred(b) || b.Confirmed == 0 { // a brick reports its encryption when it first opens
 				continue
 			}
 			replace := largerDrive(node.Name, b.Path)
@@ -59,13 +59,13 @@ func (c *checker) checkEncryption() {
 
 // checkKeys reports that this node's system drive would reveal the secrets of a cluster that requires encryption.
 func (c *checker) checkKeys() {
-	if c.KeysExposed && meta.RequiresEncryption(c.s) {
+	if c.KeysExposed && c.s.RequiresEncryption() {
 		c.add(keysNotEncrypted, c.self, "this node stores its keys in clear, so its system drive would reveal the cluster's secrets", giveKey(c.self.Name))
 	}
 }
 
 // needsEncrypted reports whether a node has data that may move only to encrypted bricks.
 func needsEncrypted(s *meta.State, node *meta.Node) bool {
-	return meta.RequiresEncryption(s) && node.Down.IsZero() &&
+	return s.RequiresEncryption() && node.Down.IsZero() &&
 		slices.ContainsFunc(node.AllBricks(), func(b meta.Brick) bool { return b.Encrypted && len(s.PartsOn(node.ID, b.Number)) > 0 })
 }

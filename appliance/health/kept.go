@@ -12,12 +12,12 @@ import (
 // checkKept reports the bricks that keep an older copy of lost data.
 func (c *checker) checkKept() {
 	wanted := c.s.Wanted()
-	for _, at := range meta.KeptBricks(c.s, wanted) {
+	for _, at := range c.s.KeptBricks(wanted) {
 		node := c.s.Node(at.Server)
 		name, fixes := brickName(node, at.Number), []api.Fix{}
 		for _, x := range c.Lost {
 			d := c.s.Disk(x.Disk)
-			if x.Snapshot == "" && len(fixes) < mostNamed && slices.Contains(meta.KeptBricks(c.s, c.s.NeededBy(d)), at) {
+			if x.Snapshot == "" && len(fixes) < mostNamed && slices.Contains(c.s.KeptBricks(c.s.NeededBy(d)), at) {
 				fixes = union(fixes, []api.Fix{useOlderData(c.s, d)})
 			}
 		}
@@ -33,8 +33,8 @@ func (c *checker) checkKept() {
 
 // unchecked returns a condition for each brick whose kept copies wait for a scrub.
 func unchecked(s *meta.State) (out []api.Condition) {
-	wanted := meta.KeptBricks(s, s.Wanted())
-	for _, at := range meta.KeptBricks(s, slices.DeleteFunc(s.Kept(), func(k meta.KeptCopy) bool { return k.Checked || !k.Readable(s) })) {
+	wanted := s.KeptBricks(s.Wanted())
+	for _, at := range s.KeptBricks(slices.DeleteFunc(s.Kept(), func(k meta.KeptCopy) bool { return k.Checked || !s.KeptReadable(k) })) {
 		if node := s.Node(at.Server); !slices.Contains(wanted, at) {
 			out = append(out, copyKept.of(brickSubject(s, node, at.Number), brickName(node, at.Number)+" keeps its older copies until a scrub "+
 				"has verified the current ones, and receives no new copies of that data until then",
@@ -47,7 +47,7 @@ func unchecked(s *meta.State) (out []api.Condition) {
 // linksOn returns the links of those copies that are on a brick.
 func linksOn(s *meta.State, copies []meta.KeptCopy, brick placement.Brick) (links []placement.LinkID) {
 	for _, k := range copies {
-		if at, _ := k.At(s); at == brick {
+		if at, _ := s.KeptAt(k); at == brick {
 			links = append(links, k.Link)
 		}
 	}
@@ -57,11 +57,11 @@ func linksOn(s *meta.State, copies []meta.KeptCopy, brick placement.Brick) (link
 // useOlderData returns the fix that lets hosts read what is left in place of a disk's lost blocks.
 func useOlderData(s *meta.State, d *meta.Disk) api.Fix {
 	command, needed := "petal disk set "+d.Name+" --clear-loss", s.NeededBy(d)
-	who := phrase.And(meta.BrickNames(s, meta.KeptBricks(s, needed)))
+	who := phrase.And(s.BrickNames(s.KeptBricks(needed)))
 	switch {
 	case len(needed) == 0:
 		return lossyFix("or let hosts read zeros or older data there, without an error", command)
-	case slices.ContainsFunc(needed, func(k meta.KeptCopy) bool { return !k.Readable(s) }):
+	case slices.ContainsFunc(needed, func(k meta.KeptCopy) bool { return !s.KeptReadable(k) }):
 		return fix("or bring "+who+" back into service, to use the older copy there", "")
 	case slices.ContainsFunc(needed, func(k meta.KeptCopy) bool { return k.Salvaging(d.ID) }):
 		return fix("wait: the lost blocks of disk "+d.Name+" are being filled from the older copy on "+who, "")

@@ -17,7 +17,7 @@ const idleAfter = 2 * meta.RewriteWindow
 // checkLocks reports alarms, pending weakenings, automatic locks without snapshots, and locked space on full bricks.
 func checkLocks(c *checker) {
 	s := c.s
-	for _, x := range meta.AutoLocks(s) {
+	for _, x := range s.AutoLocks() {
 		d := s.DiskByID(x.Disk)
 		subject := subjectOf(s, meta.AboutDisk(d))
 		restore := "" // the other commands do not find a disk in the trash
@@ -26,23 +26,23 @@ func checkLocks(c *checker) {
 		}
 		if x.Alarm != "" {
 			c.add(diskOverwritten, subject, fmt.Sprintf("disk %s may be under attack by ransomware: %s; its earlier snapshots are locked until %s",
-				d.Name, x.Alarm, localTime(x.AlarmUntil.Expected(s, c.Now))),
+				d.Name, x.Alarm, localTime(s.ExpectedEnd(x.AlarmUntil, c.Now))),
 				look("check the files on the hosts; if they are encrypted, disconnect the hosts and restore a snapshot",
 					restore+"petal snapshot list "+d.FormerName()),
 				look("if the writes were intended, end the alarm", restore+"petal lock dismiss "+d.FormerName()))
 		}
 		if !x.Due.IsZero() {
 			c.add(lockWeakening, subject, fmt.Sprintf("the automatic lock of disk %s will %s at %s",
-				d.Name, x.Weakening(), localTime(x.Due.Expected(s, c.Now))),
+				d.Name, x.Weakening(), localTime(s.ExpectedEnd(x.Due, c.Now))),
 				whoAsked, look("to cancel the change", fmt.Sprintf("%spetal lock auto %s --for %s", restore, d.FormerName(), phrase.Duration(x.For))))
 		}
 		if idle, ok := IdleAutoLock(s, d, c.Now); ok && c.Now.Sub(c.Started) > lateAfter { // schedules catch up after a start
 			c.found = append(c.found, idle)
 		}
 	}
-	for _, x := range meta.PendingSchedules(s) {
+	for _, x := range s.PendingSchedules() {
 		c.add(lockWeakening, subjectOf(s, meta.AboutName("schedule", x.Name)),
-			fmt.Sprintf("%s will %s at %s", x.Subject(s), x.Weakening(s), localTime(x.Due.Expected(s, c.Now))),
+			fmt.Sprintf("%s will %s at %s", s.PendingSubject(x), s.PendingWeakening(x), localTime(s.ExpectedEnd(x.Due, c.Now))),
 			whoAsked, look("to cancel the change, set the schedule again with its present settings", "petal snapshot schedule list"))
 	}
 	checkLockedSpace(c)
@@ -52,7 +52,7 @@ var whoAsked = look("if nobody has planned this, see which token has requested i
 
 // IdleAutoLock reports whether the automatic lock of a disk lacks a recent snapshot, and returns the condition for that case.
 func IdleAutoLock(s *meta.State, d *meta.Disk, now time.Time) (api.Condition, bool) {
-	held := meta.AutoLockHeld(s, d.ID)
+	held := s.AutoLockHeld(d.ID)
 	if d.Trash != nil || len(held) > 0 && now.Sub(held[len(held)-1].Created) <= idleAfter {
 		return api.Condition{}, false
 	}
@@ -80,14 +80,14 @@ func checkLockedSpace(c *checker) {
 	if len(filling) == 0 {
 		return
 	}
-	locked := slices.DeleteFunc(meta.AllLockedSnapshots(c.s), func(x *meta.Snapshot) bool { return !filling[c.s.Family(x.Family).GMap] })
+	locked := slices.DeleteFunc(c.s.AllLockedSnapshots(), func(x *meta.Snapshot) bool { return !filling[c.s.Family(x.Family).GMap] })
 	if len(locked) == 0 {
 		return
 	}
 	var disks []string
 	var ends []time.Time
 	for _, x := range locked {
-		disks, ends = append(disks, c.s.DiskByID(x.Disk).Name), append(ends, x.Lock.Expected(c.s, c.Now))
+		disks, ends = append(disks, c.s.DiskByID(x.Disk).Name), append(ends, c.s.ExpectedEnd(x.Lock, c.Now))
 	}
 	slices.Sort(disks)
 	c.add(lockedSpace, wholeCluster, fmt.Sprintf("a brick is filling up, and locked snapshots of %s keep about %s of data that nobody can delete; "+

@@ -13,8 +13,8 @@ import (
 
 // Lost lists the unreadable ranges of all disks and snapshots.
 func Lost(s *meta.State) (out []api.LostData) {
-	for _, x := range meta.ListLost(s) {
-		one, size := api.LostData{Disk: x.Disk.Name, Ranges: []api.LostRange{}, Awaited: meta.BrickNames(s, x.Awaited)}, x.Disk.Size
+	for _, x := range s.ListLost() {
+		one, size := api.LostData{Disk: x.Disk.Name, Ranges: []api.LostRange{}, Awaited: s.BrickNames(x.Awaited)}, x.Disk.Size
 		if x.Snapshot != nil {
 			one.Snapshot, size = x.Snapshot.Name, x.Snapshot.Size
 		}
@@ -41,7 +41,7 @@ func acceptLoss(s *meta.State, bricks []placement.Brick) api.Fix {
 	}
 	slices.Sort(nodes)
 	return lossyFix(fmt.Sprintf("if %s will never return, give up that data so that the rest can be rebuilt (the command first shows what would be lost)",
-		phrase.And(slices.Sorted(slices.Values(meta.BrickNames(s, bricks))))), "petal cluster accept-loss "+strings.Join(slices.Compact(nodes), " "))
+		phrase.And(slices.Sorted(slices.Values(s.BrickNames(bricks))))), "petal cluster accept-loss "+strings.Join(slices.Compact(nodes), " "))
 }
 
 // checkAwaited reports damaged blocks whose only good copy may be on a brick that is out of service.
@@ -49,14 +49,14 @@ func (c *checker) checkAwaited() {
 	var bricks []placement.Brick
 	blocks := uint64(0)
 	for _, id := range c.s.Links() {
-		if awaited := meta.AwaitedForRepair(c.s, id); len(awaited) > 0 {
+		if awaited := c.s.AwaitedForRepair(id); len(awaited) > 0 {
 			bricks, blocks = append(bricks, awaited...), blocks+c.s.Scrubbed(id).Awaited
 		}
 	}
 	if blocks == 0 {
 		return
 	}
-	who := meta.BrickNames(c.s, bricks)
+	who := c.s.BrickNames(bricks)
 	c.add(copyAwaited, wholeCluster, fmt.Sprintf("only %s may have a good copy of some damaged data (%s): hosts get an I/O error when they read that data, "+
 		"and rebuilds and drains cannot finish", phrase.Or(who), phrase.Size(blocks*placement.BlockSize)),
 		fix("bring "+phrase.Or(who)+" back into service", ""), acceptLoss(c.s, bricks))
@@ -119,7 +119,7 @@ func (a assessment) withGaps(s *meta.State, d *meta.Disk, blocks uint64) assessm
 		share = shareOf(s, d, func(p uint32) bool { return d.Gaps.In(p) != nil })
 	}
 	loss := rangesLost.of(api.Subject{}, message, overwrite(""), useOlderData(s, d))
-	if d.Replica && meta.HasLocks(s, d.ID) {
+	if d.Replica && s.HasLocks(d.ID) {
 		loss.Fixes = []api.Fix{look("if the original disk is intact, replicate it again under another name; "+
 			"this replica can be deleted when its locks have ended", "petal lock list")}
 	} else if d.Replica {

@@ -14,7 +14,7 @@ import (
 func finalLosses(s *meta.State) func() map[meta.ID]uint64 {
 	return sync.OnceValue(func() map[meta.ID]uint64 {
 		blocks := map[meta.ID]uint64{}
-		for _, x := range meta.ListLost(s) {
+		for _, x := range s.ListLost() {
 			if x.Snapshot == nil && len(x.Awaited) == 0 {
 				blocks[x.Disk.ID] = x.Blocks
 			}

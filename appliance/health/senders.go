@@ -14,12 +14,12 @@ const manyReleased = 2
 // checkSenders reports the replicas whose senders behave as if their tokens had been stolen.
 func checkSenders(c *checker) {
 	for _, d := range c.s.Disks() {
-		if _, ok := meta.SenderOf(c.s, d); !ok {
+		if _, ok := c.s.SenderOf(d); !ok {
 			continue
 		}
 		subject := subjectOf(c.s, meta.AboutDisk(d))
 		remove := look("if nobody intended this, stop the replication and all deletions", "petal access remove "+d.Sender)
-		if early := meta.ReleasedEarly(c.s, d); len(early) >= manyReleased {
+		if early := c.s.ReleasedEarly(d); len(early) >= manyReleased {
 			c.add(replicaExpiring, subject, fmt.Sprintf("token %s has released %s of replica %s much faster than they had arrived; the first expires at %s",
 				d.Sender, phrase.Count(len(early), "snapshot"), d.Name, localTime(early[0].Expires.At)),
 				remove, look("otherwise wait until the snapshots expire, or delete them", "petal snapshot list "+d.Name))

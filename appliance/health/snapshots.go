@@ -34,7 +34,7 @@ type snapshotSet []*meta.Snapshot
 // separateSnapshots returns the snapshots whose health can differ from that of their disks. It omits
 // snapshots that have lost whole links, because checkGaps reports those.
 func separateSnapshots(j Disks) snapshotSet {
-	return slices.DeleteFunc(meta.Unconverted(j.s), func(x *meta.Snapshot) bool {
+	return slices.DeleteFunc(j.s.Unconverted(), func(x *meta.Snapshot) bool {
 		d := j.s.DiskByID(x.Disk)
 		return x.Gaps != nil || j.gmapOf(x.Family) == j.gmapOf(d.Family) && (x.LostSince.IsZero() || !d.LostSince.IsZero())
 	})
@@ -96,9 +96,9 @@ func (all snapshotSet) deletion(s *meta.State, why string) (fixes []api.Fix) {
 		switch {
 		case x.Locked():
 			locked = append(locked, x)
-		case meta.BeingCopied(s, x):
+		case s.BeingCopied(x):
 			copied = append(copied, x)
-		case s.Replicates(x) || len(meta.BackupPlansNeeding(s, x)) > 0:
+		case s.Replicates(x) || len(s.BackupPlansNeeding(x)) > 0:
 			needed = append(needed, x)
 		default:
 			free = append(free, x)
@@ -130,7 +130,7 @@ func (all snapshotSet) forcedDeletion(s *meta.State, why string) api.Fix {
 		if r := s.Replication(x.Disk); s.Replicates(x) && !slices.Contains(ended, r) {
 			ended, commands = append(ended, r), append(commands, "petal replicate delete "+disk)
 		}
-		for _, plan := range meta.BackupPlansNeeding(s, x) {
+		for _, plan := range s.BackupPlansNeeding(x) {
 			if !slices.Contains(plans, plan) {
 				plans, commands = append(plans, plan), append(commands, fmt.Sprintf("petal backup delete %s --to %s", disk, plan.Store))
 			}

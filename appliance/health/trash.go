@@ -19,13 +19,13 @@ func checkTrash(c *checker) {
 		state := j.OfSnapshot(x)
 		return state == api.SnapshotLost || state == api.DiskUnavailable
 	}
-	for _, d := range meta.Trash(c.s) {
+	for _, d := range c.s.Trash() {
 		if d.Trash.Ending || !damaged(&meta.Snapshot{Family: d.Family, Loss: d.Loss}) && !slices.ContainsFunc(c.s.Snapshots(d.ID), damaged) {
 			continue
 		}
 		fixes := []api.Fix{look("if you need the data, bring back the nodes and drives that are out of service, or restore the entry to see what is lost",
 			"petal trash restore "+d.Name+" --as NEW")}
-		if meta.Removable(c.s, d) {
+		if c.s.Removable(d) {
 			fixes = append(fixes, lossyFix("if nobody needs it, delete the entry", "petal trash empty "+d.Name))
 		}
 		c.add(trashDamaged, subjectOf(c.s, meta.AboutDisk(d)),
@@ -35,6 +35,6 @@ func checkTrash(c *checker) {
 
 // removable reports whether the named entry is in the trash, and can be deleted.
 func removable(s *meta.State, name string) bool {
-	d := meta.DiskOrEntry(s, name)
-	return d != nil && d.Trash != nil && meta.Removable(s, d)
+	d := s.DiskOrEntry(name)
+	return d != nil && d.Trash != nil && s.Removable(d)
 }

@@ -111,7 +111,7 @@ func (n *DiskNames) Flush(s *meta.State) {
 		return
 	}
 	notes := []diskNote{}
-	for _, d := range meta.AllDisks(s) {
+	for _, d := range s.AllDisks() {
 		notes = append(notes, diskNote{d.Name, d.Family, d.BlockSize})
 	}
 	err := ReplaceJSON(filepath.Join(n.Dir, disksFile), notes)

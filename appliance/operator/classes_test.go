@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 
-	"petal/cluster/meta"
 	"petal/placement"
 )
 
@@ -57,7 +56,7 @@ func awaitClasses(s *Script, w *simWorld) {
 			state := w.machines["n1"].Node().State()
 			for _, node := range state.DataNodes() {
 				for _, b := range node.AllBricks() {
-					if len(meta.Misplaced(state, placement.Brick{Server: node.ID, Number: b.Number})) > 0 {
+					if len(state.Misplaced(placement.Brick{Server: node.ID, Number: b.Number})) > 0 {
 						misplaced = b.Path
 						return false
 					}

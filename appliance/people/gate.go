@@ -92,7 +92,7 @@ func (g *Gate) Known(hash [32]byte) (api.Caller, error) {
 	if l == nil {
 		return api.Caller{}, ErrNoLogin
 	}
-	if who, valid := l(meta.PeopleOf(g.node.State())); valid {
+	if who, valid := l(g.node.State().People()); valid {
 		return who, nil
 	}
 	return api.Caller{}, &api.Error{Kind: api.Unauthorized, Message: "this login has ended", Advice: "log in again"}
@@ -119,7 +119,7 @@ func (g *Gate) LogIn(ctx context.Context, from netip.Addr, name, password string
 
 // checkPassword gives the same answer, after the same work, for an unknown name and for a wrong password.
 func (g *Gate) checkPassword(ctx context.Context, from netip.Addr, name, password string) (meta.User, error) {
-	u, found := meta.PeopleOf(g.node.State()).User(name)
+	u, found := g.node.State().People().User(name)
 	who := "an unknown user" // the name is not logged, because people sometimes type their password there
 	if found {
 		who = UserPrefix + name
@@ -193,7 +193,7 @@ func (g *Gate) UseLink(ctx context.Context, from netip.Addr, link string) (token
 		}
 	}()
 	hash := sha256.Sum256([]byte(strings.TrimSpace(link[strings.LastIndex(link, "#")+1:])))
-	before := meta.PeopleOf(g.node.State())
+	before := g.node.State().People()
 	l, found := before.Link(hash[:])
 	if !found { // a valid link is not throttled, because it is the way in for somebody who is locked out
 		if _, err := g.throttle.attempt(from, ""); err != nil {
@@ -202,7 +202,7 @@ func (g *Gate) UseLink(ctx context.Context, from netip.Addr, link string) (token
 		if g.node.Sync(ctx) != nil {
 			return "", errLinkNeedsQuorum
 		}
-		before = meta.PeopleOf(g.node.State())
+		before = g.node.State().People()
 		l, found = before.Link(hash[:])
 	}
 	const advice = "run `petal user link` on a node to get a new one"

@@ -36,7 +36,7 @@ func (a Attempt) derive(purpose string, x *meta.OpenID) string {
 
 // Provider returns the host name of the OpenID provider, or "" if there is none.
 func (g *Gate) Provider() string {
-	if x := meta.PeopleOf(g.node.State()).OpenID; x != nil {
+	if x := g.node.State().People().OpenID; x != nil {
 		if u, err := url.Parse(x.Issuer); err == nil {
 			return u.Hostname()
 		}
@@ -59,7 +59,7 @@ func (g *Gate) withFlow(ctx context.Context, from netip.Addr, host string, f fun
 			g.refused(from, "login through OpenID Connect: "+err.Error())
 		}
 	}()
-	x := meta.PeopleOf(g.node.State()).OpenID
+	x := g.node.State().People().OpenID
 	if x == nil {
 		return &api.Error{Kind: api.NotFound, Message: "no OpenID provider is configured", Advice: "log in with a password or a token"}
 	}

@@ -26,7 +26,7 @@ func withProvider(t *testing.T) (*testNode, *providertest.Provider) {
 
 func (n *testNode) changedProvider(c api.OIDCChange) (meta.OpenID, error) {
 	var old meta.OpenID
-	if x := meta.PeopleOf(n.State()).OpenID; x != nil {
+	if x := n.State().People().OpenID; x != nil {
 		old = *x
 	}
 	return ChangedProvider(old, c, func(secret []byte) []byte { return n.Encrypt(meta.OpenIDOwner, secret) })

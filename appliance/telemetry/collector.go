@@ -130,7 +130,7 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	state := c.Node.State()
 	c.collectNodes(gauge, st, state)
 	gauge(descMoves, float64(len(state.Moves(time.Now()))))
-	for _, x := range meta.BackupPlans(state) {
+	for _, x := range state.BackupPlans() {
 		b := health.BackupPlan(state, x, time.Now())
 		for _, disk := range b.Disks {
 			gauge(descBackupFails, float64(b.Failures), disk, b.Store)
@@ -155,7 +155,7 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, a := range state.Access() {
 		if a.Quota != 0 {
 			gauge(descQuota, float64(a.Quota), a.Name)
-			gauge(descQuotaUsed, float64(meta.QuotaUsed(state, a)), a.Name)
+			gauge(descQuotaUsed, float64(state.QuotaUsed(a)), a.Name)
 		}
 	}
 	gauge(descResynced, float64(c.resynced()))

@@ -83,7 +83,7 @@ func (m *Monitor) History(ctx context.Context, q api.HistoryQuery) (api.History,
 			out.Problems = append(out.Problems, name+": "+problem)
 		}
 	}
-	if q.Disk != "" && len(out.Points) == 0 && len(meta.AllDisks(state)) >= history.MaxSeries-len(members) {
+	if q.Disk != "" && len(out.Points) == 0 && len(state.AllDisks()) >= history.MaxSeries-len(members) {
 		out.Problems = append(out.Problems, "the history has room for about "+phrase.Count(history.MaxSeries, "disk")+", and the cluster has more")
 	}
 	return out, nil

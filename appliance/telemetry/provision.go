@@ -26,7 +26,7 @@ func (m *Monitor) Provision(ctx context.Context) (all api.Provision, byClass map
 	scheme := func(d *meta.Disk) placement.Scheme { return gmap(d).Scheme }
 	all, byClass = provisionOf(state.Disks(), scheme, nodes, bricks, now), map[string]*api.Provision{}
 	all.Silent = silent
-	for _, class := range meta.Classes(state) {
+	for _, class := range state.Classes() {
 		own := map[string][]api.BrickSpace{}
 		for _, v := range nodes {
 			own[v.Name] = slices.DeleteFunc(slices.Clone(bricks[v.Name]), func(b api.BrickSpace) bool { return v.Brick(b.Number).Class != class })

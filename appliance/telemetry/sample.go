@@ -50,7 +50,7 @@ func (m *Monitor) sample(minAge time.Duration) {
 	}
 	bricks := m.Node.Status().Bricks
 	m.growth.sample(bricks, now)
-	values := spaceOf(meta.AllDisks(m.Node.State()), bricks, func(d *meta.Disk) uint64 { return m.Node.Stored(d.Family, 0) })
+	values := spaceOf(m.Node.State().AllDisks(), bricks, func(d *meta.Disk) uint64 { return m.Node.Stored(d.Family, 0) })
 	m.Metrics.addLoad(values)
 	r.store.Add(now, now.Sub(r.sampled), values)
 	r.sampled = now

@@ -67,12 +67,12 @@ func backupItem(s *meta.State, x *meta.BackupPlan, work string) job.Item {
 // backupSettings returns the settings of a plan and its store as a comparable value. Each change of a store encrypts
 // its secrets again, so they stand for all its settings.
 func backupSettings(s *meta.State, x *meta.BackupPlan) string {
-	return fmt.Sprintf("%x %d %d %t %x", x.Disks, x.Every, x.KeepFor, x.Lock, meta.BackupStoreNamed(s, x.Store).Secrets)
+	return fmt.Sprintf("%x %d %d %t %x", x.Disks, x.Every, x.KeepFor, x.Lock, s.BackupStoreNamed(x.Store).Secrets)
 }
 
 func (b *backuper) writeItems() (items []job.Item) {
 	s := b.node.State()
-	for _, x := range meta.BackupPlans(s) {
+	for _, x := range s.BackupPlans() {
 		item := backupItem(s, x, "the backup")
 		item.Idle = cutsOf(s, x.Disks, x.Sending) == nil
 		if cut := dueCut(s, x); cut != nil {
@@ -87,7 +87,7 @@ func (b *backuper) writeItems() (items []job.Item) {
 // dueCut returns the snapshots that a plan should back up next, or nil. These are the newest that were created for the
 // plan. If the disks are replicas, they are the newest that have arrived, but only one cut in each interval.
 func dueCut(s *meta.State, x *meta.BackupPlan) (cut []*meta.Snapshot) {
-	if x.Follows(s) {
+	if s.PlanFollows(x) {
 		cut = LatestCut(s, x.Disks)
 		if sent := cutsOf(s, x.Disks, x.Sent); cut != nil && sent != nil && cut[0].Created.Truncate(x.Every).Equal(sent[0].Created.Truncate(x.Every)) {
 			return nil
@@ -104,7 +104,7 @@ func dueCut(s *meta.State, x *meta.BackupPlan) (cut []*meta.Snapshot) {
 // write backs up one cut, and records the outcome in the cluster state.
 func (b *backuper) write(t *job.Task, plan meta.ID) error {
 	ctx, s := t.Context(), b.node.State()
-	x := meta.BackupPlanByID(s, plan)
+	x := s.BackupPlanByID(plan)
 	if x == nil {
 		return job.ErrInterrupted
 	}
@@ -153,7 +153,7 @@ func (b *backuper) writeCut(t *job.Task, s *meta.State, x *meta.BackupPlan, cut 
 		source.With = slices.Delete(slices.Clone(names), i, i+1)
 		made, err := w.Write(ctx, source)
 		if err != nil {
-			return result, explainDirectory(meta.BackupStoreNamed(s, x.Store), err)
+			return result, explainDirectory(s.BackupStoreNamed(x.Store), err)
 		}
 		result.Bytes, result.Full = result.Bytes+made.Bytes, result.Full || made.Parent == ""
 		if made.HasLoss() {
@@ -175,13 +175,13 @@ func (b *backuper) source(ctx context.Context, x *meta.BackupPlan, snapshot *met
 	}
 	damaged := func(problem string) error {
 		s := b.node.State()
-		plan, d := meta.BackupPlanByID(s, x.ID), s.DiskByID(snapshot.Disk)
+		plan, d := s.BackupPlanByID(x.ID), s.DiskByID(snapshot.Disk)
 		if plan == nil || d == nil {
 			return job.ErrInterrupted
 		}
 		text := fmt.Sprintf("the backup of %s@%s has found damage in store %s: %s", d.Name, snapshot.Name, x.Store, problem)
 		b.log.Warn(text)
-		_, err := b.node.Propose(ctx, meta.Note(meta.BackupChainBroken, plan.About(s), text))
+		_, err := b.node.Propose(ctx, meta.Note(meta.BackupChainBroken, s.AboutPlan(plan), text))
 		return err
 	}
 	s := b.node.State()
@@ -204,7 +204,7 @@ func backupBase(s *meta.State, x *meta.BackupPlan, of *meta.Snapshot, contents s
 		if base != of && ContentsID(base) == contents {
 			return base
 		}
-		if x.AwaitsFull(s, base) {
+		if s.AwaitsFull(x, base) {
 			break
 		}
 	}
@@ -219,7 +219,7 @@ func (b *backuper) pruneItems() (items []job.Item) {
 	defer b.mu.Unlock()
 	before := b.pruned
 	b.pruned = map[meta.ID]pruning{}
-	for _, x := range meta.BackupPlans(s) {
+	for _, x := range s.BackupPlans() {
 		b.pruned[x.ID] = before[x.ID]
 		item := backupItem(s, x, "the deletion of expired backups")
 		item.Idle, item.Version = before[x.ID] == pruning{x.Sent, x.KeepFor} || !b.mayPrune(s, x), x.Sent
@@ -230,7 +230,7 @@ func (b *backuper) pruneItems() (items []job.Item) {
 }
 
 func (b *backuper) mayPrune(s *meta.State, x *meta.BackupPlan) bool {
-	return x.Sent != (meta.ID{}) && x.ExpiryPaused.Passed(s, b.node.Now())
+	return x.Sent != (meta.ID{}) && s.Passed(x.ExpiryPaused, b.node.Now())
 }
 
 // keptCuts returns the moments whose backups must stay for all disks of a plan: the last one that is complete, and
@@ -252,7 +252,7 @@ func keptCuts(ctx context.Context, w *backup.Writer, x *meta.BackupPlan) ([]stri
 
 func (b *backuper) prune(ctx context.Context, plan meta.ID) error {
 	s := b.node.State()
-	x := meta.BackupPlanByID(s, plan)
+	x := s.BackupPlanByID(plan)
 	if x == nil || !b.mayPrune(s, x) {
 		return job.ErrInterrupted
 	}
@@ -300,7 +300,7 @@ func Expiring(ctx context.Context, node *cluster.Node, s *meta.State, x *meta.Ba
 
 // openWriter returns the writer of a plan's backups. The caller must close its store.
 func openWriter(node *cluster.Node, s *meta.State, x *meta.BackupPlan) (*backup.Writer, error) {
-	to := meta.BackupStoreNamed(s, x.Store)
+	to := s.BackupStoreNamed(x.Store)
 	secrets, err := SecretsOf(node, to)
 	if err != nil {
 		return nil, err

@@ -23,7 +23,7 @@ func (b *backuper) lockItems() (items []job.Item) {
 	defer b.mu.Unlock()
 	before := b.checked
 	b.checked = map[meta.ID]lockCheck{}
-	for _, x := range meta.BackupPlans(s) {
+	for _, x := range s.BackupPlans() {
 		if !x.Lock {
 			continue
 		}
@@ -40,7 +40,7 @@ func (b *backuper) lockItems() (items []job.Item) {
 
 func (b *backuper) extendLocks(ctx context.Context, plan meta.ID) error {
 	s := b.node.State()
-	x := meta.BackupPlanByID(s, plan)
+	x := s.BackupPlanByID(plan)
 	if x == nil || !x.Lock {
 		return job.ErrInterrupted
 	}

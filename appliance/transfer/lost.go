@@ -37,7 +37,7 @@ func mayBeUnreadable(s *meta.State, x *meta.Snapshot) bool {
 	}
 	family := s.Family(x.Family)
 	return x.Gaps != nil || family != nil &&
-		slices.ContainsFunc(s.LinksIn(family.GMap), func(id placement.LinkID) bool { return slices.ContainsFunc(meta.LostBlocks(s, id), listed) })
+		slices.ContainsFunc(s.LinksIn(family.GMap), func(id placement.LinkID) bool { return slices.ContainsFunc(s.LostBlocks(id), listed) })
 }
 
 // confirmLoss returns an error if the snapshot has lost writes since it was opened. Reads have then returned zeros or

@@ -353,7 +353,7 @@ func (in *receiving) openPart(ctx context.Context) (part *meta.Disk, resumed boo
 // starts from the beginning.
 func (in *receiving) cloneEarlierPart(ctx context.Context, scheme string, classes placement.Classes) (part *meta.Disk) {
 	s := in.Node.State()
-	scheme = cmp.Or(scheme, meta.DefaultScheme(s))
+	scheme = cmp.Or(scheme, s.DefaultScheme())
 	for _, d := range s.Disks() {
 		if !isPartOf(d, in.name) || d.Name == in.part || d.Sender != in.sender {
 			continue
@@ -362,7 +362,7 @@ func (in *receiving) cloneEarlierPart(ctx context.Context, scheme string, classe
 		if d.Size != in.h.Size || d.BlockSize != in.h.BlockSize || g.Scheme.String() != scheme || g.Classes != classes || d.Loss != (meta.Loss{}) {
 			continue
 		}
-		if home, err := in.Home(s, d, classes.Copies, in.ask.Home); err != nil || home != meta.HomeOf(s, d) {
+		if home, err := in.Home(s, d, classes.Copies, in.ask.Home); err != nil || home != s.HomeOf(d) {
 			continue
 		}
 		err := in.WithSnapshot(ctx, d.Name, "resume", func(snapshot string) (err error) {

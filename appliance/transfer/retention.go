@@ -31,19 +31,19 @@ func surplus(s *meta.State, d *meta.Disk, now time.Time) []*meta.Snapshot {
 	if d == nil || d.Trash != nil || d.Sender == "" || s.CopyOf(d.ID) != nil {
 		return nil
 	}
-	return meta.Surplus(s, d, now, neededBy(s, d))
+	return s.Surplus(d, now, neededBy(s, d))
 }
 
 // neededBy returns a function that reports whether a snapshot of a replica holds its current contents, is its last whole
 // one, or is needed by a lock, a replication or a backup.
 func neededBy(s *meta.State, d *meta.Disk) func(*meta.Snapshot) bool {
-	current, held := s.Family(d.Family).Epoch(d.Epoch).Parent, meta.AutoLockHeld(s, d.ID)
+	current, held := s.Family(d.Family).Epoch(d.Epoch).Parent, s.AutoLockHeld(d.ID)
 	received := slices.DeleteFunc(s.Snapshots(d.ID), func(x *meta.Snapshot) bool { return !isReceived(x) })
 	if at := lastWhole(received, func(x *meta.Snapshot) bool { return !slices.Contains(x.Labels, lossLabel) }); at >= 0 {
 		held = append(slices.Clip(held), received[at])
 	}
 	return func(x *meta.Snapshot) bool {
-		return x.Family == d.Family && x.Epoch == current || x.Locked() || meta.IsBeingSent(s, x) || slices.Contains(held, x)
+		return x.Family == d.Family && x.Epoch == current || x.Locked() || s.IsBeingSent(x) || slices.Contains(held, x)
 	}
 }
 

@@ -42,7 +42,7 @@ func (u upgrades) logged(s *meta.State, entries []*raftpb.Entry) {
 				u.raise(v.ID, k.Join.Release)
 			}
 		case *metapb.Command_ReplaceNode:
-			if v := meta.NodeToReplace(s, k.ReplaceNode); v != nil {
+			if v := s.NodeToReplace(k.ReplaceNode); v != nil {
 				u.raise(v.ID, k.ReplaceNode.Machine.GetRelease())
 			}
 		case *metapb.Command_Leave:

@@ -43,7 +43,7 @@ func isAnswer(t raftpb.MessageType) bool {
 func certifyDead(g *Group, p *metapb.Proposal) error {
 	c := p.Command.GetReplaceNode()
 	c.Dead, c.DeadIncarnation = 0, 0
-	node := meta.NodeToReplace(g.view, c)
+	node := g.view.NodeToReplace(c)
 	if g.view.Term() != g.leader.term {
 		return refuse(meta.ErrNoQuorum, "", "the cluster has just elected a leader, and does not know yet which nodes are up", "try again")
 	}

@@ -44,7 +44,7 @@ func (g *Group) propose(cmd *metapb.Command, done func(*meta.State, error)) {
 	if cmd.Caller != "" && !g.view.Supports(meta.Callers) {
 		cmd.Caller = ""
 	}
-	meta.AskToKeep(g.view, cmd)
+	g.view.AskToKeep(cmd)
 	if err := g.proposable(cmd); err != nil {
 		g.later(func() { done(nil, err) })
 		return

@@ -23,7 +23,7 @@ type scaling struct {
 // state.
 func followScale(g *Group) {
 	x, old := &g.scale, g.cfg.Times
-	scales, step := meta.TimeScales(g.view)
+	scales, step := g.view.TimeScales()
 	if scales == x.scales && step == x.step {
 		return
 	}

@@ -29,7 +29,7 @@ func (w *world) setScale(p times.Permille) {
 
 func (w *world) awaitScales(want times.Scales) {
 	w.t.Helper()
-	w.until(time.Hour, "the expected scales", func() bool { now, _ := meta.TimeScales(w.state()); return now == want })
+	w.until(time.Hour, "the expected scales", func() bool { now, _ := w.state().TimeScales(); return now == want })
 }
 
 // TestScaleChangeKeepsLeases checks that the greatest changes in both directions cost no node its lease, cause

@@ -111,7 +111,7 @@ func sealedIn(stripes []named) sealedBlocks {
 // stripe by those of another stripe that was sealed earlier but holds newer data. If both labels included a block,
 // restoreSeals would prefer the stripe that was sealed later, and would restore outdated data.
 func (s sealedBlocks) narrow(f *meta.Family, l, inUse shard.Label) shard.Label {
-	epoch, _ := meta.HeirOf(f, l.Epoch)
+	epoch, _ := f.HeirOf(l.Epoch)
 	for i, blocks := range s[placement.Key{Node: epoch, Chunk: l.First}] {
 		l.Blocks[i] &^= blocks &^ inUse.Blocks[i]
 	}
@@ -203,7 +203,7 @@ func restoreRun(w *work, f *meta.Family, labels []shard.Label) error {
 // vacantBlocks returns the chunks of a label in the epoch to which they belong at present. Seals.Mask has the label's blocks that
 // the head does not hold there. The result is empty if nothing reads the epoch.
 func vacantBlocks(w *work, f *meta.Family, l shard.Label) (g group, err error) {
-	epoch, ok := meta.HeirOf(f, l.Epoch)
+	epoch, ok := f.HeirOf(l.Epoch)
 	if !ok {
 		return nil, nil
 	}

@@ -19,7 +19,7 @@ type surveyed struct{ index, commits uint64 }
 
 // lossItem returns the link's item for LossJob.
 func lossItem(w *work) job.Item {
-	if !w.state.Supports(meta.ExactLoss) || len(meta.LostBlocks(w.state, w.ID))+len(markedFamilies(w))+len(lossyFamilies(w)) == 0 {
+	if !w.state.Supports(meta.ExactLoss) || len(w.state.LostBlocks(w.ID))+len(markedFamilies(w))+len(lossyFamilies(w)) == 0 {
 		return job.Item{Idle: true}
 	}
 	now := surveyed{w.state.Index(), w.head.Commits()}
@@ -32,7 +32,7 @@ func lossItem(w *work) job.Item {
 // lost seal is written to it. The next run of listLosses records the family in the cluster state.
 func markedFamilies(w *work) []placement.Family {
 	marked := w.head.Marked()
-	for _, f := range meta.MarkedFamilies(w.state, w.ID) {
+	for _, f := range w.state.MarkedFamilies(w.ID) {
 		marked = append(marked, placement.Family(f))
 	}
 	return marked
@@ -71,9 +71,9 @@ func listLosses(w *work) error {
 	}
 	slices.SortStableFunc(c.Parts, func(a, b *metapb.LostPart) int { return slices.Compare(a.Cut, b.Cut) }) // disks come first
 	c.Parts = c.Parts[:min(len(c.Parts), meta.MaxLostParts)]
-	same := slices.EqualFunc(c.Parts, meta.LostBlocks(w.state, w.ID), func(a, b *metapb.LostPart) bool { return proto.Equal(a, b) })
+	same := slices.EqualFunc(c.Parts, w.state.LostBlocks(w.ID), func(a, b *metapb.LostPart) bool { return proto.Equal(a, b) })
 	w.task.Postpone(max(w.c.Times.Current().Lease/2, 10*(w.task.Now()-began)))
-	if !same || !slices.Equal(c.Marked, meta.MarkedFamilies(w.state, w.ID)) || c.Prune || len(c.Overwritten) > 0 {
+	if !same || !slices.Equal(c.Marked, w.state.MarkedFamilies(w.ID)) || c.Prune || len(c.Overwritten) > 0 {
 		if err := w.propose(meta.Command(c)); err != nil {
 			return err
 		}
@@ -120,7 +120,7 @@ func readersOf(w *work, f *meta.Family) (readers []*reader, unusedBound bool) {
 		readers = append(readers, r)
 		return true
 	}
-	for _, d := range meta.AllDisks(w.state) {
+	for _, d := range w.state.AllDisks() {
 		if d.Family == f.ID {
 			add(d, d.ID, meta.ID{}, true)
 		}

@@ -261,7 +261,7 @@ func (w *work) put(f placement.Family, stripes []*shard.Stripe, to func(n int) s
 		})
 	})
 	if at := full.Load(); at != nil && err != job.ErrInterrupted {
-		err = job.NoSpace(brickName(w.state, *at) + " has no room for shards" + meta.InClass(w.state, w.state.GMap(w.ID.GMap).Classes.Shards))
+		err = job.NoSpace(brickName(w.state, *at) + " has no room for shards" + w.state.InClass(w.state.GMap(w.ID.GMap).Classes.Shards))
 	}
 	w.stored += int(count.Load())
 	return int(count.Load()), shard.Holders(bad.Load()), err

@@ -17,15 +17,15 @@ import (
 // empty one. See "Giving up data" in docs/internals/protocol.md.
 
 // AwaitedBricks returns the sorted bricks that are out of service and may have data that no brick in service has.
-func AwaitedBricks(s *State) (bricks []placement.Brick) {
+func (s *State) AwaitedBricks() (bricks []placement.Brick) {
 	for _, id := range s.Links() {
-		bricks = append(bricks, AwaitedBy(s, id)...)
+		bricks = append(bricks, s.AwaitedBy(id)...)
 	}
 	return sortedBricks(bricks)
 }
 
 // AwaitedBy is AwaitedBricks for one link. The result is not sorted.
-func AwaitedBy(s *State, id placement.LinkID) (bricks []placement.Brick) {
+func (s *State) AwaitedBy(id placement.LinkID) (bricks []placement.Brick) {
 	l, at, damaged := s.LinkInfo(id), s.LinkBricks(id), s.Scrubbed(id).Awaited > 0
 	served := false
 	for m := range l.Members() {
@@ -49,25 +49,25 @@ func AwaitedBy(s *State, id placement.LinkID) (bricks []placement.Brick) {
 
 // AwaitedForRepair returns the bricks that are out of service and may have a good copy of a link's damaged
 // blocks. It returns nil unless the link's last scrub has found such blocks. The result is not sorted.
-func AwaitedForRepair(s *State, id placement.LinkID) []placement.Brick {
+func (s *State) AwaitedForRepair(id placement.LinkID) []placement.Brick {
 	if s.Scrubbed(id).Awaited == 0 {
 		return nil
 	}
-	return AwaitedBy(s, id)
+	return s.AwaitedBy(id)
 }
 
 // OutOfService returns the sorted bricks of a node that hold data, or a wanted kept copy, and do not serve it.
-func OutOfService(s *State, node placement.NodeID) []placement.Brick {
-	bricks := KeptBricks(s, s.Wanted())
+func (s *State) OutOfService(node placement.NodeID) []placement.Brick {
+	bricks := s.KeptBricks(s.Wanted())
 	for _, id := range s.PartsOf(node) {
-		bricks = append(bricks, bricksOfLink(s, id)...)
+		bricks = append(bricks, s.bricksOfLink(id)...)
 	}
 	return slices.DeleteFunc(sortedBricks(bricks), func(b placement.Brick) bool { return b.Server != node || s.Serves(b) })
 }
 
 // bricksOfLink returns the bricks of a link's members and shard places. An empty slot or place appears as the
 // zero Brick.
-func bricksOfLink(s *State, id placement.LinkID) []placement.Brick {
+func (s *State) bricksOfLink(id placement.LinkID) []placement.Brick {
 	bricks := s.LinkBricks(id)
 	if x := s.shards.get(id); x != nil {
 		for _, p := range x.Places {
@@ -86,7 +86,7 @@ func sortedBricks(bricks []placement.Brick) []placement.Brick {
 
 // BrickNames returns the names of bricks for use in a message. If a brick's node is down or has no other
 // brick, the name has no path. No name appears twice.
-func BrickNames(s *State, bricks []placement.Brick) (names []string) {
+func (s *State) BrickNames(bricks []placement.Brick) (names []string) {
 	for _, b := range bricks {
 		name := "node " + s.NameOf(b.Server)
 		if v := s.nodes[b.Server]; v != nil && v.Down.IsZero() {
@@ -105,7 +105,7 @@ func AcceptLoss(bricks []placement.Brick) *metapb.AcceptLoss {
 	return &metapb.AcceptLoss{Bricks: mapAll(bricks, encodeBrick)}
 }
 
-func acceptLoss(n *State, c *metapb.AcceptLoss) error {
+func (n *State) acceptLoss(c *metapb.AcceptLoss) error {
 	bricks := sortedBricks(mapAll(c.Bricks, decodeBrick))
 	if len(bricks) == 0 || bricks[0].Server == 0 {
 		return refuse(ErrInvalid, "command", "it names no brick to give up", "")
@@ -117,7 +117,7 @@ func acceptLoss(n *State, c *metapb.AcceptLoss) error {
 				"try again when `petal cluster status` shows the node as down")
 		}
 	}
-	names := someOf(BrickNames(n, bricks))
+	names := someOf(n.BrickNames(bricks))
 	n.event("member.given-up", About{}, "gave up the data on %s", names)
 	for _, id := range n.Links() {
 		l := n.LinkInfo(id)
@@ -128,14 +128,14 @@ func acceptLoss(n *State, c *metapb.AcceptLoss) error {
 			}
 		}
 	}
-	return giveUp(n, bricks, false)
+	return n.giveUp(bricks, false)
 }
 
 // emptyBrick records that brick b was replaced by an empty brick, which keeps the link slots and shard places
 // of the old one. The old brick must have stopped serving. If a link has no other current copy, its disks get
 // a gap, so that hosts read errors instead of zeros in place of the lost data.
-func emptyBrick(n *State, b placement.Brick) {
-	_ = giveUp(n, []placement.Brick{b}, true) // cannot fail, because a link that has no other copy simply stays on b
+func (n *State) emptyBrick(b placement.Brick) {
+	_ = n.giveUp([]placement.Brick{b}, true) // cannot fail, because a link that has no other copy simply stays on b
 }
 
 // remainder describes the best copy that a link has left after some of its members were given up.
@@ -173,18 +173,18 @@ func (l *Link) membersOn(bricks []placement.Brick) (on placement.Members) {
 
 // giveUp invalidates the data on some bricks. If replaced is true, empty bricks have taken over from them and
 // keep their link slots and shard places. Otherwise the bricks are removed from those slots and places.
-func giveUp(n *State, bricks []placement.Brick, replaced bool) error {
+func (n *State) giveUp(bricks []placement.Brick, replaced bool) error {
 	var unknown, empty []placement.LinkID
 	held := map[uint32]map[placement.Brick]int{} // number of links on each brick, for each gmap
 	for _, id := range n.Links() {
-		giveUpPlaces(n, id, bricks, replaced)
+		n.giveUpPlaces(id, bricks, replaced)
 		l := n.LinkInfo(id)
 		out := l.membersOn(bricks)
 		if out == 0 {
 			continue
 		}
 		left, others := l.remainder(out), l.Slots&^out
-		switch heirs := servingMembers(n, &l, others); {
+		switch heirs := n.servingMembers(&l, others); {
 		case left <= incompleteCopy:
 			l.InSync, l.Blank = l.InSync&^out, l.Blank|out
 			if l.InSync&^l.Coming == 0 {
@@ -201,7 +201,7 @@ func giveUp(n *State, bricks []placement.Brick, replaced bool) error {
 			if held[id.GMap] == nil {
 				held[id.GMap] = n.linksPerBrick(id.GMap)
 			}
-			to, ok := brickFor(n, n.gmaps[id.GMap].Classes.Copies, bricks, held[id.GMap])
+			to, ok := n.brickFor(n.gmaps[id.GMap].Classes.Copies, bricks, held[id.GMap])
 			if !ok {
 				return refuse(ErrInUse, "the cluster", "no other brick is in service, so hosts could not write to the disks",
 					"add a drive or a node first, or replace the drive or node that has failed")
@@ -223,16 +223,16 @@ func giveUp(n *State, bricks []placement.Brick, replaced bool) error {
 		}
 		n.newVersion(&l)
 	}
-	if disks := addGaps(n, unknown); len(disks) > 0 {
+	if disks := n.addGaps(unknown); len(disks) > 0 {
 		n.event(RangesLost, About{}, "parts of disks %s are lost: hosts get an I/O error there until they are overwritten", someOf(disks))
 	}
-	orphanStripes(n, empty)
+	n.orphanStripes(empty)
 	n.dropAllFreed()
 	return nil
 }
 
 // servingMembers returns the subset of the given members whose bricks are in service.
-func servingMembers(s *State, l *Link, some placement.Members) (out placement.Members) {
+func (s *State) servingMembers(l *Link, some placement.Members) (out placement.Members) {
 	for m, node := range l.Members() {
 		if some.Has(m) && s.Serves(placement.Brick{Server: node, Number: l.Bricks[m]}) {
 			out = out.With(m)
@@ -246,7 +246,7 @@ func servingMembers(s *State, l *Link, some placement.Members) (out placement.Me
 // fewest links. A brick of another class is better than none, because a refusal would keep all other disks from
 // recovering too. The argument "held" has the number of links on each brick, and brickFor increments the number for
 // the chosen brick.
-func brickFor(s *State, class placement.Class, but []placement.Brick, held map[placement.Brick]int) (best placement.Brick, ok bool) {
+func (s *State) brickFor(class placement.Class, but []placement.Brick, held map[placement.Brick]int) (best placement.Brick, ok bool) {
 	bestRank := 0
 	for _, v := range s.DataNodes() {
 		for _, b := range v.AllBricks() {
@@ -257,7 +257,7 @@ func brickFor(s *State, class placement.Class, but []placement.Brick, held map[p
 			if b.Class == class {
 				rank += 2
 			}
-			if v.Takes(&b) && !Barred(s, b) {
+			if v.Takes(&b) && !s.Barred(b) {
 				rank++
 			}
 			if !ok || rank > bestRank || rank == bestRank && held[at] < held[best] {
@@ -272,7 +272,7 @@ func brickFor(s *State, class placement.Class, but []placement.Brick, held map[p
 // giveUpPlaces does the work of giveUp for the shard places of one link. It needs to record no gap: the
 // link's seals list every block that is in a stripe, so a scrub finds exactly which blocks have too few
 // shards left.
-func giveUpPlaces(n *State, id placement.LinkID, bricks []placement.Brick, replaced bool) {
+func (n *State) giveUpPlaces(id placement.LinkID, bricks []placement.Brick, replaced bool) {
 	old := n.shards.get(id)
 	if old == nil || !slices.ContainsFunc(old.Places, func(p ShardPlace) bool { return slices.Contains(bricks, p.At) || slices.Contains(bricks, p.To) }) {
 		return
@@ -309,7 +309,7 @@ func (f Forecast) String() string {
 }
 
 // ForecastLoss returns what would be lost if the bricks were given up or replaced by empty ones.
-func ForecastLoss(s *State, bricks []placement.Brick) (out Forecast) {
+func (s *State) ForecastLoss(bricks []placement.Brick) (out Forecast) {
 	var left [noCopy + 1][]placement.LinkID
 	var sealed, damaged []placement.LinkID
 	blocks := uint64(0)
@@ -318,7 +318,7 @@ func ForecastLoss(s *State, bricks []placement.Brick) (out Forecast) {
 		l := s.LinkInfo(id)
 		if on := l.membersOn(bricks) &^ l.Blank; on != 0 {
 			best := l.remainder(on)
-			if best == noCopy && len(slices.DeleteFunc(KeptBricks(s, s.KeptOf(id)), given)) > 0 {
+			if best == noCopy && len(slices.DeleteFunc(s.KeptBricks(s.KeptOf(id)), given)) > 0 {
 				best = outdatedCopy
 			}
 			left[best] = append(left[best], id)
@@ -327,11 +327,11 @@ func ForecastLoss(s *State, bricks []placement.Brick) (out Forecast) {
 			!s.SealedSurvives(id, func(b placement.Brick) bool { return !given(b) }) {
 			sealed = append(sealed, id)
 		}
-		if slices.ContainsFunc(AwaitedForRepair(s, id), given) {
+		if slices.ContainsFunc(s.AwaitedForRepair(id), given) {
 			damaged, blocks = append(damaged, id), blocks+s.Scrubbed(id).Awaited
 		}
 	}
-	out = append(forecastGaps(s, left[noCopy], "no other copy exists"), forecastGaps(s, left[outdatedCopy], "only an outdated copy remains")...)
+	out = append(s.forecastGaps(left[noCopy], "no other copy exists"), s.forecastGaps(left[outdatedCopy], "only an outdated copy remains")...)
 	add := func(links []placement.LinkID, text string) {
 		if disks := s.disksOn(links); len(disks) > 0 {
 			out = append(out, fmt.Sprintf(text, phrase.Named("disk", disks)))
@@ -339,25 +339,25 @@ func ForecastLoss(s *State, bricks []placement.Brick) (out Forecast) {
 	}
 	add(left[incompleteCopy], "the blocks of %s that the remaining nodes have not copied yet")
 	add(sealed, "the erasure-coded data of %s that cannot be rebuilt from the remaining shards (up to "+
-		phrase.Size(bytesIn(s, sealed))+", not counting snapshots)")
+		phrase.Size(s.bytesIn(sealed))+", not counting snapshots)")
 	add(damaged, phrase.Size(blocks*placement.BlockSize)+" of %s whose remaining copies are damaged")
 	return out
 }
 
 // ForecastRisks returns what ForecastLoss leaves out: the data whose other copies are all out of service once some bricks are
 // given up, and the wanted kept copies on the bricks in the last argument.
-func ForecastRisks(s *State, bricks, keeping []placement.Brick) (out Forecast) {
+func (s *State) ForecastRisks(bricks, keeping []placement.Brick) (out Forecast) {
 	var links, kept []placement.LinkID
 	var away []placement.Brick
 	for _, id := range s.Links() {
 		l := s.LinkInfo(id)
-		if on := l.membersOn(bricks) &^ l.Blank; on != 0 && l.remainder(on) == completeCopy && servingMembers(s, &l, l.whole()&^on) == 0 {
+		if on := l.membersOn(bricks) &^ l.Blank; on != 0 && l.remainder(on) == completeCopy && s.servingMembers(&l, l.whole()&^on) == 0 {
 			links, away = append(links, id), append(away, s.LinkBricks(id)[(l.whole()&^on).First()])
 		}
 	}
 	if disks := s.disksOn(links); len(disks) > 0 {
 		out = append(out, fmt.Sprintf("parts of %s, unless %s returns: the only other copies are out of service too",
-			phrase.Named("disk", disks), phrase.And(BrickNames(s, sortedBricks(away)))))
+			phrase.Named("disk", disks), phrase.And(s.BrickNames(sortedBricks(away)))))
 	}
 	for _, b := range keeping {
 		kept = unionOf(kept, s.WantedOn(b))
@@ -370,7 +370,7 @@ func ForecastRisks(s *State, bricks, keeping []placement.Brick) (out Forecast) {
 
 // forecastGaps describes the gaps that each disk and its snapshots would get if the given links lost their
 // data.
-func forecastGaps(s *State, links []placement.LinkID, why string) (out Forecast) {
+func (s *State) forecastGaps(links []placement.LinkID, why string) (out Forecast) {
 	if len(links) == 0 {
 		return nil
 	}
@@ -380,7 +380,7 @@ func forecastGaps(s *State, links []placement.LinkID, why string) (out Forecast)
 		positions := lost[g.ID]
 		return BlocksIn(g, family, size, positions.Has) * placement.BlockSize
 	}
-	for _, d := range AllDisks(s) {
+	for _, d := range s.AllDisks() {
 		var parts []string
 		if n := min(bytes(d.Family, d.Size), d.Size); n > 0 {
 			parts = append(parts, fmt.Sprintf("%s of disk %s (%s)", phrase.Size(n), d.Name, phrase.Size(d.Size)))
@@ -400,9 +400,9 @@ func forecastGaps(s *State, links []placement.LinkID, why string) (out Forecast)
 }
 
 // bytesIn returns the total size of the parts of all disks that belong to the given links.
-func bytesIn(s *State, links []placement.LinkID) (bytes uint64) {
+func (s *State) bytesIn(links []placement.LinkID) (bytes uint64) {
 	byGMap := positionsByGMap(links)
-	for _, d := range AllDisks(s) {
+	for _, d := range s.AllDisks() {
 		g := s.gmaps[s.families.get(d.Family).GMap]
 		if positions, some := byGMap[g.ID]; some {
 			bytes += min(BlocksIn(g, d.Family, d.Size, positions.Has)*placement.BlockSize, d.Size, math.MaxUint64-bytes)

@@ -20,12 +20,12 @@ func TestGiveUp(t *testing.T) {
 		bricks := []placement.Brick{{Server: 3}}
 		c := AcceptLoss(bricks)
 		refused(t, s, Command(c), ErrInUse, "may still be running")
-		if f := ForecastLoss(s, bricks); f.Lossless() == loses || loses && !strings.Contains(f.String(), "of disk data") {
+		if f := s.ForecastLoss(bricks); f.Lossless() == loses || loses && !strings.Contains(f.String(), "of disk data") {
 			t.Errorf("%s: the forecast is %q", scheme, f)
 		}
 		c.Over = []uint32{3}
 		given, replaced := s.with(t, Command(c)), s.clone()
-		emptyBrick(replaced, bricks[0])
+		replaced.emptyBrick(bricks[0])
 		if len(given.PartsOf(3)) > 0 || !slices.Equal(replaced.PartsOf(3), s.PartsOf(3)) {
 			t.Errorf("%s: the node has the links %v, or %v with an empty brick", scheme, given.PartsOf(3), replaced.PartsOf(3))
 		}
@@ -37,7 +37,7 @@ func TestGiveUp(t *testing.T) {
 				}
 			}
 			again, err := decode(after.encode())
-			if err != nil || !proto.Equal(again.encode(), after.encode()) || (len(ListLost(again)) > 0) != loses {
+			if err != nil || !proto.Equal(again.encode(), after.encode()) || (len(again.ListLost()) > 0) != loses {
 				t.Errorf("%s: the state changes when it is stored: %v", scheme, err)
 			}
 		}
@@ -76,7 +76,7 @@ func TestIntactSnapshotHasNoGap(t *testing.T) {
 		bricks := []placement.Brick{{Server: node}}
 		c := AcceptLoss(bricks)
 		c.Over = []uint32{uint32(node)}
-		after, forecast := s.with(t, Command(c)), ForecastLoss(s, bricks).String()
+		after, forecast := s.with(t, Command(c)), s.ForecastLoss(bricks).String()
 		if gaps := after.Snapshot(d.ID, "small").Gaps; (gaps != nil) != (node == holder) || strings.Contains(forecast, "snapshot") != (node == holder) {
 			t.Errorf("without node %d, the snapshot on node %d has the gaps %v, and the forecast is %q", node, holder, gaps, forecast)
 		}
@@ -90,7 +90,7 @@ func TestIntactSnapshotHasNoGap(t *testing.T) {
 func TestForecastBoundsSealedLoss(t *testing.T) {
 	s := sharded(t, 3, "parity:2+1", 8)
 	want := "remaining shards (up to " + phrase.Size(s.Disk("a").Size)
-	if f := ForecastLoss(s, []placement.Brick{{Server: 2}, {Server: 3}}); !strings.Contains(f.String(), want) {
+	if f := s.ForecastLoss([]placement.Brick{{Server: 2}, {Server: 3}}); !strings.Contains(f.String(), want) {
 		t.Errorf("the forecast is %q, want %q", f, want)
 	}
 }

@@ -58,7 +58,7 @@ func (s *State) AccessBy(hash [32]byte) (found Access, ok bool) {
 }
 
 // AccessNamed returns the token with the given name, even if it has expired.
-func AccessNamed(s *State, name string) (Access, bool) { return s.access.find(name) }
+func (s *State) AccessNamed(name string) (Access, bool) { return s.access.find(name) }
 
 func accessThing(name string) string { return fmt.Sprintf("access token %q", name) }
 
@@ -128,7 +128,7 @@ func (a Access) limitsText() (text string) {
 }
 
 // changeAccess changes the limits of a token. It may set a quota that is already exceeded.
-func changeAccess(n *State, c *metapb.ChangeAccess) error {
+func (n *State) changeAccess(c *metapb.ChangeAccess) error {
 	a, had := n.access.find(c.Name)
 	if !had {
 		return refuse(ErrNotFound, accessThing(c.Name), "", "see `petal access list`")

@@ -12,7 +12,7 @@ import (
 // That guess is right if two nodes have swapped addresses, and wrong if three or more have passed theirs
 // around. Even after a wrong guess, the state lists every address that is in use, and package peer tries all
 // of them when it cannot find a node.
-func takeAddresses(n *State, node *Node, addrs []string) {
+func (n *State) takeAddresses(node *Node, addrs []string) {
 	taken := func(a string) bool { return slices.Contains(addrs, a) }
 	spare := slices.DeleteFunc(slices.Clone(node.Addresses), taken)
 	for _, v := range n.Nodes() {

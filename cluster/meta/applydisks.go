@@ -41,7 +41,7 @@ func (n *State) createDisk(c *metapb.CreateDisk) error {
 		d, err = n.cloneDisk(c)
 		origin = " as a clone of " + c.FromDisk + "@" + c.FromSnapshot
 	default:
-		d, err = n.blankDisk(c.Size, int(c.BlockSize), c.Scheme, placement.OneClass(DefaultClass(n)), c)
+		d, err = n.blankDisk(c.Size, int(c.BlockSize), c.Scheme, placement.OneClass(n.DefaultClass()), c)
 	}
 	if err != nil {
 		return err
@@ -78,7 +78,7 @@ func (n *State) blankDisk(size uint64, blockSize int, scheme string, classes pla
 	var g *placement.GMap
 	switch {
 	case c.Home != 0:
-		g, err = placementAtHome(n, scheme, classes, placement.NodeID(c.Home))
+		g, err = n.placementAtHome(scheme, classes, placement.NodeID(c.Home))
 	case n.Supports(DataMoves):
 		g, err = n.placementFor(scheme, classes, int(c.Links))
 	default: // petal 0.1 ignores the number of links, and all nodes must reach the same state
@@ -120,7 +120,7 @@ func (n *State) updateDisk(c *metapb.UpdateDisk) error {
 		}
 	}
 	if c.Size != nil || c.ClearLoss {
-		if err := checkNoOrphans(n, d); err != nil {
+		if err := n.checkNoOrphans(d); err != nil {
 			return err
 		}
 	}
@@ -164,7 +164,7 @@ func (n *State) updateDisk(c *metapb.UpdateDisk) error {
 		n.setByMap(d, *c.ByMap)
 	}
 	if c.Sender != nil {
-		if err := setSender(n, d, *c.Sender); err != nil {
+		if err := n.setSender(d, *c.Sender); err != nil {
 			return err
 		}
 	}
@@ -183,7 +183,7 @@ func (n *State) renameDisk(d *Disk, name string) error {
 	if name == "" || name == d.Name {
 		return nil
 	}
-	if err := cmp.Or(CheckDiskName(name), checkKeepsTrash(n, d, name)); err != nil {
+	if err := cmp.Or(CheckDiskName(name), n.checkKeepsTrash(d, name)); err != nil {
 		return err
 	}
 	if n.Disk(name) != nil {
@@ -235,8 +235,8 @@ func (n *State) deleteDisk(c *metapb.DeleteDisk) error {
 	if !c.Snapshots && slices.ContainsFunc(snaps, func(x *Snapshot) bool { return !x.Internal() }) {
 		return refuse(ErrInUse, diskThing(c.Name), "it has snapshots", "to delete the snapshots together with the disk, add --snapshots")
 	}
-	if n.unexport(d, c.InUse); usesTrash(n, d) {
-		trashDisk(n, d)
+	if n.unexport(d, c.InUse); n.usesTrash(d) {
+		n.trashDisk(d)
 		return nil
 	}
 	n.dropSnapshots(append(snaps, d.asSnapshot())...)

@@ -76,7 +76,7 @@ func (n *State) addMember(c *metapb.AddMember) error {
 	if l.Nodes[at] = node.ID; c.Brick != nil {
 		l.Bricks[at] = *c.Brick
 	} else {
-		l.Bricks[at] = node.brickForNextLink(n, class, n.linksPerBrick(c.Gmap))
+		l.Bricks[at] = n.brickForNextLink(node, class, n.linksPerBrick(c.Gmap))
 	}
 	m := placement.Member(at)
 	l.Slots, l.Blank, l.Coming = l.Slots.With(m), l.Blank.With(m), l.Coming.With(m)

@@ -234,7 +234,7 @@ func (n *State) checkRemovable(v *Node, thing string) error {
 		why = fmt.Sprintf("it holds shards of disks %s", someOf(disks))
 	}
 	advice := fmt.Sprintf("`petal node drain %s --wait` moves its data to the other nodes; then remove the node", v.Name)
-	if awaited := AwaitedBricks(n); n.Supports(ExactLoss) && slices.ContainsFunc(awaited, func(b placement.Brick) bool { return b.Server == v.ID }) {
+	if awaited := n.AwaitedBricks(); n.Supports(ExactLoss) && slices.ContainsFunc(awaited, func(b placement.Brick) bool { return b.Server == v.ID }) {
 		advice = fmt.Sprintf("the node may have the only good copy of some data, so bring it back and drain it; if its drives are lost too, "+
 			"run `petal cluster accept-loss %s`, and then remove the node", v.Name)
 	}
@@ -285,7 +285,7 @@ func (n *State) disksOn(links []placement.LinkID) (names []string) {
 		gmaps[l.GMap] = true
 	}
 	on := func(f placement.Family) bool { return gmaps[n.families.get(f).GMap] }
-	for _, d := range AllDisks(n) {
+	for _, d := range n.AllDisks() {
 		if on(d.Family) || slices.ContainsFunc(n.Snapshots(d.ID), func(x *Snapshot) bool { return on(x.Family) }) {
 			names = append(names, d.Name)
 		}
@@ -313,7 +313,7 @@ func (n *State) dropRemovedNodes() {
 			// A dropped family stays in the state until the nodes have freed its data. This node may have been the
 			// last one that had not done so.
 			n.dropAllFreed()
-			passOnHomes(n)
+			n.passOnHomes()
 		}
 	}
 }

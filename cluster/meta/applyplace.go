@@ -27,11 +27,11 @@ func (s *State) NewLinks() uint32 {
 // The default scheme is mirror if the cluster has more than one data node, whether or not they are up. A disk
 // must not silently get a single copy because a node was down when the disk was created.
 func (n *State) placementFor(scheme string, classes placement.Classes, links int) (*placement.GMap, error) {
-	kind, err := parseScheme(n, scheme, classes)
+	kind, err := n.parseScheme(scheme, classes)
 	if err != nil {
 		return nil, err
 	}
-	ring, err := nodesForNewDisk(n, kind, classes.Shards, kind.Width())
+	ring, err := n.nodesForNewDisk(kind, classes.Shards, kind.Width())
 	if err != nil {
 		return nil, err
 	}
@@ -42,12 +42,12 @@ func (n *State) placementFor(scheme string, classes placement.Classes, links int
 		}
 		return nil, n.tooFewNodes(kind, classes.Shards, flag, kind.Width(), ring)
 	}
-	nodes, err := nodesForNewDisk(n, kind, classes.Copies, kind.Copies())
+	nodes, err := n.nodesForNewDisk(kind, classes.Copies, kind.Copies())
 	if err != nil {
 		return nil, err
 	}
 	for _, g := range slices.Backward(n.GMaps()) {
-		if spreads(g, kind, classes) && n.fits(g, nodes, links) && shardsFit(n, g, ring) && !usesUnfitBricks(n, g) {
+		if spreads(g, kind, classes) && n.fits(g, nodes, links) && n.shardsFit(g, ring) && !n.usesUnfitBricks(g) {
 			return g, nil
 		}
 	}
@@ -72,7 +72,7 @@ func (n *State) placementFor(scheme string, classes placement.Classes, links int
 		return nil, refuse(ErrInvalid, "scheme "+kind.String(), err.Error(), "")
 	}
 	g.Classes = classes
-	addGMap(n, g, members)
+	n.addGMap(g, members)
 	return g, nil
 }
 
@@ -83,7 +83,7 @@ func spreads(g *placement.GMap, kind placement.Scheme, classes placement.Classes
 
 // shardsFit reports whether the shards of a tiered placement are all on the given nodes. It returns true for other
 // placements, whose shards are on the same nodes as their copies.
-func shardsFit(s *State, g *placement.GMap, nodes []*Node) bool {
+func (s *State) shardsFit(g *placement.GMap, nodes []*Node) bool {
 	elsewhere := func(p ShardPlace) bool { return !slices.Contains(nodes, s.nodes[p.At.Server]) }
 	return !g.Classes.Tiered() ||
 		!slices.ContainsFunc(s.LinksIn(g.ID), func(id placement.LinkID) bool { return slices.ContainsFunc(s.shards.get(id).Places, elsewhere) })
@@ -91,13 +91,13 @@ func shardsFit(s *State, g *placement.GMap, nodes []*Node) bool {
 
 // parseScheme returns the scheme with the given name, or the default scheme if the name is empty. It fails unless
 // a disk can have that scheme together with the classes.
-func parseScheme(s *State, name string, classes placement.Classes) (placement.Scheme, error) {
-	kind, err := placement.ParseScheme(cmp.Or(name, DefaultScheme(s)))
+func (s *State) parseScheme(name string, classes placement.Classes) (placement.Scheme, error) {
+	kind, err := placement.ParseScheme(cmp.Or(name, s.DefaultScheme()))
 	if err != nil {
 		return 0, refuse(ErrInvalid, fmt.Sprintf("scheme %q", name), "",
 			"use stripe, mirror or mirror3, or parity:K+M, where K is 2, 4 or 8 and M is 1 or 2")
 	}
-	return kind, CheckClasses(s, kind, classes)
+	return kind, s.CheckClasses(kind, classes)
 }
 
 func placesOf(nodes []*Node) []placement.Place {
@@ -105,7 +105,7 @@ func placesOf(nodes []*Node) []placement.Place {
 }
 
 // addGMap adds a new placement, which must have the next number. See assignLinksToBricks for the argument "members".
-func addGMap(n *State, g, members *placement.GMap) {
+func (n *State) addGMap(g, members *placement.GMap) {
 	n.gmaps[g.ID] = g
 	n.nextGMap++
 	n.assignLinksToBricks(g, members)
@@ -152,7 +152,7 @@ func (n *State) existingPlacement(kind placement.Scheme, classes placement.Class
 		return !slices.ContainsFunc(n.DataNodes(), func(v *Node) bool { return v.Down.IsZero() && l.whole()&l.On(v.ID) != 0 })
 	}
 	for _, g := range slices.Backward(n.GMaps()) {
-		if spreads(g, kind, classes) && g.Uniform && !slices.ContainsFunc(n.LinksIn(g.ID), lost) && !usesUnfitBricks(n, g) {
+		if spreads(g, kind, classes) && g.Uniform && !slices.ContainsFunc(n.LinksIn(g.ID), lost) && !n.usesUnfitBricks(g) {
 			return g, nil
 		}
 	}
@@ -188,7 +188,7 @@ func (n *State) newFamily(g *placement.GMap) placement.Family {
 // scheme needs the given number of nodes in the class, but only the present ones accept its data. The flag is
 // the one that chooses the class.
 func (n *State) tooFewNodes(kind placement.Scheme, class placement.Class, flag string, need int, present []*Node) error {
-	why := fmt.Sprintf("it needs %d nodes that hold data%s, but the cluster has %d", need, InClass(n, class), len(present))
+	why := fmt.Sprintf("it needs %d nodes that hold data%s, but the cluster has %d", need, n.InClass(class), len(present))
 	fewer := "choose fewer copies: --scheme stripe (one)"
 	if kind.Copies() > 2 && len(present) >= 2 {
 		fewer += " or mirror (two)"
@@ -198,7 +198,7 @@ func (n *State) tooFewNodes(kind placement.Scheme, class placement.Class, flag s
 	} else if kind.Seals() && len(present) >= 2 {
 		fewer = "choose --scheme mirror"
 	}
-	if InClass(n, class) != "" {
+	if n.InClass(class) != "" {
 		fewer = fmt.Sprintf("add drives to other nodes (`petal brick add --class %s`), choose another class with %s, or %s", class, flag, fewer)
 	}
 	var gone []string
@@ -259,7 +259,7 @@ func (n *State) dropGMap(id uint32) {
 }
 
 // DefaultScheme returns the name of the scheme of a new disk for which none is requested.
-func DefaultScheme(s *State) string {
+func (s *State) DefaultScheme() string {
 	if len(s.DataNodes()) >= 2 {
 		return "mirror"
 	}

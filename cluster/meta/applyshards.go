@@ -26,7 +26,7 @@ func (n *State) placeShards(g *placement.GMap) {
 	for _, id := range n.LinksIn(g.ID) {
 		x := &Shards{Ver: 1}
 		for _, node := range g.ShardServers(id.Position) {
-			at := placement.Brick{Server: node, Number: n.nodes[node].brickForNextLink(n, g.Classes.Shards, held)}
+			at := placement.Brick{Server: node, Number: n.brickForNextLink(n.nodes[node], g.Classes.Shards, held)}
 			x.Places = append(x.Places, ShardPlace{At: at})
 		}
 		n.shards.set(id, x)
@@ -64,7 +64,7 @@ func (n *State) moveShards(c *metapb.MoveShards) error {
 		}
 		node := n.nodes[to.Server]
 		if node == nil || !node.takes() || !node.has(to.Number) || node.unsuitability(node.Brick(to.Number)) > 1 ||
-			outside(n, to, n.gmaps[id.GMap].Classes.Shards) {
+			n.outside(to, n.gmaps[id.GMap].Classes.Shards) {
 			return refuse(ErrInvalid, linkThing(id), fmt.Sprintf("brick %d of node %s accepts no data", to.Number, n.NameOf(to.Server)), "")
 		}
 		getting = append(getting, node)

@@ -26,7 +26,7 @@ func (n *State) start(c *metapb.Start) error {
 		return err
 	}
 	if c.TakeAddresses {
-		takeAddresses(n, node, c.Addresses)
+		n.takeAddresses(node, c.Addresses)
 	}
 	if err := n.checkAddressesFree(node, c.Addresses); err != nil {
 		return err
@@ -226,7 +226,7 @@ func (n *State) confirm(c *metapb.Confirm) error {
 		if c.Encrypted != nil {
 			b.Encrypted = *c.Encrypted
 		}
-		applyConfiguredClass(n, node, &b, c.Class)
+		n.applyConfiguredClass(node, &b, c.Class)
 		node.setBrick(b)
 	}
 	if c.Brick != 0 || node.BricksFollow {
@@ -291,7 +291,7 @@ func (n *State) brickSpace(c *metapb.BrickSpace) error {
 	if c.Encrypted != nil {
 		b.Encrypted = *c.Encrypted
 	}
-	applyConfiguredClass(n, node, &b, c.Class)
+	n.applyConfiguredClass(node, &b, c.Class)
 	node.setBrick(b)
 	n.nodes[node.ID] = node
 	about, which := AboutBrick(node.ID, b.Number, b.Path), node.inEvent(&b)

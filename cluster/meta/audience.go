@@ -26,7 +26,7 @@ func (t *Target) CheckVersion(version string) error {
 
 // AccountsOf returns the CHAP accounts with which an initiator may log in: its own, or else those of its groups, or else
 // the target's. The result is empty if there are none.
-func (t *Target) AccountsOf(s *State, initiator string) (out []CHAPUser) {
+func (s *State) AccountsOf(t *Target, initiator string) (out []CHAPUser) {
 	if own := t.Account(initiator); own.Enabled() {
 		return []CHAPUser{own}
 	}
@@ -42,12 +42,12 @@ func (t *Target) AccountsOf(s *State, initiator string) (out []CHAPUser) {
 }
 
 // NewHosts returns the hosts that get a LUN when a target changes from old to t, and that have no account there.
-func (t *Target) NewHosts(s *State, old *Target) (out []string) {
+func (s *State) NewHosts(t *Target, old *Target) (out []string) {
 	for _, name := range t.Named() {
 		gets := func(l LUN) bool {
 			return t.gives(l, name) && !slices.ContainsFunc(old.LUNs, func(was LUN) bool { return was.Disk == l.Disk && old.gives(was, name) })
 		}
-		if HostNamed(s, name) != nil && !t.Account(name).Enabled() && slices.ContainsFunc(t.LUNs, gets) {
+		if s.HostNamed(name) != nil && !t.Account(name).Enabled() && slices.ContainsFunc(t.LUNs, gets) {
 			out = append(out, name)
 		}
 	}
@@ -65,7 +65,7 @@ func (t *Target) Named() []string {
 }
 
 // Reaches reports whether the access list and the masks admit an initiator, or a member of a group, to one of the LUNs.
-func (t *Target) Reaches(s *State, who string, luns []LUN) bool {
+func (s *State) Reaches(t *Target, who string, luns []LUN) bool {
 	g := &InitiatorGroup{Initiators: s.Initiators(who)}
-	return slices.ContainsFunc(luns, func(l LUN) bool { return reaches(s, g, t, l) })
+	return slices.ContainsFunc(luns, func(l LUN) bool { return s.reaches(g, t, l) })
 }

@@ -39,13 +39,13 @@ const (
 )
 
 // AutoLockOf returns the automatic lock of a disk, or nil.
-func AutoLockOf(s *State, disk ID) *AutoLock { return s.autoLocks.get(disk) }
+func (s *State) AutoLockOf(disk ID) *AutoLock { return s.autoLocks.get(disk) }
 
 // AutoLocks returns the automatic locks of all disks, sorted by the ID of the disk.
-func AutoLocks(s *State) []*AutoLock { return s.autoLocks.values() }
+func (s *State) AutoLocks() []*AutoLock { return s.autoLocks.values() }
 
 // AutoLocksSince is like State.DisksSince, but reports changed automatic locks.
-func AutoLocksSince(s, old *State, f func(then, now *AutoLock)) {
+func (s *State) AutoLocksSince(old *State, f func(then, now *AutoLock)) {
 	changes(&old.autoLocks, &s.autoLocks, f)
 }
 
@@ -53,7 +53,7 @@ func AutoLocksSince(s, old *State, f func(then, now *AutoLock)) {
 // them. They are the first snapshot of each hour among those on which the disk's contents are based, back to one
 // that was RewriteWindow old at the latest examination. A snapshot is therefore released only after the detector
 // has examined the following day, however late the detector runs.
-func AutoLockHeld(s *State, disk ID) (held []*Snapshot) {
+func (s *State) AutoLockHeld(disk ID) (held []*Snapshot) {
 	auto := s.autoLocks.get(disk)
 	if auto == nil {
 		return nil
@@ -62,7 +62,7 @@ func AutoLockHeld(s *State, disk ID) (held []*Snapshot) {
 	d, oldEnough := s.disks.get(disk), auto.Examined.Add(-RewriteWindow)
 	f := s.families.get(d.Family)
 	for _, epoch := range f.Lineage(d.Epoch) {
-		x, last := f.SnapshotAt(s, epoch), len(held)-1
+		x, last := s.SnapshotAt(f, epoch), len(held)-1
 		if x == nil || x.Disk != disk || x.Internal() {
 			continue
 		}
@@ -83,7 +83,7 @@ func AutoLockHeld(s *State, disk ID) (held []*Snapshot) {
 
 // setAutoLock turns an automatic lock on or lengthens it immediately. Shortening it or turning it off takes effect
 // after WeakeningDelay.
-func setAutoLock(n *State, c *metapb.SetAutoLock) error {
+func (n *State) setAutoLock(c *metapb.SetAutoLock) error {
 	d := n.Disk(c.Disk)
 	if d == nil {
 		return NoDisk(c.Disk)
@@ -91,7 +91,7 @@ func setAutoLock(n *State, c *metapb.SetAutoLock) error {
 	length := lockLengthOf(c.ForS)
 	x := *cmp.Or(n.autoLocks.get(d.ID), &AutoLock{Disk: d.ID, Examined: unixMs(n.now)})
 	if length > x.For {
-		if err := cmp.Or(checkLockable(d), checkLockLength(n, diskThing(d.Name), length)); err != nil {
+		if err := cmp.Or(checkLockable(d), n.checkLockLength(diskThing(d.Name), length)); err != nil {
 			return err
 		}
 		n.event("lock.auto-set", AboutDisk(d), "the snapshots of disk %s will be locked for %s if it is overwritten unusually fast",
@@ -100,11 +100,11 @@ func setAutoLock(n *State, c *metapb.SetAutoLock) error {
 	switch {
 	case length >= x.For:
 		x.For = length
-		cancelPendingAutoLock(n, d, &x)
+		n.cancelPendingAutoLock(d, &x)
 	case x.Due.IsZero() || x.Next != length:
-		x.Next, x.Due = length, newDeadline(n, WeakeningDelay)
+		x.Next, x.Due = length, n.newDeadline(WeakeningDelay)
 		n.event(WeakeningRequested, AboutDisk(d), "the automatic lock of disk %s will %s at %s; to cancel that, run `petal lock auto %s --for %s`",
-			d.Name, x.Weakening(), deadlineText(n, x.Due), d.Name, phrase.Duration(x.For))
+			d.Name, x.Weakening(), n.deadlineText(x.Due), d.Name, phrase.Duration(x.For))
 	}
 	if x.For > 0 {
 		n.autoLocks.set(d.ID, &x)
@@ -121,7 +121,7 @@ func (x *AutoLock) Weakening() string {
 }
 
 // cancelPendingAutoLock cancels the pending change of x, which must be a modifiable copy.
-func cancelPendingAutoLock(n *State, d *Disk, x *AutoLock) {
+func (n *State) cancelPendingAutoLock(d *Disk, x *AutoLock) {
 	if !x.Due.IsZero() {
 		x.Next, x.Due = 0, Deadline{}
 		n.event(WeakeningCanceled, AboutDisk(d), "canceled the pending change of the automatic lock of disk %s", d.Name)
@@ -129,7 +129,7 @@ func cancelPendingAutoLock(n *State, d *Disk, x *AutoLock) {
 }
 
 // clearAlarm ends the alarm of x, which must be a modifiable copy. The locks stay.
-func clearAlarm(n *State, d *Disk, x *AutoLock, why string) {
+func (n *State) clearAlarm(d *Disk, x *AutoLock, why string) {
 	if x.Alarm != "" {
 		x.Alarm, x.AlarmUntil = "", Deadline{}
 		n.event(AlarmCleared, AboutDisk(d), "the alarm about overwritten data of disk %s is over: %s", d.Name, why)
@@ -138,7 +138,7 @@ func clearAlarm(n *State, d *Disk, x *AutoLock, why string) {
 
 // recordRewrites stores the detector's history. If the detector raises an alarm, the same command locks all snapshots
 // of the disk, so the history never includes an unusual event that has locked nothing.
-func recordRewrites(n *State, c *metapb.RecordRewrites) error {
+func (n *State) recordRewrites(c *metapb.RecordRewrites) error {
 	d, err := n.diskWithID(c.Disk)
 	if err != nil {
 		return err
@@ -154,14 +154,14 @@ func recordRewrites(n *State, c *metapb.RecordRewrites) error {
 	x.Revision, x.History = x.Revision+1, bytes.Clone(c.History)
 	switch {
 	case c.Dismiss:
-		clearAlarm(n, d, &x, "it was dismissed")
+		n.clearAlarm(d, &x, "it was dismissed")
 	case c.Alarm == "":
 		x.Examined = unixMs(n.now)
 	default:
-		x.Examined, x.Alarm, x.AlarmUntil = unixMs(n.now), truncate(c.Alarm), newDeadline(n, x.For)
+		x.Examined, x.Alarm, x.AlarmUntil = unixMs(n.now), truncate(c.Alarm), n.newDeadline(x.For)
 		all := slices.DeleteFunc(n.Snapshots(d.ID), (*Snapshot).Internal)
 		for _, snap := range all {
-			extendLock(n, snap, x.AlarmUntil, false)
+			n.extendLock(snap, x.AlarmUntil, false)
 		}
 		n.event(AlarmRaised, AboutDisk(d), "disk %s may be under attack by ransomware: %s; locked its %s for %s",
 			d.Name, x.Alarm, phrase.Count(len(all), "snapshot"), phrase.Duration(x.For))
@@ -171,7 +171,7 @@ func recordRewrites(n *State, c *metapb.RecordRewrites) error {
 }
 
 // autoLockWaits reports whether an automatic lock has an open deadline.
-func autoLockWaits(s *State) bool {
+func (s *State) autoLockWaits() bool {
 	for _, x := range s.autoLocks.all() {
 		if !x.Due.IsZero() || x.Alarm != "" {
 			return true
@@ -181,16 +181,16 @@ func autoLockWaits(s *State) bool {
 }
 
 // advanceAutoLocks clears the alarms whose locks have ended, and makes the pending changes whose delay has passed.
-func advanceAutoLocks(n *State) {
+func (n *State) advanceAutoLocks() {
 	now := unixMs(n.now)
 	for id, old := range n.autoLocks.all() {
-		over, due := old.Alarm != "" && old.AlarmUntil.Passed(n, now), !old.Due.IsZero() && old.Due.Passed(n, now)
+		over, due := old.Alarm != "" && n.Passed(old.AlarmUntil, now), !old.Due.IsZero() && n.Passed(old.Due, now)
 		if !over && !due {
 			continue
 		}
 		x, d := *old, n.disks.get(id)
 		if over {
-			clearAlarm(n, d, &x, "its locks have ended")
+			n.clearAlarm(d, &x, "its locks have ended")
 		}
 		if due {
 			x.For, x.Next, x.Due = x.Next, 0, Deadline{}
@@ -198,17 +198,17 @@ func advanceAutoLocks(n *State) {
 				map[bool]string{true: "turned off", false: "shortened"}[x.For == 0], d.Name)
 		}
 		if n.autoLocks.set(id, &x); x.For == 0 {
-			removeAutoLock(n, d, "the automatic lock was turned off")
+			n.removeAutoLock(d, "the automatic lock was turned off")
 		}
 	}
 }
 
 // removeAutoLock removes the automatic lock of a disk, if it has one, and resolves its alerts with the given reason.
-func removeAutoLock(n *State, d *Disk, why string) {
+func (n *State) removeAutoLock(d *Disk, why string) {
 	if old := n.autoLocks.get(d.ID); old != nil {
 		x := *old
-		cancelPendingAutoLock(n, d, &x)
-		clearAlarm(n, d, &x, why)
+		n.cancelPendingAutoLock(d, &x)
+		n.clearAlarm(d, &x, why)
 		n.autoLocks.remove(d.ID)
 	}
 }
@@ -218,7 +218,7 @@ func (x *AutoLock) encode() *metapb.AutoLock {
 		ExaminedMs: toMs(x.Examined), Revision: x.Revision, History: x.History, Alarm: x.Alarm, AlarmUntil: x.AlarmUntil.encode()}
 }
 
-func autoLockOf(s *State, p *metapb.AutoLock) (*AutoLock, error) {
+func (s *State) autoLockOf(p *metapb.AutoLock) (*AutoLock, error) {
 	d, err := s.diskWithID(p.Disk)
 	if err != nil {
 		return nil, err

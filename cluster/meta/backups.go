@@ -51,13 +51,13 @@ const (
 const BackupChainBroken EventCode = "backup.chain-broken"
 
 // BackupPlans returns all plans, sorted by ID.
-func BackupPlans(s *State) []*BackupPlan { return s.backupPlans.values() }
+func (s *State) BackupPlans() []*BackupPlan { return s.backupPlans.values() }
 
 // BackupPlanByID returns the plan with that ID, or nil.
-func BackupPlanByID(s *State, id ID) *BackupPlan { return s.backupPlans.get(id) }
+func (s *State) BackupPlanByID(id ID) *BackupPlan { return s.backupPlans.get(id) }
 
 // BackupPlansOf returns the plans that include a disk.
-func BackupPlansOf(s *State, disk ID) (out []*BackupPlan) {
+func (s *State) BackupPlansOf(disk ID) (out []*BackupPlan) {
 	for _, x := range s.backupPlans.all() {
 		if slices.Contains(x.Disks, disk) {
 			out = append(out, x)
@@ -67,19 +67,19 @@ func BackupPlansOf(s *State, disk ID) (out []*BackupPlan) {
 }
 
 // BackupPlansNeeding returns the plans that prevent the deletion of a snapshot.
-func BackupPlansNeeding(s *State, snap *Snapshot) []*BackupPlan {
-	return slices.DeleteFunc(BackupPlansOf(s, snap.Disk), func(x *BackupPlan) bool { return !x.holds(snap) && !x.AwaitsFull(s, snap) })
+func (s *State) BackupPlansNeeding(snap *Snapshot) []*BackupPlan {
+	return slices.DeleteFunc(s.BackupPlansOf(snap.Disk), func(x *BackupPlan) bool { return !x.holds(snap) && !s.AwaitsFull(x, snap) })
 }
 
 // IsBackupSchedule reports whether name is the name of the schedules of some store's plans.
-func IsBackupSchedule(s *State, name string) bool {
+func (s *State) IsBackupSchedule(name string) bool {
 	store, ok := strings.CutPrefix(name, backupSchedulePrefix)
 	return ok && s.backupStores.get(store) != nil
 }
 
-// Follows reports whether the plan includes a replica. petal cannot create snapshots of a replica, so such a plan backs
+// PlanFollows reports whether the plan includes a replica. petal cannot create snapshots of a replica, so such a plan backs
 // up the snapshots that arrive from the other cluster. A takeover or a yield therefore needs no change of the plan.
-func (x *BackupPlan) Follows(s *State) bool {
+func (s *State) PlanFollows(x *BackupPlan) bool {
 	return slices.ContainsFunc(x.Disks, func(id ID) bool { return s.disks.get(id).Replica })
 }
 
@@ -89,18 +89,18 @@ func (x *BackupPlan) Owns(snap *Snapshot) bool {
 }
 
 // AwaitsFull reports whether a snapshot requests a full backup that the plan has not made yet.
-func (x *BackupPlan) AwaitsFull(s *State, snap *Snapshot) bool {
+func (s *State) AwaitsFull(x *BackupPlan, snap *Snapshot) bool {
 	return slices.Contains(snap.Labels, FullBackupLabel) && x.Owns(snap) &&
 		!slices.ContainsFunc(s.Snapshots(snap.Disk), func(sent *Snapshot) bool { return sent.Cut == x.Sent && byCreation(snap, sent) <= 0 })
 }
 
-// About returns the plan as the subject of an event or a condition.
-func (x *BackupPlan) About(s *State) About {
+// AboutPlan returns the plan as the subject of an event or a condition.
+func (s *State) AboutPlan(x *BackupPlan) About {
 	return About{Type: "backup", ID: UUID(x.ID), Name: s.disks.get(x.Disks[0]).Name + " to " + x.Store}
 }
 
-// text describes the plan for events, as in "disks data and log to store offsite".
-func (x *BackupPlan) text(s *State) string {
+// planText describes the plan for events, as in "disks data and log to store offsite".
+func (s *State) planText(x *BackupPlan) string {
 	noun := "disk "
 	if len(x.Disks) > 1 {
 		noun = "disks "
@@ -108,8 +108,8 @@ func (x *BackupPlan) text(s *State) string {
 	return noun + someOf(mapAll(x.Disks, func(id ID) string { return s.disks.get(id).Name })) + " to store " + x.Store
 }
 
-func checkNotBackedUp(s *State, d *Disk, snap *Snapshot) error {
-	plans := BackupPlansNeeding(s, snap)
+func (s *State) checkNotBackedUp(d *Disk, snap *Snapshot) error {
+	plans := s.BackupPlansNeeding(snap)
 	if len(plans) == 0 {
 		return nil
 	}
@@ -119,37 +119,37 @@ func checkNotBackedUp(s *State, d *Disk, snap *Snapshot) error {
 
 // setBackupPlan creates a plan, and replaces the plans that its disks have for the same store. It keeps the identity
 // and the progress of the first of those.
-func setBackupPlan(n *State, c *metapb.BackupPlan) error {
+func (n *State) setBackupPlan(c *metapb.BackupPlan) error {
 	x, err := backupPlanOf(c)
 	if err != nil {
 		return err
 	}
-	if err := x.check(n); err != nil {
+	if err := n.checkPlan(x); err != nil {
 		return err
 	}
 	x.Created, x.Replicated, x.Last, x.ExpiryPaused = unixMs(n.now), Replicated{}, BackupResult{}, Deadline{}
-	replaced := slices.DeleteFunc(BackupPlans(n), func(old *BackupPlan) bool {
+	replaced := slices.DeleteFunc(n.BackupPlans(), func(old *BackupPlan) bool {
 		return old.Store != x.Store || !slices.ContainsFunc(old.Disks, func(id ID) bool { return slices.Contains(x.Disks, id) })
 	})
 	if x.Lock && !slices.ContainsFunc(replaced, func(old *BackupPlan) bool { return old.Lock && old.KeepFor >= x.KeepFor }) {
-		if err := checkLockLength(n, "backup plan", x.KeepFor); err != nil {
+		if err := n.checkLockLength("backup plan", x.KeepFor); err != nil {
 			return err
 		}
 	}
 	for i, old := range replaced {
 		if other := slices.IndexFunc(old.Disks, func(id ID) bool { return !slices.Contains(x.Disks, id) }); other >= 0 {
 			name := n.disks.get(old.Disks[other]).Name
-			return refuse(ErrInUse, "backup plan", "there is already a plan that backs up "+old.text(n),
+			return refuse(ErrInUse, "backup plan", "there is already a plan that backs up "+n.planText(old),
 				fmt.Sprintf("name disk %s too, or delete that plan first: `petal backup delete %s --to %s`", name, name, x.Store))
 		}
 		if old.Lock && (!x.Lock || x.KeepFor < old.KeepFor || x.Every > old.Every) {
-			n.event(BackupWeakened, old.About(n),
-				"the locked backups of %s are changed: new backups are rarer, kept for a shorter time, or not locked", old.text(n))
+			n.event(BackupWeakened, n.AboutPlan(old),
+				"the locked backups of %s are changed: new backups are rarer, kept for a shorter time, or not locked", n.planText(old))
 		}
 		if i == 0 {
 			x.ID, x.Created, x.Replicated, x.Last = old.ID, old.Created, old.Replicated, old.Last
 		} else {
-			n.event(BackupPlanRemoved, old.About(n), "the plan that backed up %s is now part of another plan", old.text(n))
+			n.event(BackupPlanRemoved, n.AboutPlan(old), "the plan that backed up %s is now part of another plan", n.planText(old))
 		}
 		x.ExpiryPaused = x.ExpiryPaused.latest(old.ExpiryPaused)
 		n.backupPlans.remove(old.ID)
@@ -159,7 +159,7 @@ func setBackupPlan(n *State, c *metapb.BackupPlan) error {
 	case c.Expiry == metapb.ExpiryRule_RESUME_EXPIRY:
 		x.ExpiryPaused = Deadline{}
 	case c.Expiry == metapb.ExpiryRule_PAUSE_EXPIRY, c.Expiry == metapb.ExpiryRule_PAUSE_IF_SHORTER && shorter:
-		x.ExpiryPaused = newDeadline(n, WeakeningDelay)
+		x.ExpiryPaused = n.newDeadline(WeakeningDelay)
 	}
 	if n.backupPlans.len() >= MaxBackupPlans {
 		return refuse(ErrInUse, "backup plans", fmt.Sprintf("the limit of %d is reached", MaxBackupPlans), "name several disks in one plan")
@@ -168,11 +168,11 @@ func setBackupPlan(n *State, c *metapb.BackupPlan) error {
 		return refuse(ErrExists, "backup plan "+UUID(x.ID), "", "try again")
 	}
 	n.backupPlans.set(x.ID, x)
-	n.event("backup.plan-set", x.About(n), "set up backups of %s", x.text(n))
+	n.event("backup.plan-set", n.AboutPlan(x), "set up backups of %s", n.planText(x))
 	return nil
 }
 
-func (x *BackupPlan) check(s *State) error {
+func (s *State) checkPlan(x *BackupPlan) error {
 	const thing = "backup plan"
 	switch store := s.backupStores.get(x.Store); {
 	case store == nil:
@@ -205,7 +205,7 @@ func (x *BackupPlan) check(s *State) error {
 	return nil
 }
 
-func backupPlanWithID(s *State, id []byte) (*BackupPlan, error) {
+func (s *State) backupPlanWithID(id []byte) (*BackupPlan, error) {
 	key, err := idOf(id, "plan id")
 	if err != nil {
 		return nil, err
@@ -216,33 +216,33 @@ func backupPlanWithID(s *State, id []byte) (*BackupPlan, error) {
 	return nil, refuse(ErrNotFound, "backup plan", "", "see `petal backup show`")
 }
 
-func removeBackupPlan(n *State, c *metapb.RemoveBackupPlan) error {
-	x, err := backupPlanWithID(n, c.Id)
+func (n *State) removeBackupPlan(c *metapb.RemoveBackupPlan) error {
+	x, err := n.backupPlanWithID(c.Id)
 	if err != nil {
 		return err
 	}
 	if x.Lock {
-		n.event(BackupWeakened, x.About(n), "the locked backups of %s are stopped", x.text(n))
+		n.event(BackupWeakened, n.AboutPlan(x), "the locked backups of %s are stopped", n.planText(x))
 	}
-	dropBackupPlan(n, x)
+	n.dropBackupPlan(x)
 	return nil
 }
 
-func dropBackupPlan(n *State, x *BackupPlan) {
+func (n *State) dropBackupPlan(x *BackupPlan) {
 	n.backupPlans.remove(x.ID)
-	n.event(BackupPlanRemoved, x.About(n), "stopped the backups of %s; the existing backups remain", x.text(n))
+	n.event(BackupPlanRemoved, n.AboutPlan(x), "stopped the backups of %s; the existing backups remain", n.planText(x))
 }
 
 // unplanBackups removes a disk from its plans, and deletes each plan in which no disk is left. The disk must still be
 // in the state.
-func unplanBackups(n *State, disk ID) {
-	for _, old := range BackupPlansOf(n, disk) {
+func (n *State) unplanBackups(disk ID) {
+	for _, old := range n.BackupPlansOf(disk) {
 		if old.Lock { // a disk that returns from the trash has no plan, and nothing else would report that
-			n.event(BackupWeakened, old.About(n), "the locked backups of disk %s to store %s are stopped, because the disk is deleted",
+			n.event(BackupWeakened, n.AboutPlan(old), "the locked backups of disk %s to store %s are stopped, because the disk is deleted",
 				n.disks.get(disk).Name, old.Store)
 		}
 		if len(old.Disks) == 1 {
-			dropBackupPlan(n, old)
+			n.dropBackupPlan(old)
 			continue
 		}
 		x := *old
@@ -252,27 +252,27 @@ func unplanBackups(n *State, disk ID) {
 	}
 }
 
-func noteBackup(n *State, c *metapb.NoteBackup) error {
-	old, err := backupPlanWithID(n, c.Id)
+func (n *State) noteBackup(c *metapb.NoteBackup) error {
+	old, err := n.backupPlanWithID(c.Id)
 	if err != nil {
 		return err
 	}
-	x := *old
+	x := new(*old)
 	if x.Replicated, err = replicatedOf(c.Now); err != nil {
 		return err
 	}
 	if x.Sent != old.Sent {
 		x.Last = backupResultOf(c.Result)
 	}
-	n.backupPlans.set(x.ID, &x)
+	n.backupPlans.set(x.ID, x)
 	switch {
 	case x.Failed != "" && old.Failed == "":
-		n.event(BackupFailed, x.About(n), "the backup of %s has failed: %s", x.text(n), x.Failed)
+		n.event(BackupFailed, n.AboutPlan(x), "the backup of %s has failed: %s", n.planText(x), x.Failed)
 	case x.Failed == "" && old.Failed != "":
-		n.event(BackupResumed, x.About(n), "the backup of %s works again", x.text(n))
+		n.event(BackupResumed, n.AboutPlan(x), "the backup of %s works again", n.planText(x))
 	}
 	if x.Sent != old.Sent && x.Last.Full { // increments cause no events, because they would flood the log
-		n.event("backup.full", x.About(n), "completed a full backup of %s", x.text(n))
+		n.event("backup.full", n.AboutPlan(x), "completed a full backup of %s", n.planText(x))
 	}
 	return nil
 }
@@ -309,8 +309,8 @@ func backupPlanOf(p *metapb.BackupPlan) (x *BackupPlan, err error) {
 	return x, err
 }
 
-func encodeBackups(s *State, p *metapb.State) {
-	p.BackupStores = mapAll(BackupStores(s), (*BackupStore).encode)
+func (s *State) encodeBackups(p *metapb.State) {
+	p.BackupStores = mapAll(s.BackupStores(), (*BackupStore).encode)
 	for _, x := range s.backupPlans.all() {
 		m := x.Command()
 		m.CreatedMs, m.Now, m.Last, m.ExpiryPaused = toMs(x.Created), x.Replicated.encode(), x.Last.encode(), x.ExpiryPaused.encode()
@@ -318,7 +318,7 @@ func encodeBackups(s *State, p *metapb.State) {
 	}
 }
 
-func decodeBackups(s *State, p *metapb.State) error {
+func (s *State) decodeBackups(p *metapb.State) error {
 	for _, m := range p.BackupStores {
 		s.backupStores.set(m.GetName(), backupStoreOf(m))
 	}

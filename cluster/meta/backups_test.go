@@ -50,21 +50,21 @@ func TestBackupPlans(t *testing.T) {
 		t.Errorf("the schedules are %+v", all)
 	}
 
-	s = s.with(t, Command(BackupPlanByID(s, ID{2}).Note(Replicated{Sent: ID{7}}, BackupResult{Bytes: 9})), planCmd(s, 3, "far", false, "b", "a"))
-	if x := BackupPlanByID(s, ID{2}); x == nil || x.Lock || x.Sent != (ID{7}) || x.Last.Bytes != 9 || countEvents(s, BackupWeakened) != 1 {
+	s = s.with(t, Command(s.BackupPlanByID(ID{2}).Note(Replicated{Sent: ID{7}}, BackupResult{Bytes: 9})), planCmd(s, 3, "far", false, "b", "a"))
+	if x := s.BackupPlanByID(ID{2}); x == nil || x.Lock || x.Sent != (ID{7}) || x.Last.Bytes != 9 || countEvents(s, BackupWeakened) != 1 {
 		t.Errorf("a plan that no longer locks must keep its identity and progress, and cause an alert: %+v", x)
 	}
 	s = s.with(t, Command(&metapb.Reencrypt{Secrets: []*metapb.Reencrypted{{Token: true, Was: []byte("far"), Now: []byte("new")}}}))
-	if far, near := BackupStoreNamed(s, "far"), BackupStoreNamed(s, "near"); string(far.Secrets) != "new" || string(near.Secrets) != "near" {
+	if far, near := s.BackupStoreNamed("far"), s.BackupStoreNamed("near"); string(far.Secrets) != "new" || string(near.Secrets) != "near" {
 		t.Errorf("the secrets are %q and %q", far.Secrets, near.Secrets)
 	}
-	if again, err := decode(s.encode()); err != nil || !reflect.DeepEqual(BackupPlans(again), BackupPlans(s)) ||
-		!reflect.DeepEqual(BackupStores(again), BackupStores(s)) {
+	if again, err := decode(s.encode()); err != nil || !reflect.DeepEqual(again.BackupPlans(), s.BackupPlans()) ||
+		!reflect.DeepEqual(again.BackupStores(), s.BackupStores()) {
 		t.Errorf("the stores and plans do not survive encoding: %v", err)
 	}
 
 	s = s.with(t, Command(&metapb.DeleteDisk{Name: "a"}))
-	if all := BackupPlans(s); len(all) != 1 || len(all[0].Disks) != 1 || countEvents(s, BackupPlanRemoved) != 1 {
+	if all := s.BackupPlans(); len(all) != 1 || len(all[0].Disks) != 1 || countEvents(s, BackupPlanRemoved) != 1 {
 		t.Errorf("after the deletion of a disk, the plans are %+v", all)
 	}
 }
@@ -101,7 +101,7 @@ func TestBackupHoldsSnapshots(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	x := BackupPlanByID(s, ID{1})
+	x := s.BackupPlanByID(ID{1})
 	remove := func(name string) *metapb.Command { return Command(&metapb.DeleteSnapshot{Disk: "a", Name: name}) }
 	s = s.with(t, Command(x.Note(Replicated{Sent: ID{2}, Sending: ID{3}}, BackupResult{})), remove("old"))
 	for _, name := range []string{"base", "sending", "full"} {
@@ -121,18 +121,18 @@ func TestExpiryPause(t *testing.T) {
 	const ifShorter = metapb.ExpiryRule_PAUSE_IF_SHORTER
 	s = s.with(t, plan(1, 600, ifShorter, "a"), plan(1, 900, ifShorter, "a"), plan(1, 60, metapb.ExpiryRule_EXPIRY_UNCHANGED, "a"),
 		plan(2, 600, ifShorter, "b"), plan(2, 60, ifShorter, "b"))
-	if !BackupPlanByID(s, ID{1}).ExpiryPaused.IsZero() {
+	if !s.BackupPlanByID(ID{1}).ExpiryPaused.IsZero() {
 		t.Error("a new plan, a longer time or a command of petal 0.3 has paused the expiry")
 	}
-	want := BackupPlanByID(s, ID{2}).ExpiryPaused
-	if want.length != WeakeningDelay || want.Passed(s, want.At) || !ClockNeeded(s) {
+	want := s.BackupPlanByID(ID{2}).ExpiryPaused
+	if want.length != WeakeningDelay || s.Passed(want, want.At) || !s.ClockNeeded() {
 		t.Fatalf("the pause is %+v, and must not end by the calendar alone", want)
 	}
 	s, err := decode(s.with(t, plan(3, 60, ifShorter, "a", "b")).encode())
-	if err != nil || BackupPlanByID(s, ID{1}).ExpiryPaused != want {
+	if err != nil || s.BackupPlanByID(ID{1}).ExpiryPaused != want {
 		t.Fatalf("the merged plan lacks the pause: %v", err)
 	}
-	if s = s.with(t, plan(3, 60, metapb.ExpiryRule_RESUME_EXPIRY, "a", "b")); !BackupPlanByID(s, ID{1}).ExpiryPaused.IsZero() {
+	if s = s.with(t, plan(3, 60, metapb.ExpiryRule_RESUME_EXPIRY, "a", "b")); !s.BackupPlanByID(ID{1}).ExpiryPaused.IsZero() {
 		t.Error("the pause has not ended")
 	}
 }

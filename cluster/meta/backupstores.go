@@ -40,13 +40,13 @@ func NoBackupStore(name string) error {
 }
 
 // BackupStores returns all stores, sorted by name.
-func BackupStores(s *State) []*BackupStore { return s.backupStores.values() }
+func (s *State) BackupStores() []*BackupStore { return s.backupStores.values() }
 
 // BackupStoreNamed returns the store of that name, or nil.
-func BackupStoreNamed(s *State, name string) *BackupStore { return s.backupStores.get(name) }
+func (s *State) BackupStoreNamed(name string) *BackupStore { return s.backupStores.get(name) }
 
 // CheckNewBackupStore returns an error unless a store of that name can be added.
-func CheckNewBackupStore(s *State, name string) error {
+func (s *State) CheckNewBackupStore(name string) error {
 	switch {
 	case !storeName.MatchString(name):
 		return refuse(ErrInvalid, storeThing(name), "this is not a valid name for a store",
@@ -62,7 +62,7 @@ func CheckNewBackupStore(s *State, name string) error {
 }
 
 // setBackupStore adds or changes a store. The proposer has checked the address and the keys.
-func setBackupStore(n *State, c *metapb.SetBackupStore) error {
+func (n *State) setBackupStore(c *metapb.SetBackupStore) error {
 	x := backupStoreOf(c.Store)
 	size := len(x.URL) + len(x.Endpoint) + len(x.Region) + len(x.CA) + len(x.Secrets) + len(x.Origin)
 	for _, key := range x.Recipients {
@@ -74,7 +74,7 @@ func setBackupStore(n *State, c *metapb.SetBackupStore) error {
 	old, about := n.backupStores.get(x.Name), AboutName("store", x.Name)
 	switch {
 	case len(c.Replaces) == 0:
-		if err := CheckNewBackupStore(n, x.Name); err != nil {
+		if err := n.CheckNewBackupStore(x.Name); err != nil {
 			return err
 		}
 		n.event("backup.store-added", about, "added backup store %s at %s; its backups have the origin %s", x.Name, x.URL, x.Origin)
@@ -92,7 +92,7 @@ func setBackupStore(n *State, c *metapb.SetBackupStore) error {
 	return nil
 }
 
-func removeBackupStore(n *State, c *metapb.RemoveBackupStore) error {
+func (n *State) removeBackupStore(c *metapb.RemoveBackupStore) error {
 	old := n.backupStores.get(c.Name)
 	if old == nil {
 		return NoBackupStore(c.Name)
@@ -110,8 +110,8 @@ func removeBackupStore(n *State, c *metapb.RemoveBackupStore) error {
 }
 
 // reencryptBackupStore replaces the secrets of a store, unless they have changed in the meantime.
-func reencryptBackupStore(n *State, r *metapb.Reencrypted) {
-	for _, old := range BackupStores(n) {
+func (n *State) reencryptBackupStore(r *metapb.Reencrypted) {
+	for _, old := range n.BackupStores() {
 		if bytes.Equal(old.Secrets, r.Was) && len(r.Now) > 0 {
 			x := *old
 			x.Secrets = r.Now

@@ -316,13 +316,13 @@ func (n *State) confirmBrick(node *Node, number uint32) error {
 // brickForNextLink chooses which of the node's bricks gets one more link of a placement. It chooses the brick with the
 // fewest links for its size. The argument "held" has the number of links on each brick, and brickForNextLink increments
 // the number for the chosen brick. It avoids barred bricks. The node must have a brick of the class.
-func (v *Node) brickForNextLink(s *State, class placement.Class, held map[placement.Brick]int) uint32 {
+func (s *State) brickForNextLink(v *Node, class placement.Class, held map[placement.Brick]int) uint32 {
 	if len(v.Further) == 0 {
 		return 0
 	}
 	bricks := v.BricksIn(class)
-	if CanEncrypt(s, v, class) {
-		bricks = slices.DeleteFunc(bricks, func(b Brick) bool { return Barred(s, b) })
+	if s.CanEncrypt(v, class) {
+		bricks = slices.DeleteFunc(bricks, func(b Brick) bool { return s.Barred(b) })
 	}
 	least, most := uint64(math.MaxUint64), uint64(0)
 	for _, b := range bricks {
@@ -391,7 +391,7 @@ func (n *State) assignLinksToBricks(g, members *placement.GMap) {
 		l := n.LinkInfo(id)
 		l.Nodes = members.Members(id.Position)
 		for m, node := range l.Members() {
-			l.Bricks[m] = n.nodes[node].brickForNextLink(n, g.Classes.Copies, held)
+			l.Bricks[m] = n.brickForNextLink(n.nodes[node], g.Classes.Copies, held)
 		}
 		if !n.hasInitialMembers(&l) {
 			n.links.set(id, &l)
@@ -407,7 +407,7 @@ func (n *State) onAllBricks(g *placement.GMap, nodes []*Node) bool {
 	held := n.linksPerBrick(g.ID)
 	for _, v := range nodes {
 		for _, b := range v.BricksIn(g.Classes.Copies) {
-			if v.unsuitability(b) == 0 && !Barred(n, b) && held[placement.Brick{Server: v.ID, Number: b.Number}] == 0 {
+			if v.unsuitability(b) == 0 && !n.Barred(b) && held[placement.Brick{Server: v.ID, Number: b.Number}] == 0 {
 				return false
 			}
 		}

@@ -106,8 +106,8 @@ func (n *State) reencrypt(c *metapb.Reencrypt) error {
 	for i, r := range c.Secrets {
 		if r.Token {
 			n.reencryptToken(r)
-			reencryptBackupStore(n, r)
-			reencryptSetting(n, r)
+			n.reencryptBackupStore(r)
+			n.reencryptSetting(r)
 		} else if len(r.GuardOf) > 0 {
 			n.reencryptGuard(r)
 		} else if r.Target == "" {

@@ -15,7 +15,7 @@ func addCapped(a, b uint64) uint64 { return a + min(b, math.MaxUint64-a) }
 
 // chargedBytes returns what the charged locks of the disks with a prefix count, including those in the trash. A disk
 // counts the sizes of its locked snapshots, or what its schedules reserve if that is more.
-func chargedBytes(s *State, prefix string) (sum uint64) {
+func (s *State) chargedBytes(prefix string) (sum uint64) {
 	if prefix == "" {
 		return 0
 	}
@@ -30,7 +30,7 @@ func chargedBytes(s *State, prefix string) (sum uint64) {
 		if pending := s.pendingSchedules.get(name); pending != nil && pending.To != nil {
 			versions = append(versions, pending.To)
 		}
-		for id, bytes := range reservations(s, versions) {
+		for id, bytes := range s.reservedBytes(versions) {
 			reserved[id] = addCapped(reserved[id], bytes)
 		}
 	}
@@ -45,9 +45,9 @@ func chargedBytes(s *State, prefix string) (sum uint64) {
 	return sum
 }
 
-// reservations returns, for each disk, the most bytes that any version of one schedule keeps locked at a time. The
+// reservedBytes returns, for each disk, the most bytes that any version of one schedule keeps locked at a time. The
 // reservation ensures that a token cannot stop a schedule from locking by using up its quota.
-func reservations(s *State, versions []*Schedule) map[ID]uint64 {
+func (s *State) reservedBytes(versions []*Schedule) map[ID]uint64 {
 	out := map[ID]uint64{}
 	for _, x := range slices.DeleteFunc(versions, func(x *Schedule) bool { return !x.Charged }) {
 		// The first snapshot is taken ahead of the interval, and a lock can end up to two steps of the clock late.

@@ -18,8 +18,8 @@ func TestChargedSchedule(t *testing.T) {
 	}
 	wantUsed := func(when string, disks uint64) {
 		t.Helper()
-		if s = reloaded(t, s); QuotaUsed(s, token) != disks*size {
-			t.Fatalf("%s, the token uses %d bytes, want %d", when, QuotaUsed(s, token), disks*size)
+		if s = reloaded(t, s); s.QuotaUsed(token) != disks*size {
+			t.Fatalf("%s, the token uses %d bytes, want %d", when, s.QuotaUsed(token), disks*size)
 		}
 	}
 	refused(t, s, schedule(2*time.Hour), ErrQuota, "the disks and locked snapshots of token ci")
@@ -54,11 +54,11 @@ func TestShorterRetentionsApplyAfterTheDelay(t *testing.T) {
 	for _, want := range []int{9, 2} {
 		s = onTime(t, s, Command(shorter), Command(replication.Command())) // the repetition does not restart the delay
 		s = elapse(t, reloaded(t, s), WeakeningDelay/2+time.Minute)
-		if last, keep := NamedSchedule(s, "x").Keep.Last, s.Replication(disks[0]).Keep; last != want || keep != want {
+		if last, keep := s.NamedSchedule("x").Keep.Last, s.Replication(disks[0]).Keep; last != want || keep != want {
 			t.Fatalf("after %v, the schedule keeps %d and the replication %d, want %d", s.clock.Count, last, keep, want)
 		}
 	}
-	if ClockNeeded(s) {
+	if s.ClockNeeded() {
 		t.Error("a deadline is still open")
 	}
 }

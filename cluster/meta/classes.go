@@ -21,7 +21,7 @@ const maxClasses = 16
 
 // Classes returns the classes of all bricks. The order is that of preference for a disk that does not name its
 // class: the class default, ssd, the others by name, and hdd.
-func Classes(s *State) []placement.Class {
+func (s *State) Classes() []placement.Class {
 	all := map[placement.Class]bool{}
 	for _, v := range s.DataNodes() {
 		for _, b := range v.AllBricks() {
@@ -34,8 +34,8 @@ func Classes(s *State) []placement.Class {
 
 // DefaultClass returns the class of a new disk for which none is requested. It is the first of Classes that enough
 // nodes have for a mirror. Nodes that are down count too, so that an outage does not change the result.
-func DefaultClass(s *State) placement.Class {
-	all := Classes(s)
+func (s *State) DefaultClass() placement.Class {
+	all := s.Classes()
 	for _, class := range all {
 		if len(NodesWith(s.DataNodes(), class)) >= placement.Mirror.Copies() {
 			return class
@@ -55,34 +55,34 @@ func (v *Node) BricksIn(class placement.Class) []Brick {
 }
 
 // InClass returns a phrase such as " of class hdd" for messages. It returns "" in a cluster that uses no classes.
-func InClass(s *State, class placement.Class) string {
-	if class == "" && !slices.ContainsFunc(Classes(s), func(c placement.Class) bool { return c != "" }) {
+func (s *State) InClass(class placement.Class) string {
+	if class == "" && !slices.ContainsFunc(s.Classes(), func(c placement.Class) bool { return c != "" }) {
 		return ""
 	}
 	return " of class " + class.String()
 }
 
 // OnClasses describes classes for a message that has already named a scheme. It may return "".
-func OnClasses(s *State, c placement.Classes) string {
+func (s *State) OnClasses(c placement.Classes) string {
 	if c.Tiered() {
 		return fmt.Sprintf(" on bricks of class %s, with sealed data on class %s", c.Copies, c.Shards)
 	}
-	if in := InClass(s, c.Copies); in != "" {
+	if in := s.InClass(c.Copies); in != "" {
 		return " on bricks" + in
 	}
 	return ""
 }
 
 // outside reports whether a brick exists and is not in the given class.
-func outside(s *State, at placement.Brick, class placement.Class) bool {
+func (s *State) outside(at placement.Brick, class placement.Class) bool {
 	node := s.nodes[at.Server]
 	return node != nil && node.Brick(at.Number).Class != class
 }
 
 // Misplaced returns the links that have a copy or shards on a brick, although these belong in another class.
-func Misplaced(s *State, at placement.Brick) []placement.LinkID {
+func (s *State) Misplaced(at placement.Brick) []placement.LinkID {
 	belongs := func(classOf func(placement.Classes) placement.Class) func(placement.LinkID) bool {
-		return func(id placement.LinkID) bool { return !outside(s, at, classOf(s.gmaps[id.GMap].Classes)) }
+		return func(id placement.LinkID) bool { return !s.outside(at, classOf(s.gmaps[id.GMap].Classes)) }
 	}
 	return unionOf(slices.DeleteFunc(s.LinksOn(at.Server, at.Number), belongs(func(c placement.Classes) placement.Class { return c.Copies })),
 		slices.DeleteFunc(s.PlacesOn(at.Server, at.Number), belongs(func(c placement.Classes) placement.Class { return c.Shards })))
@@ -90,9 +90,9 @@ func Misplaced(s *State, at placement.Brick) []placement.LinkID {
 
 // usesUnfitBricks reports whether a placement has copies or shards on a brick that is barred or in the wrong class.
 // New disks do not get such a placement.
-func usesUnfitBricks(s *State, g *placement.GMap) bool {
+func (s *State) usesUnfitBricks(g *placement.GMap) bool {
 	unfitFor := func(class placement.Class) func(placement.Brick) bool {
-		return func(at placement.Brick) bool { return isBarred(s, at) || outside(s, at, class) }
+		return func(at placement.Brick) bool { return s.isBarred(at) || s.outside(at, class) }
 	}
 	forCopies, forShards := unfitFor(g.Classes.Copies), unfitFor(g.Classes.Shards)
 	return slices.ContainsFunc(s.LinksIn(g.ID), func(id placement.LinkID) bool {
@@ -120,19 +120,19 @@ func decodeClasses(p *metapb.Classes) placement.Classes {
 }
 
 // CheckClasses returns an error unless a new disk with the scheme can have the classes.
-func CheckClasses(s *State, scheme placement.Scheme, c placement.Classes) error {
+func (s *State) CheckClasses(scheme placement.Scheme, c placement.Classes) error {
 	if c.Tiered() && !scheme.Seals() {
 		return refuse(ErrInvalid, "scheme "+scheme.String(), "only a disk with parity can have a sealed class, because other disks are never sealed",
 			"add --scheme parity, or omit --sealed-class")
 	}
-	if c == (placement.Classes{}) && len(Classes(s)) == 0 { // the refusal of the scheme explains that there are no nodes with bricks
+	if c == (placement.Classes{}) && len(s.Classes()) == 0 { // the refusal of the scheme explains that there are no nodes with bricks
 		return nil
 	}
-	return cmp.Or(checkClassExists(s, c.Copies), checkClassExists(s, c.Shards))
+	return cmp.Or(s.checkClassExists(c.Copies), s.checkClassExists(c.Shards))
 }
 
-func checkClassExists(s *State, class placement.Class) error {
-	all := Classes(s)
+func (s *State) checkClassExists(class placement.Class) error {
+	all := s.Classes()
 	if slices.Contains(all, class) {
 		return nil
 	}
@@ -140,7 +140,7 @@ func checkClassExists(s *State, class placement.Class) error {
 		phrase.Named("class", mapAll(all, placement.Class.String)), "see `petal class list`; `petal brick set NODE BRICK --class CLASS` gives a brick a class")
 }
 
-func setBrickClass(n *State, c *metapb.SetBrickClass) error {
+func (n *State) setBrickClass(c *metapb.SetBrickClass) error {
 	node, b, err := n.brickForChange(c.Node, c.Brick)
 	if err != nil {
 		return err
@@ -149,15 +149,15 @@ func setBrickClass(n *State, c *metapb.SetBrickClass) error {
 	if err != nil {
 		return err
 	}
-	err = changeClass(n, node, &b, class)
+	err = n.changeClass(node, &b, class)
 	node.setBrick(b)
 	n.nodes[node.ID] = node
 	return err
 }
 
 // changeClass gives b a class. The caller must store b.
-func changeClass(n *State, node *Node, b *Brick, class placement.Class) error {
-	if all := Classes(n); len(all) >= maxClasses && !slices.Contains(all, class) {
+func (n *State) changeClass(node *Node, b *Brick, class placement.Class) error {
+	if all := n.Classes(); len(all) >= maxClasses && !slices.Contains(all, class) {
 		return refuse(ErrInvalid, "class "+class.String(), fmt.Sprintf("the cluster has reached the limit of %d classes", maxClasses),
 			"use a class that `petal class list` shows")
 	}
@@ -172,14 +172,14 @@ func changeClass(n *State, node *Node, b *Brick, class placement.Class) error {
 // been applied before. An administrator can therefore change the class either in the configuration or by a command,
 // and the later change holds. A name that is refused must not keep the brick from opening, so it only causes an
 // event. The caller must store b.
-func applyConfiguredClass(n *State, node *Node, b *Brick, name string) {
+func (n *State) applyConfiguredClass(node *Node, b *Brick, name string) {
 	if name == "" || name == b.ConfiguredClass || len(name) > placement.MaxClassName {
 		return
 	}
 	b.ConfiguredClass = name
 	class, err := parseClass(name)
 	if err == nil {
-		err = changeClass(n, node, b, class)
+		err = n.changeClass(node, b, class)
 	}
 	if err != nil {
 		n.event("brick.class-refused", AboutBrick(node.ID, b.Number, b.Path), "%s stays in class %s: %v", brickThing(node, b), b.Class, err)
@@ -188,7 +188,7 @@ func applyConfiguredClass(n *State, node *Node, b *Brick, name string) {
 
 // Succeeds returns the class that the brick next must have in order to replace the brick old. It fails if next is in
 // another class that was chosen for it, or holds data of another class.
-func Succeeds(s *State, node *Node, old, next Brick) (placement.Class, error) {
+func (s *State) Succeeds(node *Node, old, next Brick) (placement.Class, error) {
 	if next.Class != old.Class && (next.Class != "" || len(s.PartsOn(node.ID, next.Number)) > 0) {
 		return "", refuse(ErrInvalid, brickThing(node, &next),
 			fmt.Sprintf("it is in class %s, but the brick that it replaces is in class %s", next.Class, old.Class),
@@ -199,7 +199,7 @@ func Succeeds(s *State, node *Node, old, next Brick) (placement.Class, error) {
 
 // renameClass changes the class of all its bricks and placements at once, so that no data has to move. If the new
 // class exists, the two become one.
-func renameClass(n *State, c *metapb.RenameClass) error {
+func (n *State) renameClass(c *metapb.RenameClass) error {
 	from, errFrom := parseClass(c.From)
 	to, errTo := parseClass(c.To)
 	if err := cmp.Or(errFrom, errTo); err != nil || from == to {
@@ -226,7 +226,7 @@ func renameClass(n *State, c *metapb.RenameClass) error {
 		n.nodes[v.ID] = v
 	}
 	if !used {
-		return checkClassExists(n, from)
+		return n.checkClassExists(from)
 	}
 	n.event("class.renamed", About{}, "the bricks and disks of class %s are now in class %s", from, to)
 	return nil

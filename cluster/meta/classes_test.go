@@ -81,7 +81,7 @@ func TestNewDisksHaveClasses(t *testing.T) {
 	s = s.with(t, classOf("n2", 1, "ssd"))
 	before := misplacedParts(s)
 	s = s.with(t, classedDisk("later", 7, "mirror", "hdd", "hdd"))
-	if gmap := s.Family(s.Disk("later").Family).GMap; len(before) == 0 || !slices.Equal(before, misplacedParts(s)) || usesUnfitBricks(s, s.GMap(gmap)) {
+	if gmap := s.Family(s.Disk("later").Family).GMap; len(before) == 0 || !slices.Equal(before, misplacedParts(s)) || s.usesUnfitBricks(s.GMap(gmap)) {
 		t.Errorf("misplaced: %v, and with the new disk %v", before, misplacedParts(s))
 	}
 }
@@ -108,10 +108,10 @@ func TestConfiguredClass(t *testing.T) {
 func TestRenameClass(t *testing.T) {
 	old := clusterOf(t, 3).with(t, spreadDisk("a", 1, "mirror"), spreadDisk("b", 2, "parity:2+1"))
 	s := old.with(t, Command(&metapb.RenameClass{From: "default", To: "ssd"}))
-	if got := fmt.Sprint(Classes(s), classesOf(s, "a"), classesOf(s, "b"), len(s.moves(1))); got != "[ssd] {ssd ssd} {ssd ssd} 0" {
+	if got := fmt.Sprint(s.Classes(), classesOf(s, "a"), classesOf(s, "b"), len(s.moves(1))); got != "[ssd] {ssd ssd} {ssd ssd} 0" {
 		t.Error(got)
 	}
-	if got := fmt.Sprint(Classes(old), classesOf(old, "a")); got != "[default] {default default}" {
+	if got := fmt.Sprint(old.Classes(), classesOf(old, "a")); got != "[default] {default default}" {
 		t.Error("the earlier state has changed:", got)
 	}
 	refused(t, s, Command(&metapb.RenameClass{From: "default", To: "hdd"}), ErrNotFound, "class ssd")
@@ -163,7 +163,7 @@ func TestFullClassIsNamed(t *testing.T) {
 		t.Errorf("the event is %q", got)
 	}
 	for class, want := range map[placement.Class]string{"ssd": "a brick of class ssd on n2 is nearly full", "hdd": ""} {
-		if got := FullBrickIn(s, s.Disk("tiered"), class); got != want {
+		if got := s.FullBrickIn(s.Disk("tiered"), class); got != want {
 			t.Errorf("class %s: %q, want %q", class, got, want)
 		}
 	}

@@ -32,7 +32,7 @@ func byCreation(a, b *Snapshot) int {
 }
 
 // CommonEpoch returns the youngest epoch that two snapshots both read, or 0 if there is none.
-func (x *Snapshot) CommonEpoch(s *State, other *Snapshot) placement.Epoch {
+func (s *State) CommonEpoch(x *Snapshot, other *Snapshot) placement.Epoch {
 	if x.Family != other.Family {
 		return 0
 	}
@@ -45,7 +45,7 @@ func (x *Snapshot) CommonEpoch(s *State, other *Snapshot) placement.Epoch {
 
 // Unconverted returns the snapshots that have lost data or that are in another family than their disk. The
 // result is sorted by disk and name, and omits internal snapshots and the trash.
-func Unconverted(s *State) (out []*Snapshot) {
+func (s *State) Unconverted() (out []*Snapshot) {
 	var d *Disk
 	for _, x := range s.snapshots.all() {
 		if d == nil || d.ID != x.Disk {
@@ -64,7 +64,7 @@ func (d *Disk) converts(disk ID) bool {
 }
 
 // beginConversion turns the new copy d into a conversion. The copy must be as large as the largest snapshot.
-func beginConversion(n *State, d *Disk) {
+func (n *State) beginConversion(d *Disk) {
 	d.Copy.Conversion = &Conversion{}
 	for _, x := range n.Snapshots(d.Copy.Of) {
 		d.Size = max(d.Size, x.Size)
@@ -74,8 +74,8 @@ func beginConversion(n *State, d *Disk) {
 // advanceConversion records that the snapshot Conversion.Next has been copied completely, and chooses the
 // following snapshot. It also increments DiskCopy.Run, so that late writes and progress reports for the
 // previous snapshot are refused.
-func advanceConversion(n *State, c *metapb.AdvanceConversion) error {
-	d, err := copyInRun(n, c.Disk, c.Run)
+func (n *State) advanceConversion(c *metapb.AdvanceConversion) error {
+	d, err := n.copyInRun(c.Disk, c.Run)
 	if err != nil {
 		return err
 	}
@@ -97,18 +97,18 @@ func advanceConversion(n *State, c *metapb.AdvanceConversion) error {
 	}
 	if done := n.Snapshot(source.ID, at.Next); done != nil {
 		if at.Base = done.Name; done.Convertible() {
-			if err := cutCopy(n, d, &metapb.CutDisk{Snapshot: done.Name}, done); err != nil {
+			if err := n.cutCopy(d, &metapb.CutDisk{Snapshot: done.Name}, done); err != nil {
 				return err
 			}
 		}
 	}
 	at.Next = ""
 	base := n.Snapshot(source.ID, at.Base)
-	if next := nextToConvert(n, d, base, last); next != nil {
+	if next := n.nextToConvert(d, base, last); next != nil {
 		at.Next = next.Name
-		if from := branchPoint(n, d, base, next); from != nil {
+		if from := n.branchPoint(d, base, next); from != nil {
 			at.Base = from.Name
-			if err := cutCopy(n, d, &metapb.CutDisk{BackTo: from.Name}, from); err != nil {
+			if err := n.cutCopy(d, &metapb.CutDisk{BackTo: from.Name}, from); err != nil {
 				return err
 			}
 		}
@@ -122,10 +122,10 @@ func advanceConversion(n *State, c *metapb.AdvanceConversion) error {
 // cutCopy applies a cut to the copy d. The cut either creates the twin of the snapshot original, or rolls d
 // back to that twin. A new twin gets the size of the original snapshot. Unlike other cuts, this one never
 // changes the size of d or its record of lost data. The caller must store d.
-func cutCopy(n *State, d *Disk, c *metapb.CutDisk, original *Snapshot) error {
+func (n *State) cutCopy(d *Disk, c *metapb.CutDisk, original *Snapshot) error {
 	resized := *d
 	resized.Size = original.Size
-	err := endEpoch(n, &resized, c, original.Cut, []string{d.CopyLabel()})
+	err := n.endEpoch(&resized, c, original.Cut, []string{d.CopyLabel()})
 	d.Epoch, d.VVer = resized.Epoch, resized.VVer
 	return err
 }
@@ -133,7 +133,7 @@ func cutCopy(n *State, d *Disk, c *metapb.CutDisk, original *Snapshot) error {
 // nextToConvert returns the oldest snapshot that the copy d still lacks, or nil if the current pass is
 // complete. The argument last is the snapshot with which the pass ends, and base is the snapshot that
 // Conversion.Base names, or nil.
-func nextToConvert(s *State, d *Disk, base, last *Snapshot) *Snapshot {
+func (s *State) nextToConvert(d *Disk, base, last *Snapshot) *Snapshot {
 	if base != nil && byCreation(base, last) >= 0 {
 		return nil
 	}
@@ -150,10 +150,10 @@ func nextToConvert(s *State, d *Disk, base, last *Snapshot) *Snapshot {
 // back to that twin before next is copied, so that the tree of twins has the same shape as the tree of
 // originals. The result is nil if no rollback is needed, because that ancestor is base or because no ancestor
 // has a twin.
-func branchPoint(s *State, d *Disk, base, next *Snapshot) *Snapshot {
+func (s *State) branchPoint(d *Disk, base, next *Snapshot) *Snapshot {
 	f := s.Family(next.Family)
 	for _, epoch := range f.Lineage(next.Epoch) {
-		switch x := f.SnapshotAt(s, epoch); {
+		switch x := s.SnapshotAt(f, epoch); {
 		case x == nil || x.Disk != next.Disk:
 		case x == base:
 			return nil
@@ -167,7 +167,7 @@ func branchPoint(s *State, d *Disk, base, next *Snapshot) *Snapshot {
 // withdrawSnapshot deletes the snapshot x while its disk is being converted into the copy d. If the
 // conversion is reading x, the data of x is kept as an internal snapshot under another name. That way the
 // deletion need not wait, and the conversion loses no progress.
-func withdrawSnapshot(n *State, d *Disk, x *Snapshot) {
+func (n *State) withdrawSnapshot(d *Disk, x *Snapshot) {
 	if twin := n.Snapshot(d.ID, x.Name); twin != nil {
 		n.dropSnapshots(twin)
 	}
@@ -195,7 +195,7 @@ func withdrawSnapshot(n *State, d *Disk, x *Snapshot) {
 
 // finishConversion moves the snapshots of a disk to the epochs of their twins in the copy d. The snapshots keep
 // their names, labels and cut IDs, so other clusters still recognize them.
-func finishConversion(n *State, d *Disk) error {
+func (n *State) finishConversion(d *Disk) error {
 	all := slices.DeleteFunc(n.Snapshots(d.Copy.Of), func(x *Snapshot) bool { return !x.Convertible() })
 	if d.Copy.Conversion.Next != "" || slices.ContainsFunc(all, func(x *Snapshot) bool { return n.Snapshot(d.ID, x.Name) == nil }) {
 		return refuse(ErrStale, diskThing(d.Name), "some snapshots have not been copied to it yet", "")

@@ -24,12 +24,12 @@ type Clock struct {
 // MaxClockStep limits the steps of the Clock. A deadline passes at most two steps late while the cluster runs.
 const MaxClockStep = 30 * time.Second
 
-// ClockOf returns the cluster's clock.
-func ClockOf(s *State) Clock { return s.clock }
+// Clock returns the cluster's clock.
+func (s *State) Clock() Clock { return s.clock }
 
 // ClockNeeded reports whether the clock has to advance, because some deadline is open.
-func ClockNeeded(s *State) bool {
-	return s.clock.Count < s.clock.horizon || s.snapshots.locked.len()+s.pendingSchedules.len() > 0 || autoLockWaits(s) || replicationWaits(s)
+func (s *State) ClockNeeded() bool {
+	return s.clock.Count < s.clock.horizon || s.snapshots.locked.len()+s.pendingSchedules.len() > 0 || s.autoLockWaits() || s.replicationWaits()
 }
 
 // Advance returns the command that completes the step in progress, and announces a step of at most the given
@@ -39,17 +39,17 @@ func (c Clock) Advance(next time.Duration) *metapb.Command {
 }
 
 // advanceClock completes a step, and ends the locks and delays whose deadlines have passed.
-func advanceClock(n *State, c *metapb.AdvanceClock) error {
+func (n *State) advanceClock(c *metapb.AdvanceClock) error {
 	k := &n.clock
 	if c.Steps != k.steps {
 		return refuse(ErrStale, "clock of the deadlines", "another node has advanced it", "")
 	}
 	k.Count, k.Step, k.steps = k.Count+k.Step, 0, k.steps+1
-	endLocks(n)
-	applyPendingSchedules(n)
-	advanceAutoLocks(n)
-	shortenReplications(n)
-	if ClockNeeded(n) {
+	n.endLocks()
+	n.applyPendingSchedules()
+	n.advanceAutoLocks()
+	n.shortenReplications()
+	if n.ClockNeeded() {
 		k.Step = durationOf(c.NextStepMs, time.Millisecond, MaxClockStep)
 	}
 	if k.Count < k.horizon {
@@ -69,7 +69,7 @@ type Deadline struct {
 
 // newDeadline returns a deadline that is the given time after the command that is being applied. The step in
 // progress does not count, because it began before the command.
-func newDeadline(n *State, length time.Duration) Deadline {
+func (n *State) newDeadline(length time.Duration) Deadline {
 	d := Deadline{At: time.UnixMilli(n.now).UTC().Add(length), length: length, count: n.clock.Count + n.clock.Step + length}
 	n.clock.horizon = max(n.clock.horizon, d.count)
 	return d
@@ -79,7 +79,7 @@ func newDeadline(n *State, length time.Duration) Deadline {
 func (d Deadline) IsZero() bool { return d == Deadline{} }
 
 // Passed reports whether the period has ended, both by the Clock of s and by the calendar time now.
-func (d Deadline) Passed(s *State, now time.Time) bool {
+func (s *State) Passed(d Deadline, now time.Time) bool {
 	return s.clock.Count >= d.count && d.leftByCalendar(now) == 0
 }
 
@@ -93,9 +93,9 @@ func (d Deadline) leftByCalendar(now time.Time) time.Duration {
 	return 0
 }
 
-// Expected returns when the deadline will pass if the cluster keeps running, to within about a minute. The result
+// ExpectedEnd returns when the deadline will pass if the cluster keeps running, to within about a minute. The result
 // is At, unless the Clock has stopped for a while or the calendar has jumped.
-func (d Deadline) Expected(s *State, now time.Time) time.Time {
+func (s *State) ExpectedEnd(d Deadline, now time.Time) time.Time {
 	end := now.Add(max(d.count-s.clock.Count, d.leftByCalendar(now)))
 	if end.Sub(d.At).Abs() <= 4*MaxClockStep {
 		return d.At

@@ -30,11 +30,11 @@ const (
 	maxDestinationBytes    = 32 << 10
 )
 
-// Destinations returns the destinations, including the retired ones, oldest first. The caller must not modify the slice.
-func Destinations(s *State) []Destination { return s.receivers }
+// NotifyDestinations returns the destinations, including the retired ones, oldest first. The caller must not modify the slice.
+func (s *State) NotifyDestinations() []Destination { return s.receivers }
 
 // DestinationOf returns the destination of a kind that is in use.
-func DestinationOf(s *State, kind string) (Destination, bool) {
+func (s *State) DestinationOf(kind string) (Destination, bool) {
 	for _, d := range s.receivers {
 		if d.Kind == kind && d.Until == 0 {
 			return d, true
@@ -44,8 +44,8 @@ func DestinationOf(s *State, kind string) (Destination, bool) {
 }
 
 // setDestination adds, replaces or removes the destination of a kind. A successor inherits the events that are not sent yet.
-func setDestination(n *State, c *metapb.SetDestination) error {
-	old, had := DestinationOf(n, c.Kind)
+func (n *State) setDestination(c *metapb.SetDestination) error {
+	old, had := n.DestinationOf(c.Kind)
 	about, removal := AboutName("receiver", "cluster-"+c.Kind), len(c.EncryptedSettings) == 0
 	switch {
 	case c.Kind != "webhook" && c.Kind != "mail" || len(c.EncryptedSettings) > maxDestinationBytes:
@@ -65,7 +65,7 @@ func setDestination(n *State, c *metapb.SetDestination) error {
 	after := n.nextEvent
 	if had {
 		after = n.Delivery(old.Receiver).Through
-		retireDestination(n, old, c.SameAddress && !removal)
+		n.retireDestination(old, c.SameAddress && !removal)
 	}
 	if !removal {
 		d := Destination{Receiver: fmt.Sprintf("%s-%d", c.Kind, n.nextEvent), Kind: c.Kind, Settings: c.EncryptedSettings, After: after, Created: unixMs(n.now)}
@@ -80,7 +80,7 @@ func setDestination(n *State, c *metapb.SetDestination) error {
 //
 // If too many destinations are retired, the one that was in use for the shortest time is dropped. A series of
 // changes therefore cannot displace the destination that administrators really watch.
-func retireDestination(n *State, d Destination, sameAddress bool) {
+func (n *State) retireDestination(d Destination, sameAddress bool) {
 	d.Until, d.Retired = n.nextEvent, unixMs(n.now)
 	progress := n.Delivery(d.Receiver)
 	progress.Failures = 0
@@ -93,21 +93,21 @@ func retireDestination(n *State, d Destination, sameAddress bool) {
 	retired := slices.DeleteFunc(slices.Clone(n.receivers), func(x Destination) bool { return x.Until == 0 })
 	if len(retired) > maxRetiredDestinations {
 		shortest := slices.MinFunc(retired, func(a, b Destination) int { return cmp.Compare(a.Retired.Sub(a.Created), b.Retired.Sub(b.Created)) })
-		forgetDestination(n, shortest.Receiver)
+		n.forgetDestination(shortest.Receiver)
 	}
 }
 
 // dropDestination forgets a retired destination that has received its last event, or that cannot be reached.
-func dropDestination(n *State, c *metapb.DropDestination) error {
+func (n *State) dropDestination(c *metapb.DropDestination) error {
 	i := slices.IndexFunc(n.receivers, func(d Destination) bool { return d.Receiver == c.Receiver && d.Until != 0 })
 	if i < 0 {
 		return refuse(ErrStale, fmt.Sprintf("receiver %.40q", c.Receiver), "it is in use, or another node has dropped it", "")
 	}
-	forgetDestination(n, c.Receiver)
+	n.forgetDestination(c.Receiver)
 	return nil
 }
 
-func forgetDestination(n *State, receiver string) {
+func (n *State) forgetDestination(receiver string) {
 	i := slices.IndexFunc(n.receivers, func(d Destination) bool { return d.Receiver == receiver })
 	if d := n.receivers[i]; n.Delivery(receiver).Through < d.Until {
 		n.event("notify.not-told", AboutName("receiver", "cluster-"+d.Kind),

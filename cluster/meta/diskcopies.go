@@ -115,22 +115,22 @@ func (x *DiskCopy) TakenOver(now *DiskCopy) bool { return x != nil && (now == ni
 // FullHolder returns a node that holds data of d and has a brick at FullPercent in a class of d, or nil.
 func (s *State) FullHolder(d *Disk) *Node {
 	g := s.gmaps[s.families.get(d.Family).GMap]
-	return holderAbove(s, g, g.Classes, FullPercent)
+	return s.holderAbove(g, g.Classes, FullPercent)
 }
 
 // FullBrickIn is like FullHolder, but considers only one of the classes of d. It returns a phrase such as "a brick of
 // class hdd on n2 is nearly full", or "" if there is no such brick.
-func FullBrickIn(s *State, d *Disk, class placement.Class) string {
-	v := holderAbove(s, s.gmaps[s.families.get(d.Family).GMap], placement.OneClass(class), FullPercent)
+func (s *State) FullBrickIn(d *Disk, class placement.Class) string {
+	v := s.holderAbove(s.gmaps[s.families.get(d.Family).GMap], placement.OneClass(class), FullPercent)
 	if v == nil {
 		return ""
 	}
-	return fmt.Sprintf("a brick%s on %s is nearly full", InClass(s, class), v.Name)
+	return fmt.Sprintf("a brick%s on %s is nearly full", s.InClass(class), v.Name)
 }
 
 // holderAbove returns a node that holds data of a placement, and whose bricks in the given classes include one
 // that has reached the threshold. It returns nil if there is none.
-func holderAbove(s *State, g *placement.GMap, classes placement.Classes, percent int) *Node {
+func (s *State) holderAbove(g *placement.GMap, classes placement.Classes, percent int) *Node {
 	holders := mapAll(s.Holders(g.ID), s.Node)
 	if g.Classes.Tiered() {
 		holders = append(holders, NodesWith(s.DataNodes(), g.Classes.Shards)...)
@@ -178,7 +178,7 @@ func (n *State) copyDisk(c *metapb.CreateDisk) (*Disk, error) {
 	}
 	d.Copy = &DiskCopy{Of: from.ID, Snapshot: c.FromSnapshot, Replaces: c.Replaces, ReadOnly: c.ReadOnly, Pass: 1}
 	if c.WithSnapshots && c.Replaces && c.FromSnapshot == "" {
-		beginConversion(n, d)
+		n.beginConversion(d)
 	}
 	return d, nil
 }
@@ -214,7 +214,7 @@ func (d *Disk) checkWhole() error {
 
 // copyInRun looks up the disk that is an unfinished copy, and returns a Disk that the caller may modify. It
 // fails with ErrStale unless run is the current DiskCopy.Run.
-func copyInRun(n *State, disk []byte, run uint64) (*Disk, error) {
+func (n *State) copyInRun(disk []byte, run uint64) (*Disk, error) {
 	id, err := idOf(disk, "disk id")
 	if err != nil {
 		return nil, err
@@ -228,7 +228,7 @@ func copyInRun(n *State, disk []byte, run uint64) (*Disk, error) {
 
 // stepCopy records the start, the progress or the completion of a copy.
 func (n *State) stepCopy(c *metapb.StepCopy) error {
-	old, err := copyInRun(n, c.Disk, c.Run)
+	old, err := n.copyInRun(c.Disk, c.Run)
 	if err != nil {
 		return err
 	}
@@ -374,7 +374,7 @@ func (n *State) CheckSwitch(d, to *Disk) error {
 		return refuse(ErrInvalid, diskThing(to.Name), "it has lost data permanently, so "+diskThing(d.Name)+" is left unchanged",
 			fmt.Sprintf("run `petal disk delete %s`, and start again", to.Name))
 	}
-	return checkKeepsRedundancy(n, d, to)
+	return n.checkKeepsRedundancy(d, to)
 }
 
 // switchDisk gives d the data of another disk, and deletes the other disk. The hold must include reads, because
@@ -391,7 +391,7 @@ func (n *State) switchDisk(d *Disk, other []byte, h Hold) error {
 		return err
 	}
 	if to.converts(d.ID) {
-		if err := finishConversion(n, to); err != nil {
+		if err := n.finishConversion(to); err != nil {
 			return err
 		}
 	}
@@ -404,7 +404,7 @@ func (n *State) switchDisk(d *Disk, other []byte, h Hold) error {
 	if g.Home != 0 {
 		home = " with the home " + n.NameOf(g.Home)
 	}
-	n.event("disk.converted", AboutDisk(d), "converted disk %s to the scheme %s%s%s", d.Name, g.Scheme, OnClasses(n, g.Classes), home)
+	n.event("disk.converted", AboutDisk(d), "converted disk %s to the scheme %s%s%s", d.Name, g.Scheme, n.OnClasses(g.Classes), home)
 	return nil
 }
 
@@ -416,22 +416,22 @@ func (n *State) forgetDisk(d *Disk) {
 	if d.Copy != nil {
 		n.endCopy(d.Copy.Of)
 	}
-	removeAutoLock(n, d, "the disk was deleted")
+	n.removeAutoLock(d, "the disk was deleted")
 	if d.Trash != nil {
 		n.trash.entries.remove(d.Trash.Number)
 	}
-	detachDisk(n, d)
+	n.detachDisk(d)
 	n.disks.remove(d.ID)
 	n.reservations.remove(d.ID)
 	n.guards.remove(d.ID)
 }
 
 // detachDisk removes the name of a disk that is deleted or goes into the trash, and ends all work that uses the disk.
-func detachDisk(n *State, d *Disk) {
+func (n *State) detachDisk(d *Disk) {
 	n.diskNames.remove(d.Name)
 	n.unschedule(d.ID)
 	n.unreplicate(d.ID)
-	unplanBackups(n, d.ID)
+	n.unplanBackups(d.ID)
 	for i, h := range n.holds {
 		if slices.Contains(h.Disks, d.ID) {
 			n.holds = slices.Clone(n.holds)
@@ -441,7 +441,7 @@ func detachDisk(n *State, d *Disk) {
 }
 
 // BeingCopied reports whether a snapshot cannot be deleted, because an unfinished copy reads it or contains it.
-func BeingCopied(s *State, snap *Snapshot) bool {
+func (s *State) BeingCopied(snap *Snapshot) bool {
 	x := s.CopyOf(snap.Disk)
 	return s.disks.get(snap.Disk).Copy != nil || x != nil && x.reads(snap.Name) && (!x.converts(snap.Disk) || snap.Internal())
 }

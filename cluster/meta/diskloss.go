@@ -40,7 +40,7 @@ func (n *State) markLost(lastWrites bool, links ...placement.LinkID) {
 		}
 		return now
 	}
-	for _, old := range AllDisks(n) {
+	for _, old := range n.AllDisks() {
 		if now := with(old.Loss, old.Family); now != old.Loss {
 			d := *old
 			d.Loss = now

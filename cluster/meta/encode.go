@@ -18,18 +18,18 @@ func (s *State) encode() *metapb.State {
 	s.encodeShards(p)
 	s.encodeScrubs(p)
 	s.encodeKept(p)
-	encodeLocks(s, p)
-	p.LostBlocks, p.Trash = s.lostBlocks.values(), encodeTrash(s)
+	s.encodeLocks(p)
+	p.LostBlocks, p.Trash = s.lostBlocks.values(), s.encodeTrash()
 	for _, f := range s.Families() {
 		fam := &metapb.Family{Id: uint32(f.ID), Gmap: f.GMap, NextEpoch: uint32(f.NextEpoch), Dropped: f.Dropped,
 			Freed: encodeNodes(f.Freed), FrozenMs: toMs(f.Frozen)}
 		for x := range f.Epochs() {
 			fam.Epochs = append(fam.Epochs, x.encode())
 		}
-		encodeLosses(f, fam)
+		f.encodeLosses(fam)
 		p.Families = append(p.Families, fam)
 	}
-	for _, d := range AllDisks(s) {
+	for _, d := range s.AllDisks() {
 		disk := &metapb.Disk{Id: d.ID[:], Name: d.Name, Size: d.Size, BlockSize: uint32(d.BlockSize), WriteBack: d.WriteBack,
 			ReadOnly: d.ReadOnly, Family: uint32(d.Family), Epoch: uint32(d.Epoch), FirstEpoch: firstEpochOf(d),
 			Vver: d.VVer, Revoked: d.Revoked, Resets: d.Resets, HardResets: d.HardResets, CreatedUnix: d.Created.Unix(),
@@ -87,7 +87,7 @@ func decode(p *metapb.State) (*State, error) {
 	if err := s.decodeCluster(p); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(s.decodeShards(p), s.decodeScrubs(p), decodeLostBlocks(s, p), s.decodeKept(p)); err != nil {
+	if err := errors.Join(s.decodeShards(p), s.decodeScrubs(p), s.decodeLostBlocks(p), s.decodeKept(p)); err != nil {
 		return nil, err
 	}
 	for _, f := range p.Families {
@@ -114,7 +114,7 @@ func decode(p *metapb.State) (*State, error) {
 	if err := s.decodeDisks(p); err != nil {
 		return nil, err
 	}
-	if err := decodeLocks(s, p); err != nil {
+	if err := s.decodeLocks(p); err != nil {
 		return nil, err
 	}
 	for _, x := range p.Troubles {
@@ -145,7 +145,7 @@ func (s *State) decodeDisks(p *metapb.State) error {
 		if err := s.decodeCopy(disk, d.Copy); err != nil {
 			return err
 		}
-		if err := indexDisk(s, disk, d.Trash); err != nil {
+		if err := s.indexDisk(disk, d.Trash); err != nil {
 			return err
 		}
 		s.disks.set(id, disk)

@@ -18,17 +18,17 @@ import (
 var ErrDriveLocked error = &Error{Kind: ErrNotFound, Why: "its drive is encrypted and has not been unlocked", Advice: "run `petal brick unlock` as root"}
 
 // RequiresEncryption reports whether the cluster keeps new data off bricks that are not encrypted.
-func RequiresEncryption(s *State) bool { return s.encrypted }
+func (s *State) RequiresEncryption() bool { return s.encrypted }
 
 // Barred reports whether the cluster requires encryption and the brick lacks it.
-func Barred(s *State, b Brick) bool { return s.encrypted && !b.Encrypted }
+func (s *State) Barred(b Brick) bool { return s.encrypted && !b.Encrypted }
 
-func isBarred(s *State, at placement.Brick) bool {
+func (s *State) isBarred(at placement.Brick) bool {
 	node := s.nodes[at.Server]
-	return node != nil && Barred(s, node.Brick(at.Number))
+	return node != nil && s.Barred(node.Brick(at.Number))
 }
 
-func requireEncryption(n *State, c *metapb.RequireEncryption) error {
+func (n *State) requireEncryption(c *metapb.RequireEncryption) error {
 	if n.encrypted != c.Off {
 		return nil
 	}
@@ -41,31 +41,31 @@ func requireEncryption(n *State, c *metapb.RequireEncryption) error {
 }
 
 // CanEncrypt reports whether a node would put new data of a class on a brick that is not barred.
-func CanEncrypt(s *State, v *Node, class placement.Class) bool {
+func (s *State) CanEncrypt(v *Node, class placement.Class) bool {
 	bricks := v.BricksIn(class)
-	return !slices.ContainsFunc(bricks, func(b Brick) bool { return Barred(s, b) }) ||
+	return !slices.ContainsFunc(bricks, func(b Brick) bool { return s.Barred(b) }) ||
 		slices.ContainsFunc(bricks, func(b Brick) bool { return b.Encrypted && v.unsuitability(b) < 2 })
 }
 
 // nodesForNewDisk returns the destinations that have a brick of the class and satisfy CanEncrypt. It fails if the
 // latter restriction excludes a node, and leaves fewer than the number that the scheme needs in this class.
-func nodesForNewDisk(n *State, kind placement.Scheme, class placement.Class, need int) ([]*Node, error) {
+func (n *State) nodesForNewDisk(kind placement.Scheme, class placement.Class, need int) ([]*Node, error) {
 	all := NodesWith(n.destinations(n.now), class)
-	nodes := slices.DeleteFunc(slices.Clone(all), func(v *Node) bool { return !CanEncrypt(n, v, class) })
+	nodes := slices.DeleteFunc(slices.Clone(all), func(v *Node) bool { return !n.CanEncrypt(v, class) })
 	if len(nodes) < need && len(nodes) < len(all) {
 		return nil, refuse(ErrInvalid, "scheme "+kind.String(),
 			fmt.Sprintf("the cluster requires encryption, and too few nodes have an encrypted brick%s in service (%d; the scheme needs %d)",
-				InClass(n, class), len(nodes), need),
+				n.InClass(class), len(nodes), need),
 			"encrypt more nodes (`petal cluster status` shows how), or allow clear bricks with `petal cluster set --encrypted=false`")
 	}
 	return nodes, nil
 }
 
 // barRooms returns a copy of the rooms in which the barred bricks receive nothing, and the rooms that this has closed.
-func barRooms(s *State, rooms []placement.Room) (all, reserve []placement.Room) {
+func (s *State) barRooms(rooms []placement.Room) (all, reserve []placement.Room) {
 	all = slices.Clone(rooms)
 	for i, r := range rooms {
-		if !r.Full && isBarred(s, r.Brick) {
+		if !r.Full && s.isBarred(r.Brick) {
 			all[i].Full, reserve = true, append(reserve, r)
 		}
 	}
@@ -82,7 +82,7 @@ type reservePlanner struct {
 
 // planReserve assigns reserve rooms to the copies and shard places that would otherwise be missing. The planner keeps
 // such an assignment once the move has begun.
-func planReserve(s *State, rooms, reserve []placement.Room, wants []want) {
+func (s *State) planReserve(rooms, reserve []placement.Room, wants []want) {
 	if len(reserve) == 0 {
 		return
 	}

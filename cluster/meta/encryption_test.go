@@ -50,7 +50,7 @@ func TestNewDisksAreEncrypted(t *testing.T) {
 	if now := clearParts(s); now != before {
 		t.Errorf("clear bricks hold %d parts instead of %d", now, before)
 	}
-	if home := AutoHome(s.with(t, diskAt("e", 7, "mirror", 2), diskAt("f", 8, "mirror", 3)), nil, "", unixMs(1)); home == 4 {
+	if home := s.with(t, diskAt("e", 7, "mirror", 2), diskAt("f", 8, "mirror", 3)).AutoHome(nil, "", unixMs(1)); home == 4 {
 		t.Error("the node without an encrypted brick is chosen as a home")
 	}
 
@@ -103,7 +103,7 @@ func TestChangeToEncryption(t *testing.T) {
 			}
 		}
 		w.apply(requirement(true))
-		if w.s = reread(t, w.s); !RequiresEncryption(w.s) {
+		if w.s = reread(t, w.s); !w.s.RequiresEncryption() {
 			t.Fatal("a snapshot of the state loses the requirement")
 		}
 		lost := placement.NodeID(d.n(1, 4, "lost"))

@@ -73,7 +73,7 @@ func (x *Gaps) without(links placement.Positions, more ...Gap) *Gaps {
 
 // addGaps gives a gap to every disk and snapshot that has blocks in the links, and returns the names of the affected disks. An
 // unfinished copy is deleted instead, because its source may still have the data.
-func addGaps(n *State, links []placement.LinkID) (names []string) {
+func (n *State) addGaps(links []placement.LinkID) (names []string) {
 	lost := positionsByGMap(links)
 	for _, id := range links {
 		n.lostBlocks.remove(id)
@@ -107,7 +107,7 @@ func addGaps(n *State, links []placement.LinkID) (names []string) {
 		}
 		return old.without(positions, Gap{positions, f.NextEpoch, size})
 	}
-	for _, old := range AllDisks(n) {
+	for _, old := range n.AllDisks() {
 		d := *old
 		if d.Gaps = with(&d, d.Gaps, d.Family, d.Size); d.Gaps != old.Gaps {
 			n.disks.set(d.ID, &d)
@@ -149,7 +149,7 @@ func (f *Family) separates(epoch, child placement.Epoch) bool {
 }
 
 // pruneGapBounds removes the values from Family.GapBounds that no gap uses as its Gap.Below any more.
-func pruneGapBounds(n *State) {
+func (n *State) pruneGapBounds() {
 	used := map[placement.Key]bool{}
 	note := func(f placement.Family, gaps *Gaps) {
 		for _, g := range gaps.all() {

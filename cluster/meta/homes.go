@@ -15,11 +15,11 @@ import (
 // controller needs no rule for it, because it follows the planner. See "Homes" in docs/internals/protocol.md.
 
 // HomeOf returns the home of a disk, or 0 if the disk is spread over all nodes.
-func HomeOf(s *State, d *Disk) placement.NodeID { return s.gmaps[s.families.get(d.Family).GMap].Home }
+func (s *State) HomeOf(d *Disk) placement.NodeID { return s.gmaps[s.families.get(d.Family).GMap].Home }
 
 // ActingHome returns the node that heads the most links of a placement with a home. That is the home, or the node
 // that has taken over from it. The result is 0 if the placement has no home.
-func ActingHome(s *State, g *placement.GMap) (acting placement.NodeID) {
+func (s *State) ActingHome(g *placement.GMap) (acting placement.NodeID) {
 	if g.Home == 0 {
 		return 0
 	}
@@ -37,10 +37,10 @@ func ActingHome(s *State, g *placement.GMap) (acting placement.NodeID) {
 // AutoHome returns the best home for a disk of a class, or 0 if no node accepts its data. It prefers nodes that are in
 // service and have space, then the node that is the home of the fewest other disks, and then the one whose disks are
 // smallest. If the disk exists, d is that disk, and its present home is kept unless another node has fewer disks.
-func AutoHome(s *State, d *Disk, class placement.Class, now time.Time) placement.NodeID {
+func (s *State) AutoHome(d *Disk, class placement.Class, now time.Time) placement.NodeID {
 	disks, bytes, present := map[placement.NodeID]int{}, map[placement.NodeID]float64{}, placement.NodeID(0)
 	for id, other := range s.disks.all() {
-		home := HomeOf(s, other)
+		home := s.HomeOf(other)
 		if d != nil && id == d.ID {
 			present = home
 		} else if other.Trash == nil && s.replacement(id) == nil { // the copy of a disk that is being replaced is counted instead
@@ -53,14 +53,14 @@ func AutoHome(s *State, d *Disk, class placement.Class, now time.Time) placement
 		return 0
 	}
 	return slices.MinFunc(nodes, func(a, b *Node) int {
-		return cmp.Or(cmp.Compare(unfitness(s, a, class), unfitness(s, b, class)), cmp.Compare(disks[a.ID], disks[b.ID]),
+		return cmp.Or(cmp.Compare(s.unfitness(a, class), s.unfitness(b, class)), cmp.Compare(disks[a.ID], disks[b.ID]),
 			cmp.Compare(bytes[a.ID], bytes[b.ID]))
 	}).ID
 }
 
 // unfitness is 0 if a node is in service and has a brick of the class that accepts data, and otherwise 1.
-func unfitness(s *State, v *Node, class placement.Class) int {
-	if v.Down.IsZero() && !v.Maintenance && slices.ContainsFunc(v.BricksIn(class), func(b Brick) bool { return v.Takes(&b) && !Barred(s, b) }) {
+func (s *State) unfitness(v *Node, class placement.Class) int {
+	if v.Down.IsZero() && !v.Maintenance && slices.ContainsFunc(v.BricksIn(class), func(b Brick) bool { return v.Takes(&b) && !s.Barred(b) }) {
 		return 0
 	}
 	return 1
@@ -68,13 +68,13 @@ func unfitness(s *State, v *Node, class placement.Class) int {
 
 // HomeHolders returns the nodes that would hold a new disk with the given scheme, classes and home. It returns the
 // error with which the cluster would refuse the disk.
-func HomeHolders(s *State, scheme string, classes placement.Classes, home placement.NodeID, now time.Time) ([]placement.NodeID, error) {
+func (s *State) HomeHolders(scheme string, classes placement.Classes, home placement.NodeID, now time.Time) ([]placement.NodeID, error) {
 	if err := s.checkRelease(uint32(DiskHomes), ""); err != nil {
 		return nil, err
 	}
 	n := s.clone()
 	n.now = now.UnixMilli()
-	g, err := placementAtHome(n, scheme, classes, home)
+	g, err := n.placementAtHome(scheme, classes, home)
 	if err != nil {
 		return nil, err
 	}
@@ -83,12 +83,12 @@ func HomeHolders(s *State, scheme string, classes placement.Classes, home placem
 
 // placementAtHome is like State.placementFor, but returns a placement with a home. Disks with the same home,
 // scheme and class share a placement, unless it has members on nodes that accept no data.
-func placementAtHome(n *State, scheme string, classes placement.Classes, home placement.NodeID) (*placement.GMap, error) {
+func (n *State) placementAtHome(scheme string, classes placement.Classes, home placement.NodeID) (*placement.GMap, error) {
 	nodes := n.destinations(n.now)
 	accepts := func(id placement.NodeID) bool {
 		return slices.ContainsFunc(nodes, func(v *Node) bool { return v.ID == id })
 	}
-	kind, err := parseScheme(n, scheme, classes)
+	kind, err := n.parseScheme(scheme, classes)
 	switch {
 	case err != nil:
 		return nil, err
@@ -103,7 +103,7 @@ func placementAtHome(n *State, scheme string, classes placement.Classes, home pl
 		return nil, refuse(ErrInvalid, namedNodeThing(n.NameOf(home)), "it cannot be the home, because it has no brick of class "+classes.Copies.String(),
 			"choose another node with --home NODE or --home auto, or use --home none")
 	}
-	if nodes, err = nodesForNewDisk(n, kind, classes.Copies, kind.Copies()); err != nil {
+	if nodes, err = n.nodesForNewDisk(kind, classes.Copies, kind.Copies()); err != nil {
 		return nil, err
 	}
 	if !accepts(home) {
@@ -112,7 +112,7 @@ func placementAtHome(n *State, scheme string, classes placement.Classes, home pl
 	}
 	links := placement.HomeLinks
 	for _, g := range slices.Backward(n.GMaps()) {
-		if g.Home == home && g.Scheme == kind && g.Classes == classes && !usesUnfitBricks(n, g) &&
+		if g.Home == home && g.Scheme == kind && g.Classes == classes && !n.usesUnfitBricks(g) &&
 			!slices.ContainsFunc(n.Holders(g.ID), func(id placement.NodeID) bool { return !accepts(id) }) {
 			return g, nil
 		}
@@ -123,7 +123,7 @@ func placementAtHome(n *State, scheme string, classes placement.Classes, home pl
 			fmt.Sprintf("the cluster has no room for another home (%d links are in use)", links-placement.HomeLinks),
 			"choose a home and a scheme that another disk already has (see `petal disk list`), or use --home none")
 	}
-	unfit := func(v *Node) bool { return v.ID != home && unfitness(n, v, classes.Copies) > 0 }
+	unfit := func(v *Node) bool { return v.ID != home && n.unfitness(v, classes.Copies) > 0 }
 	if fit := slices.DeleteFunc(slices.Clone(nodes), unfit); len(fit) >= kind.Copies() {
 		nodes = fit
 	}
@@ -134,18 +134,18 @@ func placementAtHome(n *State, scheme string, classes placement.Classes, home pl
 		return nil, refuse(ErrInvalid, "scheme "+kind.String(), err.Error(), "")
 	}
 	g.Classes = classes
-	addGMap(n, g, g)
+	n.addGMap(g, g)
 	return g, nil
 }
 
 // passOnHomes gives a new home to each placement whose home has left the cluster. The new home is the node that has
 // taken over. If there is none, it is another member of the links or, failing that, any node with bricks.
-func passOnHomes(n *State) {
+func (n *State) passOnHomes() {
 	for _, g := range n.GMaps() {
 		if g.Home == 0 || n.nodes[g.Home] != nil {
 			continue
 		}
-		heirs := slices.Concat([]placement.NodeID{ActingHome(n, g)}, n.Holders(g.ID), mapAll(n.DataNodes(), func(v *Node) placement.NodeID { return v.ID }))
+		heirs := slices.Concat([]placement.NodeID{n.ActingHome(g)}, n.Holders(g.ID), mapAll(n.DataNodes(), func(v *Node) placement.NodeID { return v.ID }))
 		if at := slices.IndexFunc(heirs, func(id placement.NodeID) bool { return n.nodes[id] != nil }); at >= 0 {
 			passed := new(*g)
 			passed.Home = heirs[at]

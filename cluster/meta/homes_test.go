@@ -24,7 +24,7 @@ func (w *movers) homesEnded() {
 		if g.Home == 0 || len(w.s.destinations(w.ms)) < g.Copies || slices.ContainsFunc(holders, func(id placement.NodeID) bool { return w.down[id] }) {
 			continue
 		}
-		head := ActingHome(w.s, g)
+		head := w.s.ActingHome(g)
 		if slices.Contains(w.s.destinations(w.ms), w.s.Node(g.Home)) {
 			head = g.Home
 		}
@@ -43,7 +43,7 @@ func TestHomePlacements(t *testing.T) {
 	got := ""
 	for _, d := range s.Disks() {
 		gmap := s.Family(d.Family).GMap
-		got += fmt.Sprint(d.Name, gmap, s.Holders(gmap), HomeOf(s, d), " ")
+		got += fmt.Sprint(d.Name, gmap, s.Holders(gmap), s.HomeOf(d), " ")
 	}
 	if want := "a1 [2 3] 2 b1 [2 3] 2 c2 [2] 2 d3 [1 3] 3 e4 [1 2 3] 0 f5 [1 2] 2 "; got != want {
 		t.Errorf("got %s\nwant %s", got, want)
@@ -66,10 +66,10 @@ func TestAutoHome(t *testing.T) {
 	s := clusterOf(t, 4).with(t, Command(&metapb.Maintain{Name: "n2"}))
 	var got []placement.NodeID
 	for i := range 5 {
-		got = append(got, AutoHome(s, nil, "", time.Time{}))
+		got = append(got, s.AutoHome(nil, "", time.Time{}))
 		s = s.with(t, diskAt(fmt.Sprint("d", i), byte(i+1), "", got[i]))
 	}
-	if got = append(got, AutoHome(s, s.Disk("d1"), "", time.Time{})); !slices.Equal(got, []placement.NodeID{1, 3, 4, 1, 3, 3}) {
+	if got = append(got, s.AutoHome(s.Disk("d1"), "", time.Time{})); !slices.Equal(got, []placement.NodeID{1, 3, 4, 1, 3, 3}) {
 		t.Errorf("the homes are %v", got)
 	}
 }
@@ -85,7 +85,7 @@ func TestHomeIsPassedOn(t *testing.T) {
 		s = s.with(t, dropOf(s, id, 2))
 	}
 	for name, s := range map[string]*State{"lost": lost, "removed": s.with(t, leave("n2"))} {
-		if home := HomeOf(s, s.Disk("a")); home != 3 {
+		if home := s.HomeOf(s.Disk("a")); home != 3 {
 			t.Errorf("node 2 is %s, and the home is %d", name, home)
 		}
 	}

@@ -20,7 +20,7 @@ type HostLUN struct {
 }
 
 // HostNamed returns a host, or nil if there is no such group or the group is not a host.
-func HostNamed(s *State, name string) *InitiatorGroup {
+func (s *State) HostNamed(name string) *InitiatorGroup {
 	if g := s.groups.get(name); g != nil && g.System != "" {
 		return g
 	}
@@ -29,7 +29,7 @@ func HostNamed(s *State, name string) *InitiatorGroup {
 
 // LUNsOfHost returns the LUNs that a host has through its own name, sorted by target and number. It omits LUNs that
 // the host's initiators can use only because they are open to all, or under another name.
-func LUNsOfHost(s *State, host string) (out []HostLUN) {
+func (s *State) LUNsOfHost(host string) (out []HostLUN) {
 	for _, t := range s.targets.all() {
 		for _, l := range t.LUNs {
 			if t.gives(l, host) {
@@ -90,8 +90,8 @@ func (g *InitiatorGroup) addedTo(names []string) []string {
 
 func hostThing(name string) string { return fmt.Sprintf("host %q", name) }
 
-func changeHost(n *State, c *metapb.ChangeHost) error {
-	if err := checkHostChange(n, c); err != nil {
+func (n *State) changeHost(c *metapb.ChangeHost) error {
+	if err := n.checkHostChange(c); err != nil {
 		return err
 	}
 	if len(c.Add)+len(c.Remove) > 0 {
@@ -105,21 +105,21 @@ func changeHost(n *State, c *metapb.ChangeHost) error {
 		n.groups.set(c.Name, host)
 		n.event("host.set", AboutName("host", c.Name), "%s is a host with the system %s", c.Name, c.System)
 	}
-	if err := takeDisks(n, host, c); err != nil {
+	if err := n.takeDisks(host, c); err != nil {
 		return err
 	}
 	if c.Delete {
 		return n.deleteGroup(c.Name)
 	}
-	return giveDisks(n, host, c)
+	return n.giveDisks(host, c)
 }
 
-func checkHostChange(n *State, c *metapb.ChangeHost) error {
+func (n *State) checkHostChange(c *metapb.ChangeHost) error {
 	old, thing := n.groups.get(c.Name), hostThing(c.Name)
 	switch {
 	case !printable(c.System, maxSystem) || c.Create && c.System == "":
 		return refuse(ErrInvalid, thing, "its system is missing or invalid", "")
-	case !c.Create && HostNamed(n, c.Name) == nil:
+	case !c.Create && n.HostNamed(c.Name) == nil:
 		return refuse(ErrNotFound, thing, "", "see `petal host list`")
 	case !c.Create:
 	case !IsGroupName(c.Name):
@@ -136,15 +136,15 @@ func checkHostChange(n *State, c *metapb.ChangeHost) error {
 }
 
 // giveDisks gives a host exactly the disks that the command names, in addition to those that it has.
-func giveDisks(n *State, host *InitiatorGroup, c *metapb.ChangeHost) error {
+func (n *State) giveDisks(host *InitiatorGroup, c *metapb.ChangeHost) error {
 	wanted := map[ID]bool{}
-	for _, x := range LUNsOfHost(n, host.Name) {
+	for _, x := range n.LUNsOfHost(host.Name) {
 		wanted[x.Disk] = true
 	}
 	for _, g := range c.Give {
 		d, err := n.diskForChange(g.Disk)
 		if err == nil && len(n.Exports(d.ID)) == 0 {
-			err = exportForHost(n, host, d, g)
+			err = n.exportForHost(host, d, g)
 		}
 		if err != nil {
 			return err
@@ -152,11 +152,11 @@ func giveDisks(n *State, host *InitiatorGroup, c *metapb.ChangeHost) error {
 		wanted[d.ID] = true
 	}
 	for _, g := range c.Give {
-		if err := admitHost(n, host, g, wanted, c.NewSecret); err != nil {
+		if err := n.admitHost(host, g, wanted, c.NewSecret); err != nil {
 			return err
 		}
 	}
-	for _, x := range LUNsOfHost(n, host.Name) {
+	for _, x := range n.LUNsOfHost(host.Name) {
 		if name := n.disks.get(x.Disk).Name; !wanted[x.Disk] {
 			return refuse(ErrInUse, hostThing(host.Name), fmt.Sprintf("it would also get disk %s, which is in the same target", name),
 				fmt.Sprintf("give it that disk too; or first run `petal target mask %s %d --to` with the hosts that use that disk", x.Target.Name, x.Number))
@@ -166,7 +166,7 @@ func giveDisks(n *State, host *InitiatorGroup, c *metapb.ChangeHost) error {
 }
 
 // exportForHost maps a disk that is in no target. A new target gets the subnets and portals that the disk has kept.
-func exportForHost(n *State, host *InitiatorGroup, d *Disk, g *metapb.ChangeHost_Gift) error {
+func (n *State) exportForHost(host *InitiatorGroup, d *Disk, g *metapb.ChangeHost_Gift) error {
 	kept, old := n.guards.get(d.ID), n.targets.get(g.Target)
 	cmd := &metapb.MapLun{Target: g.Target, Disk: d.Name, Auto: true, LunRule: g.LunRule, Make: true}
 	if old == nil {
@@ -186,7 +186,7 @@ func exportForHost(n *State, host *InitiatorGroup, d *Disk, g *metapb.ChangeHost
 // admitHost lets a host use a disk that is exported. A disk that was open to all is closed to all others. Initiators
 // that the rules name keep their access. Since the first CHAP account of a target would lock them out, the host gets
 // no account at a target that they use without CHAP.
-func admitHost(n *State, host *InitiatorGroup, g *metapb.ChangeHost_Gift, wanted map[ID]bool, newSecret bool) error {
+func (n *State) admitHost(host *InitiatorGroup, g *metapb.ChangeHost_Gift, wanted map[ID]bool, newSecret bool) error {
 	t, err := n.targetForChange(g.Target)
 	if err != nil {
 		return err
@@ -228,7 +228,7 @@ func admitHost(n *State, host *InitiatorGroup, g *metapb.ChangeHost_Gift, wanted
 }
 
 // reaches reports whether the access list and the mask admit a machine of a host to a LUN, under any name.
-func reaches(s *State, host *InitiatorGroup, t *Target, l LUN) bool {
+func (s *State) reaches(host *InitiatorGroup, t *Target, l LUN) bool {
 	admits := func(list []string, initiator string) bool {
 		return len(list) == 0 || slices.ContainsFunc(list, func(name string) bool {
 			g := s.groups.get(name)
@@ -240,7 +240,7 @@ func reaches(s *State, host *InitiatorGroup, t *Target, l LUN) bool {
 
 // takeDisks takes the disks that the command names from a host, or all disks if the host is deleted. Its machines keep
 // the other LUNs that they have under their own names or through other groups.
-func takeDisks(n *State, host *InitiatorGroup, c *metapb.ChangeHost) error {
+func (n *State) takeDisks(host *InitiatorGroup, c *metapb.ChangeHost) error {
 	taken := map[ID]bool{}
 	for _, name := range c.Take {
 		d, err := n.diskForChange(name)
@@ -256,11 +256,11 @@ func takeDisks(n *State, host *InitiatorGroup, c *metapb.ChangeHost) error {
 			if t.gives(l, host.Name) && (c.Delete || taken[l.Disk]) {
 				gone = append(gone, l)
 			} else {
-				stays = stays || t.gives(l, host.Name) || reaches(n, host, t, l)
+				stays = stays || t.gives(l, host.Name) || n.reaches(host, t, l)
 			}
 		}
 		for _, l := range gone {
-			if err := takeLUN(n, host, t, l, stays, c); err != nil {
+			if err := n.takeLUN(host, t, l, stays, c); err != nil {
 				return err
 			}
 		}
@@ -269,7 +269,7 @@ func takeDisks(n *State, host *InitiatorGroup, c *metapb.ChangeHost) error {
 			leaving = &InitiatorGroup{Name: host.Name}
 		}
 		if c.Delete || !stays && len(gone) > 0 {
-			if err := leaveTarget(n, leaving, t.Name); err != nil {
+			if err := n.leaveTarget(leaving, t.Name); err != nil {
 				return err
 			}
 		}
@@ -279,7 +279,7 @@ func takeDisks(n *State, host *InitiatorGroup, c *metapb.ChangeHost) error {
 
 // takeLUN hides a LUN from a host. If nobody else may use the LUN, it is unmapped, because an empty list of names
 // would open it to all. stays reports that its machines keep other LUNs of the target.
-func takeLUN(n *State, host *InitiatorGroup, t *Target, l LUN, stays bool, c *metapb.ChangeHost) error {
+func (n *State) takeLUN(host *InitiatorGroup, t *Target, l LUN, stays bool, c *metapb.ChangeHost) error {
 	name := n.disks.get(l.Disk).Name
 	n.event("host.disk-taken", AboutName("host", host.Name), "took disk %s from host %s", name, host.Name)
 	switch others, anyone := t.UsersOf(l, host); {
@@ -297,7 +297,7 @@ func takeLUN(n *State, host *InitiatorGroup, t *Target, l LUN, stays bool, c *me
 
 // leaveTarget removes a host from all rules of a target, and its initiators from the access list and the accounts. It
 // deletes a target that was only for this host, and refuses to leave one with fewer kinds of protection than it had.
-func leaveTarget(n *State, host *InitiatorGroup, name string) error {
+func (n *State) leaveTarget(host *InitiatorGroup, name string) error {
 	old := n.targets.get(name)
 	t := *old
 	t.ACL = host.without(t.ACL)

@@ -75,8 +75,8 @@ func TestHostDisks(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			has := mapAll(LUNsOfHost(s, "h"), func(x HostLUN) string { return s.DiskByID(x.Disk).Name })
-			if got := rulesOf(s, target); got != c.added || strings.Join(has, " ") != c.give || HostNamed(s, "h") == nil {
+			has := mapAll(s.LUNsOfHost("h"), func(x HostLUN) string { return s.DiskByID(x.Disk).Name })
+			if got := rulesOf(s, target); got != c.added || strings.Join(has, " ") != c.give || s.HostNamed("h") == nil {
 				t.Errorf("the host has %v, and the rules are %q; want %q", has, got, c.added)
 			}
 			s = s.with(t, Command(&metapb.ChangeHost{Name: "h", Delete: true}))
@@ -116,7 +116,7 @@ func TestHostChanges(t *testing.T) {
 	}
 
 	grown := s.with(t, Command(&metapb.ChangeGroup{Name: "h", Add: []string{otherInitiator}}))
-	if h := HostNamed(grown, "h"); h == nil || !slices.Contains(h.Initiators, otherInitiator) {
+	if h := grown.HostNamed("h"); h == nil || !slices.Contains(h.Initiators, otherInitiator) {
 		t.Errorf("after a change of its group, the host is %v", h)
 	}
 	refused(t, s, Command(&metapb.ChangeHost{Name: "h", Create: true, System: "linux", Add: []string{otherInitiator}}), ErrExists, "petal host set")
@@ -125,7 +125,7 @@ func TestHostChanges(t *testing.T) {
 	group := s.with(t, Command(&metapb.ChangeGroup{Name: "g", Add: []string{otherInitiator}}))
 	refused(t, group, Command(&metapb.ChangeHost{Name: "g", Delete: true}), ErrNotFound)
 	refused(t, group, Command(&metapb.ChangeHost{Name: "g", Create: true, System: "esxi", Add: []string{ownInitiator}}), ErrExists)
-	if HostNamed(group.with(t, Command(&metapb.ChangeHost{Name: "g", Create: true, System: "esxi"})), "g") == nil {
+	if group.with(t, Command(&metapb.ChangeHost{Name: "g", Create: true, System: "esxi"})).HostNamed("g") == nil {
 		t.Error("a group does not become a host")
 	}
 	if got := since(again); got != uint32(Hosts) {
@@ -184,7 +184,7 @@ func TestTakingADiskChangesNothingElse(t *testing.T) {
 		unnamed.groups.set("h", &InitiatorGroup{Name: "h"}) // shows what the initiator may use without its host
 		for _, c := range []*metapb.ChangeHost{{Name: "h", Take: []string{"a"}}, {Name: "h", Delete: true}} {
 			after := before.withTarget(rules)
-			if changeHost(after, c) != nil {
+			if after.changeHost(c) != nil {
 				continue
 			}
 			accepted++

@@ -132,7 +132,7 @@ func (t *snapshotTable) remove(k snapshotKey) {
 }
 
 // DiskAt returns the disk that writes to an epoch of the family in the state s, or nil.
-func (f *Family) DiskAt(s *State, epoch placement.Epoch) *Disk {
+func (s *State) DiskAt(f *Family, epoch placement.Epoch) *Disk {
 	if d := s.disks.at(f.ID, epoch); d != nil && d.Epoch == epoch {
 		return d
 	}
@@ -140,7 +140,7 @@ func (f *Family) DiskAt(s *State, epoch placement.Epoch) *Disk {
 }
 
 // DiskFrom returns the disk whose FirstEpoch is an epoch of the family in the state s, or nil.
-func (f *Family) DiskFrom(s *State, first placement.Epoch) *Disk {
+func (s *State) DiskFrom(f *Family, first placement.Epoch) *Disk {
 	if d := s.disks.at(f.ID, first); d != nil && d.FirstEpoch == first {
 		return d
 	}
@@ -148,7 +148,7 @@ func (f *Family) DiskFrom(s *State, first placement.Epoch) *Disk {
 }
 
 // SnapshotAt returns the snapshot that an epoch of the family belongs to in the state s, or nil.
-func (f *Family) SnapshotAt(s *State, epoch placement.Epoch) *Snapshot {
+func (s *State) SnapshotAt(f *Family, epoch placement.Epoch) *Snapshot {
 	if x := s.snapshots.byEpoch.get(epochKey{f.ID, epoch}); x != nil && x.Epoch == epoch {
 		return x
 	}
@@ -156,7 +156,7 @@ func (f *Family) SnapshotAt(s *State, epoch placement.Epoch) *Snapshot {
 }
 
 // AnyDisk returns a disk that is in the family or has a snapshot in it, or nil. It prefers the oldest disk.
-func (f *Family) AnyDisk(s *State) *Disk {
+func (s *State) AnyDisk(f *Family) *Disk {
 	for k, id := range s.disks.byEpoch.from(epochKey{family: f.ID}) {
 		if k.family == f.ID {
 			return s.disks.get(id)
@@ -175,11 +175,11 @@ func (f *Family) AnyDisk(s *State) *Disk {
 // Addressed looks up the disk to which an operation is addressed. Operations identify a disk by its family
 // and its Disk.FirstEpoch. The result is a real disk, a snapshot (see Snapshot.AsDisk), a merge (see
 // Merge.AsDisk), or nil. The second result is zero unless the disk stands for a merge.
-func (f *Family) Addressed(s *State, first placement.Epoch) (d *Disk, merge Merge) {
+func (s *State) Addressed(f *Family, first placement.Epoch) (d *Disk, merge Merge) {
 	epoch := first & (ownEpoch - 1)
 	switch first - epoch {
 	case 0:
-		return f.DiskFrom(s, first), Merge{}
+		return s.DiskFrom(f, first), Merge{}
 	case readOnlyEpoch:
 		if x := s.snapshots.byEpoch.get(epochKey{f.ID, epoch}); x != nil && x.firstEpoch() == epoch {
 			return x.AsDisk(), Merge{}
@@ -196,7 +196,7 @@ func (f *Family) Addressed(s *State, first placement.Epoch) (d *Disk, merge Merg
 	} else if !merge.Stays {
 		merge.Round = f.Losses
 	}
-	if d = merge.AsDisk(); d.FirstEpoch != first || !merge.Due(s) {
+	if d = merge.AsDisk(); d.FirstEpoch != first || !s.MergeDue(merge) {
 		return nil, Merge{}
 	}
 	return d, merge

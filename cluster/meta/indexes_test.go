@@ -38,7 +38,7 @@ func checkIndexes(t *rapid.T, s *State) {
 		}
 		for epoch := range min(f.NextEpoch+1, 20) {
 			for _, flag := range []placement.Epoch{0, readOnlyEpoch, mergedEpoch, coveredEpoch, ownEpoch} {
-				got, _ := f.Addressed(s, epoch|flag)
+				got, _ := s.Addressed(f, epoch|flag)
 				if want := addressed[epochKey{f.ID, epoch | flag}]; (got == nil) != (want == nil) || got != nil && !reflect.DeepEqual(got, want) {
 					t.Fatalf("epoch %#x of family %d addresses %+v, want %+v", epoch|flag, f.ID, got, want)
 				}

@@ -33,8 +33,8 @@ type DiskSalvage struct {
 	losses uint32 // Family.Losses at the time of the request
 }
 
-// At returns the brick of the copy. The result is false if that brick was removed or replaced.
-func (k KeptCopy) At(s *State) (placement.Brick, bool) {
+// KeptAt returns the brick of the copy. The result is false if that brick was removed or replaced.
+func (s *State) KeptAt(k KeptCopy) (placement.Brick, bool) {
 	node := s.nodes[k.Node]
 	if node == nil {
 		return placement.Brick{}, false
@@ -43,9 +43,9 @@ func (k KeptCopy) At(s *State) (placement.Brick, bool) {
 	return placement.Brick{Server: k.Node, Number: b.Number}, ok
 }
 
-// Readable reports whether the brick of the copy is in service.
-func (k KeptCopy) Readable(s *State) bool {
-	at, ok := k.At(s)
+// KeptReadable reports whether the brick of the copy is in service.
+func (s *State) KeptReadable(k KeptCopy) bool {
+	at, ok := s.KeptAt(k)
 	return ok && s.Serves(at)
 }
 
@@ -80,7 +80,7 @@ func (s *State) KeptChanged(old *State) bool { return s.kept.root != old.kept.ro
 // Keeps reports whether a brick must not erase its former data of a link.
 func (s *State) Keeps(id placement.LinkID, b placement.Brick) bool {
 	return slices.ContainsFunc(s.kept.get(id), func(k KeptCopy) bool {
-		at, ok := k.At(s)
+		at, ok := s.KeptAt(k)
 		return ok && at == b
 	})
 }
@@ -88,7 +88,7 @@ func (s *State) Keeps(id placement.LinkID, b placement.Brick) bool {
 // Unchecked returns the IDs of the bricks whose kept copies wait for a scrub of the link.
 func (s *State) Unchecked(id placement.LinkID) (bricks [][]byte) {
 	for _, k := range s.kept.get(id) {
-		if !k.Checked && k.Readable(s) {
+		if !k.Checked && s.KeptReadable(k) {
 			bricks = append(bricks, k.Brick[:])
 		}
 	}
@@ -104,7 +104,7 @@ func (s *State) keepsAny(gmap uint32) bool {
 }
 
 // AskToKeep sets Command.keeps if the command can take a copy out of its link, and all nodes support kept copies.
-func AskToKeep(s *State, cmd *metapb.Command) {
+func (s *State) AskToKeep(cmd *metapb.Command) {
 	switch cmd.Kind.(type) {
 	case *metapb.Command_DropMember, *metapb.Command_ShardsChecked, *metapb.Command_AcceptLoss, *metapb.Command_ForceLink,
 		*metapb.Command_Start, *metapb.Command_OpenBrick, *metapb.Command_ReplaceNode:
@@ -156,7 +156,7 @@ func (s *State) Needed() []KeptCopy {
 		note(x.Family, x.Gaps)
 	}
 	return slices.DeleteFunc(s.Kept(), func(k KeptCopy) bool {
-		_, exists := k.At(s)
+		_, exists := s.KeptAt(k)
 		return !exists || !gaps[k.Link] && s.Scrubbed(k.Link).Lost == 0 && s.lostBlocks.get(k.Link) == nil
 	})
 }
@@ -166,25 +166,25 @@ func (s *State) Needed() []KeptCopy {
 func (s *State) NeededBy(d *Disk) []KeptCopy {
 	gmap := s.families.get(d.Family).GMap
 	return slices.DeleteFunc(s.Kept(), func(k KeptCopy) bool {
-		if _, exists := k.At(s); !exists || k.Link.GMap != gmap || k.GivenUp && !k.Readable(s) {
+		if _, exists := s.KeptAt(k); !exists || k.Link.GMap != gmap || k.GivenUp && !s.KeptReadable(k) {
 			return true
 		}
 		last := s.Scrubbed(k.Link)
 		damaged := last.Lost > 0 && (len(last.Findings) == MaxFindings ||
 			slices.ContainsFunc(last.Findings, func(f Finding) bool { return f.Family == d.Family }))
-		return d.Gaps.In(k.Link.Position) == nil && !damaged && !slices.Contains(MarkedFamilies(s, k.Link), uint32(d.Family))
+		return d.Gaps.In(k.Link.Position) == nil && !damaged && !slices.Contains(s.MarkedFamilies(k.Link), uint32(d.Family))
 	})
 }
 
 // Wanted returns the result of Needed without the copies that were given up and have not returned.
 func (s *State) Wanted() []KeptCopy {
-	return slices.DeleteFunc(s.Needed(), func(k KeptCopy) bool { return k.GivenUp && !k.Readable(s) })
+	return slices.DeleteFunc(s.Needed(), func(k KeptCopy) bool { return k.GivenUp && !s.KeptReadable(k) })
 }
 
 // WantedOn returns the links of which a brick has a copy that Wanted lists.
 func (s *State) WantedOn(b placement.Brick) (links []placement.LinkID) {
 	for _, k := range s.Wanted() {
-		if at, _ := k.At(s); at == b {
+		if at, _ := s.KeptAt(k); at == b {
 			links = append(links, k.Link)
 		}
 	}
@@ -202,9 +202,9 @@ func (n *State) checkNotWanted(node *Node, b Brick) error {
 }
 
 // KeptBricks returns the sorted bricks of some kept copies.
-func KeptBricks(s *State, copies []KeptCopy) (bricks []placement.Brick) {
+func (s *State) KeptBricks(copies []KeptCopy) (bricks []placement.Brick) {
 	for _, k := range copies {
-		if at, ok := k.At(s); ok {
+		if at, ok := s.KeptAt(k); ok {
 			bricks = append(bricks, at)
 		}
 	}
@@ -215,8 +215,8 @@ func KeptBricks(s *State, copies []KeptCopy) (bricks []placement.Brick) {
 func (v *Situation) releases() *metapb.UpdateKept {
 	s := v.State
 	due := slices.DeleteFunc(s.Kept(), func(k KeptCopy) bool {
-		_, exists := k.At(s)
-		return exists && (!k.Checked || len(k.Salvages) > 0 || !v.copied(new(s.LinkInfo(k.Link))) || len(AwaitedBy(s, k.Link)) > 0)
+		_, exists := s.KeptAt(k)
+		return exists && (!k.Checked || len(k.Salvages) > 0 || !v.copied(new(s.LinkInfo(k.Link))) || len(s.AwaitedBy(k.Link)) > 0)
 	})
 	if len(due) == 0 {
 		return nil
@@ -225,7 +225,7 @@ func (v *Situation) releases() *metapb.UpdateKept {
 	var all []*metapb.UpdateKept
 	for _, k := range due {
 		if !slices.ContainsFunc(needed, func(o KeptCopy) bool { return o.Link == k.Link && o.Brick == k.Brick }) {
-			_, exists := k.At(s)
+			_, exists := s.KeptAt(k)
 			all = append(all, &metapb.UpdateKept{Gmap: k.Link.GMap, Position: k.Link.Position, Brick: k.Brick[:], AcceptLoss: !exists})
 		}
 	}
@@ -255,7 +255,7 @@ func (n *State) salvageDisk(c *metapb.Salvage) error {
 		})
 	}
 	n.eventOnce("disk.salvage-started", AboutDisk(d),
-		fmt.Sprintf("filling the lost blocks of disk %s from the older copy on %s", d.Name, someOf(BrickNames(n, KeptBricks(n, needed)))))
+		fmt.Sprintf("filling the lost blocks of disk %s from the older copy on %s", d.Name, someOf(n.BrickNames(n.KeptBricks(needed)))))
 	return nil
 }
 
@@ -263,10 +263,10 @@ func (n *State) checkSalvage(d *Disk, needed []KeptCopy) error {
 	if len(needed) == 0 {
 		return refuse(ErrStale, diskThing(d.Name), "no brick keeps an older copy of its lost blocks any more", "repeat the command")
 	}
-	away := KeptBricks(n, slices.DeleteFunc(slices.Clone(needed), func(k KeptCopy) bool { return k.Readable(n) }))
+	away := n.KeptBricks(slices.DeleteFunc(slices.Clone(needed), func(k KeptCopy) bool { return n.KeptReadable(k) }))
 	switch {
 	case len(away) > 0:
-		who := phrase.And(BrickNames(n, away))
+		who := phrase.And(n.BrickNames(away))
 		return refuse(ErrInUse, diskThing(d.Name), "an older copy of its lost blocks is on "+who+", which is out of service",
 			"bring "+who+" back, and repeat the command; if that is impossible, first run `petal cluster accept-loss "+n.NameOf(away[0].Server)+"`")
 	case d.ReadOnly || d.Replica:
@@ -276,7 +276,7 @@ func (n *State) checkSalvage(d *Disk, needed []KeptCopy) error {
 	if err := d.checkWhole(); err != nil {
 		return err
 	}
-	return checkNoOrphans(n, d)
+	return n.checkNoOrphans(d)
 }
 
 // updateKept ends a salvage from a kept copy, or releases the copy. A disk's loss is cleared when its last salvage ends,

@@ -38,7 +38,7 @@ const (
 func (x *Snapshot) Locked() bool { return !x.Lock.IsZero() }
 
 // HasLocks reports whether any snapshot of a disk is locked.
-func HasLocks(s *State, disk ID) bool {
+func (s *State) HasLocks(disk ID) bool {
 	for k := range s.snapshots.locked.from(snapshotKey{disk: disk}) {
 		return k.disk == disk
 	}
@@ -46,7 +46,7 @@ func HasLocks(s *State, disk ID) bool {
 }
 
 // LockedSnapshots returns the locked snapshots of a disk, sorted by name.
-func LockedSnapshots(s *State, disk ID) (out []*Snapshot) {
+func (s *State) LockedSnapshots(disk ID) (out []*Snapshot) {
 	for _, x := range s.snapshots.locked.from(snapshotKey{disk: disk}) {
 		if x.Disk != disk {
 			break
@@ -57,12 +57,12 @@ func LockedSnapshots(s *State, disk ID) (out []*Snapshot) {
 }
 
 // AllLockedSnapshots returns the locked snapshots of all disks, sorted by the ID of the disk and by name.
-func AllLockedSnapshots(s *State) []*Snapshot { return s.snapshots.locked.values() }
+func (s *State) AllLockedSnapshots() []*Snapshot { return s.snapshots.locked.values() }
 
 // LocksEnd returns when the last lock of a disk is expected to end, or the zero Time if the disk has no locks.
-func LocksEnd(s *State, disk ID, now time.Time) (last time.Time) {
-	for _, x := range LockedSnapshots(s, disk) {
-		if end := x.Lock.Expected(s, now); end.After(last) {
+func (s *State) LocksEnd(disk ID, now time.Time) (last time.Time) {
+	for _, x := range s.LockedSnapshots(disk) {
+		if end := s.ExpectedEnd(x.Lock, now); end.After(last) {
 			last = end
 		}
 	}
@@ -70,7 +70,7 @@ func LocksEnd(s *State, disk ID, now time.Time) (last time.Time) {
 }
 
 // LockLimit returns the longest lock that may be requested. The value 0 forbids new locks.
-func LockLimit(s *State) time.Duration {
+func (s *State) LockLimit() time.Duration {
 	if s.lockLimit == nil {
 		return DefaultLockLimit
 	}
@@ -84,25 +84,25 @@ func lockLengthOf(seconds uint64) time.Duration {
 
 // setLockLimit affects only later requests. If it also shortened the locks of existing schedules, it would be a
 // way around WeakeningDelay.
-func setLockLimit(n *State, c *metapb.SetLockLimit) error {
+func (n *State) setLockLimit(c *metapb.SetLockLimit) error {
 	limit := lockLengthOf(c.LimitS)
 	if limit > MaxLockLimit {
 		return refuse(ErrInvalid, "limit of locks", "it is too long", "use at most "+phrase.Duration(MaxLockLimit))
 	}
-	if limit != LockLimit(n) {
+	if limit != n.LockLimit() {
 		n.event("lock.limit-set", About{}, "changed the longest lock that may be requested from %s to %s",
-			phrase.Duration(LockLimit(n)), phrase.Duration(limit))
+			phrase.Duration(n.LockLimit()), phrase.Duration(limit))
 	}
 	n.lockLimit = &limit
 	return nil
 }
 
 // checkLockLength refuses a request for a lock that exceeds the limit.
-func checkLockLength(s *State, thing string, length time.Duration) error {
-	if length <= LockLimit(s) {
+func (s *State) checkLockLength(thing string, length time.Duration) error {
+	if length <= s.LockLimit() {
 		return nil
 	}
-	return refuse(ErrInvalid, thing, fmt.Sprintf("the lock would be longer than the cluster's limit of %s", phrase.Duration(LockLimit(s))),
+	return refuse(ErrInvalid, thing, fmt.Sprintf("the lock would be longer than the cluster's limit of %s", phrase.Duration(s.LockLimit())),
 		"choose a shorter time, or let an administrator raise the limit: `petal lock limit TIME`")
 }
 
@@ -115,42 +115,42 @@ func checkLockable(d *Disk) error {
 	return d.checkWhole()
 }
 
-func lockSnapshot(n *State, c *metapb.LockSnapshot) error {
+func (n *State) lockSnapshot(c *metapb.LockSnapshot) error {
 	d, x, err := n.namedSnapshot(c.Disk, c.Name)
 	if err != nil {
 		return err
 	}
 	thing, length := snapshotThing(d.Name, x.Name), lockLengthOf(c.ForS)
-	if err := cmp.Or(checkLockable(d), checkLockLength(n, thing, length)); err != nil {
+	if err := cmp.Or(checkLockable(d), n.checkLockLength(thing, length)); err != nil {
 		return err
 	}
-	lock := newDeadline(n, length)
+	lock := n.newDeadline(length)
 	switch {
 	case length == 0:
 		return refuse(ErrInvalid, thing, "the lock has no length", "give a time such as 14d")
 	case x.Internal():
 		return refuse(ErrInvalid, thing, "petal has created it for its own use, so it cannot be locked", "create another snapshot, and lock that")
 	case lock.count < x.Lock.count:
-		return refuse(ErrInvalid, thing, "it is already locked until "+deadlineText(n, x.Lock)+", and a lock cannot be shortened",
+		return refuse(ErrInvalid, thing, "it is already locked until "+n.deadlineText(x.Lock)+", and a lock cannot be shortened",
 			"to extend the lock, give a longer time")
 	}
-	extendLock(n, x, lock, c.Charged)
+	n.extendLock(x, lock, c.Charged)
 	n.event("lock.set", AboutDisk(d), "locked snapshot %s of disk %s for %s", x.Name, d.Name, phrase.Duration(length))
 	return nil
 }
 
 // extendLock locks a snapshot until at least the given deadline. A lock that is charged stays so until it ends.
-func extendLock(n *State, old *Snapshot, until Deadline, charged bool) {
+func (n *State) extendLock(old *Snapshot, until Deadline, charged bool) {
 	x := *old
 	x.Lock, x.Charged = until.latest(x.Lock), x.Charged || charged
 	n.snapshots.set(snapshotKey{x.Disk, x.Name}, &x)
 }
 
 // endLocks removes the locks whose deadlines have passed.
-func endLocks(n *State) {
+func (n *State) endLocks() {
 	now := unixMs(n.now)
 	for k, old := range n.snapshots.locked.all() {
-		if old.Lock.Passed(n, now) {
+		if n.Passed(old.Lock, now) {
 			x := *old
 			x.Lock, x.Charged = Deadline{}, false
 			n.snapshots.set(k, &x)
@@ -159,7 +159,7 @@ func endLocks(n *State) {
 }
 
 // deadlineText formats a deadline for an error or an event of the command that is being applied.
-func deadlineText(n *State, d Deadline) string { return timeText(d.Expected(n, unixMs(n.now))) }
+func (n *State) deadlineText(d Deadline) string { return timeText(n.ExpectedEnd(d, unixMs(n.now))) }
 
 func timeText(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 MST") }
 
@@ -172,26 +172,26 @@ func checkLocks(s, n *State, now time.Time) (err error) {
 			return
 		}
 		x := n.Snapshot(then.Disk, then.Name)
-		ended := x != nil && n.clock.steps != s.clock.steps && then.Lock.Passed(n, now)
-		if ended || x != nil && x.Cut == then.Cut && x.Size == then.Size && !x.Lock.before(then.Lock) && copiesOf(n, x.Family) >= copiesOf(s, then.Family) {
+		ended := x != nil && n.clock.steps != s.clock.steps && n.Passed(then.Lock, now)
+		if ended || x != nil && x.Cut == then.Cut && x.Size == then.Size && !x.Lock.before(then.Lock) && n.copiesOf(x.Family) >= s.copiesOf(then.Family) {
 			return
 		}
-		err = refuse(ErrInUse, snapshotThing(s.disks.get(then.Disk).Name, then.Name), "it is locked until "+timeText(then.Lock.Expected(s, now)),
+		err = refuse(ErrInUse, snapshotThing(s.disks.get(then.Disk).Name, then.Name), "it is locked until "+timeText(s.ExpectedEnd(then.Lock, now)),
 			"nobody can end a lock early, so wait until it has ended; `petal lock list` shows the locks of each disk")
 	})
 	return err
 }
 
 // copiesOf returns the number of nodes that must fail before a family loses data.
-func copiesOf(s *State, f placement.Family) int {
+func (s *State) copiesOf(f placement.Family) int {
 	return s.gmaps[s.families.get(f).GMap].Scheme.Copies()
 }
 
 // checkKeepsRedundancy refuses to convert the disk d to the scheme of the disk "to" if that would reduce the
 // redundancy of a locked snapshot. checkLocks would refuse it too, but only after all data has been copied.
-func checkKeepsRedundancy(s *State, d, to *Disk) error {
-	for _, x := range LockedSnapshots(s, d.ID) {
-		if copiesOf(s, to.Family) < copiesOf(s, x.Family) {
+func (s *State) checkKeepsRedundancy(d, to *Disk) error {
+	for _, x := range s.LockedSnapshots(d.ID) {
+		if s.copiesOf(to.Family) < s.copiesOf(x.Family) {
 			return refuse(ErrInUse, diskThing(d.Name), fmt.Sprintf("its snapshot %s is locked, and the new scheme would survive fewer failures", x.Name),
 				"wait until the locks have ended (see `petal lock list`), or copy the disk with `petal disk copy`")
 		}
@@ -199,7 +199,7 @@ func checkKeepsRedundancy(s *State, d, to *Disk) error {
 	return nil
 }
 
-func encodeLocks(s *State, p *metapb.State) {
+func (s *State) encodeLocks(p *metapb.State) {
 	p.Clock = s.clock.encode()
 	if s.lockLimit != nil {
 		p.LockLimitS = new(uint64(*s.lockLimit / time.Second))
@@ -208,7 +208,7 @@ func encodeLocks(s *State, p *metapb.State) {
 	p.AutoLocks = mapAll(s.autoLocks.values(), (*AutoLock).encode)
 }
 
-func decodeLocks(s *State, p *metapb.State) error {
+func (s *State) decodeLocks(p *metapb.State) error {
 	s.clock = clockOf(p.Clock)
 	if p.LockLimitS != nil {
 		s.lockLimit = new(lockLengthOf(*p.LockLimitS))
@@ -221,7 +221,7 @@ func decodeLocks(s *State, p *metapb.State) error {
 		s.pendingSchedules.set(x.Name, x)
 	}
 	for _, m := range p.AutoLocks {
-		x, err := autoLockOf(s, m)
+		x, err := s.autoLockOf(m)
 		if err != nil {
 			return err
 		}

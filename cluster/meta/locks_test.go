@@ -60,7 +60,7 @@ func withLock(t *testing.T) *State {
 func reloaded(t *testing.T, s *State) *State {
 	t.Helper()
 	again, err := decode(s.encode())
-	if err != nil || !slices.Equal(mapAll(AllLockedSnapshots(again), lockOf), mapAll(AllLockedSnapshots(s), lockOf)) || again.clock != s.clock {
+	if err != nil || !slices.Equal(mapAll(again.AllLockedSnapshots(), lockOf), mapAll(s.AllLockedSnapshots(), lockOf)) || again.clock != s.clock {
 		t.Fatalf("the locks do not survive a restart: %v", err)
 	}
 	return again
@@ -69,7 +69,7 @@ func reloaded(t *testing.T, s *State) *State {
 func lockOf(x *Snapshot) Deadline { return x.Lock }
 
 func lockedNames(s *State, disk string) string {
-	return strings.Join(mapAll(LockedSnapshots(s, s.Disk(disk).ID), func(x *Snapshot) string { return x.Name }), " ")
+	return strings.Join(mapAll(s.LockedSnapshots(s.Disk(disk).ID), func(x *Snapshot) string { return x.Name }), " ")
 }
 
 func wantLastEvent(t *testing.T, s *State, code EventCode, words string) {
@@ -119,7 +119,7 @@ func TestLockAllows(t *testing.T) {
 	s = s.with(t, cutOf(s, "data", 20, &metapb.CutDisk{BackTo: "two"})...)
 	s = s.with(t, Command(&metapb.UpdateDisk{Name: "data", Rename: "new", Size: new(uint64(512)), AllowShrink: true}), lockCmd("new", "two", 2*lockDay))
 	s.recordLoss(s.Links()...)
-	if x := s.Snapshot(s.Disk("new").ID, "two"); !x.Lock.At.Equal(testNow.Add(2*lockDay)) || x.Epoch != merge.Into || !HasLocks(s, x.Disk) {
+	if x := s.Snapshot(s.Disk("new").ID, "two"); !x.Lock.At.Equal(testNow.Add(2*lockDay)) || x.Epoch != merge.Into || !s.HasLocks(x.Disk) {
 		t.Errorf("the snapshot is %+v", x)
 	}
 }
@@ -140,8 +140,8 @@ func TestLockEnds(t *testing.T) {
 	} {
 		s := elapseAt(t, withLock(t), c.clock, c.calendar)
 		_, err := apply(s, dated(c.calendar, Command(&metapb.DeleteSnapshot{Disk: "data", Name: "two"}))[0])
-		if (err != nil) != c.locked || ClockNeeded(s) != c.locked {
-			t.Errorf("%s: the deletion returns %v, and ClockNeeded is %t", c.what, err, ClockNeeded(s))
+		if (err != nil) != c.locked || s.ClockNeeded() != c.locked {
+			t.Errorf("%s: the deletion returns %v, and ClockNeeded is %t", c.what, err, s.ClockNeeded())
 		}
 	}
 }
@@ -165,7 +165,7 @@ func TestClockCountsOnce(t *testing.T) {
 		t.Errorf("after two steps the locks are %q", got)
 	}
 	afterDowntime := testNow.Add(10 * lockDay)
-	if got := LocksEnd(s, s.Disk("data").ID, afterDowntime); !got.Equal(afterDowntime.Add(lockDay - MaxClockStep)) {
+	if got := s.LocksEnd(s.Disk("data").ID, afterDowntime); !got.Equal(afterDowntime.Add(lockDay - MaxClockStep)) {
 		t.Errorf("after ten days of downtime the locks are expected to end at %v", got)
 	}
 }
@@ -214,20 +214,20 @@ func TestWeakeningWaits(t *testing.T) {
 		s = reloaded(t, onTime(t, elapseAt(t, s, WeakeningDelay-time.Second, 100*lockDay), c))
 		s = onTime(t, s, cutOf(s, "a", 12, &metapb.CutDisk{Snapshot: "second"}, ScheduleLabel+"plan")...)
 		if x := s.Snapshot(s.Disk("a").ID, "second"); x.Lock.length != 2*lockDay ||
-			NamedSchedule(s, "plan").Command().String() != same.GetSetSchedule().String() {
+			s.NamedSchedule("plan").Command().String() != same.GetSetSchedule().String() {
 			t.Errorf("%s: the change has taken effect early", words)
 		}
 		canceled := onTime(t, s, same)
-		if !slices.ContainsFunc(canceled.events, func(e *Event) bool { return e.Code == WeakeningCanceled }) || PendingScheduleOf(canceled, "plan") != nil {
+		if !slices.ContainsFunc(canceled.events, func(e *Event) bool { return e.Code == WeakeningCanceled }) || canceled.PendingScheduleOf("plan") != nil {
 			t.Errorf("%s: the change cannot be canceled", words)
 		}
 		s = elapse(t, s, time.Second)
 		wantLastEvent(t, s, WeakeningApplied, "after the delay")
-		if x := NamedSchedule(s, "plan"); (x == nil) != (c.GetSetSchedule() == nil) || x != nil && x.Command().String() != c.GetSetSchedule().String() {
+		if x := s.NamedSchedule("plan"); (x == nil) != (c.GetSetSchedule() == nil) || x != nil && x.Command().String() != c.GetSetSchedule().String() {
 			t.Errorf("%s: after the delay the schedule is %+v", words, x)
 		}
 	}
-	if s := start.with(t, lockingSchedule(start, 30*time.Minute, 3*lockDay, "a", "b")); NamedSchedule(s, "plan").Lock != 3*lockDay {
+	if s := start.with(t, lockingSchedule(start, 30*time.Minute, 3*lockDay, "a", "b")); s.NamedSchedule("plan").Lock != 3*lockDay {
 		t.Error("a stronger schedule has to wait")
 	}
 }
@@ -238,8 +238,8 @@ func TestYieldKeepsProtection(t *testing.T) {
 	s = onTime(t, s, lockingSchedule(s, time.Hour, time.Hour, "a"))
 	s = onTime(t, s, cutOf(s, "a", 12, &metapb.CutDisk{Replica: metapb.ReplicaRule_YIELD})...)
 	wantLastEvent(t, s, DiskUnprotected, "a@first is locked until 2026-03-05 00:00 UTC")
-	if s = elapse(t, s, 2*lockDay); lockedNames(s, "a") != "first" || NamedSchedule(s, "plan") != nil {
-		t.Errorf("the locks are %q, and the schedule is %+v", lockedNames(s, "a"), NamedSchedule(s, "plan"))
+	if s = elapse(t, s, 2*lockDay); lockedNames(s, "a") != "first" || s.NamedSchedule("plan") != nil {
+		t.Errorf("the locks are %q, and the schedule is %+v", lockedNames(s, "a"), s.NamedSchedule("plan"))
 	}
 }
 
@@ -255,22 +255,22 @@ func TestAutoLock(t *testing.T) {
 	refused(t, s, set(31*lockDay), ErrInvalid, "limit")
 	s = onTime(t, s, set(7*lockDay), set(0))
 	wantLastEvent(t, s, WeakeningRequested, "be turned off")
-	if x := AutoLockOf(elapse(t, s, WeakeningDelay), id); x != nil {
+	if x := elapse(t, s, WeakeningDelay).AutoLockOf(id); x != nil {
 		t.Errorf("after the delay the automatic lock is %+v", x)
 	}
 	s = reloaded(t, onTime(t, s, alarm))
 	wantLastEvent(t, s, AlarmRaised, "too much; locked its 3 snapshots for 7d")
 	refused(t, s, alarm, ErrStale)
 	s = elapse(t, onTime(t, s, set(7*lockDay)), 6*lockDay)
-	if x := AutoLockOf(s, id); x == nil || x.Alarm == "" || x.History[0] != 7 || lockedNames(s, "data") != "one three two" {
+	if x := s.AutoLockOf(id); x == nil || x.Alarm == "" || x.History[0] != 7 || lockedNames(s, "data") != "one three two" {
 		t.Fatalf("after six days the automatic lock is %+v, and the locks are %q", x, lockedNames(s, "data"))
 	}
-	if dismissed := s.with(t, Command(&metapb.RecordRewrites{Disk: id[:], Revision: 1, Dismiss: true})); !HasLocks(dismissed, id) {
+	if dismissed := s.with(t, Command(&metapb.RecordRewrites{Disk: id[:], Revision: 1, Dismiss: true})); !dismissed.HasLocks(id) {
 		t.Error("dismissing the alarm has ended the locks")
 	}
 	s = elapse(t, s, lockDay)
 	wantLastEvent(t, s, AlarmCleared, "locks have ended")
-	if s = s.with(t, Command(&metapb.DeleteDisk{Name: "data", Snapshots: true})); len(AutoLocks(s)) > 0 || ClockNeeded(s) {
+	if s = s.with(t, Command(&metapb.DeleteDisk{Name: "data", Snapshots: true})); len(s.AutoLocks()) > 0 || s.ClockNeeded() {
 		t.Error("the automatic lock has outlived its disk")
 	}
 }
@@ -283,15 +283,15 @@ func TestAutoLockHeld(t *testing.T) {
 	for i := range 120 {
 		s = s.with(t, dated(time.Duration(i)*30*time.Minute, cutOf(s, "data", byte(i), &metapb.CutDisk{Snapshot: fmt.Sprint(i)})...)...)
 	}
-	if held := AutoLockHeld(s, id); len(held) != maxHeld || held[0].Name != "0" || held[1].Name != "2" || held[maxHeld-1].Name != "118" {
+	if held := s.AutoLockHeld(id); len(held) != maxHeld || held[0].Name != "0" || held[1].Name != "2" || held[maxHeld-1].Name != "118" {
 		t.Errorf("without an examination, %d snapshots from %s on are held", len(held), held[0].Name)
 	}
 	s = s.with(t, dated(59*time.Hour+time.Minute, Command(&metapb.RecordRewrites{Disk: id[:]}))...)
-	if held := AutoLockHeld(s, id); len(held) != 25 || held[0].Name != "70" {
+	if held := s.AutoLockHeld(id); len(held) != 25 || held[0].Name != "70" {
 		t.Errorf("after an examination, %d snapshots from %s on are held", len(held), held[0].Name)
 	}
 	s = s.with(t, cutOf(s, "data", 200, &metapb.CutDisk{BackTo: "72"})...)
-	if held := AutoLockHeld(s, id); len(held) != 2 {
+	if held := s.AutoLockHeld(id); len(held) != 2 {
 		t.Errorf("after a rollback, %d snapshots are held", len(held))
 	}
 }
@@ -301,7 +301,7 @@ func BenchmarkLocks(b *testing.B) {
 	s := withClones(b, 2000, 24)
 	s.now = testNow.UnixMilli()
 	for _, x := range s.snapshots.values() {
-		extendLock(s, x, newDeadline(s, lockDay), false)
+		s.extendLock(x, s.newDeadline(lockDay), false)
 	}
 	longer := dated(0, Command(&metapb.LockSnapshot{Disk: "template", Name: "gold", ForS: 2 * 86400}))[0]
 	for name, c := range map[string]*metapb.Command{"lock": longer, "step": dated(0, s.clock.Advance(time.Second))[0]} {

@@ -25,26 +25,26 @@ type PendingSchedule struct {
 }
 
 // PendingSchedules returns the pending changes of all schedules, sorted by name.
-func PendingSchedules(s *State) []*PendingSchedule { return s.pendingSchedules.values() }
+func (s *State) PendingSchedules() []*PendingSchedule { return s.pendingSchedules.values() }
 
 // PendingScheduleOf returns the pending change of the named schedule, or nil.
-func PendingScheduleOf(s *State, name string) *PendingSchedule { return s.pendingSchedules.get(name) }
+func (s *State) PendingScheduleOf(name string) *PendingSchedule { return s.pendingSchedules.get(name) }
 
 // NamedSchedule returns the schedule that an administrator has made under that name, or nil.
-func NamedSchedule(s *State, name string) *Schedule { return s.schedules.get(name) }
+func (s *State) NamedSchedule(name string) *Schedule { return s.schedules.get(name) }
 
-// Weakening describes the change, as the end of a sentence that begins with "the schedule will".
-func (x *PendingSchedule) Weakening(s *State) string {
+// PendingWeakening describes the change, as the end of a sentence that begins with "the schedule will".
+func (s *State) PendingWeakening(x *PendingSchedule) string {
 	old := s.schedules.get(x.Name)
-	parts := old.weakenings(s, x.To)
+	parts := s.weakenings(old, x.To)
 	if x.Shortens && x.To != nil {
 		parts = append(parts, fmt.Sprintf("keep %v instead of %v", x.To.Keep, old.Keep))
 	}
 	return cmp.Or(phrase.And(parts), "be changed")
 }
 
-// Subject names the schedule at the beginning of a sentence about the change.
-func (x *PendingSchedule) Subject(s *State) string {
+// PendingSubject names the schedule at the beginning of a sentence about the change.
+func (s *State) PendingSubject(x *PendingSchedule) string {
 	if s.schedules.get(x.Name).Lock == 0 {
 		return "schedule " + x.Name
 	}
@@ -52,12 +52,12 @@ func (x *PendingSchedule) Subject(s *State) string {
 }
 
 // WeakensLocks reports whether replacing the schedule x with another one would reduce its locks. x may be nil.
-func (x *Schedule) WeakensLocks(s *State, to *Schedule) bool { return len(x.weakenings(s, to)) > 0 }
+func (s *State) WeakensLocks(x *Schedule, to *Schedule) bool { return len(s.weakenings(x, to)) > 0 }
 
 // weakenings describes how replacing the schedule x with another one would reduce its locks. The argument "to" is
 // nil for a deletion. The result is empty if the change reduces nothing. Retention does not affect
 // locks.
-func (x *Schedule) weakenings(s *State, to *Schedule) (out []string) {
+func (s *State) weakenings(x *Schedule, to *Schedule) (out []string) {
 	switch {
 	case x == nil || x.Lock == 0:
 		return nil
@@ -79,9 +79,9 @@ func (x *Schedule) weakenings(s *State, to *Schedule) (out []string) {
 
 // checkScheduleLock checks the lock of a schedule that is about to be set. An existing lock may stay above the
 // cluster's limit.
-func checkScheduleLock(s *State, x *Schedule) error {
+func (s *State) checkScheduleLock(x *Schedule) error {
 	if old := s.schedules.get(x.Name); old == nil || x.Lock > old.Lock {
-		if err := checkLockLength(s, scheduleThing(x.Name), x.Lock); err != nil {
+		if err := s.checkLockLength(scheduleThing(x.Name), x.Lock); err != nil {
 			return err
 		}
 	}
@@ -95,25 +95,25 @@ func checkScheduleLock(s *State, x *Schedule) error {
 // postponeWeakening decides whether the named schedule may be replaced now. The argument "to" is nil for a deletion.
 // If the change weakens the schedule's locks or shortens its retention, postponeWeakening records it as pending and
 // returns true. Otherwise it cancels any pending change. Repeating a pending request does not restart its delay.
-func postponeWeakening(n *State, name string, to *Schedule, shortens bool) (postponed bool) {
+func (n *State) postponeWeakening(name string, to *Schedule, shortens bool) (postponed bool) {
 	about, pending := AboutName("schedule", name), n.pendingSchedules.get(name)
-	if old := n.schedules.get(name); old == nil || !shortens && !old.WeakensLocks(n, to) {
-		cancelPendingSchedule(n, name)
+	if old := n.schedules.get(name); old == nil || !shortens && !n.WeakensLocks(old, to) {
+		n.cancelPendingSchedule(name)
 		return false
 	}
 	x := &PendingSchedule{Name: name, To: to, Shortens: shortens}
 	if pending != nil && proto.Equal(pending.encode().To, x.encode().To) {
 		return true
 	}
-	x.Due = newDeadline(n, WeakeningDelay)
+	x.Due = n.newDeadline(WeakeningDelay)
 	n.pendingSchedules.set(name, x)
 	n.event(WeakeningRequested, about,
 		"%s will %s at %s; to cancel that, set the schedule again with its present settings",
-		x.Subject(n), x.Weakening(n), deadlineText(n, x.Due))
+		n.PendingSubject(x), n.PendingWeakening(x), n.deadlineText(x.Due))
 	return true
 }
 
-func cancelPendingSchedule(n *State, name string) {
+func (n *State) cancelPendingSchedule(name string) {
 	if n.pendingSchedules.get(name) != nil {
 		n.pendingSchedules.remove(name)
 		n.event(WeakeningCanceled, AboutName("schedule", name), "canceled the pending change of schedule %s", name)
@@ -121,9 +121,9 @@ func cancelPendingSchedule(n *State, name string) {
 }
 
 // applyPendingSchedules makes the pending changes whose delay has passed.
-func applyPendingSchedules(n *State) {
+func (n *State) applyPendingSchedules() {
 	for name, x := range n.pendingSchedules.all() {
-		if !x.Due.Passed(n, unixMs(n.now)) {
+		if !n.Passed(x.Due, unixMs(n.now)) {
 			continue
 		}
 		n.pendingSchedules.remove(name)
@@ -139,11 +139,11 @@ func applyPendingSchedules(n *State) {
 
 // scheduledLock returns the lock for a new snapshot with the given labels. The lock is part of the cut, so the
 // snapshot is never without it.
-func scheduledLock(n *State, labels []string) (_ Deadline, charged bool) {
+func (n *State) scheduledLock(labels []string) (_ Deadline, charged bool) {
 	for _, l := range labels {
 		if name, ok := strings.CutPrefix(l, ScheduleLabel); ok {
 			if x := n.schedules.get(name); x != nil && x.Lock > 0 {
-				return newDeadline(n, x.Lock), x.Charged
+				return n.newDeadline(x.Lock), x.Charged
 			}
 		}
 	}
@@ -153,22 +153,22 @@ func scheduledLock(n *State, labels []string) (_ Deadline, charged bool) {
 // leaveLockingSchedule handles a disk that leaves the schedule x because it is deleted or becomes a replica. That
 // cannot wait for WeakeningDelay. Instead, the disk's newest snapshot stays locked for as long as the last snapshot
 // of the delay would have been.
-func leaveLockingSchedule(n *State, x *Schedule, disk ID) {
+func (n *State) leaveLockingSchedule(x *Schedule, disk ID) {
 	text := fmt.Sprintf("schedule %s, which locks its snapshots, has lost a disk that was deleted", x.Name)
 	if made := n.Scheduled(disk, x.Name); len(made) > 0 {
-		until := newDeadline(n, WeakeningDelay+x.Lock)
-		extendLock(n, made[0], until, x.Charged)
+		until := n.newDeadline(WeakeningDelay + x.Lock)
+		n.extendLock(made[0], until, x.Charged)
 		text = fmt.Sprintf("schedule %s, which locks its snapshots, has lost a disk that was deleted or became a replica; snapshot %s@%s is locked until %s",
-			x.Name, n.disks.get(disk).Name, made[0].Name, deadlineText(n, until))
+			x.Name, n.disks.get(disk).Name, made[0].Name, n.deadlineText(until))
 	}
 	n.event(DiskUnprotected, AboutName("schedule", x.Name), "%s", text)
 }
 
 // unschedulePending removes a disk from the pending changes, and cancels the changes of schedules that are gone.
-func unschedulePending(n *State, disk ID) {
+func (n *State) unschedulePending(disk ID) {
 	for name, old := range n.pendingSchedules.all() {
 		if n.schedules.get(name) == nil {
-			cancelPendingSchedule(n, name)
+			n.cancelPendingSchedule(name)
 		} else if old.To != nil {
 			n.pendingSchedules.set(name, &PendingSchedule{Name: name, To: old.To.without(disk), Due: old.Due, Shortens: old.Shortens})
 		}

@@ -113,7 +113,7 @@ func (n *State) setConf(c Conf) {
 		}
 	}
 	n.dropRemovedNodes()
-	endEvictions(n)
+	n.endEvictions()
 }
 
 // snapshotFormat is the value of Snapshot.format in all released versions.

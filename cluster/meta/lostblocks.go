@@ -57,16 +57,16 @@ func (g *Gap) End(size uint64) uint64 {
 }
 
 // LostBlocks returns the head's last list of a link's lost blocks, or nil. The caller must not modify it.
-func LostBlocks(s *State, id placement.LinkID) []*metapb.LostPart {
+func (s *State) LostBlocks(id placement.LinkID) []*metapb.LostPart {
 	return s.lostBlocks.get(id).GetParts()
 }
 
 // MarkedFamilies returns the numbers of the families that have lost seals in a link, according to the last report
 // of the link's head. The caller must not modify the result.
-func MarkedFamilies(s *State, id placement.LinkID) []uint32 { return s.lostBlocks.get(id).GetMarked() }
+func (s *State) MarkedFamilies(id placement.LinkID) []uint32 { return s.lostBlocks.get(id).GetMarked() }
 
 // setLostBlocks replaces the list of a link's lost blocks, and ends the gaps that have been overwritten completely.
-func setLostBlocks(n *State, c *metapb.LostBlocks) error {
+func (n *State) setLostBlocks(c *metapb.LostBlocks) error {
 	l, err := n.linkAt(c.Gmap, c.Position, c.Ver)
 	if err != nil {
 		return err
@@ -97,7 +97,7 @@ func setLostBlocks(n *State, c *metapb.LostBlocks) error {
 		n.lostBlocks.set(l.ID, &metapb.LostBlocks{Gmap: c.Gmap, Position: c.Position, Parts: c.Parts, Marked: c.Marked})
 	}
 	if c.Prune {
-		pruneGapBounds(n)
+		n.pruneGapBounds()
 	}
 	return nil
 }
@@ -132,7 +132,7 @@ type lostPart struct {
 
 // ListLost returns the disks and snapshots that have unreadable blocks: first the disks by name, then the snapshots. It omits
 // the snapshots that petal has taken for its own use.
-func ListLost(s *State) (disks []LostData) {
+func (s *State) ListLost() (disks []LostData) {
 	parts := map[lostKey][]lostPart{}
 	for id, x := range s.lostBlocks.all() {
 		for _, p := range x.Parts {
@@ -152,7 +152,7 @@ func ListLost(s *State) (disks []LostData) {
 		if len(*list) >= maxListed {
 			most = 0
 		}
-		if countLost(s, &x, as, listed, most); x.Blocks > 0 {
+		if s.countLost(&x, as, listed, most); x.Blocks > 0 {
 			*list = append(*list, x)
 		}
 	}
@@ -170,7 +170,7 @@ func ListLost(s *State) (disks []LostData) {
 // countLost fills in the lost blocks of x. It takes them from the lists that the heads have reported, and
 // computes them from the gaps for the links without such a list. The last argument limits the length of
 // x.Runs.
-func countLost(s *State, x *LostData, d *Disk, listed []lostPart, most int) {
+func (s *State) countLost(x *LostData, d *Disk, listed []lostPart, most int) {
 	g := s.gmaps[s.families.get(d.Family).GMap]
 	var known placement.Positions
 	var runs []Run
@@ -183,7 +183,7 @@ func countLost(s *State, x *LostData, d *Disk, listed []lostPart, most int) {
 		for pair := range slices.Chunk(p.Runs, 2) {
 			runs = append(runs, Run{pair[0], pair[1]})
 		}
-		x.Awaited = append(x.Awaited, AwaitedForRepair(s, p.link)...)
+		x.Awaited = append(x.Awaited, s.AwaitedForRepair(p.link)...)
 	}
 	for _, gap := range d.Gaps.all() {
 		selected := func(position uint32) bool { return gap.Links.Has(position) && !known.Has(position) }
@@ -209,7 +209,7 @@ func countLost(s *State, x *LostData, d *Disk, listed []lostPart, most int) {
 	x.Awaited = sortedBricks(x.Awaited)
 }
 
-func decodeLostBlocks(s *State, p *metapb.State) error {
+func (s *State) decodeLostBlocks(p *metapb.State) error {
 	for _, x := range p.LostBlocks {
 		id := linkID(x.Gmap, x.Position)
 		if s.initialMembers(id) == nil || checkLostParts(x.Parts) != nil {

@@ -53,13 +53,13 @@ func (s *State) MergeAwaitsSpace(x Merge) bool {
 	if x.Itself() {
 		return s.FullHolder(x.AsDisk()) != nil
 	}
-	return x.Moves() && !s.Supports(MovingMerges) && s.Family(x.Family).fillsUp(s)
+	return x.Moves() && !s.Supports(MovingMerges) && s.fillsUp(s.Family(x.Family))
 }
 
 // fillsUp reports whether a node that holds data of the family has a brick for it that is at least 80% full.
-func (f *Family) fillsUp(s *State) bool {
+func (s *State) fillsUp(f *Family) bool {
 	g := s.gmaps[f.GMap]
-	return holderAbove(s, g, g.Classes, 1) != nil
+	return s.holderAbove(g, g.Classes, 1) != nil
 }
 
 // maxPausedMerges is the number of pending merges at which a family's merges cannot wait any longer. Each pending
@@ -70,12 +70,12 @@ const maxPausedMerges = maxLineage / 4
 // blocks, which makes them obsolete on that member (R8), although their contents stay the same. The blocks would
 // then have one copy less until the member has caught up. The pause ends when the member has returned, or has been
 // replaced or given up. It also ends when hosts need the space, or when too many merges are pending.
-func (f *Family) MergesPaused(s *State) bool {
+func (s *State) MergesPaused(f *Family) bool {
 	lacksMember := func(id placement.LinkID) bool {
 		l := s.LinkInfo(id)
 		return !l.Degraded.IsZero() && l.Slots&^(l.InSync|l.Blank) != 0
 	}
-	return f != nil && slices.ContainsFunc(s.LinksIn(f.GMap), lacksMember) && f.absorbing.len() < maxPausedMerges && !f.fillsUp(s)
+	return f != nil && slices.ContainsFunc(s.LinksIn(f.GMap), lacksMember) && f.absorbing.len() < maxPausedMerges && !s.fillsUp(f)
 }
 
 // FullPercent is the usage of a brick, in percent, at which it gets no more copies and background work stops adding data to it.
@@ -103,12 +103,12 @@ func (s *State) AwaitsCopies(gmap uint32) bool {
 	})
 }
 
-// MayComplete reports whether a merge that has processed all blocks may end. The merge must wait if a link of its
+// MergeMayComplete reports whether a merge that has processed all blocks may end. The merge must wait if a link of its
 // placement has recently been reduced to one member in sync. The absent member has missed the merge, and so has the
 // child's blocks only in the child. If the merge ended, that member would drop the child and lose those blocks,
 // which are needed if the remaining member is lost too. The wait ends when the missing copy is due to be rebuilt
 // elsewhere, or when the absent member's brick is short of space.
-func (x Merge) MayComplete(s *State, now time.Time) bool {
+func (s *State) MergeMayComplete(x Merge, now time.Time) bool {
 	f := s.Family(x.Family)
 	return f == nil || !slices.ContainsFunc(s.LinksIn(f.GMap), func(id placement.LinkID) bool {
 		l := s.LinkInfo(id)
@@ -124,10 +124,10 @@ func (x Merge) MayComplete(s *State, now time.Time) bool {
 // Merges returns the pending merges of a family. If any merge drops a child, Merges returns only the first
 // such merge.
 func (s *State) Merges(f *Family) (stay []Merge) {
-	if f == nil || f.Dropped || hasOrphans(f) {
+	if f == nil || f.Dropped || f.hasOrphans() {
 		return nil
 	}
-	if x, ok := f.firstMove(s); ok {
+	if x, ok := s.firstMove(f); ok {
 		return []Merge{x}
 	}
 	for x := range f.Referring() {
@@ -147,23 +147,23 @@ func (s *State) Merges(f *Family) (stay []Merge) {
 // firstMove returns the first merge of the family that drops a child. The result includes Family.Losses as its
 // Round, so that a loss of data makes the merge start over. That is necessary because an outdated copy or restored
 // seals may have put blocks back into the child.
-func (f *Family) firstMove(s *State) (Merge, bool) {
+func (s *State) firstMove(f *Family) (Merge, bool) {
 	for id := range f.absorbing.all() {
-		if child, _ := f.youngestChild(id); f.DiskFrom(s, child.ID) == nil && !f.separates(id, child.ID) {
+		if child, _ := f.youngestChild(id); s.DiskFrom(f, child.ID) == nil && !f.separates(id, child.ID) {
 			return Merge{Family: f.ID, Into: id, From: child.ID, Round: f.Losses}, true
 		}
 	}
 	return Merge{}, false
 }
 
-// Due reports whether x is among the results of Merges. The cost of Due does not depend on the number of pending
+// MergeDue reports whether x is among the results of Merges. The cost of Due does not depend on the number of pending
 // merges.
-func (x Merge) Due(s *State) bool {
+func (s *State) MergeDue(x Merge) bool {
 	f := s.Family(x.Family)
-	if f == nil || f.Dropped || hasOrphans(f) || !f.Keeps(x.Into) {
+	if f == nil || f.Dropped || f.hasOrphans() || !f.Keeps(x.Into) {
 		return false
 	}
-	if move, ok := f.firstMove(s); ok {
+	if move, ok := s.firstMove(f); ok {
 		return x == move
 	}
 	into := f.Epoch(x.Into)
@@ -183,7 +183,7 @@ func (s *State) SoleReader(x Merge) *Disk {
 			return nil
 		}
 		if id = child.ID; !child.Unnamed {
-			return f.DiskAt(s, id)
+			return s.DiskAt(f, id)
 		}
 	}
 }
@@ -225,7 +225,7 @@ func (x Merge) AsDisk() *Disk {
 func (n *State) mergeEpoch(c *metapb.MergeEpoch) error {
 	f := n.families.get(placement.Family(c.Family))
 	x := Merge{placement.Family(c.Family), placement.Epoch(c.Into), placement.Epoch(c.From), false, c.Round}
-	if !x.Due(n) {
+	if !n.MergeDue(x) {
 		return refuse(ErrStale, "merge", "its snapshots have changed", "")
 	}
 	f = f.clone()
@@ -245,7 +245,7 @@ func (n *State) mergeEpoch(c *metapb.MergeEpoch) error {
 			f.set(child)
 		}
 	}
-	if snap := f.SnapshotAt(n, x.From); snap != nil {
+	if snap := n.SnapshotAt(f, x.From); snap != nil {
 		moved := *snap
 		moved.First, moved.Epoch = snap.firstEpoch(), x.Into
 		n.snapshots.set(snapshotKey{snap.Disk, snap.Name}, &moved)
@@ -254,7 +254,7 @@ func (n *State) mergeEpoch(c *metapb.MergeEpoch) error {
 	f.set(into)
 	f.set(from)
 	f.prune(x.From)
-	rememberMerge(n, f, x)
+	n.rememberMerge(f, x)
 	n.setFamily(f)
 	return nil
 }

@@ -66,7 +66,7 @@ func TestMergesPaused(t *testing.T) {
 		l := s.LinkInfo(s.LinksIn(f.GMap)[0])
 		l.InSync, l.Degraded = placement.Members(0).With(l.Head), unixMs(1)
 		c.change(f, &l)
-		if s.links.set(l.ID, &l); f.MergesPaused(s) != c.want {
+		if s.links.set(l.ID, &l); s.MergesPaused(f) != c.want {
 			t.Errorf("%s: paused is %v", name, !c.want)
 		}
 	}

@@ -89,7 +89,7 @@ func (s *State) rooms(now int64) (rooms []placement.Room) {
 
 // plan returns where all links should be.
 func (s *State) plan(rooms []placement.Room) []want {
-	rooms, reserve := barRooms(s, rooms)
+	rooms, reserve := s.barRooms(rooms)
 	var links []placement.Holding
 	for _, id := range s.Links() {
 		l := s.LinkInfo(id)
@@ -117,7 +117,7 @@ func (s *State) plan(rooms []placement.Room) []want {
 		}
 	}
 	s.planShards(rooms, wants)
-	planReserve(s, rooms, reserve, wants)
+	s.planReserve(rooms, reserve, wants)
 	return wants
 }
 
@@ -128,7 +128,7 @@ func (s *State) plan(rooms []placement.Room) []want {
 func (c *Controller) wants(s *State, unixMs int64) []want {
 	p := &c.plan
 	rooms, gmaps := s.rooms(unixMs), [3]uint32{s.nextGMap, uint32(len(s.gmaps)), uint32(len(s.nodes))}
-	_, reserve := barRooms(s, rooms)
+	_, reserve := s.barRooms(rooms)
 	began := c.Clock()
 	stepped := p.links != s.links.root || p.shards != s.shards.root
 	if p.wants == nil || stepped && began >= p.again || p.gmaps != gmaps || p.even != s.rebalancing ||
@@ -331,7 +331,7 @@ func (v *Situation) removable(l *Link, wanted []placement.Brick) placement.Brick
 		at, rest := placement.Brick{Server: id, Number: l.Bricks[m]}, l.whole().Without(m)
 		if !l.InSync.Has(m) && rest != 0 && v.State.onFailedBrick(l, m, v.UnixMs) &&
 			slices.ContainsFunc(v.State.nodes[id].BricksIn(class), func(b Brick) bool { return b.Number != at.Number }) &&
-			!slices.Contains(AwaitedBy(v.State, l.ID), at) {
+			!slices.Contains(v.State.AwaitedBy(l.ID), at) {
 			return at // so that its node can receive a copy on another brick
 		}
 		if slices.Contains(wanted, at) {
@@ -423,5 +423,5 @@ func (s *State) starved(l *Link) (some placement.Members) {
 // drained reports whether data of a class must leave a brick, because of a drain or because the brick is in another class.
 func (s *State) drained(at placement.Brick, class placement.Class) bool {
 	node := s.nodes[at.Server]
-	return node != nil && (node.Draining || node.Brick(at.Number).Draining || outside(s, at, class))
+	return node != nil && (node.Draining || node.Brick(at.Number).Draining || s.outside(at, class))
 }

@@ -11,7 +11,7 @@ import (
 // orphaned until the head has restored the seals from the labels of the shards. See docs/internals/protocol.md, Labels.
 
 // orphanStripes records that links have lost all their seals.
-func orphanStripes(n *State, links []placement.LinkID) {
+func (n *State) orphanStripes(links []placement.LinkID) {
 	lost := positionsByGMap(links)
 	for _, f := range n.Families() {
 		positions, hit := lost[f.GMap]
@@ -28,12 +28,12 @@ func orphanStripes(n *State, links []placement.LinkID) {
 
 // hasOrphans reports whether the seals of a family are still being restored in any link. Merges wait for that, because the
 // restored seals belong in the epochs as they were at the time of the loss.
-func hasOrphans(f *Family) bool { return f.Orphaned != placement.Positions{} }
+func (f *Family) hasOrphans() bool { return f.Orphaned != placement.Positions{} }
 
 // checkNoOrphans returns an error if the seals of the disk's family are still being restored. It is called before a
 // disk is resized or its loss is cleared, because these changes could make hidden blocks readable.
-func checkNoOrphans(s *State, d *Disk) error {
-	if !hasOrphans(s.families.get(d.Family)) {
+func (s *State) checkNoOrphans(d *Disk) error {
+	if !s.families.get(d.Family).hasOrphans() {
 		return nil
 	}
 	return refuse(ErrNotYet, diskThing(d.Name), "petal is still recovering its older data from the remaining shards",
@@ -41,7 +41,7 @@ func checkNoOrphans(s *State, d *Disk) error {
 }
 
 // sealsRestored records that the head of a link has restored the seals of all families.
-func sealsRestored(n *State, c *metapb.SealsRestored) error {
+func (n *State) sealsRestored(c *metapb.SealsRestored) error {
 	l, err := n.linkAt(c.Gmap, c.Position, c.Ver)
 	if err != nil {
 		return err
@@ -68,7 +68,7 @@ const mergesKept = 256
 
 // rememberMerge records a completed merge in f, which must be a modifiable copy. It does so only if the family has
 // shard labels or kept copies, because these might still name the child epoch that was merged.
-func rememberMerge(s *State, f *Family, x Merge) {
+func (s *State) rememberMerge(f *Family, x Merge) {
 	most := 0
 	if s.keepsAny(f.GMap) {
 		most = mergesKept
@@ -82,7 +82,7 @@ func rememberMerge(s *State, f *Family, x Merge) {
 
 // HeirOf returns the epoch that holds the blocks which were written in an epoch: the epoch itself, or the one into which it was
 // merged. It returns false if nothing reads these blocks, or if the merge is no longer remembered.
-func HeirOf(f *Family, epoch placement.Epoch) (placement.Epoch, bool) {
+func (f *Family) HeirOf(epoch placement.Epoch) (placement.Epoch, bool) {
 	for _, x := range f.merged {
 		if x.from == epoch {
 			epoch = x.into
@@ -92,10 +92,10 @@ func HeirOf(f *Family, epoch placement.Epoch) (placement.Epoch, bool) {
 }
 
 // encodeLosses adds a family's fields that concern lost links to p.
-func encodeLosses(f *Family, p *metapb.Family) {
+func (f *Family) encodeLosses(p *metapb.Family) {
 	p.GapBounds, p.Losses = mapAll(f.GapBounds, func(e placement.Epoch) uint32 { return uint32(e) }), f.Losses
 	p.Merged = mapAll(f.merged, func(x mergedPair) uint64 { return uint64(x.from)<<32 | uint64(x.into) })
-	if hasOrphans(f) {
+	if f.hasOrphans() {
 		p.Orphaned = f.Orphaned[:]
 	}
 }

@@ -46,7 +46,7 @@ func TestOrphanedStripes(t *testing.T) {
 	if again, err = decode(s.encode()); err != nil {
 		t.Fatal(err)
 	}
-	if heir, ok := HeirOf(again.Family(family), early.From); !ok || heir != early.Into {
+	if heir, ok := again.Family(family).HeirOf(early.From); !ok || heir != early.Into {
 		t.Errorf("the blocks of epoch %d are in epoch %d (%v)", early.From, heir, ok)
 	}
 }

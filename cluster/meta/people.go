@@ -26,8 +26,8 @@ type People struct {
 	links []LoginLink // oldest first; replaced, not modified
 }
 
-// PeopleOf returns the users, the login links and the OpenID provider.
-func PeopleOf(s *State) *People { return &s.people }
+// People returns the users, the login links and the OpenID provider.
+func (s *State) People() *People { return &s.people }
 
 // Stamp identifies one version of a password or of a provider. It is the number of the event that recorded that
 // version, so it is never reused.
@@ -101,7 +101,7 @@ func (p *People) checkRevocations(seen uint64) error {
 	return nil
 }
 
-func addUser(n *State, c *metapb.AddUser) error {
+func (n *State) addUser(c *metapb.AddUser) error {
 	_, had := n.people.User(c.Name)
 	switch thing := userThing(c.Name); {
 	case !userName.MatchString(c.Name):
@@ -123,7 +123,7 @@ func addUser(n *State, c *metapb.AddUser) error {
 	return nil
 }
 
-func changeUser(n *State, c *metapb.ChangeUser) error {
+func (n *State) changeUser(c *metapb.ChangeUser) error {
 	u, had := n.people.User(c.Name)
 	switch thing := userThing(c.Name); {
 	case !had:
@@ -145,7 +145,7 @@ func changeUser(n *State, c *metapb.ChangeUser) error {
 	return nil
 }
 
-func removeUser(n *State, c *metapb.RemoveUser) error {
+func (n *State) removeUser(c *metapb.RemoveUser) error {
 	if _, had := n.people.User(c.Name); !had {
 		return refuse(ErrNotFound, userThing(c.Name), "", "see `petal user list`")
 	}
@@ -155,7 +155,7 @@ func removeUser(n *State, c *metapb.RemoveUser) error {
 }
 
 // createLoginLink adds a link. It drops the expired links, and the oldest one if there are too many.
-func createLoginLink(n *State, c *metapb.CreateLoginLink) error {
+func (n *State) createLoginLink(c *metapb.CreateLoginLink) error {
 	if len(c.Hash) != len(LoginLink{}.Hash) {
 		return refuse(ErrInvalid, "login link", fmt.Sprintf("its hash has an invalid length (%d bytes)", len(c.Hash)), "")
 	}
@@ -166,7 +166,7 @@ func createLoginLink(n *State, c *metapb.CreateLoginLink) error {
 	return nil
 }
 
-func useLoginLink(n *State, c *metapb.UseLoginLink) error {
+func (n *State) useLoginLink(c *metapb.UseLoginLink) error {
 	used, found := n.people.Link(c.Hash)
 	if !found || !used.Usable(unixMs(n.now)) {
 		return refuse(ErrNotFound, "", "this link has been used or has expired", "`petal user link` on a node prints a new one")
@@ -177,7 +177,7 @@ func useLoginLink(n *State, c *metapb.UseLoginLink) error {
 }
 
 // setOpenID sets or removes the provider. The proposer has checked the settings.
-func setOpenID(n *State, c *metapb.SetOpenID) error {
+func (n *State) setOpenID(c *metapb.SetOpenID) error {
 	const thing = "OpenID provider"
 	old, x := n.people.OpenID, openIDOf(c.Provider)
 	switch {

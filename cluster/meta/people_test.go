@@ -11,7 +11,7 @@ import (
 )
 
 func destinationCmd(s *State, now int64, settings string) *metapb.Command {
-	old, _ := DestinationOf(s, "webhook")
+	old, _ := s.DestinationOf("webhook")
 	cmd := Command(&metapb.SetDestination{Kind: "webhook", Replaces: old.Receiver, EncryptedSettings: []byte(settings)})
 	cmd.UnixMs = now
 	return cmd
@@ -27,9 +27,9 @@ func TestSettingsAreStoredAndReencrypted(t *testing.T) {
 	refused(t, s, add, ErrExists, "ops")
 	refused(t, s, Command(&metapb.AddUser{Name: "a\nb", Role: "admin", EncryptedPassword: []byte("a")}), ErrInvalid, "valid name")
 	refused(t, s, Command(&metapb.ChangeUser{Name: "ops", Stamp: 1 << 40, EncryptedPassword: []byte("x")}), ErrStale, "password")
-	before, _ := PeopleOf(s).User("ops")
+	before, _ := s.People().User("ops")
 	reencrypt := &metapb.Reencrypt{}
-	EncryptedSettings(s, func(_ SettingOwner, was []byte) {
+	s.EncryptedSettings(func(_ SettingOwner, was []byte) {
 		reencrypt.Secrets = append(reencrypt.Secrets, &metapb.Reencrypted{Token: true, Was: was, Now: slices.Concat(was, was)})
 	})
 	encoded := s.with(t, Command(reencrypt)).encode()
@@ -38,12 +38,12 @@ func TestSettingsAreStoredAndReencrypted(t *testing.T) {
 		t.Fatal("the state changes when it is decoded: ", err)
 	}
 	var got string
-	EncryptedSettings(s, func(owner SettingOwner, now []byte) { got += fmt.Sprintf("%s=%s;", owner, now) })
-	if after, _ := PeopleOf(s).User("ops"); got != "user ops=aa;openid=bb;notify=cc;" || after.Stamp != before.Stamp || after.Stamp == 0 {
+	s.EncryptedSettings(func(owner SettingOwner, now []byte) { got += fmt.Sprintf("%s=%s;", owner, now) })
+	if after, _ := s.People().User("ops"); got != "user ops=aa;openid=bb;notify=cc;" || after.Stamp != before.Stamp || after.Stamp == 0 {
 		t.Errorf("%s, %+v", got, after)
 	}
 	s = s.clone()
-	revokeTokens(s)
+	s.revokeTokens()
 	refused(t, s, add, ErrStale, "revoked")
 	refused(t, s, provider, ErrStale, "revoked")
 	refused(t, s, Command(&metapb.UseLoginLink{Hash: make([]byte, 32)}), ErrNotFound, "link")
@@ -58,11 +58,11 @@ func TestSettingsAreStoredAndReencrypted(t *testing.T) {
 func TestChangesDoNotDisplaceTheOldDestination(t *testing.T) {
 	s := clusterOf(t, 2)
 	s = s.with(t, destinationCmd(s, 1000, "watched"))
-	watched := Destinations(s)[0]
+	watched := s.NotifyDestinations()[0]
 	for i := range int64(3 * maxRetiredDestinations) {
 		s = s.with(t, destinationCmd(s, 9000+i, "other"))
 	}
-	all := Destinations(s)
+	all := s.NotifyDestinations()
 	if len(all) != maxRetiredDestinations+1 || s.deliveries.len() != len(all) || all[0].Receiver != watched.Receiver || all[0].Until != watched.After+1 {
 		t.Fatalf("%d deliveries for %+v", s.deliveries.len(), all)
 	}

@@ -10,9 +10,9 @@ import (
 	"petal/placement"
 )
 
-// counts reports whether a disk counts against the quota of a token. Disks in the trash do not count. Neither does the
+// countsAgainst reports whether a disk counts against the quota of a token. Disks in the trash do not count. Neither does the
 // temporary copy of a disk that is being converted.
-func (a Access) counts(s *State, d *Disk) bool {
+func (s *State) countsAgainst(a Access, d *Disk) bool {
 	switch {
 	case d == nil || s.Disk(d.Name) != d || d.Copy != nil && d.Copy.Replaces:
 		return false
@@ -28,16 +28,16 @@ func (a Access) counts(s *State, d *Disk) bool {
 //
 // A part (see IsPart) will become a disk of its family, or the next contents of one. Parts therefore count only as far
 // as they are larger than every disk of their family.
-func QuotaUsed(s *State, a Access) (sum uint64) {
+func (s *State) QuotaUsed(a Access) (sum uint64) {
 	add := func(n uint64) { sum = addCapped(sum, n) }
-	add(chargedBytes(s, a.quotaPrefix()))
+	add(s.chargedBytes(a.quotaPrefix()))
 	disks, parts := map[placement.Family]uint64{}, map[placement.Family]uint64{}
 	for name, id := range s.diskNames.from(a.quotaPrefix()) {
 		if !strings.HasPrefix(name, a.quotaPrefix()) {
 			break
 		}
 		switch d := s.disks.get(id); {
-		case !a.counts(s, d):
+		case !s.countsAgainst(a, d):
 		case IsPart(name):
 			parts[d.Family] = max(parts[d.Family], d.Size)
 		default:
@@ -69,7 +69,7 @@ func checkQuotas(old, n *State, now time.Time) error {
 		}
 		var grown *Disk
 		n.DisksSince(old, func(then, d *Disk) {
-			if a.counts(n, d) && (!a.counts(old, then) || d.Size > then.Size || d.Name != then.Name) && (grown == nil || d.Name < grown.Name) {
+			if n.countsAgainst(a, d) && (!old.countsAgainst(a, then) || d.Size > then.Size || d.Name != then.Name) && (grown == nil || d.Name < grown.Name) {
 				grown = d
 			}
 		})
@@ -79,8 +79,8 @@ func checkQuotas(old, n *State, now time.Time) error {
 		if grown == nil {
 			continue
 		}
-		if used := QuotaUsed(n, a); used > a.Quota && (used > QuotaUsed(old, a) || used == math.MaxUint64) {
-			return refuseQuota(a, grown, used, chargedBytes(n, a.quotaPrefix()))
+		if used := n.QuotaUsed(a); used > a.Quota && (used > old.QuotaUsed(a) || used == math.MaxUint64) {
+			return refuseQuota(a, grown, used, n.chargedBytes(a.quotaPrefix()))
 		}
 	}
 	return nil

@@ -41,13 +41,13 @@ func TestQuota(t *testing.T) {
 	conversion := copyOf("pve.a.copy-1", 4, "pve.a", "")
 	conversion.GetCreateDisk().Replaces = true
 	s.with(t, conversion)
-	if used := QuotaUsed(s.with(t, deleteCmd("pve.b"), clone(part, 4)), token); used != 3*mib {
+	if used := s.with(t, deleteCmd("pve.b"), clone(part, 4)).QuotaUsed(token); used != 3*mib {
 		t.Errorf("a disk of 2 MiB and its part of 3 MiB count as %d bytes", used)
 	}
 	s.with(t, Command(&metapb.ChangeAccess{Name: "pve", Quota: new(uint64(1))}),
 		Command(&metapb.UpdateDisk{Name: "pve.b", Rename: "pve.c"}), resize(mib), sizedDisk("pv", 4, mib), deleteCmd("pve.c"))
 	unlimited := s.with(t, Command(&metapb.RemoveAccess{Name: "pve"}), sizedDisk("pve.c", 4, MaxDiskSize))
-	if used := QuotaUsed(unlimited, token); used != math.MaxUint64 {
+	if used := unlimited.QuotaUsed(token); used != math.MaxUint64 {
 		t.Errorf("the sum has wrapped around to %d", used)
 	}
 }

@@ -178,7 +178,7 @@ func (n *State) loseNodes(stays func(placement.NodeID) bool) string {
 		n.event(NodeLost, AboutNode(v.ID), "node %s is permanently lost and is no longer a member", v.Name)
 	}
 	n.loseSealed(sealed)
-	passOnHomes(n)
+	n.passOnHomes()
 	if len(names) == 0 {
 		return "no node is lost"
 	}

@@ -25,7 +25,7 @@ const Release = 5
 // ReleaseToAnnounce returns the release that node self announces when it starts. Normally that is Release. If
 // another member is more than one release behind, the result is the newest release that the other member accepts.
 // Node self then behaves like the announced release, and can announce a later one at its next start.
-func ReleaseToAnnounce(s *State, self placement.NodeID) uint32 {
+func (s *State) ReleaseToAnnounce(self placement.NodeID) uint32 {
 	release := uint32(Release)
 	for _, v := range s.Nodes() {
 		if v.ID != self && !v.Leaving {

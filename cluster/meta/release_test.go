@@ -19,7 +19,7 @@ func TestSkippedRelease(t *testing.T) {
 	s := atRelease(clusterOf(t, 3), 2)
 	for want := uint32(3); want <= Release; want++ {
 		for _, v := range s.Nodes() {
-			s = s.with(t, startOf(int(v.ID), ReleaseToAnnounce(s, v.ID)))
+			s = s.with(t, startOf(int(v.ID), s.ReleaseToAnnounce(v.ID)))
 		}
 		if got := s.Release(); got < want {
 			t.Fatalf("the cluster has release %d, want %d", got, want)

@@ -49,7 +49,7 @@ func AdviceReplace(v *Node) string {
 
 // NodeToReplace returns the node that c replaces, or nil. If c repeats a request that has already renamed the node,
 // the node is found under the name of the new machine.
-func NodeToReplace(s *State, c *metapb.ReplaceNode) *Node {
+func (s *State) NodeToReplace(c *metapb.ReplaceNode) *Node {
 	if v := s.NodeByName(c.Name); v != nil {
 		return v
 	}
@@ -60,9 +60,9 @@ func NodeToReplace(s *State, c *metapb.ReplaceNode) *Node {
 }
 
 // replaceNode gives a dead node's place to a new machine.
-func replaceNode(n *State, c *metapb.ReplaceNode) error {
-	old, m := NodeToReplace(n, c), c.Machine
-	if err := checkReplacement(n, c, old); err != nil {
+func (n *State) replaceNode(c *metapb.ReplaceNode) error {
+	old, m := n.NodeToReplace(c), c.Machine
+	if err := n.checkReplacement(c, old); err != nil {
 		return err
 	}
 	if err := n.useToken(m, old.Awaited()); err != nil {
@@ -72,14 +72,14 @@ func replaceNode(n *State, c *metapb.ReplaceNode) error {
 	if err := n.renameNode(node, m.Name); err != nil {
 		return err
 	}
-	takeAddresses(n, old, m.Addresses)
+	n.takeAddresses(old, m.Addresses)
 	node.nextGeneration()
 	node.Evicting, node.Draining, node.Maintenance = n.conf.Has(node.ID), false, false
 	node.Site, node.Release, node.Addresses, node.Portals = m.Site, m.Release, slices.Clone(m.Addresses), slices.Clone(m.Portals)
 	n.nodes[node.ID] = node
 	n.trust.forget(node.ID)
 	n.trust.know(node.ID, m.PublicKey)
-	adopted, err := adoptBricks(n, node, c)
+	adopted, err := n.adoptBricks(node, c)
 	if err != nil {
 		return err
 	}
@@ -92,7 +92,7 @@ func replaceNode(n *State, c *metapb.ReplaceNode) error {
 }
 
 // checkReplacement refuses a machine that cannot take the place of old, which may be nil.
-func checkReplacement(n *State, c *metapb.ReplaceNode, old *Node) error {
+func (n *State) checkReplacement(c *metapb.ReplaceNode, old *Node) error {
 	thing, m := namedNodeThing(c.Name), c.Machine
 	switch {
 	case m.GetName() == "" || len(m.PublicKey) > maxPublicKey || len(c.Bricks) > maxBricks+1:
@@ -129,12 +129,12 @@ func checkReplacement(n *State, c *metapb.ReplaceNode, old *Node) error {
 	if err := n.checkAddressesFree(old, contested); err != nil {
 		return err
 	}
-	return checkBricksFollow(n, c, old)
+	return n.checkBricksFollow(c, old)
 }
 
 // checkBricksFollow returns an error if the new machine's bricks have seen a log entry that the cluster state
 // lacks. The Start command makes a more detailed check, but it comes too late to prevent the replacement.
-func checkBricksFollow(n *State, c *metapb.ReplaceNode, old *Node) error {
+func (n *State) checkBricksFollow(c *metapb.ReplaceNode, old *Node) error {
 	lostBy := func(r Recovered) bool { return c.Reached > r.Index && c.Reached < r.Index+leapIndex }
 	if c.Reached <= n.index && !slices.ContainsFunc(n.recovered, lostBy) {
 		return nil
@@ -194,8 +194,8 @@ func matchBricks(node *Node, c *metapb.ReplaceNode) (pairs []adoption, missing [
 }
 
 // ForecastReplacement returns what the command c would give up if it were applied to s.
-func ForecastReplacement(s *State, c *metapb.ReplaceNode) Forecast {
-	node := NodeToReplace(s, c)
+func (s *State) ForecastReplacement(c *metapb.ReplaceNode) Forecast {
+	node := s.NodeToReplace(c)
 	if node == nil || !c.AcceptLoss {
 		return nil
 	}
@@ -203,7 +203,7 @@ func ForecastReplacement(s *State, c *metapb.ReplaceNode) Forecast {
 	if err != nil || len(pairs) == 0 {
 		return nil
 	}
-	return forecastBricks(s, node, slices.Concat(replacedBricks(pairs), missing))
+	return s.forecastBricks(node, slices.Concat(replacedBricks(pairs), missing))
 }
 
 // replacedBricks returns the bricks whose successors are empty or out of date.
@@ -217,32 +217,32 @@ func replacedBricks(pairs []adoption) (replaced []Brick) {
 }
 
 // forecastBricks is ForecastLoss for some bricks of one node.
-func forecastBricks(s *State, node *Node, bricks []Brick) Forecast {
-	return ForecastLoss(s, mapAll(bricks, func(b Brick) placement.Brick { return placement.Brick{Server: node.ID, Number: b.Number} }))
+func (s *State) forecastBricks(node *Node, bricks []Brick) Forecast {
+	return s.ForecastLoss(mapAll(bricks, func(b Brick) placement.Brick { return placement.Brick{Server: node.ID, Number: b.Number} }))
 }
 
 // adoptBricks gives the node the bricks of the new machine, and returns how many of them are up to date. A brick
 // for which the machine has no successor stays in the state as absent, so that its drive can still be mounted
 // later. If the command accepts a loss and some data depends on such bricks, they are given up instead.
-func adoptBricks(n *State, node *Node, c *metapb.ReplaceNode) (adopted int, err error) {
+func (n *State) adoptBricks(node *Node, c *metapb.ReplaceNode) (adopted int, err error) {
 	pairs, missing, err := matchBricks(node, c)
 	if err != nil {
 		return 0, err
 	}
 	replaced := replacedBricks(pairs)
-	if !c.AcceptLoss && !forecastBricks(n, node, replaced).Lossless() {
+	if !c.AcceptLoss && !n.forecastBricks(node, replaced).Lossless() {
 		lacked := slices.Concat(replaced, missing)
-		return 0, onlyCopyError(node, lacked, forecastBricks(n, node, lacked))
+		return 0, onlyCopyError(node, lacked, n.forecastBricks(node, lacked))
 	}
 	for _, a := range pairs {
-		if err := putBrick(n, node, a); err != nil {
+		if err := n.putBrick(node, a); err != nil {
 			return 0, err
 		}
 	}
-	if c.AcceptLoss && len(pairs) > 0 && !forecastBricks(n, node, missing).Lossless() {
+	if c.AcceptLoss && len(pairs) > 0 && !n.forecastBricks(node, missing).Lossless() {
 		for _, b := range missing {
 			heir := max(0, slices.IndexFunc(pairs, func(a adoption) bool { return a.old.Class == b.Class }))
-			passOnBrick(n, node, b.Number, pairs[heir].old.Number)
+			n.passOnBrick(node, b.Number, pairs[heir].old.Number)
 		}
 	}
 	return len(pairs) - len(replaced), nil
@@ -250,11 +250,11 @@ func adoptBricks(n *State, node *Node, c *metapb.ReplaceNode) (adopted int, err 
 
 // putBrick carries out an adoption. It invalidates the data of the node's brick unless the new machine has the
 // current version of that brick.
-func putBrick(n *State, node *Node, a adoption) error {
+func (n *State) putBrick(node *Node, a adoption) error {
 	b := a.old
 	if !a.current() {
 		if ID(a.found.Id) != b.ID {
-			emptyBrick(n, placement.Brick{Server: node.ID, Number: b.Number})
+			n.emptyBrick(placement.Brick{Server: node.ID, Number: b.Number})
 		} else if err := n.blankBrick(node, b.Number, setBack, true); err != nil {
 			return err
 		}
@@ -275,7 +275,7 @@ func onlyCopyError(node *Node, lacked []Brick, lost Forecast) error {
 }
 
 // endEvictions clears Node.Evicting of the nodes that have left raft.
-func endEvictions(n *State) {
+func (n *State) endEvictions() {
 	for _, v := range n.Nodes() {
 		if v.Evicting && !n.conf.Has(v.ID) {
 			node := new(*v)

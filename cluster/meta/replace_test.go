@@ -44,12 +44,12 @@ func TestReplaceWithFewerBricks(t *testing.T) {
 	dead := new(*s.Node(1))
 	dead.setBrick(Brick{ID: ID{15: 0x50}, Path: "/a", Confirmed: dead.Incarnation})
 	s.nodes[1] = dead
-	want := ForecastLoss(s, []placement.Brick{{Server: 1}, {Server: 1, Number: 1}}).String()
+	want := s.ForecastLoss([]placement.Brick{{Server: 1}, {Server: 1, Number: 1}}).String()
 	c := &metapb.ReplaceNode{Name: dead.Name, Machine: &metapb.Join{Name: dead.Name, Release: Release}, Dead: 1, DeadIncarnation: dead.Incarnation,
 		Bricks: []*metapb.FoundBrick{{Id: append(make([]byte, 15), 0x52), Path: "/a"}}}
 	refused(t, s, Command(c), ErrOld, want)
 	c.AcceptLoss = true
-	if got := ForecastReplacement(s, c).String(); got != want {
+	if got := s.ForecastReplacement(c).String(); got != want {
 		t.Errorf("the forecast is %q, want %q", got, want)
 	}
 	after := s.with(t, Command(c))

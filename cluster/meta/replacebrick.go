@@ -19,7 +19,7 @@ import (
 // unless other bricks in service have a complete and undamaged copy of it, or enough of its shards. A copy on
 // a node that is down does not count. That node may never return, whereas the brick in question may be intact
 // and merely unmounted.
-func OnlyOnBrick(s *State, at placement.Brick) (disks []string) {
+func (s *State) OnlyOnBrick(at placement.Brick) (disks []string) {
 	other := func(b placement.Brick) bool { return b != at && s.Serves(b) }
 	copies := slices.DeleteFunc(s.LinksOn(at.Server, at.Number), func(id placement.LinkID) bool {
 		l, bricks := s.LinkInfo(id), s.LinkBricks(id)
@@ -32,14 +32,14 @@ func OnlyOnBrick(s *State, at placement.Brick) (disks []string) {
 	})
 	places := slices.DeleteFunc(s.PlacesOn(at.Server, at.Number), func(id placement.LinkID) bool { return s.SealedSurvives(id, other) })
 	damaged := slices.DeleteFunc(s.PartsOn(at.Server, at.Number), func(id placement.LinkID) bool {
-		return !slices.Contains(AwaitedForRepair(s, id), at)
+		return !slices.Contains(s.AwaitedForRepair(id), at)
 	})
 	return s.disksOn(unionOf(unionOf(copies, places), unionOf(damaged, s.WantedOn(at))))
 }
 
 // CheckReplaceable returns an error of kind ErrInUse if OnlyOnBrick names any disk.
-func CheckReplaceable(s *State, at placement.Brick) error {
-	disks := OnlyOnBrick(s, at)
+func (s *State) CheckReplaceable(at placement.Brick) error {
+	disks := s.OnlyOnBrick(at)
 	if len(disks) == 0 {
 		return nil
 	}
@@ -53,7 +53,7 @@ func CheckReplaceable(s *State, at placement.Brick) error {
 		fmt.Sprintf("it holds data of %s that has no other copy in service", phrase.Named("disk", disks)), advice)
 }
 
-func replaceBrick(n *State, c *metapb.ReplaceBrick) error {
+func (n *State) replaceBrick(c *metapb.ReplaceBrick) error {
 	node, err := n.processForChange(c.Node, c.Incarnation)
 	if err != nil {
 		return err
@@ -67,31 +67,31 @@ func replaceBrick(n *State, c *metapb.ReplaceBrick) error {
 		return refuse(ErrInUse, brickThing(node, &old), "it is still in service",
 			"run the command again, so that the brick's data is moved to the new drive")
 	}
-	if err := CheckReplaceable(n, from); err != nil && !c.AcceptLoss {
+	if err := n.CheckReplaceable(from); err != nil && !c.AcceptLoss {
 		return err
 	}
 	next, err := successor(node, old.Number, c.Path)
 	if err == nil {
-		next.Class, err = Succeeds(n, node, old, next)
+		next.Class, err = n.Succeeds(node, old, next)
 	}
 	if err != nil {
 		return err
 	}
 	node.setBrick(next)
-	passOnBrick(n, node, old.Number, next.Number)
+	n.passOnBrick(node, old.Number, next.Number)
 	n.event(BrickReplaced, AboutBrick(node.ID, old.Number, old.Path), "replaced %s by an empty brick at %s", brickThing(node, &old), next.Path)
 	return nil
 }
 
 // passOnBrick gives up the data of a brick, and removes the brick from its node, which must be a modifiable copy. Another brick of
 // the node takes over its slots and places.
-func passOnBrick(n *State, node *Node, old, next uint32) {
+func (n *State) passOnBrick(node *Node, old, next uint32) {
 	from, to := placement.Brick{Server: node.ID, Number: old}, placement.Brick{Server: node.ID, Number: next}
-	emptyBrick(n, from)
+	n.emptyBrick(from)
 	node.dropBrick(old)
 	n.nodes[node.ID] = node
-	passOnSlots(n, from, to)
-	passOnPlaces(n, from, to)
+	n.passOnSlots(from, to)
+	n.passOnPlaces(from, to)
 }
 
 // successor returns the brick that will replace the brick with the number old. If the node has another brick
@@ -111,7 +111,7 @@ func successor(node *Node, old uint32, path string) (Brick, error) {
 
 // passOnSlots gives the slots of an emptied brick to another brick of its node. If a link was moving between these
 // two bricks, it has a slot on each of them, and one of the slots is vacated.
-func passOnSlots(n *State, from, to placement.Brick) {
+func (n *State) passOnSlots(from, to placement.Brick) {
 	for _, id := range n.LinksOn(from.Server, from.Number) {
 		l := n.LinkInfo(id)
 		m, _ := l.memberOn(from)
@@ -129,7 +129,7 @@ func passOnSlots(n *State, from, to placement.Brick) {
 
 // passOnPlaces gives the shard places of an emptied brick to another brick of its node, and cancels the moves to
 // the emptied brick.
-func passOnPlaces(n *State, from, to placement.Brick) {
+func (n *State) passOnPlaces(from, to placement.Brick) {
 	for _, id := range n.PlacesOn(from.Server, from.Number) {
 		x := n.shards.get(id).next()
 		for i := range x.Places {
@@ -145,7 +145,7 @@ func passOnPlaces(n *State, from, to placement.Brick) {
 	}
 }
 
-func brickResponds(n *State, c *metapb.BrickResponds) error {
+func (n *State) brickResponds(c *metapb.BrickResponds) error {
 	node, err := n.processForChange(c.Node, c.Incarnation)
 	if err != nil {
 		return err
@@ -162,10 +162,10 @@ func brickResponds(n *State, c *metapb.BrickResponds) error {
 	return nil
 }
 
-// RemoveBrick returns the command that removes an empty brick of a node.
-func RemoveBrick(s *State, node *Node, number uint32) *metapb.Command {
+// RemoveBrickCommand returns the command that removes an empty brick of a node.
+func (s *State) RemoveBrickCommand(node *Node, number uint32) *metapb.Command {
 	return Command(&metapb.RemoveBrick{Node: node.Name, Brick: number, MayBeFirst: number == 0 && s.Supports(EqualBricks)})
 }
 
 // CheckSupported returns an error that names the nodes to upgrade, unless all members have the feature.
-func CheckSupported(s *State, f Feature) error { return s.checkRelease(uint32(f), "") }
+func (s *State) CheckSupported(f Feature) error { return s.checkRelease(uint32(f), "") }

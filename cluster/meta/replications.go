@@ -83,8 +83,8 @@ func (s *State) Replicates(snap *Snapshot) bool {
 func (r Replicated) holds(snap *Snapshot) bool { return snap.Cut == r.Sent || snap.Cut == r.Sending }
 
 // IsBeingSent reports whether a replication or a backup plan still needs a snapshot, so that it cannot be deleted.
-func IsBeingSent(s *State, snap *Snapshot) bool {
-	return s.Replicates(snap) || len(BackupPlansNeeding(s, snap)) > 0
+func (s *State) IsBeingSent(snap *Snapshot) bool {
+	return s.Replicates(snap) || len(s.BackupPlansNeeding(snap)) > 0
 }
 
 var partName = regexp.MustCompile(`\.part-[0-9a-f]{16}$`)
@@ -137,10 +137,10 @@ func (n *State) setReplication(c *metapb.Replication) error {
 	about := AboutDisk(n.disks.get(x.Disks[0]))
 	n.event("snapshot.replication-set", about, "set up the replication of disk %s to %s", about.Name, x.To[0])
 	if x.NextKeep != 0 && x.NextFrom.IsZero() {
-		x.NextFrom = newDeadline(n, WeakeningDelay)
+		x.NextFrom = n.newDeadline(WeakeningDelay)
 		n.event(ReplicaRetentionShortened, about,
 			"the replication of disk %s will keep %d snapshots instead of %d from %s; to cancel that, set it again with --keep %[3]d",
-			about.Name, x.NextKeep, x.Keep, deadlineText(n, x.NextFrom))
+			about.Name, x.NextKeep, x.Keep, n.deadlineText(x.NextFrom))
 	}
 	n.replications.set(x.Disks[0], x)
 	return nil
@@ -150,14 +150,14 @@ func (n *State) setReplication(c *metapb.Replication) error {
 const ReplicaRetentionShortened EventCode = "snapshot.replica-retention-shortened"
 
 // replicationWaits reports whether a replication has an open deadline.
-func replicationWaits(s *State) bool {
+func (s *State) replicationWaits() bool {
 	return slices.ContainsFunc(s.Replications(), func(x *Replication) bool { return x.NextKeep != 0 })
 }
 
 // shortenReplications makes the pending changes whose delay has passed.
-func shortenReplications(n *State) {
+func (n *State) shortenReplications() {
 	for id, old := range n.replications.all() {
-		if old.NextKeep != 0 && old.NextFrom.Passed(n, unixMs(n.now)) {
+		if old.NextKeep != 0 && n.Passed(old.NextFrom, unixMs(n.now)) {
 			x, about := *old, AboutDisk(n.disks.get(id))
 			x.Keep, x.NextKeep, x.NextFrom = x.NextKeep, 0, Deadline{}
 			n.replications.set(id, &x)

@@ -58,7 +58,7 @@ type Salvage struct {
 func (n *State) salvage(r *Recovery) (out Salvage, err error) {
 	unknown := n.Unknown(r.Holdings)
 	newFamilies := slices.ContainsFunc(slices.Collect(maps.Keys(unknown)), func(f placement.Family) bool { return n.families.get(f) == nil })
-	disks := AllDisks(n)
+	disks := n.AllDisks()
 	for _, old := range disks {
 		d := *old
 		last := r.Holdings[placement.Key{Family: d.Family, Node: d.Epoch}]
@@ -180,7 +180,7 @@ func (n *State) likelyOrigin(family placement.Family) (origin *Disk, from *Snaps
 		}
 		return d.FirstEpoch
 	}
-	if disks := slices.DeleteFunc(AllDisks(n), func(d *Disk) bool { return d.Family != family }); len(disks) > 0 {
+	if disks := slices.DeleteFunc(n.AllDisks(), func(d *Disk) bool { return d.Family != family }); len(disks) > 0 {
 		origin = slices.MinFunc(disks, func(a, b *Disk) int { return cmp.Compare(rank(a), rank(b)) })
 		return origin, &Snapshot{Epoch: origin.Epoch, Size: origin.Size}
 	}
@@ -199,5 +199,5 @@ func (n *State) likelyPlacement() (*placement.GMap, error) {
 	}
 	defer func(was bool) { n.encrypted = was }(n.encrypted)
 	n.encrypted = false // the data exists already, on whichever bricks
-	return n.placementFor("stripe", placement.OneClass(DefaultClass(n)), int(n.NewLinks()))
+	return n.placementFor("stripe", placement.OneClass(n.DefaultClass()), int(n.NewLinks()))
 }

@@ -49,8 +49,8 @@ func (s *State) AllSchedules() []*Schedule {
 			all = append(all, needed)
 		}
 	}
-	for _, x := range BackupPlans(s) {
-		if !x.Follows(s) {
+	for _, x := range s.BackupPlans() {
+		if !s.PlanFollows(x) {
 			all = append(all, x.Schedule)
 		}
 	}
@@ -61,7 +61,7 @@ func (s *State) AllSchedules() []*Schedule {
 // so for them it appends the name of the first disk, as in "replicate/data". The same applies to the backup plans
 // of one store.
 func (s *State) ScheduleSubject(x *Schedule) string {
-	if x.Name == ReplicationSchedule || IsBackupSchedule(s, x.Name) {
+	if x.Name == ReplicationSchedule || s.IsBackupSchedule(x.Name) {
 		return x.Name + "/" + s.disks.get(x.Disks[0]).Name
 	}
 	return x.Name
@@ -83,7 +83,7 @@ func (n *State) setSchedule(c *metapb.Schedule) error {
 	switch {
 	case x.Name == ReplicationSchedule:
 		return refuse(ErrInvalid, scheduleThing(x.Name), "the name is reserved for `petal replicate`", "choose another name")
-	case IsBackupSchedule(n, x.Name):
+	case n.IsBackupSchedule(x.Name):
 		return refuse(ErrInvalid, scheduleThing(x.Name), "the name is reserved for `petal backup`", "choose another name")
 	case len(x.Disks) == 0 || len(x.Disks) > MaxCutDisks:
 		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("it has %d disks", len(x.Disks)), fmt.Sprintf("name 1 to %d disks", MaxCutDisks))
@@ -109,7 +109,7 @@ func (n *State) setSchedule(c *metapb.Schedule) error {
 		}
 		names = append(names, d.Name)
 	}
-	if err := checkScheduleLock(n, x); err != nil || postponeWeakening(n, x.Name, x, c.Shortens) {
+	if err := n.checkScheduleLock(x); err != nil || n.postponeWeakening(x.Name, x, c.Shortens) {
 		return err
 	}
 	n.schedules.set(x.Name, x)
@@ -135,7 +135,7 @@ func (n *State) removeSchedule(c *metapb.RemoveSchedule) error {
 	if _, had := n.schedules.find(c.Name); !had {
 		return refuse(ErrNotFound, scheduleThing(c.Name), "", "see `petal snapshot schedule list`")
 	}
-	if postponeWeakening(n, c.Name, nil, false) {
+	if n.postponeWeakening(c.Name, nil, false) {
 		return nil
 	}
 	n.schedules.remove(c.Name)
@@ -150,7 +150,7 @@ func (n *State) unschedule(disk ID) {
 			continue
 		}
 		if old.Lock > 0 {
-			leaveLockingSchedule(n, old, disk)
+			n.leaveLockingSchedule(old, disk)
 		}
 		if x := old.without(disk); x != nil {
 			n.schedules.set(x.Name, x)
@@ -158,7 +158,7 @@ func (n *State) unschedule(disk ID) {
 			n.schedules.remove(old.Name)
 		}
 	}
-	unschedulePending(n, disk)
+	n.unschedulePending(disk)
 }
 
 // without returns a copy of the schedule that leaves out a disk, or nil if no disk would be left.

@@ -75,7 +75,7 @@ func (s *State) Scrubbed(id placement.LinkID) LinkScrub {
 func (s *State) ScrubDue(id placement.LinkID, now time.Time) bool {
 	x, last := s.Scrub(), s.Scrubbed(id)
 	again := last.Partial && !s.ScrubLeavesOut(id) // the copies that the last scrub skipped are available
-	again = again || last.Awaited > 0 && len(AwaitedBy(s, id)) == 0
+	again = again || last.Awaited > 0 && len(s.AwaitedBy(id)) == 0
 	return (again || x.Asked > last.Asked || x.Every > 0 && now.Sub(last.Began).Abs() >= x.Every) && s.Supports(Scrubs)
 }
 

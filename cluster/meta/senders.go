@@ -37,15 +37,15 @@ func (d *Disk) SentBy(token string) bool {
 }
 
 // SenderOf returns the token that may update a replica. ok is false if there is none.
-func SenderOf(s *State, d *Disk) (_ Access, ok bool) {
+func (s *State) SenderOf(d *Disk) (_ Access, ok bool) {
 	a, found := s.access.find(d.Sender)
 	return a, found && a.Role == ReplicaRole && d.Replica
 }
 
 // setSender changes the sender of d, which must be a modifiable copy.
-func setSender(n *State, d *Disk, token string) error {
+func (n *State) setSender(d *Disk, token string) error {
 	d.Sender, d.OtherRules = token, false
-	switch a, ok := SenderOf(n, d); {
+	switch a, ok := n.SenderOf(d); {
 	case token == "":
 		n.event("disk.sender", AboutDisk(d), "disk %s has no sender", d.Name)
 		return nil
@@ -66,19 +66,19 @@ func isReceived(x *Snapshot) bool {
 
 // noteArrival records that a snapshot holds the current contents of a replica. It releases the oldest received
 // snapshots, until c.Keep remain. It never shortens the life of a snapshot that is already released.
-func noteArrival(n *State, c *metapb.NoteArrival) error {
+func (n *State) noteArrival(c *metapb.NoteArrival) error {
 	old, current, err := n.namedSnapshot(c.Disk, c.Snapshot)
 	if err != nil {
 		return err
 	}
-	a, ok := SenderOf(n, old)
+	a, ok := n.SenderOf(old)
 	if !ok || a.Name != c.Sender {
 		return RefuseTaken(c.Disk)
 	}
 	d, x := *old, *current
 	d.OtherRules, x.Expires = c.OtherRules, Deadline{}
 	if x.Arrived.IsZero() {
-		x.Arrived = arrivalOfCut(n, &d, x.Cut)
+		x.Arrived = n.arrivalOfCut(&d, x.Cut)
 	}
 	n.disks.set(d.ID, &d)
 	n.snapshots.set(snapshotKey{d.ID, x.Name}, &x)
@@ -87,7 +87,7 @@ func noteArrival(n *State, c *metapb.NoteArrival) error {
 	keep := int(min(max(c.Keep, 1), MaxKeep))
 	for _, y := range held[:max(0, len(held)-(keep-1))] {
 		released := *y
-		released.Expires = newDeadline(n, a.KeepFor)
+		released.Expires = n.newDeadline(a.KeepFor)
 		n.snapshots.set(snapshotKey{d.ID, y.Name}, &released)
 	}
 	return nil
@@ -95,7 +95,7 @@ func noteArrival(n *State, c *metapb.NoteArrival) error {
 
 // arrivalOfCut returns the time at which the sender of d first delivered a snapshot of a cut. Disks that are replicated
 // together thus have equal times, so that Surplus keeps the same cuts of all of them.
-func arrivalOfCut(n *State, d *Disk, cut ID) time.Time {
+func (n *State) arrivalOfCut(d *Disk, cut ID) time.Time {
 	first := unixMs(n.now)
 	for _, other := range n.disks.all() {
 		if !other.SentBy(d.Sender) {
@@ -120,12 +120,12 @@ func arrivalOfCut(n *State, d *Disk, cut ID) time.Time {
 // deletion leaves the shortest holes in its history are surplus too, the newest first. They must be released, or have
 // arrived faster than any schedule could send them. A flood of snapshots therefore displaces only itself, and the
 // remaining snapshots are spread evenly over time.
-func Surplus(s *State, d *Disk, now time.Time, needed func(*Snapshot) bool) (out []*Snapshot) {
-	if _, ok := SenderOf(s, d); !ok {
+func (s *State) Surplus(d *Disk, now time.Time, needed func(*Snapshot) bool) (out []*Snapshot) {
+	if _, ok := s.SenderOf(d); !ok {
 		return nil
 	}
 	all := slices.DeleteFunc(s.Snapshots(d.ID), func(x *Snapshot) bool {
-		expired := !x.Expires.IsZero() && x.Expires.Passed(s, now) && !needed(x)
+		expired := !x.Expires.IsZero() && s.Passed(x.Expires, now) && !needed(x)
 		if expired {
 			out = append(out, x)
 		}
@@ -159,7 +159,7 @@ func Surplus(s *State, d *Disk, now time.Time, needed func(*Snapshot) bool) (out
 
 // ReleasedEarly returns the snapshots of a replica that its sender has released at least ten times as fast as they had
 // arrived, oldest first. That happens if the sender lowers its number of snapshots, or floods the replica.
-func ReleasedEarly(s *State, d *Disk) (out []*Snapshot) {
+func (s *State) ReleasedEarly(d *Disk) (out []*Snapshot) {
 	var previous *Snapshot
 	for _, x := range s.Snapshots(d.ID) {
 		if x.Expires.IsZero() || x.Arrived.IsZero() {

@@ -49,7 +49,7 @@ func (r *sentReplica) receive(n int, every time.Duration, keep uint32) {
 }
 
 func (r *sentReplica) surplus(now time.Time) []*Snapshot {
-	return Surplus(r.s, r.s.Disk("data"), now, func(x *Snapshot) bool { return x.Name == fmt.Sprint(r.sent) })
+	return r.s.Surplus(r.s.Disk("data"), now, func(x *Snapshot) bool { return x.Name == fmt.Sprint(r.sent) })
 }
 
 func (r *sentReplica) thin() {
@@ -59,7 +59,7 @@ func (r *sentReplica) thin() {
 }
 
 func (r *sentReplica) all() []*Snapshot { return r.s.Snapshots(r.s.Disk("data").ID) }
-func (r *sentReplica) early() int       { return len(ReleasedEarly(r.s, r.s.Disk("data"))) }
+func (r *sentReplica) early() int       { return len(r.s.ReleasedEarly(r.s.Disk("data"))) }
 
 // TestFloodDisplacesNothing checks that a flood of snapshots deletes no earlier snapshot before the token's time has
 // passed, however old these snapshots are, and that the flood is noticed.

@@ -20,7 +20,7 @@ const (
 func PasswordOwner(user string) SettingOwner { return SettingOwner("user " + user) }
 
 // EncryptedSettings calls f for each encrypted value that has a SettingOwner.
-func EncryptedSettings(s *State, f func(owner SettingOwner, encrypted []byte)) {
+func (s *State) EncryptedSettings(f func(owner SettingOwner, encrypted []byte)) {
 	for _, u := range s.people.Users() {
 		f(PasswordOwner(u.Name), u.Password)
 	}
@@ -33,7 +33,7 @@ func EncryptedSettings(s *State, f func(owner SettingOwner, encrypted []byte)) {
 }
 
 // reencryptSetting replaces one of the EncryptedSettings, unless it has changed in the meantime.
-func reencryptSetting(n *State, r *metapb.Reencrypted) {
+func (n *State) reencryptSetting(r *metapb.Reencrypted) {
 	if len(r.Was) == 0 || len(r.Now) == 0 {
 		return
 	}

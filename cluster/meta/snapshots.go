@@ -361,14 +361,14 @@ func (n *State) cutDisk(d *Disk, c *metapb.CutDisk, cut ID, labels []string) err
 	if c.SourceLostMs != nil {
 		d.followSource(unixMs(*c.SourceLostMs))
 	}
-	if cause := discardedBy(n, d, c); cause != "" {
-		return endEpochIntoTrash(n, d, c, cut, cause)
+	if cause := n.discardedBy(d, c); cause != "" {
+		return n.endEpochIntoTrash(d, c, cut, cause)
 	}
-	return endEpoch(n, d, c, cut, labels)
+	return n.endEpoch(d, c, cut, labels)
 }
 
 // endEpoch ends the current epoch of d, which must be a modifiable copy, and starts a new one.
-func endEpoch(n *State, d *Disk, c *metapb.CutDisk, cut ID, labels []string) error {
+func (n *State) endEpoch(d *Disk, c *metapb.CutDisk, cut ID, labels []string) error {
 	parent, old := d.Epoch, *d
 	if c.BackTo != "" {
 		back := n.Snapshot(d.ID, c.BackTo)
@@ -382,7 +382,7 @@ func endEpoch(n *State, d *Disk, c *metapb.CutDisk, cut ID, labels []string) err
 	if c.Snapshot != "" {
 		x := &Snapshot{Disk: d.ID, Name: c.Snapshot, Family: d.Family, Epoch: d.Epoch, BlockSize: d.BlockSize, Size: old.Size, Loss: old.Loss,
 			Created: unixMs(cmp.Or(c.CreatedMs, n.now)), Labels: slices.Sorted(slices.Values(labels)), Cut: cut}
-		x.Lock, x.Charged = scheduledLock(n, labels)
+		x.Lock, x.Charged = n.scheduledLock(labels)
 		n.snapshots.set(snapshotKey{d.ID, c.Snapshot}, x)
 	}
 	f.change(d.Epoch, func(x *Epoch) { x.Frozen, x.Unnamed = true, c.Snapshot == "" })
@@ -439,7 +439,7 @@ func (n *State) cloneDisk(c *metapb.CreateDisk) (*Disk, error) {
 
 func (n *State) deleteSnapshot(c *metapb.DeleteSnapshot) error {
 	d, snap, err := n.namedSnapshot(c.Disk, c.Name)
-	if entry := DiskOrEntry(n, c.Disk); entry != nil && entry.Trash != nil { // of a disk in the trash, only internal snapshots can be deleted
+	if entry := n.DiskOrEntry(c.Disk); entry != nil && entry.Trash != nil { // of a disk in the trash, only internal snapshots can be deleted
 		if x := n.Snapshot(entry.ID, c.Name); x != nil && x.Internal() {
 			d, snap, err = entry, x, nil
 		}
@@ -451,14 +451,14 @@ func (n *State) deleteSnapshot(c *metapb.DeleteSnapshot) error {
 		return refuse(ErrInUse, snapshotThing(d.Name, c.Name), "the replication to "+x.To[0]+" needs it as the base for sending the next snapshot",
 			"wait until a later snapshot has been replicated, or run `petal replicate delete "+d.Name+"`")
 	}
-	if err := checkNotBackedUp(n, d, snap); err != nil {
+	if err := n.checkNotBackedUp(d, snap); err != nil {
 		return err
 	}
 	switch x := n.CopyOf(d.ID); {
 	case d.Copy != nil: // the snapshot is a twin
 		return d.checkWhole()
 	case x.converts(d.ID) && !snap.Internal():
-		withdrawSnapshot(n, x, snap)
+		n.withdrawSnapshot(x, snap)
 	case x != nil && x.reads(c.Name):
 		return beingCopied(snapshotThing(d.Name, c.Name), x)
 	case n.endReferences(snap):
@@ -505,7 +505,7 @@ func (s *State) encodeSnapshots(p *metapb.State) {
 	}
 	p.Schedules = mapAll(s.Schedules(), (*Schedule).Command)
 	p.Replications = mapAll(s.Replications(), (*Replication).encode)
-	encodeBackups(s, p)
+	s.encodeBackups(p)
 	for _, h := range s.holds {
 		p.Holds = append(p.Holds, &metapb.Hold{Cut: h.Cut[:], Reads: h.Reads, Disks: encodeIDs(h.Disks)})
 	}
@@ -559,7 +559,7 @@ func (s *State) decodeSnapshots(p *metapb.State) error {
 		}
 		s.setHold(h)
 	}
-	return decodeBackups(s, p)
+	return s.decodeBackups(p)
 }
 
 // renameSnapshot changes the name of a snapshot. Clones and replications do not refer to a snapshot by name,

@@ -119,10 +119,10 @@ func checkSnapshots(t *rapid.T, s *State) {
 			needed[place{f, x}] = true
 		}
 	}
-	for _, d := range AllDisks(s) {
+	for _, d := range s.AllDisks() {
 		name(d.Family, d.Epoch, d.Name)
 		f := s.Family(d.Family)
-		if x := f.Epoch(d.Epoch); x.Frozen || x.Unnamed || f.DiskAt(s, d.Epoch) != d || f.DiskFrom(s, d.FirstEpoch) != d {
+		if x := f.Epoch(d.Epoch); x.Frozen || x.Unnamed || s.DiskAt(f, d.Epoch) != d || s.DiskFrom(f, d.FirstEpoch) != d {
 			t.Fatalf("disk %q is at %+v", d.Name, x)
 		}
 		if line := f.Lineage(d.Epoch); !slices.Contains(line, d.FirstEpoch) || f.Epoch(line[len(line)-1]).Parent != 0 {
@@ -135,7 +135,7 @@ func checkSnapshots(t *rapid.T, s *State) {
 		for _, snap := range s.Snapshots(d.ID) {
 			name(snap.Family, snap.Epoch, d.Name+"@"+snap.Name)
 			f := s.Family(snap.Family)
-			if x := f.Epoch(snap.Epoch); f.SnapshotAt(s, snap.Epoch) != snap || !x.Frozen || x.Unnamed || s.Snapshot(d.ID, snap.Name) != snap {
+			if x := f.Epoch(snap.Epoch); s.SnapshotAt(f, snap.Epoch) != snap || !x.Frozen || x.Unnamed || s.Snapshot(d.ID, snap.Name) != snap {
 				t.Fatalf("snapshot %s@%s is at %+v", d.Name, snap.Name, x)
 			}
 		}

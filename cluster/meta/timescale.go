@@ -26,12 +26,12 @@ type scaleChange struct {
 
 // TimeScales returns the time scales that the nodes may be using. The second result changes whenever the
 // scales change.
-func TimeScales(s *State) (scales times.Scales, step uint64) {
+func (s *State) TimeScales() (scales times.Scales, step uint64) {
 	return times.Scales{Current: times.Permille(s.times), Next: s.scale.next, Former: s.scale.former}, s.scale.step
 }
 
 // setTimeScale begins a change of the time scale. It replaces a change that has not taken effect yet.
-func setTimeScale(n *State, c *metapb.SetTimeScale) error {
+func (n *State) setTimeScale(c *metapb.SetTimeScale) error {
 	goal, current := times.Permille(c.Permille), times.Permille(n.times)
 	next := goal
 	if goal == current {
@@ -52,7 +52,7 @@ func setTimeScale(n *State, c *metapb.SetTimeScale) error {
 }
 
 // advanceTimeScale takes the next step of a change.
-func advanceTimeScale(n *State, c *metapb.AdvanceTimeScale) error {
+func (n *State) advanceTimeScale(c *metapb.AdvanceTimeScale) error {
 	switch x := n.scale; {
 	case c.Step != x.step || x.next == 0 && x.former == 0:
 		return refuse(ErrStale, "time scale", "another request has changed it", "")

@@ -71,13 +71,13 @@ type byTrashNumber struct{}
 func (byTrashNumber) compare(a, b TrashNumber) int { return cmp.Compare(a, b) }
 
 // Trash returns the disks in the trash, oldest first.
-func Trash(s *State) []*Disk { return mapAll(s.trash.entries.values(), s.DiskByID) }
+func (s *State) Trash() []*Disk { return mapAll(s.trash.entries.values(), s.DiskByID) }
 
 // AllDisks returns State.Disks followed by Trash. Code that is concerned with stored data must use it instead of State.Disks.
-func AllDisks(s *State) []*Disk { return append(s.Disks(), Trash(s)...) }
+func (s *State) AllDisks() []*Disk { return append(s.Disks(), s.Trash()...) }
 
 // TrashGaveWay returns how many entries have ever been removed early because a brick was short of space.
-func TrashGaveWay(s *State) uint64 { return s.trash.gaveWay }
+func (s *State) TrashGaveWay() uint64 { return s.trash.gaveWay }
 
 // FormerName returns the name that a disk had before it went into the trash, or the name of any other disk.
 func (d *Disk) FormerName() string {
@@ -90,7 +90,7 @@ func IsEntryName(name string) bool { return strings.Contains(name, trashMark) }
 
 // DiskOrEntry is like State.Disk, but also finds a disk in the trash by its Name. It is for petal's own maintenance of
 // disks. CheckCut refuses snapshots and rollbacks of a disk in the trash.
-func DiskOrEntry(s *State, name string) *Disk {
+func (s *State) DiskOrEntry(name string) *Disk {
 	if !IsEntryName(name) {
 		return s.Disk(name)
 	}
@@ -103,8 +103,8 @@ func DiskOrEntry(s *State, name string) *Disk {
 }
 
 // FindInTrash returns the entry with the given Name, or the only entry with that former name.
-func FindInTrash(s *State, name string) (*Disk, error) {
-	found := slices.DeleteFunc(Trash(s), func(d *Disk) bool { return d.Name != name && d.FormerName() != name })
+func (s *State) FindInTrash(name string) (*Disk, error) {
+	found := slices.DeleteFunc(s.Trash(), func(d *Disk) bool { return d.Name != name && d.FormerName() != name })
 	switch len(found) {
 	case 0:
 		return nil, refuse(ErrNotFound, entryThing(name), "", "see `petal trash list`")
@@ -119,10 +119,10 @@ func entryThing(name string) string { return fmt.Sprintf("trash entry %q", name)
 
 // Removable reports whether an entry of the trash may be removed, which is the case unless it has a locked snapshot or
 // has been removed already.
-func Removable(s *State, d *Disk) bool { return !d.Trash.Ending && !HasLocks(s, d.ID) }
+func (s *State) Removable(d *Disk) bool { return !d.Trash.Ending && !s.HasLocks(d.ID) }
 
 // RemovableOn iterates over the removable entries whose placements use a brick, oldest first.
-func RemovableOn(s *State, b placement.Brick) iter.Seq[*Disk] {
+func (s *State) RemovableOn(b placement.Brick) iter.Seq[*Disk] {
 	return func(yield func(*Disk) bool) {
 		if s.trash.entries.len() == 0 {
 			return
@@ -133,7 +133,7 @@ func RemovableOn(s *State, b placement.Brick) iter.Seq[*Disk] {
 		}
 		here := func(x *Snapshot) bool { return gmaps[s.families.get(x.Family).GMap] }
 		for _, id := range s.trash.entries.all() {
-			if d := s.disks.get(id); Removable(s, d) && (here(d.asSnapshot()) || slices.ContainsFunc(s.Snapshots(id), here)) && !yield(d) {
+			if d := s.disks.get(id); s.Removable(d) && (here(d.asSnapshot()) || slices.ContainsFunc(s.Snapshots(id), here)) && !yield(d) {
 				return
 			}
 		}
@@ -141,24 +141,24 @@ func RemovableOn(s *State, b placement.Brick) iter.Seq[*Disk] {
 }
 
 // ExpiredTrash returns the entries that are due for removal, oldest first.
-func ExpiredTrash(s *State, now time.Time) []*Disk {
-	return slices.DeleteFunc(Trash(s), func(d *Disk) bool { return !hasExpired(s, d, now) })
+func (s *State) ExpiredTrash(now time.Time) []*Disk {
+	return slices.DeleteFunc(s.Trash(), func(d *Disk) bool { return !s.hasExpired(d, now) })
 }
 
-func hasExpired(s *State, d *Disk, now time.Time) bool {
+func (s *State) hasExpired(d *Disk, now time.Time) bool {
 	switch {
-	case HasLocks(s, d.ID): // an automatic lock can take effect even after the entry has been removed
+	case s.HasLocks(d.ID): // an automatic lock can take effect even after the entry has been removed
 		return false
 	case d.Trash.Ending:
 		return !slices.ContainsFunc(s.Sources(d.ID), func(x *Snapshot) bool { return x.Ending })
 	}
-	return d.Trash.Expires.Passed(s, now)
+	return s.Passed(d.Trash.Expires, now)
 }
 
 // TrashSizes returns, for each of the entries, the bytes that its removal frees once the earlier entries in the list have
 // been removed. size returns the bytes of an epoch, or of a whole family for the epoch 0. The result omits the
 // blocks that only a later merge frees.
-func TrashSizes(s *State, entries []*Disk, size func(placement.Family, placement.Epoch) uint64) []uint64 {
+func (s *State) TrashSizes(entries []*Disk, size func(placement.Family, placement.Epoch) uint64) []uint64 {
 	sizes, counted, n := make([]uint64, len(entries)), map[placement.Family]uint64{}, s.clone()
 	for i, d := range entries {
 		before := *n
@@ -181,29 +181,29 @@ func TrashSizes(s *State, entries []*Disk, size func(placement.Family, placement
 
 // usesTrash reports whether the trash keeps the data of a disk. Unfinished copies and partly received streams are
 // left out, because their sources still have the data.
-func usesTrash(s *State, d *Disk) bool { return s.trash.Keep > 0 && d.Copy == nil && !IsPart(d.Name) }
+func (s *State) usesTrash(d *Disk) bool { return s.trash.Keep > 0 && d.Copy == nil && !IsPart(d.Name) }
 
 // trashDisk moves a deleted disk into the trash. d must be a modifiable copy, and must be in no target.
-func trashDisk(n *State, d *Disk) {
-	detachDisk(n, d)
+func (n *State) trashDisk(d *Disk) {
+	n.detachDisk(d)
 	about, name := AboutDisk(d), d.Name
 	d.Held, d.ReadsHeld = false, false
-	addToTrash(n, d, ByDeletion, ID{})
+	n.addToTrash(d, ByDeletion, ID{})
 	n.revoke(d) // writes that are still in flight must not be resent
 	n.event("disk.deleted", about, "deleted disk %s (%s); it is in the trash as %s", name, phrase.Size(d.Size), d.Name)
 }
 
 // addToTrash stores d, which must be a modifiable copy, as the newest entry.
-func addToTrash(n *State, d *Disk, cause TrashCause, of ID) {
+func (n *State) addToTrash(d *Disk, cause TrashCause, of ID) {
 	if n.trash.entries.len() >= MaxTrash {
-		if old := displacedBy(n, d.Name); old != nil {
-			removeEntry(n, old)
+		if old := n.displacedBy(d.Name); old != nil {
+			n.removeEntry(old)
 			n.event(TrashGaveWayEvent, About{}, "deleted %s from the trash early, because the trash holds at most %d entries", old.Name, MaxTrash)
 		}
 	}
 	n.trash.last++
 	d.Name = fmt.Sprint(d.Name, trashMark, uint64(n.trash.last))
-	d.Trash = &TrashEntry{Number: n.trash.last, Cause: cause, Of: of, Since: unixMs(n.now), Expires: newDeadline(n, n.trash.Keep)}
+	d.Trash = &TrashEntry{Number: n.trash.last, Cause: cause, Of: of, Since: unixMs(n.now), Expires: n.newDeadline(n.trash.Keep)}
 	n.disks.set(d.ID, d)
 	n.trash.entries.set(n.trash.last, d.ID)
 }
@@ -211,14 +211,14 @@ func addToTrash(n *State, d *Disk, cause TrashCause, of ID) {
 // displacedBy returns the entry that a full trash gives up for a new entry of the named disk, or nil. That is the oldest
 // removable entry. However, if the name has the prefix of a token that has trashShare entries or more, it is the oldest of
 // that token's entries. Otherwise the token could destroy all entries of others by creating and deleting disks.
-func displacedBy(s *State, name string) *Disk {
-	removable := slices.DeleteFunc(Trash(s), func(d *Disk) bool { return !Removable(s, d) })
+func (s *State) displacedBy(name string) *Disk {
+	removable := slices.DeleteFunc(s.Trash(), func(d *Disk) bool { return !s.Removable(d) })
 	for _, a := range s.access.all() {
 		if a.Prefix == "" || !strings.HasPrefix(name, a.Prefix) {
 			continue
 		}
 		foreign := func(d *Disk) bool { return !strings.HasPrefix(d.Name, a.Prefix) }
-		if own := slices.DeleteFunc(Trash(s), foreign); len(own) >= trashShare {
+		if own := slices.DeleteFunc(s.Trash(), foreign); len(own) >= trashShare {
 			removable = slices.DeleteFunc(removable, foreign)
 		}
 	}
@@ -230,9 +230,9 @@ func displacedBy(s *State, name string) *Disk {
 
 // discardedBy returns the operation for which a cut must put the present contents of d into the trash, or "". A
 // rollback that receives a stream or belongs to a replication discards nothing that a host has written.
-func discardedBy(s *State, d *Disk, c *metapb.CutDisk) TrashCause {
+func (s *State) discardedBy(d *Disk, c *metapb.CutDisk) TrashCause {
 	switch {
-	case !usesTrash(s, d) || d.Trash != nil || c.Snapshot != "" || len(c.TakenFrom) > 0 || c.Replica != metapb.ReplicaRule_NO_REPLICA:
+	case !s.usesTrash(d) || d.Trash != nil || c.Snapshot != "" || len(c.TakenFrom) > 0 || c.Replica != metapb.ReplicaRule_NO_REPLICA:
 		return ""
 	case c.BackTo != "":
 		return ByRollback
@@ -243,7 +243,7 @@ func discardedBy(s *State, d *Disk, c *metapb.CutDisk) TrashCause {
 }
 
 // endEpochIntoTrash is like endEpoch, but gives the epoch that ends to a new entry of the trash, as its only snapshot.
-func endEpochIntoTrash(n *State, d *Disk, c *metapb.CutDisk, cut ID, cause TrashCause) error {
+func (n *State) endEpochIntoTrash(d *Disk, c *metapb.CutDisk, cut ID, cause TrashCause) error {
 	old := *d
 	f, err := n.addEpoch(d.Family, d.Epoch, d, false, nil) // the entry's own epoch, which keeps endEpoch from dropping its parent
 	if err != nil {
@@ -256,7 +256,7 @@ func endEpochIntoTrash(n *State, d *Disk, c *metapb.CutDisk, cut ID, cause Trash
 	if n.disks.get(entry.ID) != nil {
 		return refuse(ErrExists, fmt.Sprintf("disk id %x", entry.ID), "", "")
 	}
-	if err := endEpoch(n, d, c, cut, nil); err != nil {
+	if err := n.endEpoch(d, c, cut, nil); err != nil {
 		return err
 	}
 	f = n.families.get(d.Family).clone()
@@ -268,7 +268,7 @@ func endEpochIntoTrash(n *State, d *Disk, c *metapb.CutDisk, cut ID, cause Trash
 	if guards := n.Guards(d.ID); len(guards) > 0 {
 		n.guards.set(entry.ID, guards[0])
 	}
-	addToTrash(n, &entry, cause, d.ID)
+	n.addToTrash(&entry, cause, d.ID)
 	n.event("trash.kept", AboutDisk(d), "the contents of disk %s before the %s are in the trash as %s", d.Name, cause, entry.Name)
 	return nil
 }
@@ -282,14 +282,14 @@ func derivedID(a, b ID) ID {
 
 // RestoreTarget returns the disk to which an entry returns as a snapshot if it is restored without a new name. The
 // result is nil if the entry returns as a separate disk.
-func RestoreTarget(s *State, entry *Disk) *Disk {
+func (s *State) RestoreTarget(entry *Disk) *Disk {
 	if d := s.Disk(entry.FormerName()); d != nil && entry.Trash.Cause != ByDeletion && d.ID == entry.Trash.Of && d.Family == entry.Family && !d.Replica {
 		return d
 	}
 	return nil
 }
 
-func restoreTrash(n *State, c *metapb.RestoreTrash) error {
+func (n *State) restoreTrash(c *metapb.RestoreTrash) error {
 	id, found := n.trash.entries.find(TrashNumber(c.Entry))
 	if !found {
 		return refuse(ErrNotFound, fmt.Sprintf("trash entry %d", c.Entry), "", "see `petal trash list`")
@@ -299,12 +299,12 @@ func restoreTrash(n *State, c *metapb.RestoreTrash) error {
 		return refuse(ErrNotFound, entryThing(d.Name), "it has been removed, and its space is being freed", "")
 	}
 	if c.Snapshot != "" {
-		return restoreAsSnapshot(n, d, c.Snapshot)
+		return n.restoreAsSnapshot(d, c.Snapshot)
 	}
 	if err := CheckDiskName(c.Name); err != nil {
 		return err
 	}
-	if err := checkKeepsTrash(n, d, c.Name); err != nil {
+	if err := n.checkKeepsTrash(d, c.Name); err != nil {
 		return err
 	}
 	if n.Disk(c.Name) != nil {
@@ -320,8 +320,8 @@ func restoreTrash(n *State, c *metapb.RestoreTrash) error {
 }
 
 // restoreAsSnapshot gives the only snapshot of an entry to the disk that it was taken from, and deletes the entry.
-func restoreAsSnapshot(n *State, entry *Disk, name string) error {
-	d := RestoreTarget(n, entry)
+func (n *State) restoreAsSnapshot(entry *Disk, name string) error {
+	d := n.RestoreTarget(entry)
 	if d == nil {
 		return refuse(ErrStale, entryThing(entry.Name), "another request has changed its disk", "try again")
 	}
@@ -346,7 +346,7 @@ func restoreAsSnapshot(n *State, entry *Disk, name string) error {
 }
 
 // checkKeepsTrash refuses a new name for d under which its deletion would bypass the trash.
-func checkKeepsTrash(s *State, d *Disk, name string) error {
+func (s *State) checkKeepsTrash(d *Disk, name string) error {
 	if s.trash.Keep == 0 || !IsPart(name) || IsPart(d.Name) {
 		return nil
 	}
@@ -359,19 +359,19 @@ func EmptyTrash(reason metapb.EmptyTrash_Reason, entries []*Disk) *metapb.EmptyT
 }
 
 // emptyTrash removes entries permanently. It skips those that are gone, because several nodes may ask for the same ones.
-func emptyTrash(n *State, c *metapb.EmptyTrash) error {
+func (n *State) emptyTrash(c *metapb.EmptyTrash) error {
 	var names []string
 	for _, number := range c.Entries {
 		switch d := n.disks.get(n.trash.entries.get(TrashNumber(number))); {
 		case d == nil || d.Trash == nil:
-		case c.Reason == metapb.EmptyTrash_REQUESTED && HasLocks(n, d.ID):
+		case c.Reason == metapb.EmptyTrash_REQUESTED && n.HasLocks(d.ID):
 			return refuse(ErrInUse, entryThing(d.Name), "it has a locked snapshot, so it stays in the trash until the lock ends",
 				"`petal trash list` shows when")
-		case c.Reason == metapb.EmptyTrash_EXPIRED && !hasExpired(n, d, unixMs(n.now)):
+		case c.Reason == metapb.EmptyTrash_EXPIRED && !n.hasExpired(d, unixMs(n.now)):
 		case c.Reason == metapb.EmptyTrash_EXPIRED && d.Trash.Ending: // its removal has been reported
-			removeEntry(n, d)
-		case Removable(n, d):
-			removeEntry(n, d)
+			n.removeEntry(d)
+		case n.Removable(d):
+			n.removeEntry(d)
 			names = append(names, d.Name)
 		}
 	}
@@ -391,7 +391,7 @@ func emptyTrash(n *State, c *metapb.EmptyTrash) error {
 
 // removeEntry deletes a disk that is in the trash. If other disks still refer to its data, it starts to give them their
 // own data instead, and marks the entry as Ending.
-func removeEntry(n *State, d *Disk) {
+func (n *State) removeEntry(d *Disk) {
 	all := append(n.Snapshots(d.ID), d.asSnapshot())
 	if sources := n.Sources(d.ID); len(sources) > 0 {
 		without := n.clone() // the references of the disk itself do not count
@@ -421,7 +421,7 @@ func (x *TrashEntry) encode() *metapb.TrashEntry {
 }
 
 // indexDisk adds a decoded disk to the trash if p is not nil, and otherwise to the table of names.
-func indexDisk(s *State, d *Disk, p *metapb.TrashEntry) error {
+func (s *State) indexDisk(d *Disk, p *metapb.TrashEntry) error {
 	if p == nil {
 		s.diskNames.set(d.Name, d.ID)
 		return nil

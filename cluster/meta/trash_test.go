@@ -21,7 +21,7 @@ func deleteAllCmd(name string) *metapb.Command {
 }
 
 func emptyCmd(s *State, reason metapb.EmptyTrash_Reason) *metapb.Command {
-	return Command(EmptyTrash(reason, Trash(s)))
+	return Command(EmptyTrash(reason, s.Trash()))
 }
 
 // withTrash returns a state whose trash keeps entries for an hour, and that has the exported disk "data" with the snapshot "s".
@@ -39,15 +39,15 @@ func oneDiskCut(s *State, d *Disk, id byte, x *metapb.CutDisk) []*metapb.Command
 
 func wantTrash(t *testing.T, s *State, want ...string) {
 	t.Helper()
-	if got := mapAll(Trash(s), func(d *Disk) string { return d.Name }); !slices.Equal(got, want) {
+	if got := mapAll(s.Trash(), func(d *Disk) string { return d.Name }); !slices.Equal(got, want) {
 		t.Fatalf("the trash holds %q, want %q", got, want)
 	}
 }
 
 // afterClock returns the state after the Clock has counted at least d.
 func afterClock(t *testing.T, s *State, d time.Duration) *State {
-	for until := s.clock.Count + d; s.clock.Count < until && ClockNeeded(s); {
-		s = s.with(t, ClockOf(s).Advance(MaxClockStep))
+	for until := s.clock.Count + d; s.clock.Count < until && s.ClockNeeded(); {
+		s = s.with(t, s.Clock().Advance(MaxClockStep))
 	}
 	return s
 }
@@ -108,7 +108,7 @@ func TestTrashKeepsRolledBackContents(t *testing.T) {
 		t.Fatalf("after the rollback: %s", encoded(s))
 	}
 	asSnapshot := s.with(t, Command(&metapb.RestoreTrash{Entry: 1, Snapshot: "undo"}))
-	if wantTrash(t, asSnapshot); asSnapshot.Snapshot(d.ID, "undo").Epoch != d.Epoch || len(AllDisks(asSnapshot)) != 1 {
+	if wantTrash(t, asSnapshot); asSnapshot.Snapshot(d.ID, "undo").Epoch != d.Epoch || len(asSnapshot.AllDisks()) != 1 {
 		t.Errorf("restored as a snapshot: %s", encoded(asSnapshot))
 	}
 	other := s.with(t, Command(&metapb.RestoreTrash{Entry: 1, Name: "other"})).Disk("other")
@@ -140,11 +140,11 @@ func TestTrashKeepsLockedDisk(t *testing.T) {
 	s = afterClock(t, s, time.Hour)
 	refused(t, s, emptyCmd(s, metapb.EmptyTrash_REQUESTED), ErrInUse, "stays in the trash")
 	wantTrash(t, s.with(t, emptyCmd(s, metapb.EmptyTrash_SPACE), proposedAt(time.Hour, emptyCmd(s, metapb.EmptyTrash_EXPIRED))), "data~1")
-	if got := slices.Collect(RemovableOn(s, placement.Brick{Server: 1})); len(got) > 0 {
+	if got := slices.Collect(s.RemovableOn(placement.Brick{Server: 1})); len(got) > 0 {
 		t.Errorf("%s would give way", got[0].Name)
 	}
-	for ClockNeeded(s) && s.clock.Count < 3*time.Hour {
-		s = s.with(t, proposedAt(3*time.Hour, ClockOf(s).Advance(MaxClockStep)))
+	for s.ClockNeeded() && s.clock.Count < 3*time.Hour {
+		s = s.with(t, proposedAt(3*time.Hour, s.Clock().Advance(MaxClockStep)))
 	}
 	wantTrash(t, s.with(t, proposedAt(3*time.Hour, emptyCmd(s, metapb.EmptyTrash_EXPIRED))))
 }
@@ -169,10 +169,10 @@ func TestTrashIsShortenedAfterDelay(t *testing.T) {
 // TestInitialTrash checks that the configuration turns the trash on only in a new cluster.
 func TestInitialTrash(t *testing.T) {
 	s := clusterOf(t, 1)
-	if InitialTrash(s, 0) != nil || TrashSettingsOf(s.with(t, InitialTrash(s, time.Hour))).Keep != time.Hour {
+	if s.InitialTrash(0) != nil || s.with(t, s.InitialTrash(time.Hour)).TrashSettings().Keep != time.Hour {
 		t.Error("a new cluster does not follow the configuration")
 	}
-	if InitialTrash(s.with(t, keepCmd(0)), time.Hour) != nil || InitialTrash(s.with(t, createCmd("a", 1, ""), deleteCmd("a")), time.Hour) != nil {
+	if s.with(t, keepCmd(0)).InitialTrash(time.Hour) != nil || s.with(t, createCmd("a", 1, ""), deleteCmd("a")).InitialTrash(time.Hour) != nil {
 		t.Error("the configuration changes an existing cluster")
 	}
 }
@@ -182,11 +182,11 @@ func TestTrashSizes(t *testing.T) {
 	clone := Command(&metapb.CreateDisk{Id: append(make([]byte, 15), 2), Name: "clone", FromDisk: "data", FromSnapshot: "s"})
 	s := withTrash(t).with(t, clone, deleteAllCmd("data"))
 	size := func(_ placement.Family, at placement.Epoch) uint64 { return []uint64{111, 100, 10, 1}[at] }
-	if got := TrashSizes(s, Trash(s), size); !slices.Equal(got, []uint64{10}) {
+	if got := s.TrashSizes(s.Trash(), size); !slices.Equal(got, []uint64{10}) {
 		t.Errorf("with a live clone: %v", got)
 	}
 	s = s.with(t, deleteCmd("clone"))
-	if got := TrashSizes(s, Trash(s), size); !slices.Equal(got, []uint64{10, 101}) {
+	if got := s.TrashSizes(s.Trash(), size); !slices.Equal(got, []uint64{10, 101}) {
 		t.Errorf("with the clone in the trash: %v", got)
 	}
 }
@@ -203,7 +203,7 @@ func TestTrashWaitsForReferences(t *testing.T) {
 	s = s.with(t, emptyCmd(s, metapb.EmptyTrash_REQUESTED))
 	wantTrash(t, s, "data~2")
 	refused(t, s, Command(&metapb.RestoreTrash{Entry: 2, Name: "data"}), ErrNotFound, "being freed")
-	if len(ExpiredTrash(s, time.Time{})) > 0 {
+	if len(s.ExpiredTrash(time.Time{})) > 0 {
 		t.Error("the entry is due while its data is in use")
 	}
 	merge := s.Merges(s.Family(s.Disk("other").Family))[0]
@@ -215,9 +215,9 @@ func TestTrashWaitsForReferences(t *testing.T) {
 // TestTrashRecordsLoss checks that a disk that loses data while it is in the trash returns with the record of that loss.
 func TestTrashRecordsLoss(t *testing.T) {
 	s := withTrash(t).with(t, deleteAllCmd("data")).clone()
-	links := s.LinksIn(s.Family(Trash(s)[0].Family).GMap)
+	links := s.LinksIn(s.Family(s.Trash()[0].Family).GMap)
 	s.recordLoss(links...)
-	addGaps(s, links)
+	s.addGaps(links)
 	if d := s.with(t, Command(&metapb.RestoreTrash{Entry: 1, Name: "data"})).Disk("data"); d.LostSince.IsZero() || d.Gaps == nil {
 		t.Errorf("restored: %+v", d)
 	}
@@ -232,20 +232,20 @@ func TestTrashIsBounded(t *testing.T) {
 		f := s.Family(d.Family).clone()
 		d.Epoch = f.add(1)
 		s.setFamily(f)
-		addToTrash(s, d, ByDeletion, ID{})
+		s.addToTrash(d, ByDeletion, ID{})
 	}
 	add("precious")
 	for range MaxTrash {
 		add("pve.d")
 	}
-	if all := Trash(s); len(all) != MaxTrash || all[0].Name != "precious~1" || all[1].Name != "pve.d~3" {
+	if all := s.Trash(); len(all) != MaxTrash || all[0].Name != "precious~1" || all[1].Name != "pve.d~3" {
 		t.Errorf("%d entries, beginning with %s and %s", len(all), all[0].Name, all[1].Name)
 	}
 	if last := s.events[len(s.events)-1]; last.Code != TrashGaveWayEvent {
 		t.Errorf("the last event is %+v", last)
 	}
-	if add("other"); len(Trash(s)) != MaxTrash || Trash(s)[0].Name != "pve.d~3" {
-		t.Errorf("%d entries, beginning with %s", len(Trash(s)), Trash(s)[0].Name)
+	if add("other"); len(s.Trash()) != MaxTrash || s.Trash()[0].Name != "pve.d~3" {
+		t.Errorf("%d entries, beginning with %s", len(s.Trash()), s.Trash()[0].Name)
 	}
 }
 
@@ -254,7 +254,7 @@ func TestLockedEndingEntry(t *testing.T) {
 	s := withTrash(t).with(t, Command(&metapb.LockSnapshot{Disk: "data", Name: "s", ForS: 86400}), deleteAllCmd("data"),
 		createCmd("other", 2, ""), deleteCmd("other"))
 	s = afterClock(t, s, time.Hour).clone()
-	d := *Trash(s)[0]
+	d := *s.Trash()[0]
 	d.Trash = new(*d.Trash)
 	d.Trash.Ending = true
 	s.disks.set(d.ID, &d)
@@ -282,11 +282,12 @@ func TestTrashAtRandom(t *testing.T) {
 				s, _ = apply(s, c)
 			}
 			checkSnapshots(t, s)
-			if len(AllDisks(s)) != s.disks.len() {
-				t.Fatalf("%d disks have a name or are in the trash, of %d", len(AllDisks(s)), s.disks.len())
+			if len(s.AllDisks()) != s.disks.len() {
+				t.Fatalf("%d disks have a name or are in the trash, of %d", len(s.AllDisks()), s.disks.len())
 			}
 		}
-		if again := reread(t, s); len(Trash(again)) != len(Trash(s)) || again.trash.TrashSettings != s.trash.TrashSettings || again.trash.last != s.trash.last {
+		if again := reread(t, s); len(again.Trash()) != len(s.Trash()) || again.trash.TrashSettings != s.trash.TrashSettings ||
+			again.trash.last != s.trash.last {
 			t.Fatalf("the trash %+v is read as %+v", s.trash, again.trash)
 		}
 	})

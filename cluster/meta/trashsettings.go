@@ -30,17 +30,18 @@ const (
 	TrashShortenedEvent EventCode = "trash.shortened"
 )
 
-// TrashSettingsOf returns the settings of the trash.
-func TrashSettingsOf(s *State) TrashSettings { return s.trash.TrashSettings }
+// TrashSettings returns the settings of the trash.
+func (s *State) TrashSettings() TrashSettings { return s.trash.TrashSettings }
 
-// Due reports whether a pending change is ready to take effect.
-func (x TrashSettings) Due(s *State, now time.Time) bool {
-	return !x.NextFrom.IsZero() && x.NextFrom.Passed(s, now)
+// TrashChangeDue reports whether a pending change of the settings is ready to take effect.
+func (s *State) TrashChangeDue(now time.Time) bool {
+	x := s.trash.TrashSettings
+	return !x.NextFrom.IsZero() && s.Passed(x.NextFrom, now)
 }
 
 // InitialTrash returns the command that turns the trash on in a new cluster. It returns nil if keep is 0, or if the cluster
 // is not new because it has had a disk or its trash has been set.
-func InitialTrash(s *State, keep time.Duration) *metapb.Command {
+func (s *State) InitialTrash(keep time.Duration) *metapb.Command {
 	if keep == 0 || s.trash.set || s.nextFamily > 2 || !s.Supports(Trashes) {
 		return nil
 	}
@@ -49,7 +50,7 @@ func InitialTrash(s *State, keep time.Duration) *metapb.Command {
 
 // setTrash changes the time for new entries. A longer time takes effect immediately. A shorter one takes effect after
 // WeakeningDelay, so that administrators are notified before deletions become final.
-func setTrash(n *State, c *metapb.SetTrash) error {
+func (n *State) setTrash(c *metapb.SetTrash) error {
 	if c.KeepS > uint64(MaxTrashKeep/time.Second) {
 		return refuse(ErrInvalid, "trash", "the time to keep its entries is too long", "use at most 366 days")
 	}
@@ -61,7 +62,7 @@ func setTrash(n *State, c *metapb.SetTrash) error {
 		x.Keep, x.Next, x.NextFrom = keep, 0, Deadline{}
 		n.event("trash.set", About{}, "the trash %s", keepText(keep))
 	default:
-		x.Next, x.NextFrom = keep, newDeadline(n, WeakeningDelay)
+		x.Next, x.NextFrom = keep, n.newDeadline(WeakeningDelay)
 		n.event(TrashShortenedEvent, About{}, "the trash was changed: in %s, it %s; to cancel this, run `petal trash set --keep %s`",
 			phrase.Duration(WeakeningDelay), keepText(keep), phrase.Duration(x.Keep))
 	}
@@ -69,9 +70,9 @@ func setTrash(n *State, c *metapb.SetTrash) error {
 }
 
 // shortenTrash makes the pending change take effect.
-func shortenTrash(n *State, _ *metapb.ShortenTrash) error {
+func (n *State) shortenTrash(_ *metapb.ShortenTrash) error {
 	x := &n.trash.TrashSettings
-	if !x.Due(n, unixMs(n.now)) {
+	if !n.TrashChangeDue(unixMs(n.now)) {
 		return refuse(ErrStale, "trash", "no change of its settings is due", "")
 	}
 	x.Keep, x.Next, x.NextFrom = x.Next, 0, Deadline{}
@@ -86,7 +87,7 @@ func keepText(keep time.Duration) string {
 	return "keeps deleted disks for " + phrase.Duration(keep)
 }
 
-func encodeTrash(s *State) *metapb.Trash {
+func (s *State) encodeTrash() *metapb.Trash {
 	x := s.trash
 	if !x.set {
 		return nil

@@ -80,7 +80,7 @@ func (s *State) Keys(id placement.NodeID) (wrapped, former []byte) {
 
 // AccessAuthority returns the certificate and the encrypted key of the authority by which the holders of access
 // tokens recognize the cluster. Both are empty if the cluster has no authority.
-func AccessAuthority(s *State) (cert, encryptedKey []byte) {
+func (s *State) AccessAuthority() (cert, encryptedKey []byte) {
 	if len(s.trust.accessCert) == 0 {
 		return s.CA()
 	}
@@ -91,11 +91,11 @@ func AccessAuthority(s *State) (cert, encryptedKey []byte) {
 // the current key, or because a member lacks that key.
 func (s *State) AuthorityDue() bool {
 	unwrapped := func(id placement.NodeID) bool { return s.trust.keys[id].wrapped == nil }
-	return len(s.caCert) > 0 && (RemovedNodeKnowsKey(s) || slices.ContainsFunc(s.trust.knew, unwrapped))
+	return len(s.caCert) > 0 && (s.RemovedNodeKnowsKey() || slices.ContainsFunc(s.trust.knew, unwrapped))
 }
 
 // RemovedNodeKnowsKey reports whether a node has been removed since the cluster key was created.
-func RemovedNodeKnowsKey(s *State) bool {
+func (s *State) RemovedNodeKnowsKey() bool {
 	for id := max(s.trust.next, 1); id < s.nextNode; id++ {
 		if s.Gone(id) {
 			return true
@@ -118,7 +118,7 @@ func (n *State) replaceCA(c *metapb.SetCA) error {
 			"the certificate or key for access tokens is too large, or the request both revokes the tokens and keeps their certificate", "")
 	case c.Revoke && len(c.Keys) == 0 && len(n.nodes) == 1: // a standalone node keeps the key in a file
 		n.caCert, n.caKey, n.trust = bytes.Clone(c.Certificate), bytes.Clone(c.EncryptedKey), trust{former: bytes.Clone(c.FormerKeys)}
-		revokeTokens(n)
+		n.revokeTokens()
 		return nil
 	}
 	keys := map[placement.NodeID]nodeKey{}
@@ -141,7 +141,7 @@ func (n *State) replaceCA(c *metapb.SetCA) error {
 	advice := "change the CHAP secrets, because the removed nodes still know them"
 	switch {
 	case c.Revoke:
-		revokeTokens(n)
+		n.revokeTokens()
 		return nil
 	case len(t.accessCert) > 0:
 		n.tokens = map[string]Token{} // join tokens name the old authority, and a removed node may know one of them
@@ -152,7 +152,7 @@ func (n *State) replaceCA(c *metapb.SetCA) error {
 	return nil
 }
 
-func revokeTokens(n *State) {
+func (n *State) revokeTokens() {
 	n.tokens, n.access = map[string]Token{}, table[string, Access, byText]{}
 	n.people.revoke()
 	n.event("access.revoked", About{},

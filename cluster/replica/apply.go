@@ -85,7 +85,7 @@ func (v *view) describe(family placement.Family, first placement.Epoch, old *dis
 	if f == nil || v.gmaps[f.GMap] == nil {
 		return nil
 	}
-	disk, merge := f.Addressed(v.state, first)
+	disk, merge := v.state.Addressed(f, first)
 	if disk == nil {
 		return nil
 	}

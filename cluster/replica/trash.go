@@ -44,7 +44,7 @@ func noSpaceStatus(t *task, full placement.Members) wire.Status {
 }
 
 func hasRemovableTrash(s *meta.State, b placement.Brick) bool {
-	for range meta.RemovableOn(s, b) {
+	for range s.RemovableOn(b) {
 		return true
 	}
 	return false

@@ -108,7 +108,7 @@ func (c *classes) equip() {
 
 // known reports whether the first machine knows the classes of all bricks.
 func (c *classes) known() bool {
-	return !c.on() || !slices.Contains(meta.Classes(c.s.machines[0].proc.state()), "")
+	return !c.on() || !slices.Contains(c.s.machines[0].proc.state().Classes(), "")
 }
 
 // changeAlways repeatedly puts a brick into the other class, or starts a conversion of the disk.
@@ -220,7 +220,7 @@ func (c *classes) observe(before, now *meta.State) {
 		return
 	}
 	s := c.s
-	for _, d := range meta.AllDisks(now) {
+	for _, d := range now.AllDisks() {
 		if asked, ok := c.asked[d.ID]; ok && before.DiskByID(d.ID) == nil && classesOf(now, d) != asked {
 			s.failf("disk %s has the classes %v, and %v were requested", d.Name, classesOf(now, d), asked)
 		}

@@ -1,10 +1,6 @@
 package sim
 
-import (
-	"math/rand/v2"
-
-	"petal/cluster/meta"
-)
+import "math/rand/v2"
 
 // homesFrom is the first seed whose disks may have a home.
 const homesFrom = 8_800_000
@@ -38,6 +34,6 @@ func homeReturns(s *Sim) {
 		return true
 	}
 	if s.home != 0 && !s.until(healWithin, leads) {
-		s.failf("node %d heads the disk in place of its home %d:\n%s", meta.ActingHome(s.state(), s.gmap()), s.gmap().Home, s.status())
+		s.failf("node %d heads the disk in place of its home %d:\n%s", s.state().ActingHome(s.gmap()), s.gmap().Home, s.status())
 	}
 }

@@ -37,7 +37,7 @@ func rescale(s *Sim, rng *rand.Rand, until time.Duration) {
 		m.proc.propose(meta.Command(&metapb.SetTimeScale{Permille: uint32(goal)}), func(*meta.State, error) {})
 		m.kick()
 	}
-	scales, _ := meta.TimeScales(s.observed)
+	scales, _ := s.observed.TimeScales()
 	if scales.Current != most {
 		s.report.Counts.Rescaled++
 	}

@@ -28,7 +28,7 @@ const (
 // moment, the cluster accepts only one of their results, because each names the revision that it is based on.
 func autoLockItems(m *Manager) (items []job.Item) {
 	s := m.c.State()
-	for _, x := range meta.AutoLocks(s) {
+	for _, x := range s.AutoLocks() {
 		d := s.DiskByID(x.Disk)
 		items = append(items, job.Item{
 			Subject: fmt.Sprintf("%x", d.ID), Name: "the automatic lock of disk " + d.Name, Lane: AutoLockJob, Version: d.Epoch, Idle: d.Trash != nil,
@@ -43,7 +43,7 @@ func autoLockItems(m *Manager) (items []job.Item) {
 // examine measures how much of a disk has been overwritten, and records the result and any alarm.
 func examine(m *Manager, t *job.Task, disk meta.ID) error {
 	s, now := m.c.State(), m.c.Wall()
-	auto, held := meta.AutoLockOf(s, disk), meta.AutoLockHeld(s, disk)
+	auto, held := s.AutoLockOf(disk), s.AutoLockHeld(disk)
 	if len(held) == 0 {
 		t.Postpone(examineEvery)
 		return nil

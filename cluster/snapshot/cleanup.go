@@ -48,7 +48,7 @@ func (m *Manager) cleanupItems() (items []job.Item) {
 	}
 	if leads {
 		needless = slices.Concat(needless, s.NeedlessSnapshots(m.c.Wall()), s.NeedlessSources(m.c.Wall()))
-		for _, d := range meta.AllDisks(s) {
+		for _, d := range s.AllDisks() {
 			if s.AwaitsCut(d) {
 				add(d, "", func(t *job.Task) error {
 					return explain("the writes to the disk could not be paused", m.take(t, []CutDisk{{Disk: d.Name}}))

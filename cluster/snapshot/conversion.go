@@ -63,7 +63,7 @@ func (c *copier) differences(t *job.Task, s *meta.State, base, next *meta.Snapsh
 	if base == nil {
 		return changed(t, v, 0, from)
 	}
-	common := next.CommonEpoch(s, base)
+	common := s.CommonEpoch(next, base)
 	switch {
 	case (base.Gaps == nil) != (next.Gaps == nil): // a gap hides the common data from one of the two snapshots
 		common = 0

@@ -78,7 +78,7 @@ func (c *copier) space() error {
 		return nil
 	}
 	classes := s.GMap(s.Family(d.Family).GMap).Classes
-	if why := cmp.Or(meta.FullBrickIn(s, d, classes.Shards), meta.FullBrickIn(s, d, classes.Copies)); why != "" {
+	if why := cmp.Or(s.FullBrickIn(d, classes.Shards), s.FullBrickIn(d, classes.Copies)); why != "" {
 		return job.NoSpace(why)
 	}
 	return nil

@@ -104,7 +104,7 @@ func (c *cut) begin(disks []CutDisk) {
 
 // encode checks x against the state, and converts it for the Cut command.
 func (x CutDisk) encode(s *meta.State) (*metapb.CutDisk, error) {
-	d := meta.DiskOrEntry(s, x.Disk)
+	d := s.DiskOrEntry(x.Disk)
 	if d == nil || d.Trash != nil && x != (CutDisk{Disk: x.Disk}) { // a disk in the trash can only get a new epoch
 		return nil, meta.NoDisk(x.Disk)
 	}

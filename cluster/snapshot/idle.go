@@ -24,14 +24,14 @@ type idleSchedules struct {
 // follow prepares for a round of calls to the method work, which will use the state s.
 func (c *idleSchedules) follow(s *meta.State) {
 	c.changed, c.backedUp = map[meta.ID]bool{}, map[meta.ID]bool{}
-	for _, x := range meta.BackupPlans(s) {
+	for _, x := range s.BackupPlans() {
 		for _, id := range x.Disks {
 			c.backedUp[id] = true
 		}
 	}
 	if len(c.now) > 0 {
 		s.SnapshotsSince(c.state, func(then, now *meta.Snapshot) { c.changed[cmp.Or(now, then).Disk] = true })
-		meta.AutoLocksSince(s, c.state, func(then, now *meta.AutoLock) { c.changed[cmp.Or(now, then).Disk] = true })
+		s.AutoLocksSince(c.state, func(then, now *meta.AutoLock) { c.changed[cmp.Or(now, then).Disk] = true })
 	}
 	c.state, c.before, c.now = s, c.now, map[*meta.Schedule]time.Time{}
 }

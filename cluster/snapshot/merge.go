@@ -48,19 +48,19 @@ func (m *Manager) mergeItems() (items []job.Item) {
 		if len(merges) == 0 {
 			continue
 		}
-		if d := f.AnyDisk(s); d != nil {
+		if d := s.AnyDisk(f); d != nil {
 			name = d.Name
 		}
 		subject, name := fmt.Sprint(uint32(f.ID)), "the merge of deleted snapshots of disk "+name
 		until := ""
-		if f.MergesPaused(s) {
+		if s.MergesPaused(f) {
 			until = "all copies of the disk are up to date again, or a brick is 80% full"
 		}
 		for _, x := range merges {
 			items = append(items, job.Item{
 				Subject: subject, Name: name, Key: x, Lane: MergeJob, PausedUntil: until,
 				Space: func() error {
-					if s := m.c.State(); x.Due(s) && s.MergeAwaitsSpace(x) {
+					if s := m.c.State(); s.MergeDue(x) && s.MergeAwaitsSpace(x) {
 						return explainMerge(x, syscall.ENOSPC)
 					}
 					return nil
@@ -115,7 +115,7 @@ type merge struct {
 
 func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
 	s := m.c.State()
-	if !fold.Due(s) {
+	if !s.MergeDue(fold) {
 		return job.ErrInterrupted
 	}
 	v, err := m.c.Volumes.Merge(s, fold)
@@ -128,7 +128,7 @@ func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
 	gmap := s.Family(fold.Family).GMap
 	x := &merge{mergePosition: &m.merged, task: t, sealed: s.GMap(gmap).Scheme.Seals()}
 	x.blockCopier = blockCopier{m: m, from: v, to: v, family: fold.Family, gmap: gmap, onLoss: x.reportLoss}
-	x.provisional = x.provisional || !x.MayComplete(s, m.c.Wall())
+	x.provisional = x.provisional || !s.MergeMayComplete(x.Merge, m.c.Wall())
 	switch {
 	case x.Stays:
 		return x.eraseCovered(s)
@@ -143,7 +143,7 @@ func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
 	if err, x.skipped = x.skipped, nil; err != nil {
 		return err
 	}
-	if x.provisional || !x.MayComplete(m.c.State(), m.c.Wall()) {
+	if x.provisional || !m.c.State().MergeMayComplete(x.Merge, m.c.Wall()) {
 		x.provisional = false
 		t.Postpone(m.c.Times.Current().Lease)
 		return nil
@@ -162,7 +162,7 @@ func (x *merge) reportLoss(t *job.Task, bad *volume.MediumError) error {
 	if bad.Final || x.lossReported.Load() || s.Family(x.Family) == nil {
 		return nil
 	}
-	d := s.Family(x.Family).AnyDisk(s)
+	d := s.AnyDisk(s.Family(x.Family))
 	if d == nil {
 		return nil
 	}
@@ -177,7 +177,7 @@ func (x *merge) reportLoss(t *job.Task, bad *volume.MediumError) error {
 // merge too, but only at its next call of mergeItems.
 func (x *merge) paused() bool {
 	s := x.m.c.State()
-	return s.Family(x.Family).MergesPaused(s)
+	return s.MergesPaused(s.Family(x.Family))
 }
 
 // eraseCovered performs a merge in which the children stay. It erases the covered blocks from the epoch,
@@ -231,7 +231,7 @@ func (x *merge) changedSince(epoch placement.Epoch) lister {
 // endingReferences lists the chunks that refer to a snapshot which is being deleted.
 func (x *merge) endingReferences(from placement.Chunk) (page, error) {
 	s, p := x.m.c.State(), page{next: from}
-	if !x.Due(s) {
+	if !s.MergeDue(x.Merge) {
 		return p, job.ErrInterrupted
 	}
 	for _, r := range s.Family(x.Family).Epoch(x.Into).References.From(from) {

@@ -135,12 +135,12 @@ func Prunable(s *meta.State, x *meta.Schedule) []*meta.Snapshot {
 // replication, a backup, a running copy or an automatic lock still reads.
 func prunable(s *meta.State, x *meta.Schedule, zone *time.Location) (out []*meta.Snapshot) {
 	for _, id := range x.Disks {
-		to, held := s.CopyOf(id), meta.AutoLockHeld(s, id)
+		to, held := s.CopyOf(id), s.AutoLockHeld(id)
 		out = append(out, slices.DeleteFunc(expired(s.Scheduled(id, x.Name), x.Keep, zone), func(snap *meta.Snapshot) bool {
 			if snap.Locked() || slices.Contains(held, snap) {
 				return true
 			}
-			return meta.IsBeingSent(s, snap) || to != nil && to.Copy.Snapshot == snap.Name && to.Copy.Waits == ""
+			return s.IsBeingSent(snap) || to != nil && to.Copy.Snapshot == snap.Name && to.Copy.Waits == ""
 		})...)
 	}
 	return out

@@ -157,7 +157,7 @@ func (c *Coordinator) Apply(s *meta.State) {
 	s.SnapshotsSince(old, func(then, now *meta.Snapshot) { change(then.AsDisk(), now.AsDisk()) })
 	vs.merges = slices.DeleteFunc(vs.merges, func(x meta.Merge) bool {
 		// A volume that was opened with a newer state than s stays open.
-		ended := s.Family(x.Family) != old.Family(x.Family) && !x.Due(s) && x.Due(old)
+		ended := s.Family(x.Family) != old.Family(x.Family) && !s.MergeDue(x) && old.MergeDue(x)
 		if ended {
 			change(x.AsDisk(), nil)
 		}
