@@ -18,6 +18,7 @@ import (
 	"petal/appliance/offline"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/phrase"
 )
 
 // Reload holds the signals that ask a running node to reload its configuration, and the function that reads
@@ -102,7 +103,7 @@ func (a *appliance) Reload(ctx context.Context) error {
 		return ctx.Err()
 	}
 	if err := <-result; err != nil {
-		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the configuration was rejected: %v", err), Advice: meta.HintOf(err)}
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the configuration was rejected: %v", err), Advice: phrase.HintOf(err)}
 	}
 	return nil
 }
@@ -123,7 +124,7 @@ func (a *appliance) refuseReload(err error) {
 	}
 	a.refused.Store(new(all[0].Error()))
 	for _, err := range all {
-		a.log.Error("the configuration was rejected; nothing has changed", "err", err, "hint", meta.HintOf(err))
+		a.log.Error("the configuration was rejected; nothing has changed", "err", err, "hint", phrase.HintOf(err))
 	}
 }
 
@@ -203,7 +204,7 @@ func (a *appliance) introduce(ctx context.Context) bool {
 		}
 		if err != nil {
 			why := fmt.Sprintf("the cluster did not accept the node's %s from petal.toml: %v", what, err)
-			a.log.Warn(why, "hint", meta.HintOf(err))
+			a.log.Warn(why, "hint", phrase.HintOf(err))
 			refused = &why
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"petal/cluster/brick"
-	"petal/cluster/meta"
+	"petal/cluster/phrase"
 	"petal/cluster/slab"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
@@ -262,9 +262,9 @@ func (r *damageRig) judge(t *testing.T, dir, name, what string, row int) {
 	}
 	n, err := openWhole(damageOptions(t, dir, &log))
 	if err != nil {
-		t.Logf("refused: %v\nhint: %s", err, meta.HintOf(err))
-		if kind.harmless && what != "directory deleted" || !names(err.Error()+meta.HintOf(err)) || meta.HintOf(err) == "" {
-			t.Errorf("refused: %v (hint %q)", err, meta.HintOf(err))
+		t.Logf("refused: %v\nhint: %s", err, phrase.HintOf(err))
+		if kind.harmless && what != "directory deleted" || !names(err.Error()+phrase.HintOf(err)) || phrase.HintOf(err) == "" {
+			t.Errorf("refused: %v (hint %q)", err, phrase.HintOf(err))
 		}
 		// an old copy may be consistent in itself
 		if strings.HasPrefix(name, "brick/") && len(found) == 0 && checkErr == nil && what != "copy: before" {

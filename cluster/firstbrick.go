@@ -60,9 +60,9 @@ func startsWithFirstBrick(s *meta.State, first *openingBrick) bool {
 		return true
 	case node.NoFirst:
 		return false
-	case !node.BricksFollow && (node.Confirmed == 0 || node.BrickPath == ""):
+	case !node.BricksFollow && (node.Brick(0).Confirmed == 0 || node.Brick(0).Path == ""):
 		return true
-	case !first.AcceptLoss || first.Path != node.BrickPath:
+	case !first.AcceptLoss || first.Path != node.Brick(0).Path:
 		return false
 	}
 	first.await(first.examined)
@@ -82,8 +82,8 @@ func describeFirstBrick(s *meta.State, cmd *metapb.Start, x *openingBrick) error
 	node, super := s.Node(x.n.self), x.super
 	accept := "`petal serve --accept-loss-of " + x.Path + "`"
 	switch {
-	case super == nil && len(node.Bricks) > 0 && !x.AcceptLoss:
-		return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("brick %x", node.Bricks[0][:]),
+	case super == nil && node.Brick(0).ID != (meta.ID{}) && !x.AcceptLoss:
+		return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("brick %x", node.Brick(0).ID),
 			Why: "this node's data is on that brick, but the configured directory contains no brick",
 			Advice: "mount the brick's drive, or correct the path in the configuration; if the drive is permanently lost, run " + accept +
 				" to start with an empty brick (the lost brick had the only complete copy of " + s.DisksOnlyOn(node.ID) + ")"}
@@ -96,12 +96,12 @@ func describeFirstBrick(s *meta.State, cmd *metapb.Start, x *openingBrick) error
 		return foreignBrickError(super, x.id)
 	case isFurther(node, super.Brick): // opening it as the first would discard its data
 		return &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick),
-			Why: fmt.Sprintf("it is listed first in the configuration, but this node's first brick is %x", node.Bricks[0][:]),
+			Why: fmt.Sprintf("it is listed first in the configuration, but this node's first brick is %x", node.Brick(0).ID),
 			Advice: "restore the previous order of the bricks in the configuration; if the original first brick is permanently lost, " +
 				"put an empty directory in its place and run " + accept}
-	case len(node.Bricks) > 0 && node.Bricks[0] != meta.ID(super.Brick) && !x.AcceptLoss:
+	case node.Brick(0).ID != (meta.ID{}) && node.Brick(0).ID != meta.ID(super.Brick) && !x.AcceptLoss:
 		return &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("brick %x", super.Brick),
-			Why:    fmt.Sprintf("it is not the brick that this node used before, which is %x", node.Bricks[0][:]),
+			Why:    fmt.Sprintf("it is not the brick that this node used before, which is %x", node.Brick(0).ID),
 			Advice: "correct the path in the configuration; to replace a lost brick with an empty one, run " + accept}
 	case x.newer != nil:
 		return x.newer

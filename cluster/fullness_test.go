@@ -46,11 +46,11 @@ func fullBrickIsTold(t *testing.T) {
 	everywhere := func(full func(int) bool) {
 		t.Helper()
 		for i := range c.nodes {
-			eventually(t, c.nodes[i].Node, func(s *meta.State) bool { return full(s.Node(3).Full) && s.Node(1).Full == 0 })
+			eventually(t, c.nodes[i].Node, func(s *meta.State) bool { return full(s.Node(3).Brick(0).Full) && s.Node(1).Brick(0).Full == 0 })
 		}
 	}
 	v, chunk := c.volume(0, "data"), uint64(0)
-	for c.nodes[0].State().Node(3).Full == 0 {
+	for c.nodes[0].State().Node(3).Brick(0).Full == 0 {
 		for range 8 {
 			if err := <-volumetest.Write(v, chunk*placement.ChunkSize, volumetest.Pattern(chunk, placement.ChunkSize), false); err != nil {
 				t.Fatalf("chunk %d fails before anybody was told: %v", chunk, err)

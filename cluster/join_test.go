@@ -12,6 +12,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/peer"
 	"petal/cluster/peer/pki"
+	"petal/cluster/phrase"
 	"petal/placement"
 )
 
@@ -82,7 +83,7 @@ func TestJoinWaits(t *testing.T) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		})
-		if !errors.Is(err, meta.ErrNotYet) || errors.Is(err, context.DeadlineExceeded) || meta.HintOf(err) == "" {
+		if !errors.Is(err, meta.ErrNotYet) || errors.Is(err, context.DeadlineExceeded) || phrase.HintOf(err) == "" {
 			t.Errorf("the cluster never became ready: %v", err)
 		}
 		used := func(context.Context) (*peer.JoinAnswer, error) { return nil, peer.ErrTokenUsed }

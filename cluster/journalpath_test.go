@@ -11,6 +11,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/phrase"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -88,7 +89,7 @@ func TestUnmountedJournal(t *testing.T) {
 		}
 		eventually(t, s.Node, func(s *meta.State) bool { return !s.Node(1).Brick(1).Failed.IsZero() })
 		_, _, err := planBrickReplacement(s.Node, BrickReplacement{Old: "/second", Check: true})
-		if hint := meta.HintOf(err); !strings.Contains(hint, "only the brick's journal has failed") {
+		if hint := phrase.HintOf(err); !strings.Contains(hint, "only the brick's journal has failed") {
 			t.Errorf("a replacement: %v (%s)", err, hint)
 		}
 		c.ssd = mounted

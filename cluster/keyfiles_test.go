@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"petal/cluster/credential"
-	"petal/cluster/meta"
 	"petal/cluster/peer/pki"
+	"petal/cluster/phrase"
 	"petal/journal/vfs"
 )
 
@@ -123,7 +123,7 @@ func TestCredentialIsMissing(t *testing.T) {
 		_, opening := Open(o)
 		_, recovering := OpenRecovery(t.Context(), o, nil)
 		for i, err := range []error{opening, recovering, Init(t.Context(), o, ""), DiscardUnused(t.Context(), o)} {
-			if err == nil || !strings.Contains(err.Error(), want.Error()) || meta.HintOf(err) != adviceCredential {
+			if err == nil || !strings.Contains(err.Error(), want.Error()) || phrase.HintOf(err) != adviceCredential {
 				t.Errorf("operation %d: got %v, want %v", i, err, want)
 			}
 		}

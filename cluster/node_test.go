@@ -12,6 +12,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/phrase"
 	"petal/cluster/times"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
@@ -296,8 +297,8 @@ func wantRefusal(t *testing.T, what string, o Options, kind error) {
 		t.Errorf("%s: accepted", what)
 		return
 	}
-	if !errors.Is(err, kind) || meta.HintOf(err) == "" {
-		t.Errorf("%s: %v (hint %q)", what, err, meta.HintOf(err))
+	if !errors.Is(err, kind) || phrase.HintOf(err) == "" {
+		t.Errorf("%s: %v (hint %q)", what, err, phrase.HintOf(err))
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 	"petal/placement"
 )
 
@@ -284,7 +285,7 @@ func (x *openingBrick) fail(err error) {
 	defer x.finish()
 	n, s := x.n, x.n.State()
 	n.bricks.markFailed(x.configuredBrick, err)
-	n.opt.Log.Error("a brick could not be opened; the node continues with its other bricks", "path", x.Path, "error", err, "hint", meta.HintOf(err))
+	n.opt.Log.Error("a brick could not be opened; the node continues with its other bricks", "path", x.Path, "error", err, "hint", phrase.HintOf(err))
 	node := s.Node(n.self)
 	if node == nil {
 		return

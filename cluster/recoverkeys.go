@@ -83,12 +83,12 @@ func lostSecrets(s *meta.State, ring *keyring) (lost LostSecrets) {
 		}
 	}
 	for _, x := range s.Replications() {
-		if _, err := ring.decrypt(tokenOwner, x.Token); err != nil {
+		if _, err := ring.decrypt(meta.TokenOwner, x.Token); err != nil {
 			lost.Replications = append(lost.Replications, s.DiskByID(x.Disks[0]).Name)
 		}
 	}
 	for _, x := range s.BackupStores() {
-		if _, err := ring.decrypt(storeOwner, x.Secrets); err != nil {
+		if _, err := ring.decrypt(meta.StoreOwner, x.Secrets); err != nil {
 			lost.BackupStores = append(lost.BackupStores, x.Name)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/phrase"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -38,7 +39,7 @@ func unchanged(int, *Options) {}
 func (x *replaceTest) must(err error) {
 	x.t.Helper()
 	if err != nil {
-		x.t.Fatalf("%v (%s)", err, meta.HintOf(err))
+		x.t.Fatalf("%v (%s)", err, phrase.HintOf(err))
 	}
 }
 
@@ -100,8 +101,8 @@ func (x *replaceTest) replace(i, via int, name string) error {
 // refused checks that err has the given kind, and that its message or its hint contains text.
 func (x *replaceTest) refused(err error, kind meta.Kind, text string) {
 	x.t.Helper()
-	if !errors.Is(err, kind) || !strings.Contains(err.Error()+"\n"+meta.HintOf(err), text) {
-		x.t.Fatalf("error %v with hint %q, want %q with %q", err, meta.HintOf(err), kind, text)
+	if !errors.Is(err, kind) || !strings.Contains(err.Error()+"\n"+phrase.HintOf(err), text) {
+		x.t.Fatalf("error %v with hint %q, want %q with %q", err, phrase.HintOf(err), kind, text)
 	}
 }
 

@@ -15,18 +15,15 @@ const (
 	Yield         = metapb.ReplicaRule_YIELD     // an ordinary disk becomes a replica and leaves all targets
 )
 
-// tokenOwner is the owner name (see meta.Cipher) with which the tokens of replications are encrypted.
-const tokenOwner = "replicate"
-
 // SetReplication durably creates or replaces a replication. The token for the other cluster is stored
 // encrypted.
 func (n *Node) SetReplication(ctx context.Context, x meta.Replication, token string) error {
-	x.Token = n.Trust.ring.encrypt(tokenOwner, []byte(token))
+	x.Token = n.Trust.ring.encrypt(meta.TokenOwner, []byte(token))
 	return n.Submit(ctx, x.Command())
 }
 
 // ReplicationToken returns the decrypted token of a replication.
 func (n *Node) ReplicationToken(x *meta.Replication) (string, error) {
-	token, err := n.Trust.ring.decrypt(tokenOwner, x.Token)
+	token, err := n.Trust.ring.decrypt(meta.TokenOwner, x.Token)
 	return string(token), err
 }

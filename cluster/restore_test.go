@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/phrase"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -108,8 +109,8 @@ func (x *restoreTest) wantRefused(kind error) {
 		if err == nil {
 			s.Node = n
 		}
-		if !errors.Is(err, kind) || !strings.Contains(meta.HintOf(err), "petal cluster recover") {
-			x.t.Fatalf("start %d: error %v with hint %q, want %v and a hint to recover", attempt+1, err, meta.HintOf(err), kind)
+		if !errors.Is(err, kind) || !strings.Contains(phrase.HintOf(err), "petal cluster recover") {
+			x.t.Fatalf("start %d: error %v with hint %q, want %v and a hint to recover", attempt+1, err, phrase.HintOf(err), kind)
 		}
 	}
 }

@@ -336,10 +336,7 @@ func (x *Trust) reencrypt() {
 			}
 		}
 	}
-	for _, t := range withDiscovery(s) {
-		add(t, nil)
-	}
-	s.StoredGuards(func(disk meta.ID, g *meta.Guard) { add(&g.Target, disk[:]) })
+	s.CHAPHolders(add)
 	addToken := func(owner string, was []byte) {
 		if _, err := keys.ciphers[0].Decrypt(owner, was); err == nil || len(cmd.Secrets) == reencryptBatch {
 			return
@@ -348,13 +345,8 @@ func (x *Trust) reencrypt() {
 			cmd.Secrets = append(cmd.Secrets, &metapb.Reencrypted{Token: true, Was: was, Now: x.ring.encrypt(owner, token)})
 		}
 	}
-	for _, r := range s.Replications() {
-		addToken(tokenOwner, r.Token)
-	}
-	for _, store := range s.BackupStores() {
-		addToken(storeOwner, store.Secrets)
-	}
-	s.EncryptedSettings(func(owner meta.SettingOwner, was []byte) { addToken(string(owner), was) })
+	s.EncryptedCredentials(addToken)
+	s.EncryptedSettings(addToken)
 	if len(cmd.Secrets) == 0 {
 		x.reencrypting.Store(false)
 		return

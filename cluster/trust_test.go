@@ -225,13 +225,13 @@ func tokensAreReencrypted(t *testing.T) {
 	}
 	n.Trust.reencrypt()
 	eventually(t, n, func(s *meta.State) bool {
-		_, err := former.Decrypt(tokenOwner, s.Replication(d.ID).Token)
+		_, err := former.Decrypt(meta.TokenOwner, s.Replication(d.ID).Token)
 		return err != nil
 	})
 	if token, err := n.ReplicationToken(n.State().Replication(d.ID)); err != nil || token != "its token" {
 		t.Errorf("under the new key: %q, %v", token, err)
 	}
-	secrets, err := n.Trust.ring.now.Load().ciphers[0].Decrypt(storeOwner, n.State().BackupStoreNamed("s").Secrets)
+	secrets, err := n.Trust.ring.now.Load().ciphers[0].Decrypt(meta.StoreOwner, n.State().BackupStoreNamed("s").Secrets)
 	if err != nil || string(secrets) != "its keys" {
 		t.Errorf("the store's secrets under the new key: %q, %v", secrets, err)
 	}

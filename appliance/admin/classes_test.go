@@ -9,6 +9,7 @@ import (
 	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 	"petal/placement"
 )
 
@@ -44,7 +45,7 @@ func TestTrashByClass(t *testing.T) {
 func TestHintNamesFullClass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		err := noSpaceForCopy(twoClasses(t)(), "fast", cluster.DiskSpec{Classes: &placement.Classes{Copies: "ssd", Shards: "hdd"}}, 0)
-		if hint := meta.HintOf(err); !strings.Contains(hint, "`petal brick add --drive DRIVE --class hdd`") {
+		if hint := phrase.HintOf(err); !strings.Contains(hint, "`petal brick add --drive DRIVE --class hdd`") {
 			t.Errorf("the hint is %q", hint)
 		}
 	})

@@ -131,7 +131,7 @@ func (a receivers) setDestination(ctx context.Context, kind string, change setti
 	old, _ := a.settingsOf(d) // empty if there are none, or if they are unreadable
 	x, text, err := change(old)
 	if err != nil {
-		return api.NotifySettings{}, &api.Error{Kind: api.Invalid, Message: err.Error(), Advice: config.HintOf(err)}
+		return api.NotifySettings{}, &api.Error{Kind: api.Invalid, Message: err.Error(), Advice: phrase.HintOf(err)}
 	}
 	was, _ := json.Marshal(old)
 	if now, _ := json.Marshal(x); string(now) != string(was) {

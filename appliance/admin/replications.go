@@ -105,7 +105,7 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 				state.ExpectedEnd(now.NextFrom, a.node.Now()).Local().Format(time.DateTime), surplusText(now.Keep, now.NextKeep), adviceNow))
 		}
 		if err := transfer.CheckReplication(ctx, a.node, now); err != nil {
-			api.Warn(ctx, fmt.Sprintf("the replication is set up, but nothing can be sent yet: %v; %s", err, meta.HintOf(err)))
+			api.Warn(ctx, fmt.Sprintf("the replication is set up, but nothing can be sent yet: %v; %s", err, phrase.HintOf(err)))
 		}
 		return health.Replication(state, now, time.Now()), nil
 	}

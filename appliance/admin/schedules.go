@@ -45,7 +45,7 @@ func describeSchedule(s *meta.State, x *meta.Schedule, started time.Time) api.Sc
 // setTimeOfDay checks the time of day and the zone that a request gives for a schedule, and stores them in x.
 func setTimeOfDay(x *meta.Schedule, at, zone string) error {
 	if _, err := snapshot.LoadZone(zone); err != nil {
-		return &api.Error{Kind: api.Invalid, Message: err.Error(), Advice: meta.HintOf(err)}
+		return &api.Error{Kind: api.Invalid, Message: err.Error(), Advice: phrase.HintOf(err)}
 	}
 	if x.Zone = zone; at == "" {
 		return nil

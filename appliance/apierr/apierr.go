@@ -11,6 +11,7 @@ import (
 	"petal/appliance/api"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/phrase"
 	"petal/cluster/volume"
 )
 
@@ -21,7 +22,7 @@ func From(err error) error {
 	if err == nil || errors.As(err, &known) {
 		return err
 	}
-	out := &api.Error{Kind: api.Internal, Message: err.Error(), Advice: meta.HintOf(err)}
+	out := &api.Error{Kind: api.Internal, Message: err.Error(), Advice: phrase.HintOf(err)}
 	var kind meta.Kind
 	switch {
 	case errors.As(err, &kind):

@@ -17,6 +17,7 @@ import (
 
 	"petal/appliance/backup"
 	"petal/appliance/config"
+	"petal/cluster/phrase"
 )
 
 var backupCommand = group("backup", "back up disks to S3 or a directory, and restore them",
@@ -88,7 +89,7 @@ func asMisuse(c *call, err error) error {
 	if err == nil {
 		return nil
 	}
-	return c.misuse(err.Error(), config.HintOf(err))
+	return c.misuse(err.Error(), phrase.HintOf(err))
 }
 
 // smallFile returns the text of the file that a flag names in UTF-8, or nil if the flag is not set.

@@ -222,7 +222,7 @@ func (r *restore) resumable(err error, name string) error {
 		return nil
 	}
 	hint := fmt.Sprintf("to resume, run the command again for %s; to cancel, delete any disks whose names begin with %s", r.last, temporaryPrefix(name))
-	if first := config.HintOf(err); first != "" {
+	if first := phrase.HintOf(err); first != "" {
 		hint = first + "; " + hint
 	}
 	return config.WithHint(err, hint)

@@ -12,6 +12,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/config"
 	"petal/appliance/offline"
+	"petal/cluster/phrase"
 )
 
 var brickCommand = group("brick", "manage bricks, the directories on drives where nodes store data",
@@ -101,7 +102,7 @@ func runBrickCheck(c *call) error {
 	}
 	r, err := offline.CheckBrick(dir, cmp.Or(c.String("node-dir"), filepath.Dir(dir)))
 	if err != nil {
-		if config.HintOf(err) == "" {
+		if phrase.HintOf(err) == "" {
 			err = config.WithHint(err, "stop the node first, and check that this is the directory of a brick")
 		}
 		return err

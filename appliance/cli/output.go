@@ -152,7 +152,7 @@ func report(w io.Writer, err error, asJSON bool) {
 		text = "petal: " + strings.TrimPrefix(text, "petal: ")
 	}
 	fmt.Fprintln(w, text)
-	if hint := config.HintOf(err); hint != "" {
+	if hint := phrase.HintOf(err); hint != "" {
 		fmt.Fprintf(w, "hint: %s\n", hint)
 	}
 }
@@ -173,7 +173,7 @@ const (
 )
 
 func failureOf(err error) failure {
-	f := failure{Error: api.Error{Kind: kindFailed, Message: err.Error(), Advice: config.HintOf(err)}, ExitStatus: exitCode(err)}
+	f := failure{Error: api.Error{Kind: kindFailed, Message: err.Error(), Advice: phrase.HintOf(err)}, ExitStatus: exitCode(err)}
 	switch f.ExitStatus {
 	case exitUsage:
 		f.Kind = kindUsage

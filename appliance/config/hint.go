@@ -1,7 +1,5 @@
 package config
 
-import "errors"
-
 // WithHint returns err together with advice for the administrator, which its Hint method returns.
 func WithHint(err error, hint string) error { return hintedError{err, hint} }
 
@@ -12,15 +10,6 @@ type hintedError struct {
 
 func (e hintedError) Hint() string  { return e.hint }
 func (e hintedError) Unwrap() error { return e.error }
-
-// HintOf returns the advice attached to err or to an error that it wraps, or "".
-func HintOf(err error) string {
-	var hinted interface{ Hint() string }
-	if errors.As(err, &hinted) {
-		return hinted.Hint()
-	}
-	return ""
-}
 
 // UsageError reports an invalid command line.
 type UsageError struct{ Text, Advice string }

@@ -219,7 +219,7 @@ func (c *checker) checkBricks() {
 			c.found = append(c.found, lockedBrick(subject))
 		} else if b.Failed != nil {
 			fixes := brickFixes(c.s, subject)
-			hint := meta.HintOf(b.Failed)
+			hint := phrase.HintOf(b.Failed)
 			if errors.Is(b.Failed, meta.ErrNotFound) { // the refusal's own hint has a command that omits --accept-loss; brickFixes has the right one
 				hint = "mount the drive that holds the data, or correct the path in the configuration"
 			}
@@ -324,7 +324,7 @@ func (c *checker) checkConfig() {
 	const reload = "systemctl reload petal"
 	if err := c.Certificate; err != nil {
 		c.add(certificateInvalid, c.self, fmt.Sprintf("the dashboard's certificate (admin.certificate) is not valid: %v", err),
-			fixOn(c.self.Name, meta.HintOf(err)+", then reload", reload))
+			fixOn(c.self.Name, phrase.HintOf(err)+", then reload", reload))
 	}
 	if c.ReloadRefused != "" {
 		c.add(reloadRefused, c.self, "the last reload was refused, and the node still uses its earlier configuration: "+c.ReloadRefused,

@@ -92,13 +92,17 @@ const mostNamed = 20
 // at present. The argument begins the description.
 func (all snapshotSet) deletion(s *meta.State, why string) (fixes []api.Fix) {
 	var free, needed, locked, copied snapshotSet
-	for _, x := range all {
+	var pins meta.Pins
+	for i, x := range all {
+		if i == 0 || x.Disk != all[i-1].Disk {
+			pins = s.Pins(x.Disk)
+		}
 		switch {
-		case x.Locked():
+		case pins.Has(x, meta.PinLock):
 			locked = append(locked, x)
-		case s.BeingCopied(x):
+		case pins.Has(x, meta.PinCopy|meta.PinWaitingCopy):
 			copied = append(copied, x)
-		case s.Replicates(x) || len(s.BackupPlansNeeding(x)) > 0:
+		case pins.Has(x, meta.PinReplication|meta.PinBackup):
 			needed = append(needed, x)
 		default:
 			free = append(free, x)
@@ -124,15 +128,14 @@ func (all snapshotSet) deletion(s *meta.State, why string) (fixes []api.Fix) {
 func (all snapshotSet) forcedDeletion(s *meta.State, why string) api.Fix {
 	var commands []string
 	var ended []*meta.Replication
-	var plans []*meta.BackupPlan
+	var stopped []*meta.BackupPlan
 	for _, x := range all {
-		disk := s.DiskByID(x.Disk).Name
-		if r := s.Replication(x.Disk); s.Replicates(x) && !slices.Contains(ended, r) {
-			ended, commands = append(ended, r), append(commands, "petal replicate delete "+disk)
-		}
-		for _, plan := range s.BackupPlansNeeding(x) {
-			if !slices.Contains(plans, plan) {
-				plans, commands = append(plans, plan), append(commands, fmt.Sprintf("petal backup delete %s --to %s", disk, plan.Store))
+		for _, pin := range s.Pins(x.Disk).On(x, meta.PinReplication|meta.PinBackup) {
+			switch {
+			case pin.Replication != nil && !slices.Contains(ended, pin.Replication):
+				ended, commands = append(ended, pin.Replication), append(commands, pin.Release)
+			case pin.Plan != nil && !slices.Contains(stopped, pin.Plan):
+				stopped, commands = append(stopped, pin.Plan), append(commands, pin.Release)
 			}
 		}
 	}
@@ -140,7 +143,7 @@ func (all snapshotSet) forcedDeletion(s *meta.State, why string) api.Fix {
 	if len(ended) > 0 {
 		description += ", and the replication that depends on " + phrase.Pick(len(all), "it", "them")
 	}
-	for _, plan := range plans {
+	for _, plan := range stopped {
 		description += "; this stops backups, so afterwards run `" + planCommand(s, plan) + "`"
 	}
 	return lossyFix(description, strings.Join(append(commands, "petal snapshot delete "+strings.Join(all.names(s), " ")), " && "))

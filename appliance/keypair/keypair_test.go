@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"petal/appliance/config"
-	"petal/cluster/meta"
+	"petal/cluster/phrase"
 )
 
 // issued is a certificate with its key.
@@ -120,7 +120,7 @@ func TestCertificateFiles(t *testing.T) {
 			}
 			continue
 		}
-		if got := fmt.Sprint(err, meta.HintOf(err)); !strings.Contains(got, x.refusal) {
+		if got := fmt.Sprint(err, phrase.HintOf(err)); !strings.Contains(got, x.refusal) {
 			t.Errorf("%s: %s; want %q", name, got, x.refusal)
 		}
 	}
@@ -136,7 +136,7 @@ func FuzzKeyPair(f *testing.F) {
 		if err == nil {
 			_, err = p.assemble()
 		}
-		if err != nil && meta.HintOf(err) == "" {
+		if err != nil && phrase.HintOf(err) == "" {
 			t.Errorf("no hint: %v", err)
 		}
 	})

@@ -19,7 +19,6 @@ import (
 	"petal/appliance/config"
 	"petal/appliance/keypair"
 	"petal/cluster/brick"
-	"petal/cluster/meta"
 	"petal/cluster/mounts"
 	"petal/cluster/phrase"
 )
@@ -181,7 +180,7 @@ func freeForBrick(dir string) (uint64, bool) {
 // groups of that user.
 func checkFiles(conf *config.Config) (warnings, errs config.Errors) {
 	if err := keypair.Load(conf.Admin).Check(time.Now()); err != nil {
-		errs = append(errs, conf.Source.Blame("admin.certificate", conf.Admin.Certificate, err.Error(), meta.HintOf(err)))
+		errs = append(errs, conf.Source.Blame("admin.certificate", conf.Admin.Certificate, err.Error(), phrase.HintOf(err)))
 	}
 	if _, err := conf.Notify.MailPassword(); err != nil {
 		errs = append(errs, conf.Source.Blame("notify.mail_password_file", conf.Notify.MailPasswordFile, err.Error(),

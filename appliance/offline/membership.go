@@ -10,7 +10,7 @@ import (
 	"petal/appliance/config"
 	"petal/appliance/logging"
 	"petal/cluster"
-	"petal/cluster/meta"
+	"petal/cluster/phrase"
 )
 
 // InitCluster makes the node of conf the first node of a cluster. The node must not be running.
@@ -41,7 +41,7 @@ func JoinCluster(ctx context.Context, conf *config.Config, token, replace string
 		err = config.WithHint(fmt.Errorf("no node of the cluster has answered: %w", err),
 			"check that the cluster's nodes are up, and that this machine can reach their cluster.listen addresses")
 	}
-	if err = ExplainOpen(err); err != nil && meta.HintOf(err) == "" {
+	if err = ExplainOpen(err); err != nil && phrase.HintOf(err) == "" {
 		err = config.WithHint(err, "run `petal cluster token` on a node of the cluster to get a new token")
 	}
 	return lost, err

@@ -13,6 +13,7 @@ import (
 	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 	"petal/placement"
 )
 
@@ -70,7 +71,7 @@ func (w *simWorld) Run(node string, words ...string) Result {
 		return Result{Status: Misuse, Err: "command not found"}
 	}
 	if err != nil {
-		return Result{Status: 1, Err: fmt.Sprintf("%v (%s)", err, meta.HintOf(err))}
+		return Result{Status: 1, Err: fmt.Sprintf("%v (%s)", err, phrase.HintOf(err))}
 	}
 	return Result{}
 }

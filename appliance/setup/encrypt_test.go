@@ -15,6 +15,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/config"
 	"petal/cluster/credential"
+	"petal/cluster/phrase"
 )
 
 const (
@@ -361,8 +362,8 @@ func TestSourceIsChecked(t *testing.T) {
 		r.write("/media/short", "password\n")
 		r.write("/media/shared", "")
 		os.Chmod(r.m.root+"/media/shared", 0o777)
-		if err := r.add(source); err == nil || !strings.Contains(err.Error()+config.HintOf(err), want) || r.label != "" || r.m.exists(keyFile) {
-			t.Errorf("%s: %v, hint %q, want %s", source, err, config.HintOf(err), want)
+		if err := r.add(source); err == nil || !strings.Contains(err.Error()+phrase.HintOf(err), want) || r.label != "" || r.m.exists(keyFile) {
+			t.Errorf("%s: %v, hint %q, want %s", source, err, phrase.HintOf(err), want)
 		}
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/config"
 	"petal/appliance/offline"
+	"petal/cluster/phrase"
 )
 
 // Machine is the computer to set up. Setup changes the machine only by running programs. It runs them through the
@@ -238,7 +239,7 @@ func (m *Machine) runStep(ctx context.Context, s step, progress func(string)) er
 
 // addHint appends a hint to the one that the error may already have.
 func addHint(err error, hint string) error {
-	if first := config.HintOf(err); first != "" {
+	if first := phrase.HintOf(err); first != "" {
 		hint = first + "; " + hint
 	}
 	return config.WithHint(err, hint)

@@ -13,6 +13,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/cluster/phrase"
 )
 
 // aMachine returns the facts of a machine with systemd, the package and five drives.
@@ -228,7 +229,7 @@ func TestFailureRestartsNode(t *testing.T) {
 	if want := []string{"systemctl stop petal", "petal node join", "systemctl start petal"}; !slices.Equal(ran, want) {
 		t.Errorf("it ran %q, want %q", ran, want)
 	}
-	if hint := config.HintOf(err); !strings.HasPrefix(hint, "delete them; then run") {
+	if hint := phrase.HintOf(err); !strings.HasPrefix(hint, "delete them; then run") {
 		t.Errorf("%v, hint %q", err, hint)
 	}
 }

@@ -247,7 +247,7 @@ func FuzzGrowthFile(f *testing.F) {
 		now, bricks := time.Unix(100, 0), []cluster.BrickStatus{{Number: 0}}
 		dir := t.TempDir()
 		os.WriteFile(filepath.Join(dir, growthFile), []byte(text), 0o600)
-		g.restore(dir, openStore(dir), &meta.Node{Bricks: []meta.ID{{1}}}, now)
+		g.restore(dir, openStore(dir), nodeWithBrick(meta.ID{1}), now)
 		g.sample(bricks, now)
 		if _, err := json.Marshal(g.describe(bricks, now)); err != nil {
 			t.Error(err)

@@ -92,7 +92,7 @@ func TestForecastAfterRestart(t *testing.T) {
 	store.Save(true)
 	for _, hours := range []float64{48, 48, 24} {
 		var g growthLog
-		g.restore(dir, openStore(dir), &meta.Node{Bricks: []meta.ID{{1}}}, now)
+		g.restore(dir, openStore(dir), nodeWithBrick(meta.ID{1}), now)
 		b := g.describe([]cluster.BrickStatus{{Available: 1e15}}, now)[0]
 		near(t, "growth", b.Growth, 1000, 0.001)
 		near(t, "hours watched", b.Watched/3600, hours, 0.01)
@@ -194,4 +194,10 @@ func BenchmarkHistory(b *testing.B) {
 			}
 		})
 	}
+}
+
+func nodeWithBrick(id meta.ID) *meta.Node {
+	v := &meta.Node{}
+	v.SetBrick(meta.Brick{ID: id})
+	return v
 }

@@ -231,7 +231,7 @@ func findReplica(ctx context.Context, remote *api.Client, status api.Status, nam
 		return nil, err
 	case !d.Replica:
 		err := meta.RefuseTaken(name)
-		return nil, &api.Error{Kind: api.InUse, Message: "the other cluster: " + err.Error(), Advice: meta.HintOf(err)}
+		return nil, &api.Error{Kind: api.InUse, Message: "the other cluster: " + err.Error(), Advice: phrase.HintOf(err)}
 	}
 	return &d, nil
 }

@@ -37,13 +37,12 @@ func surplus(s *meta.State, d *meta.Disk, now time.Time) []*meta.Snapshot {
 // neededBy returns a function that reports whether a snapshot of a replica holds its current contents, is its last whole
 // one, or is needed by a lock, a replication or a backup.
 func neededBy(s *meta.State, d *meta.Disk) func(*meta.Snapshot) bool {
-	current, held := s.Family(d.Family).Epoch(d.Epoch).Parent, s.AutoLockHeld(d.ID)
+	current, pins := s.Family(d.Family).Epoch(d.Epoch).Parent, s.Pins(d.ID)
 	received := slices.DeleteFunc(s.Snapshots(d.ID), func(x *meta.Snapshot) bool { return !isReceived(x) })
-	if at := lastWhole(received, func(x *meta.Snapshot) bool { return !slices.Contains(x.Labels, lossLabel) }); at >= 0 {
-		held = append(slices.Clip(held), received[at])
-	}
+	whole := lastWhole(received, func(x *meta.Snapshot) bool { return !slices.Contains(x.Labels, lossLabel) })
 	return func(x *meta.Snapshot) bool {
-		return x.Family == d.Family && x.Epoch == current || x.Locked() || s.IsBeingSent(x) || slices.Contains(held, x)
+		return x.Family == d.Family && x.Epoch == current || whole >= 0 && x == received[whole] ||
+			pins.Has(x, meta.AnyPin&^(meta.PinCopy|meta.PinWaitingCopy))
 	}
 }
 

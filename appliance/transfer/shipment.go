@@ -7,6 +7,7 @@ import (
 	"petal/appliance/health"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/phrase"
 )
 
 // shipment is one attempt of a replication or a backup plan to send a cut out of the cluster.
@@ -42,7 +43,7 @@ func (x shipment) attempt(t *job.Task) error {
 	case err == nil:
 		now = meta.Replicated{Sent: cut[0].Cut, SentAt: time.Now()}
 	default:
-		now.Failed, now.Advice, now.Failures = err.Error(), meta.HintOf(err), now.Failures+1
+		now.Failed, now.Advice, now.Failures = err.Error(), phrase.HintOf(err), now.Failures+1
 		if now.Since.IsZero() {
 			now.Since = time.Now()
 		}

@@ -10,6 +10,7 @@ import (
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 	"petal/journal/vfs"
 	"petal/placement"
 )
@@ -232,7 +233,7 @@ func TestLostDirectoryOfOlderLeader(t *testing.T) {
 	h := w.open(id)
 	w.mute = func(from placement.NodeID, m *metapb.Message) bool { return from == id && m.GetForgot() != nil }
 	w.until(time.Minute, "the group fails", func() bool { return h.group.Err() != nil })
-	if err := h.group.Err(); !errors.Is(err, meta.ErrOld) || !strings.Contains(meta.HintOf(err), "upgrade") {
+	if err := h.group.Err(); !errors.Is(err, meta.ErrOld) || !strings.Contains(phrase.HintOf(err), "upgrade") {
 		t.Fatal(err)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/phrase"
 	"petal/placement"
 )
 
@@ -132,7 +133,7 @@ func TestRecoverFromTheOlder(t *testing.T) {
 	w.begin(4)
 	w.isolate(4, false)
 	w.until(30*time.Second, "the node with the newer state fails", func() bool { return w.hosts[5].group.Err() != nil })
-	if err := w.hosts[5].group.Err(); !errors.Is(err, meta.ErrOld) || !strings.Contains(meta.HintOf(err), "petal cluster recover") {
+	if err := w.hosts[5].group.Err(); !errors.Is(err, meta.ErrOld) || !strings.Contains(phrase.HintOf(err), "petal cluster recover") {
 		t.Error(err)
 	}
 }

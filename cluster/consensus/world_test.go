@@ -16,6 +16,7 @@ import (
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 	"petal/cluster/times"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -391,7 +392,7 @@ func TestThreeGroups(t *testing.T) {
 	})
 	// A refusal keeps its kind and advice, also on a follower.
 	_, err := w.propose(3, disk("d1", 9))
-	if !errors.Is(err, meta.ErrExists) || meta.HintOf(err) == "" {
+	if !errors.Is(err, meta.ErrExists) || phrase.HintOf(err) == "" {
 		t.Fatalf("a name taken, from a follower: %v", err)
 	}
 	w.until(5*time.Second, "all have leases", func() bool {

@@ -132,11 +132,3 @@ func (e *explained) Hint() string  { return e.hint }
 func NoSpace(message string) error {
 	return Explain(syscall.ENOSPC, message, "delete or discard data, or add space")
 }
-
-func hintOf(err error) string {
-	var h interface{ Hint() string }
-	if errors.As(err, &h) {
-		return h.Hint()
-	}
-	return ""
-}

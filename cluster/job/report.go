@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+
+	"petal/cluster/phrase"
 )
 
 // Reports is the cluster's record of lasting failures. Begin and End must not block, and need not succeed: the runner
@@ -77,7 +79,7 @@ func (r *Runner) failures(e *entry) (failures []Failure, healthy map[string]bool
 		others, seen := healthy[subject]
 		healthy[subject] = it.healthy && (others || !seen)
 		if it.lasting && !slices.ContainsFunc(failures, func(f Failure) bool { return f.Subject == subject }) {
-			failures = append(failures, Failure{e.Name, subject, it.Name, it.err, hintOf(it.err)})
+			failures = append(failures, Failure{e.Name, subject, it.Name, it.err, phrase.HintOf(it.err)})
 		}
 	}
 	return failures, healthy

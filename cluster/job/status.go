@@ -5,6 +5,8 @@ import (
 	"slices"
 	"syscall"
 	"time"
+
+	"petal/cluster/phrase"
 )
 
 // State says what a job or an item is doing.
@@ -63,7 +65,7 @@ func (r *Runner) Status() []Status {
 			}
 			x := ItemStatus{Subject: it.Subject, Name: it.Name, State: it.state(), Done: it.done, Total: it.total}
 			if it.err != nil {
-				x.Err, x.Hint, x.FailingSince = it.err, hintOf(it.err), wall.Add(it.failingSince-now)
+				x.Err, x.Hint, x.FailingSince = it.err, phrase.HintOf(it.err), wall.Add(it.failingSince-now)
 			} else if x.State == Paused {
 				x.Hint = "it resumes when " + it.PausedUntil
 			}

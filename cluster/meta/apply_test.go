@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 	"petal/placement"
 )
 
@@ -171,8 +172,8 @@ func refused(t *testing.T, s *State, c *metapb.Command, kind Kind, words ...stri
 		t.Fatalf("%v: %v, want %q", c, err, kind)
 	}
 	for _, w := range words {
-		if !strings.Contains(err.Error()+" / "+HintOf(err), w) {
-			t.Errorf("%v: %q does not say %q", c, err.Error()+" / "+HintOf(err), w)
+		if !strings.Contains(err.Error()+" / "+phrase.HintOf(err), w) {
+			t.Errorf("%v: %q does not say %q", c, err.Error()+" / "+phrase.HintOf(err), w)
 		}
 	}
 }

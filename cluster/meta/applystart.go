@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"petal/cluster/meta/metapb"
 	"petal/placement"
@@ -50,14 +51,19 @@ func (n *State) start(c *metapb.Start) error {
 		}
 	}
 	node.Incarnation++
-	node.Failed, node.FirstLocked, node.FirstJournalFailed, node.FirstDraining = unixMs(0), false, false, node.FirstDraining && past != empty
-	node.Further = slices.Clone(node.Further)
-	for i := range node.Further {
-		node.Further[i].Failed, node.Further[i].Locked, node.Further[i].JournalFailed = unixMs(0), false, false
+	for _, b := range node.bricks {
+		b.Failed, b.Locked, b.JournalFailed = time.Time{}, false, false
+		if b.Number == 0 && past == empty {
+			b.Draining = false
+		}
+		node.SetBrick(b)
 	}
-	if node.BricksFollow = c.BricksFollow; !c.BricksFollow {
-		node.Bricks, node.NoFirst = bricks, node.NoFirst && len(bricks) == 0
-		node.BrickPath = cmp.Or(c.FirstPath, node.BrickPath)
+	node.BricksFollow = c.BricksFollow
+	if !c.BricksFollow {
+		first := node.firstBrick()
+		first.Path = cmp.Or(c.FirstPath, first.Path)
+		node.setFirstBrick(first, bricks)
+		node.NoFirst = node.NoFirst && len(bricks) == 0
 	}
 	if len(c.Addresses) > 0 {
 		node.Addresses = slices.Clone(c.Addresses)
@@ -96,9 +102,9 @@ func (n *State) compareHistory(node *Node, c *metapb.Start, bricks []ID) (past b
 	switch {
 	case !c.HasWitness || node.Kind == Witness:
 		return asKnown, nil
-	case len(node.Bricks) > 0 && !slices.Equal(node.Bricks, bricks), c.Witnessed == 0 && node.Confirmed > 0:
+	case len(node.startIDs) > 0 && !slices.Equal(node.startIDs, bricks), c.Witnessed == 0 && node.firstBrick().Confirmed > 0:
 		return empty, nil
-	case c.Witnessed < node.Confirmed:
+	case c.Witnessed < node.firstBrick().Confirmed:
 		return setBack, nil
 	}
 	return asKnown, nil
@@ -227,12 +233,14 @@ func (n *State) confirm(c *metapb.Confirm) error {
 			b.Encrypted = *c.Encrypted
 		}
 		n.applyConfiguredClass(node, &b, c.Class)
-		node.setBrick(b)
+		node.SetBrick(b)
 	}
 	if c.Brick != 0 || node.BricksFollow {
 		return n.confirmBrick(node, c.Brick)
 	}
-	node.Confirmed = c.Incarnation
+	first := node.firstBrick()
+	first.Confirmed = c.Incarnation
+	node.SetBrick(first)
 	n.nodes[node.ID] = node
 	return nil
 }
@@ -249,7 +257,7 @@ func (n *State) brickFailed(c *metapb.BrickFailed) error {
 		return err
 	}
 	b.Failed, b.Locked, b.JournalFailed = cmp.Or(b.Failed, unixMs(max(n.now, 1))), c.Locked, c.JournalFailed
-	node.setBrick(b)
+	node.SetBrick(b)
 	n.nodes[node.ID] = node
 	if c.Locked {
 		n.event("brick.locked", AboutBrick(node.ID, b.Number, b.Path), "%s is missing: %v", brickThing(node, &b), ErrDriveLocked)
@@ -292,7 +300,7 @@ func (n *State) brickSpace(c *metapb.BrickSpace) error {
 		b.Encrypted = *c.Encrypted
 	}
 	n.applyConfiguredClass(node, &b, c.Class)
-	node.setBrick(b)
+	node.SetBrick(b)
 	n.nodes[node.ID] = node
 	about, which := AboutBrick(node.ID, b.Number, b.Path), node.inEvent(&b)
 	switch {

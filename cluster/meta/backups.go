@@ -66,11 +66,6 @@ func (s *State) BackupPlansOf(disk ID) (out []*BackupPlan) {
 	return out
 }
 
-// BackupPlansNeeding returns the plans that prevent the deletion of a snapshot.
-func (s *State) BackupPlansNeeding(snap *Snapshot) []*BackupPlan {
-	return slices.DeleteFunc(s.BackupPlansOf(snap.Disk), func(x *BackupPlan) bool { return !x.holds(snap) && !s.AwaitsFull(x, snap) })
-}
-
 // IsBackupSchedule reports whether name is the name of the schedules of some store's plans.
 func (s *State) IsBackupSchedule(name string) bool {
 	store, ok := strings.CutPrefix(name, backupSchedulePrefix)
@@ -106,15 +101,6 @@ func (s *State) planText(x *BackupPlan) string {
 		noun = "disks "
 	}
 	return noun + someOf(mapAll(x.Disks, func(id ID) string { return s.disks.get(id).Name })) + " to store " + x.Store
-}
-
-func (s *State) checkNotBackedUp(d *Disk, snap *Snapshot) error {
-	plans := s.BackupPlansNeeding(snap)
-	if len(plans) == 0 {
-		return nil
-	}
-	return refuse(ErrInUse, snapshotThing(d.Name, snap.Name), "the next backup to store "+plans[0].Store+" needs it",
-		fmt.Sprintf("wait until a later snapshot has been backed up, or run `petal backup delete %s --to %s`", d.Name, plans[0].Store))
 }
 
 // setBackupPlan creates a plan, and replaces the plans that its disks have for the same store. It keeps the identity

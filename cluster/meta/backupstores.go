@@ -109,17 +109,6 @@ func (n *State) removeBackupStore(c *metapb.RemoveBackupStore) error {
 	return nil
 }
 
-// reencryptBackupStore replaces the secrets of a store, unless they have changed in the meantime.
-func (n *State) reencryptBackupStore(r *metapb.Reencrypted) {
-	for _, old := range n.BackupStores() {
-		if bytes.Equal(old.Secrets, r.Was) && len(r.Now) > 0 {
-			x := *old
-			x.Secrets = r.Now
-			n.backupStores.set(x.Name, &x)
-		}
-	}
-}
-
 // Command returns the command that stores x. The argument old is the store that x replaces, or nil for a new one.
 func (x *BackupStore) Command(old *BackupStore) *metapb.SetBackupStore {
 	c := &metapb.SetBackupStore{Store: x.encode()}

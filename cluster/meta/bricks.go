@@ -43,26 +43,28 @@ func (v *Node) AllBricks() []Brick {
 		return nil
 	}
 	if v.NoFirst {
-		return slices.Clone(v.Further)
+		return slices.Clone(v.further())
 	}
-	return append([]Brick{v.firstBrick()}, v.Further...)
+	return append([]Brick{v.firstBrick()}, v.further()...)
 }
 
+// firstBrick returns the entry of brick 0, whether or not the node has that brick.
 func (v *Node) firstBrick() Brick {
-	first := Brick{Path: v.BrickPath, Confirmed: v.Confirmed, Failed: v.Failed, Full: v.Full, Capacity: v.Capacity, Draining: v.FirstDraining,
-		Encrypted: v.FirstEncrypted, Locked: v.FirstLocked, JournalFailed: v.FirstJournalFailed, Class: v.FirstClass, ConfiguredClass: v.FirstConfiguredClass}
-	if len(v.Bricks) > 0 {
-		first.ID = v.Bricks[0]
+	if len(v.bricks) == 0 {
+		return Brick{}
 	}
-	return first
+	return v.bricks[0]
 }
+
+// further returns the bricks other than brick 0. The caller must not modify the slice.
+func (v *Node) further() []Brick { return v.bricks[min(1, len(v.bricks)):] }
 
 // Brick returns the brick with that number, the zero Brick if there is none.
 func (v *Node) Brick(number uint32) Brick {
 	if number == 0 && v.Kind != Witness {
 		return v.firstBrick()
 	}
-	for _, b := range v.Further {
+	for _, b := range v.further() {
 		if b.Number == number {
 			return b
 		}
@@ -132,47 +134,51 @@ func (v *Node) knownBrick(number uint32) (Brick, error) {
 	return v.Brick(number), nil
 }
 
-// setBrick stores a changed brick, or adds one that has a new highest number. v must be a modifiable copy.
-func (v *Node) setBrick(b Brick) {
-	if b.Number != 0 {
-		v.Further = slices.Clone(v.Further)
-		if at := slices.IndexFunc(v.Further, func(o Brick) bool { return o.Number == b.Number }); at >= 0 {
-			v.Further[at] = b
-		} else {
-			v.Further = append(v.Further, b)
-		}
-		return
+// SetBrick stores a changed brick, or adds one that has a new highest number. v must be a modifiable copy.
+func (v *Node) SetBrick(b Brick) {
+	if b.Number == 0 && b.ID != v.firstBrick().ID {
+		v.startIDs = []ID{b.ID}
 	}
-	v.BrickPath, v.Confirmed, v.Failed, v.Full, v.Capacity, v.FirstDraining = b.Path, b.Confirmed, b.Failed, b.Full, b.Capacity, b.Draining
-	v.FirstEncrypted, v.FirstLocked, v.FirstClass, v.FirstConfiguredClass = b.Encrypted, b.Locked, b.Class, b.ConfiguredClass
-	v.FirstJournalFailed = b.JournalFailed
-	if b.ID != v.firstBrick().ID {
-		v.Bricks = []ID{b.ID}
+	v.bricks = append([]Brick{v.firstBrick()}, v.further()...)
+	if at := slices.IndexFunc(v.bricks, func(o Brick) bool { return o.Number == b.Number }); at >= 0 {
+		v.bricks[at] = b
+	} else {
+		v.bricks = append(v.bricks, b)
 	}
+}
+
+// setFirstBrick stores the entry of brick 0, with the ID that a Start command has listed. v must be a modifiable copy.
+func (v *Node) setFirstBrick(b Brick, ids []ID) {
+	b.ID = ID{}
+	if len(ids) > 0 {
+		b.ID = ids[0]
+	}
+	v.SetBrick(b)
+	v.startIDs = ids
 }
 
 // dropBrick removes a brick. v must be a modifiable copy.
 func (v *Node) dropBrick(number uint32) {
 	if number == 0 {
-		v.setBrick(Brick{})
-		v.Bricks, v.NoFirst = nil, true
+		v.setFirstBrick(Brick{}, nil)
+		v.NoFirst = true
 		return
 	}
-	v.Further = slices.DeleteFunc(slices.Clone(v.Further), func(o Brick) bool { return o.Number == number })
-	v.Numbered = max(v.Numbered, number)
+	v.bricks = slices.DeleteFunc(slices.Clone(v.bricks), func(o Brick) bool { return o.Number == number })
+	v.numbered = max(v.numbered, number)
 }
 
-// newBrick returns a brick with the next unused number. The caller adds it to the node with setBrick.
+// newBrick returns a brick with the next unused number. The caller adds it to the node with SetBrick.
 func (v *Node) newBrick(path string) (Brick, error) {
-	b, last := Brick{Path: path}, v.Numbered
-	for _, o := range v.Further {
+	b, last := Brick{Path: path}, v.numbered
+	for _, o := range v.further() {
 		last = max(last, o.Number)
 	}
 	const advice = "to use more drives, run a second node on the machine"
 	if last >= maxBrickNumber {
 		return b, refuse(ErrInvalid, brickThing(v, &b), fmt.Sprintf("the node has used up its %d brick numbers", last), advice)
 	}
-	if len(v.Further) >= maxBricks {
+	if len(v.further()) >= maxBricks {
 		return b, refuse(ErrInvalid, brickThing(v, &b), fmt.Sprintf("the node has reached the limit of %d bricks", len(v.AllBricks())), advice)
 	}
 	b.Number = last + 1
@@ -185,7 +191,7 @@ func (v *Node) inEvent(b *Brick) string {
 	if b.Class != "" {
 		return fmt.Sprintf("brick %s (class %s)", b.Path, b.Class)
 	}
-	if b.Number == 0 && (!v.BricksFollow || len(v.Further) == 0) {
+	if b.Number == 0 && (!v.BricksFollow || len(v.further()) == 0) {
 		return "the brick"
 	}
 	return "brick " + b.Path
@@ -245,7 +251,7 @@ func (n *State) openBrick(c *metapb.OpenBrick) error {
 		return refuse(ErrInvalid, thing, "a witness holds no data", "")
 	case len(c.Path) > maxPath:
 		return refuse(ErrInvalid, "brick", fmt.Sprintf("its path is too long (%d bytes)", len(c.Path)), "")
-	case slices.Contains(node.Bricks, id) && !node.BricksFollow:
+	case slices.Contains(node.startIDs, id) && !node.BricksFollow:
 		return refuse(ErrInUse, thing, "it is the node's first brick", "give each brick a separate directory")
 	}
 	b, known := node.BrickWithID(id)
@@ -263,7 +269,7 @@ func (n *State) openBrick(c *metapb.OpenBrick) error {
 		past = setBack
 	}
 	b.ID, b.Path, b.Failed, b.Locked, b.JournalFailed = id, c.Path, unixMs(0), false, false
-	node.setBrick(b)
+	node.SetBrick(b)
 	if past != asKnown {
 		if err := n.blankBrick(node, b.Number, past, c.AcceptLoss); err != nil {
 			return err
@@ -306,7 +312,7 @@ func (n *State) confirmBrick(node *Node, number uint32) error {
 		return err
 	}
 	b.Confirmed = node.Incarnation
-	node.setBrick(b)
+	node.SetBrick(b)
 	n.nodes[node.ID] = node
 	n.reopenLinks(node.ID, n.LinksOn(node.ID, number), false)
 	n.recheckShards(n.PlacesOn(node.ID, number))
@@ -317,7 +323,7 @@ func (n *State) confirmBrick(node *Node, number uint32) error {
 // fewest links for its size. The argument "held" has the number of links on each brick, and brickForNextLink increments
 // the number for the chosen brick. It avoids barred bricks. The node must have a brick of the class.
 func (s *State) brickForNextLink(v *Node, class placement.Class, held map[placement.Brick]int) uint32 {
-	if len(v.Further) == 0 {
+	if len(v.further()) == 0 {
 		return 0
 	}
 	bricks := v.BricksIn(class)
@@ -377,7 +383,7 @@ func (n *State) linksPerBrick(gmap uint32) map[placement.Brick]int {
 }
 
 func (s *State) hasFurther() bool {
-	return slices.ContainsFunc(s.Nodes(), func(v *Node) bool { return len(v.Further) > 0 })
+	return slices.ContainsFunc(s.Nodes(), func(v *Node) bool { return len(v.further()) > 0 })
 }
 
 // assignLinksToBricks spreads the links of the new placement g over the bricks of its nodes. Each link begins with the
@@ -444,7 +450,7 @@ func (n *State) drainBrick(c *metapb.DrainBrick) error {
 			fmt.Sprintf("to move all data off the node, run `petal node drain %s`", node.Name))
 	}
 	b.Draining = !c.Off
-	node.setBrick(b)
+	node.SetBrick(b)
 	n.nodes[node.ID] = node
 	if c.Off {
 		n.event("brick.drain-stopped", AboutBrick(node.ID, b.Number, b.Path), "drain of %s stopped: it accepts data again", brickThing(node, &b))

@@ -121,7 +121,7 @@ func TestAbsentBrickIsNotWaitedFor(t *testing.T) {
 func TestBrickNumbersEnd(t *testing.T) {
 	s := bricked(t).clone()
 	v := *s.nodes[1]
-	v.Numbered = maxBrickNumber
+	v.numbered = maxBrickNumber
 	s.nodes[1] = &v
 	refused(t, s, openBrickOf(s, 1, 0x59, "/c", 0, false), ErrInvalid, "used up its 65535 brick numbers")
 }

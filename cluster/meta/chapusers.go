@@ -102,34 +102,43 @@ func (t *Target) reencrypted(list []*metapb.Reencrypted) (next *Target, replaced
 	return next, replaced
 }
 
-func (n *State) reencrypt(c *metapb.Reencrypt) error {
-	for i, r := range c.Secrets {
-		if r.Token {
-			n.reencryptToken(r)
-			n.reencryptBackupStore(r)
-			n.reencryptSetting(r)
-		} else if len(r.GuardOf) > 0 {
-			n.reencryptGuard(r)
-		} else if r.Target == "" {
-			t, _ := (&Target{CHAP: n.discovery}).reencrypted(c.Secrets[i : i+1])
-			n.discovery = t.CHAP
-		} else if t := n.targets.get(r.Target); t != nil {
-			t, _ = t.reencrypted(c.Secrets[i : i+1])
-			n.setTarget(t)
-		}
+// eachCHAPHolder calls visit for everything that can have CHAP accounts; see CHAPHolders. Only a command may call
+// replace, which stores other accounts.
+func (s *State) eachCHAPHolder(visit func(t *Target, guardOf []byte, replace func(*Target))) {
+	for _, t := range s.targets.all() {
+		visit(t, nil, func(now *Target) { s.targets.set(t.Name, now) })
 	}
-	return nil
+	visit(&Target{CHAP: s.discovery}, nil, func(now *Target) { s.discovery = now.CHAP })
+	for disk, g := range s.guards.all() {
+		visit(&g.Target, disk[:], func(now *Target) { s.guards.set(disk, &Guard{*now, g.Closed}) })
+	}
 }
 
-// reencryptToken replaces the token of a replication, unless it has changed in the meantime.
-func (n *State) reencryptToken(r *metapb.Reencrypted) {
-	for _, x := range n.Replications() {
-		if bytes.Equal(x.Token, r.Was) && len(r.Now) > 0 {
-			next := *x
-			next.Token = r.Now
-			n.replications.set(x.Disks[0], &next)
+// CHAPHolders calls f for each target, for a target without a name that holds the account of discovery, and for each
+// stored guard. guardOf is the ID of the guard's disk, and otherwise nil.
+func (s *State) CHAPHolders(f func(t *Target, guardOf []byte)) {
+	s.eachCHAPHolder(func(t *Target, guardOf []byte, _ func(*Target)) { f(t, guardOf) })
+}
+
+// reencryptCHAP replaces the listed CHAP secrets, except those that have changed in the meantime.
+func (n *State) reencryptCHAP(list []*metapb.Reencrypted) {
+	holder := func(target string, guardOf []byte) string {
+		if len(guardOf) > 0 {
+			return "guard " + string(guardOf)
 		}
+		return "target " + target
 	}
+	byHolder := map[string][]*metapb.Reencrypted{}
+	for _, r := range list {
+		key := holder(r.Target, r.GuardOf)
+		byHolder[key] = append(byHolder[key], r)
+	}
+	n.eachCHAPHolder(func(t *Target, guardOf []byte, replace func(*Target)) {
+		for _, r := range byHolder[holder(t.Name, guardOf)] {
+			t, _ = t.reencrypted([]*metapb.Reencrypted{r})
+			replace(t)
+		}
+	})
 }
 
 func (n *State) setCHAP(c *metapb.SetChap) error {

@@ -150,7 +150,7 @@ func (n *State) setBrickClass(c *metapb.SetBrickClass) error {
 		return err
 	}
 	err = n.changeClass(node, &b, class)
-	node.setBrick(b)
+	node.SetBrick(b)
 	n.nodes[node.ID] = node
 	return err
 }
@@ -221,7 +221,7 @@ func (n *State) renameClass(c *metapb.RenameClass) error {
 		v = new(*v)
 		for _, b := range v.AllBricks() {
 			rename(&b.Class)
-			v.setBrick(b)
+			v.SetBrick(b)
 		}
 		n.nodes[v.ID] = v
 	}

@@ -136,7 +136,7 @@ func TestDataStaysInItsClass(t *testing.T) {
 			case 1:
 				w.apply(drainOf(node.Name))
 			default:
-				w.apply(classOf(node.Name, uint32(d.n(0, len(node.Further), "brick")), []string{"ssd", "hdd"}[d.n(0, 1, "class")]))
+				w.apply(classOf(node.Name, uint32(d.n(0, len(node.AllBricks())-1, "brick")), []string{"ssd", "hdd"}[d.n(0, 1, "class")]))
 			}
 			allowed := misplacedParts(w.s)
 			for range 2 {

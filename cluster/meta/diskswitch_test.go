@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 )
 
 // TestBecome checks that a disk switches to its copy only while reads are held, and that its old family
@@ -51,7 +52,7 @@ func TestBecome(t *testing.T) {
 			t.Errorf("the snapshot is %+v", snap)
 		}
 	}
-	if err := s.CheckCut(d, "", "last"); !errors.Is(err, ErrInvalid) || HintOf(err) == "" {
+	if err := s.CheckCut(d, "", "last"); !errors.Is(err, ErrInvalid) || phrase.HintOf(err) == "" {
 		t.Errorf("it goes back to another family: %v", err)
 	}
 	s = s.with(t, Command(&metapb.DeleteSnapshot{Disk: "data", Name: "last"}))

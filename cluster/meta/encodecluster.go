@@ -24,18 +24,7 @@ func (s *State) encodeCluster(p *metapb.State) {
 	for _, id := range slices.Sorted(maps.Keys(s.former)) {
 		p.Former = append(p.Former, &metapb.Former{Id: uint32(id), Name: s.former[id]})
 	}
-	for _, v := range s.Nodes() {
-		node := &metapb.Node{Id: uint32(v.ID), Name: v.Name, Incarnation: v.Incarnation, Site: v.Site, Kind: metapb.NodeKind(v.Kind),
-			Addresses: v.Addresses, Portals: v.Portals, Confirmed: v.Confirmed, Release: v.Release, DownSinceMs: toMs(v.Down),
-			Leaving: v.Leaving, JoinedMs: toMs(v.Joined), FailedMs: toMs(v.Failed), FullPercent: uint32(v.Full),
-			Draining: v.Draining, Maintenance: v.Maintenance, Bricks: encodeIDs(v.Bricks), Further: mapAll(v.Further, Brick.encode),
-			BrickBytes: v.Capacity, BrickPath: v.BrickPath, FirstDraining: v.FirstDraining, Numbered: v.Numbered, Hosts: v.Hosts}
-		node.Generation, node.Evicting = v.Generation, v.Evicting
-		node.BricksFollow, node.NoFirst = v.BricksFollow, v.NoFirst
-		node.FirstEncrypted, node.FirstLocked, node.FirstJournalFailed = v.FirstEncrypted, v.FirstLocked, v.FirstJournalFailed
-		node.FirstClass, node.FirstConfiguredClass = string(v.FirstClass), v.FirstConfiguredClass
-		p.Nodes = append(p.Nodes, node)
-	}
+	p.Nodes = mapAll(s.Nodes(), (*Node).encode)
 	for _, g := range s.GMaps() {
 		m := &metapb.GMap{Id: g.ID, Scheme: g.Scheme.String(), Copies: uint32(g.Copies), Ring: encodeNodes(g.Ring), Home: uint32(g.Home)}
 		if g.Classes != (placement.Classes{}) {
@@ -92,20 +81,8 @@ func (s *State) decodeCluster(p *metapb.State) error {
 	}
 	s.trust, s.noRebalance, s.rebalancing = trustOf(p.Trust), p.NoRebalance, p.Rebalancing
 	for _, v := range p.Nodes {
-		node := &Node{ID: placement.NodeID(v.Id), Name: v.Name, Incarnation: v.Incarnation, Site: v.Site, Kind: kindOf(v.Kind),
-			Addresses: v.Addresses, Portals: v.Portals, Confirmed: v.Confirmed, Release: max(v.Release, 1), Down: unixMs(v.DownSinceMs),
-			Leaving: v.Leaving, Joined: unixMs(v.JoinedMs), Failed: unixMs(v.FailedMs), Full: int(v.FullPercent),
-			Draining: v.Draining, Maintenance: v.Maintenance, Capacity: v.BrickBytes,
-			BrickPath: v.BrickPath, FirstDraining: v.FirstDraining, Numbered: v.Numbered, Hosts: v.Hosts}
-		node.Generation, node.Evicting = v.Generation, v.Evicting
-		node.BricksFollow, node.NoFirst = v.BricksFollow, v.NoFirst
-		node.FirstEncrypted, node.FirstLocked, node.FirstJournalFailed = v.FirstEncrypted, v.FirstLocked, v.FirstJournalFailed
-		node.FirstClass, node.FirstConfiguredClass = placement.Class(v.FirstClass), v.FirstConfiguredClass
-		var err error
-		if node.Bricks, err = idsOf(v.Bricks, "brick id"); err != nil {
-			return err
-		}
-		if node.Further, err = decodeAll(v.Further, brickOf); err != nil {
+		node, err := nodeOf(v)
+		if err != nil {
 			return err
 		}
 		s.nodes[node.ID] = node
@@ -146,6 +123,36 @@ func (s *State) decodeCluster(p *metapb.State) error {
 	}
 	s.receivers = mapAll(p.Destinations, destinationOf)
 	return s.people.decode(p.People)
+}
+
+// encode stores brick 0 in fields of the node itself, where the releases with one brick for each node have put it.
+func (v *Node) encode() *metapb.Node {
+	first := v.firstBrick()
+	return &metapb.Node{Id: uint32(v.ID), Name: v.Name, Incarnation: v.Incarnation, Site: v.Site, Kind: metapb.NodeKind(v.Kind),
+		Addresses: v.Addresses, Portals: v.Portals, Hosts: v.Hosts, Release: v.Release, JoinedMs: toMs(v.Joined), DownSinceMs: toMs(v.Down),
+		Leaving: v.Leaving, Draining: v.Draining, Maintenance: v.Maintenance, Generation: v.Generation, Evicting: v.Evicting,
+		NoFirst: v.NoFirst, BricksFollow: v.BricksFollow, Numbered: v.numbered, Further: mapAll(v.further(), Brick.encode),
+
+		Bricks: encodeIDs(v.startIDs), BrickPath: first.Path, Confirmed: first.Confirmed, FailedMs: toMs(first.Failed),
+		FullPercent: uint32(first.Full), BrickBytes: first.Capacity, FirstDraining: first.Draining, FirstEncrypted: first.Encrypted,
+		FirstLocked: first.Locked, FirstJournalFailed: first.JournalFailed, FirstClass: string(first.Class), FirstConfiguredClass: first.ConfiguredClass}
+}
+
+func nodeOf(p *metapb.Node) (*Node, error) {
+	v := &Node{ID: placement.NodeID(p.Id), Name: p.Name, Incarnation: p.Incarnation, Site: p.Site, Kind: kindOf(p.Kind),
+		Addresses: p.Addresses, Portals: p.Portals, Hosts: p.Hosts, Release: max(p.Release, 1), Joined: unixMs(p.JoinedMs), Down: unixMs(p.DownSinceMs),
+		Leaving: p.Leaving, Draining: p.Draining, Maintenance: p.Maintenance, Generation: p.Generation, Evicting: p.Evicting,
+		NoFirst: p.NoFirst, BricksFollow: p.BricksFollow, numbered: p.Numbered}
+	ids, err := idsOf(p.Bricks, "brick id")
+	if err != nil {
+		return nil, err
+	}
+	v.setFirstBrick(Brick{Path: p.BrickPath, Confirmed: p.Confirmed, Failed: unixMs(p.FailedMs), Full: int(p.FullPercent), Capacity: p.BrickBytes,
+		Draining: p.FirstDraining, Encrypted: p.FirstEncrypted, Locked: p.FirstLocked, JournalFailed: p.FirstJournalFailed,
+		Class: placement.Class(p.FirstClass), ConfiguredClass: p.FirstConfiguredClass}, ids)
+	further, err := decodeAll(p.Further, brickOf)
+	v.bricks = append(v.bricks, further...)
+	return v, err
 }
 
 // decodeGMap also accepts the format of single-node versions, which has no table because the ring has one

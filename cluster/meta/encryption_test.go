@@ -107,7 +107,7 @@ func TestChangeToEncryption(t *testing.T) {
 			t.Fatal("a snapshot of the state loses the requirement")
 		}
 		lost := placement.NodeID(d.n(1, 4, "lost"))
-		if w.down[lost] = true; !w.s.Node(lost).FirstEncrypted && d.n(0, 1, "drained instead") == 1 {
+		if w.down[lost] = true; !w.s.Node(lost).Brick(0).Encrypted && d.n(0, 1, "drained instead") == 1 {
 			delete(w.down, lost)
 			w.apply(drainOf(w.s.NameOf(lost)))
 		}
@@ -117,7 +117,7 @@ func TestChangeToEncryption(t *testing.T) {
 		w.ended()
 		w.shardsEnded()
 		for _, v := range w.s.destinations(w.ms) {
-			if !v.FirstEncrypted {
+			if !v.Brick(0).Encrypted {
 				w.apply(openBrickOf(w.s, byte(v.ID), 0x50+byte(v.ID), fmt.Sprint("/", v.ID), 0, false))
 				w.apply(encryptedBrick(uint32(v.ID), 1))
 				w.apply(Command(&metapb.DrainBrick{Node: v.Name}))

@@ -1,9 +1,6 @@
 package meta
 
-import (
-	"errors"
-	"fmt"
-)
+import "fmt"
 
 // Kind classifies the reason why a command was refused. Kinds work with errors.Is.
 type Kind string
@@ -63,15 +60,6 @@ func (e *Error) Unwrap() error { return e.Kind }
 
 // Hint returns advice for the administrator, which may be empty.
 func (e *Error) Hint() string { return e.Advice }
-
-// HintOf returns the hint of the first error in err's chain that has one.
-func HintOf(err error) string {
-	var h interface{ Hint() string }
-	if errors.As(err, &h) {
-		return h.Hint()
-	}
-	return ""
-}
 
 func refuse(k Kind, thing, why, hint string) error {
 	return &Error{Kind: k, Thing: thing, Why: why, Advice: hint}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 )
 
 func cloneCmd(number int, from, snapshot string) *metapb.Command {
@@ -59,7 +60,7 @@ func TestManyClones(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := snap(s.clone(), disk, "more"); !errors.Is(err, ErrInUse) || !strings.Contains(HintOf(err), "snapshot list "+disk) {
+		if err := snap(s.clone(), disk, "more"); !errors.Is(err, ErrInUse) || !strings.Contains(phrase.HintOf(err), "snapshot list "+disk) {
 			t.Errorf("a snapshot beyond the limit: %v", err)
 		}
 	}
@@ -125,7 +126,7 @@ func TestLimitsBeyondOneDisk(t *testing.T) {
 		if err := snap(s, "vm0", "last"); err != nil {
 			t.Errorf("%s: below the limit: %v", what, err)
 		}
-		if err := snap(s.clone(), "vm0", "more"); !errors.Is(err, ErrInUse) || !strings.Contains(HintOf(err), c.hint) {
+		if err := snap(s.clone(), "vm0", "more"); !errors.Is(err, ErrInUse) || !strings.Contains(phrase.HintOf(err), c.hint) {
 			t.Errorf("%s: at the limit: %v", what, err)
 		}
 		if err := snap(s, "vm0", "copy", s.Disk("vm0").CopyLabel()); err != nil || s.Disk("vm0").Epoch >= ownEpoch {

@@ -133,15 +133,6 @@ func (n *State) createGuardedTarget(name string, p *metapb.Guard) error {
 	return nil
 }
 
-// reencryptGuard replaces a secret of a stored guard, unless it has changed in the meantime.
-func (n *State) reencryptGuard(r *metapb.Reencrypted) {
-	id, err := idOf(r.GuardOf, "disk id")
-	if old := n.guards.get(id); err == nil && old != nil {
-		t, _ := old.reencrypted([]*metapb.Reencrypted{r})
-		n.guards.set(id, &Guard{*t, old.Closed})
-	}
-}
-
 // guardOf decodes a guard, and applies the same limits as the commands that change a target.
 func guardOf(p *metapb.Guard) (*Guard, error) {
 	t := p.GetTarget()

@@ -172,7 +172,7 @@ func TestDataFollows(t *testing.T) {
 					if w.down[node] = !w.down[node]; !w.down[node] {
 						delete(w.down, node)
 						w.apply(start(int(node)))
-						for _, b := range w.s.Node(node).Further {
+						for _, b := range w.s.Node(node).AllBricks()[1:] {
 							w.apply(confirmBrickOf(w.s, uint32(node), b.Number))
 						}
 					}
@@ -191,8 +191,8 @@ func TestDataFollows(t *testing.T) {
 			case 6:
 				w.bricksOf(node)
 			case 7:
-				if b := w.s.Node(node); b != nil && len(b.Further) > 0 && len(b.AllBricks())-len(w.s.roomsOf(node, w.ms)) == 0 {
-					w.apply(Command(&metapb.DrainBrick{Node: b.Name, Brick: uint32(d.n(0, len(b.Further), "brick"))}))
+				if b := w.s.Node(node); b != nil && len(b.AllBricks()) > 1 && len(b.AllBricks())-len(w.s.roomsOf(node, w.ms)) == 0 {
+					w.apply(Command(&metapb.DrainBrick{Node: b.Name, Brick: uint32(d.n(0, len(b.AllBricks())-1, "brick"))}))
 				}
 			default:
 				w.lead()
@@ -209,9 +209,9 @@ func TestDataFollows(t *testing.T) {
 
 // bricksOf gives a running node another brick, and confirms it.
 func (w *movers) bricksOf(id placement.NodeID) {
-	if node := w.s.Node(id); node != nil && !w.down[id] && len(node.Further) < 2 {
-		w.apply(openBrickOf(w.s, byte(id), byte(0x50+8*int(id)+len(node.Further)), fmt.Sprint("/", len(node.Further)), 0, false))
-		w.apply(confirmBrickOf(w.s, uint32(id), uint32(len(node.Further)+1)))
+	if node := w.s.Node(id); node != nil && !w.down[id] && len(node.AllBricks()) < 3 {
+		w.apply(openBrickOf(w.s, byte(id), byte(0x50+8*int(id)+len(node.AllBricks())-1), fmt.Sprint("/", len(node.AllBricks())-1), 0, false))
+		w.apply(confirmBrickOf(w.s, uint32(id), uint32(len(node.AllBricks()))))
 	}
 }
 

@@ -34,38 +34,27 @@ type Node struct {
 	Site        string // may be empty
 	Kind        NodeKind
 	Incarnation uint64   // number of its latest process, from 1; 0 if it has never started
-	Confirmed   uint64   // latest incarnation that its first brick has stored (R14)
-	Bricks      []ID     // id of its first brick, as of its latest start
 	Addresses   []string // host:port of the peer protocol
 	Portals     []string // host:port of iSCSI
 	Hosts       []string // initiators located at its site; a name may end with *
 	Release     uint32   // of its latest process
 	Joined      time.Time
 	Down        time.Time // when it was found to have no lease; zero while it is considered up
-	Failed      time.Time // Brick.Failed of its first brick
-	Full        int       // Brick.Full of its first brick
-	Capacity    uint64    // Brick.Capacity of its first brick
 	Leaving     bool      // it is being removed from the raft group, and then from the cluster
 	Draining    bool      // its data is moving to other nodes, and it receives none
 	Maintenance bool      // its copies are not rebuilt while it is down, and other members replace it as head
-	BrickPath   string    // Brick.Path of its first brick
-	Further     []Brick   // its other bricks, sorted by number; replaced, not modified
 
-	FirstEncrypted bool // Brick.Encrypted of its first brick
-	FirstLocked    bool // Brick.Locked of its first brick
+	Generation uint64 // incarnation at which its machine was last replaced; 0 if never (see replace.go)
+	Evicting   bool   // raft's members still include the previous machine
 
-	FirstJournalFailed bool // Brick.JournalFailed of its first brick
+	NoFirst      bool // its first brick was removed
+	BricksFollow bool // its latest process started without its first brick, and opens that brick later like any other
 
-	FirstClass           placement.Class // Brick.Class of its first brick
-	FirstConfiguredClass string          // Brick.ConfiguredClass of its first brick
-
-	FirstDraining bool   // Brick.Draining of its first brick
-	Numbered      uint32 // highest number of any removed brick
-
-	Generation   uint64 // incarnation at which its machine was last replaced; 0 if never (see replace.go)
-	Evicting     bool   // raft's members still include the previous machine
-	NoFirst      bool   // its first brick was removed, so Further lists all its bricks
-	BricksFollow bool   // its latest process started without its first brick, and opens that brick later like any other
+	// bricks is sorted by number, and is replaced, not modified. Unless it is empty, it begins with brick 0, even in a
+	// witness and after that brick was removed, because Start and Confirm commands still write to that entry.
+	bricks   []Brick
+	startIDs []ID   // the ID of brick 0 in the form of a Start command: a list that is empty while the ID is unknown
+	numbered uint32 // highest number of any removed brick
 }
 
 // takes reports whether a node accepts new data.

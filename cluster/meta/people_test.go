@@ -29,7 +29,7 @@ func TestSettingsAreStoredAndReencrypted(t *testing.T) {
 	refused(t, s, Command(&metapb.ChangeUser{Name: "ops", Stamp: 1 << 40, EncryptedPassword: []byte("x")}), ErrStale, "password")
 	before, _ := s.People().User("ops")
 	reencrypt := &metapb.Reencrypt{}
-	s.EncryptedSettings(func(_ SettingOwner, was []byte) {
+	s.EncryptedSettings(func(_ string, was []byte) {
 		reencrypt.Secrets = append(reencrypt.Secrets, &metapb.Reencrypted{Token: true, Was: was, Now: slices.Concat(was, was)})
 	})
 	encoded := s.with(t, Command(reencrypt)).encode()
@@ -38,7 +38,7 @@ func TestSettingsAreStoredAndReencrypted(t *testing.T) {
 		t.Fatal("the state changes when it is decoded: ", err)
 	}
 	var got string
-	s.EncryptedSettings(func(owner SettingOwner, now []byte) { got += fmt.Sprintf("%s=%s;", owner, now) })
+	s.EncryptedSettings(func(owner string, now []byte) { got += fmt.Sprintf("%s=%s;", owner, now) })
 	if after, _ := s.People().User("ops"); got != "user ops=aa;openid=bb;notify=cc;" || after.Stamp != before.Stamp || after.Stamp == 0 {
 		t.Errorf("%s, %+v", got, after)
 	}

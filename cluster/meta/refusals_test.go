@@ -198,7 +198,7 @@ func TestBrickFailed(t *testing.T) {
 	}
 	refused(t, s, failed(9), ErrStale)
 	s = s.with(t, failed(1))
-	if at := s.Node(2).Failed; at.UnixMilli() != 77 {
+	if at := s.Node(2).Brick(0).Failed; at.UnixMilli() != 77 {
 		t.Errorf("failed at %v", at)
 	}
 	if last := s.Events()[len(s.Events())-1]; last.Kind != "brick" || !strings.Contains(last.Text, "n2 has failed") ||
@@ -209,13 +209,13 @@ func TestBrickFailed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if read, err := Unmarshal(b); err != nil || encoded(read) != encoded(s) || read.Node(2).Failed.UnixMilli() != 77 {
+	if read, err := Unmarshal(b); err != nil || encoded(read) != encoded(s) || read.Node(2).Brick(0).Failed.UnixMilli() != 77 {
 		t.Errorf("a snapshot forgets it: %v", err)
 	}
 	if again := s.with(t, failed(1)); len(again.Events()) != len(s.Events()) {
 		t.Error("told twice")
 	}
-	if s = s.with(t, start(2)); !s.Node(2).Failed.IsZero() {
+	if s = s.with(t, start(2)); !s.Node(2).Brick(0).Failed.IsZero() {
 		t.Error("the next process has failed before it began")
 	}
 }

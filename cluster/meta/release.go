@@ -157,6 +157,6 @@ func (n *State) needsRelease3() bool {
 		return true
 	}
 	return slices.ContainsFunc(n.GMaps(), func(g *placement.GMap) bool { return g.Uniform }) ||
-		slices.ContainsFunc(n.Nodes(), func(v *Node) bool { return len(v.Further)+len(v.Hosts) > 0 || v.FirstDraining }) ||
+		slices.ContainsFunc(n.Nodes(), func(v *Node) bool { return len(v.further())+len(v.Hosts) > 0 || v.firstBrick().Draining }) ||
 		slices.ContainsFunc(n.links.values(), func(l *Link) bool { return !n.hasInitialMembers(l) })
 }

@@ -261,7 +261,7 @@ func (n *State) putBrick(node *Node, a adoption) error {
 		b.Confirmed, b.Full, b.Draining, b.Encrypted = 0, 0, false, false
 	}
 	b.ID, b.Path = ID(a.found.Id), a.found.Path
-	node.setBrick(b)
+	node.SetBrick(b)
 	node.BricksFollow = true // so that the machine may list its bricks in any order
 	return nil
 }

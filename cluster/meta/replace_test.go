@@ -42,7 +42,7 @@ func TestReplaceDuringUpgrade(t *testing.T) {
 func TestReplaceWithFewerBricks(t *testing.T) {
 	s := bricked(t).with(t, Command(&metapb.UpdateDisk{Name: "stripe", Size: new(uint64(1 << 30))})).clone()
 	dead := new(*s.Node(1))
-	dead.setBrick(Brick{ID: ID{15: 0x50}, Path: "/a", Confirmed: dead.Incarnation})
+	dead.SetBrick(Brick{ID: ID{15: 0x50}, Path: "/a", Confirmed: dead.Incarnation})
 	s.nodes[1] = dead
 	want := s.ForecastLoss([]placement.Brick{{Server: 1}, {Server: 1, Number: 1}}).String()
 	c := &metapb.ReplaceNode{Name: dead.Name, Machine: &metapb.Join{Name: dead.Name, Release: Release}, Dead: 1, DeadIncarnation: dead.Incarnation,

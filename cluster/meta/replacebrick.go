@@ -77,7 +77,7 @@ func (n *State) replaceBrick(c *metapb.ReplaceBrick) error {
 	if err != nil {
 		return err
 	}
-	node.setBrick(next)
+	node.SetBrick(next)
 	n.passOnBrick(node, old.Number, next.Number)
 	n.event(BrickReplaced, AboutBrick(node.ID, old.Number, old.Path), "replaced %s by an empty brick at %s", brickThing(node, &old), next.Path)
 	return nil
@@ -155,7 +155,7 @@ func (n *State) brickResponds(c *metapb.BrickResponds) error {
 		return err
 	}
 	b.Failed = unixMs(0)
-	node.setBrick(b)
+	node.SetBrick(b)
 	n.nodes[node.ID] = node
 	n.recheckShards(n.PlacesOn(node.ID, b.Number))
 	n.event(BrickResponds, AboutBrick(node.ID, b.Number, b.Path), "%s is back in service", brickThing(node, &b))

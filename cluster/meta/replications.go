@@ -74,18 +74,7 @@ func (x *Replication) Schedule() *Schedule {
 	return &Schedule{Name: ReplicationSchedule, Disks: x.Disks, Every: x.Every, Keep: Keep{Last: 1}}
 }
 
-// Replicates reports whether a replication still needs a snapshot.
-func (s *State) Replicates(snap *Snapshot) bool {
-	x := s.Replication(snap.Disk)
-	return x != nil && x.holds(snap)
-}
-
 func (r Replicated) holds(snap *Snapshot) bool { return snap.Cut == r.Sent || snap.Cut == r.Sending }
-
-// IsBeingSent reports whether a replication or a backup plan still needs a snapshot, so that it cannot be deleted.
-func (s *State) IsBeingSent(snap *Snapshot) bool {
-	return s.Replicates(snap) || len(s.BackupPlansNeeding(snap)) > 0
-}
 
 var partName = regexp.MustCompile(`\.part-[0-9a-f]{16}$`)
 

@@ -19,36 +19,41 @@ const (
 // PasswordOwner returns the owner of a user's password.
 func PasswordOwner(user string) SettingOwner { return SettingOwner("user " + user) }
 
-// EncryptedSettings calls f for each encrypted value that has a SettingOwner.
-func (s *State) EncryptedSettings(f func(owner SettingOwner, encrypted []byte)) {
+// eachSetting calls visit for each encrypted value. Only a command may call replace, which stores another value.
+func (s *State) eachSetting(visit func(owner SettingOwner, encrypted []byte, replace func([]byte))) {
 	for _, u := range s.people.Users() {
-		f(PasswordOwner(u.Name), u.Password)
+		visit(PasswordOwner(u.Name), u.Password, func(now []byte) {
+			u.Password = now
+			s.people.users.set(u.Name, u)
+		})
 	}
 	if x := s.people.OpenID; x != nil && len(x.Secret) > 0 {
-		f(OpenIDOwner, x.Secret)
+		visit(OpenIDOwner, x.Secret, func(now []byte) {
+			s.people.OpenID = new(*x)
+			s.people.OpenID.Secret = now
+		})
 	}
-	for _, d := range s.receivers {
-		f(DestinationOwner, d.Settings)
+	for i, d := range s.receivers {
+		visit(DestinationOwner, d.Settings, func(now []byte) {
+			s.receivers = slices.Clone(s.receivers)
+			s.receivers[i].Settings = now
+		})
 	}
 }
 
-// reencryptSetting replaces one of the EncryptedSettings, unless it has changed in the meantime.
+// EncryptedSettings calls f for each encrypted value that has a SettingOwner.
+func (s *State) EncryptedSettings(f func(owner string, encrypted []byte)) {
+	s.eachSetting(func(owner SettingOwner, encrypted []byte, _ func([]byte)) { f(string(owner), encrypted) })
+}
+
+// reencryptSetting replaces one of the EncryptedSettings, unless it has changed in the meantime. If several
+// destinations have that value, it changes only the oldest.
 func (n *State) reencryptSetting(r *metapb.Reencrypted) {
-	if len(r.Was) == 0 || len(r.Now) == 0 {
-		return
-	}
-	for _, u := range n.people.Users() {
-		if bytes.Equal(u.Password, r.Was) {
-			u.Password = r.Now
-			n.people.users.set(u.Name, u)
+	done := map[SettingOwner]bool{}
+	n.eachSetting(func(owner SettingOwner, encrypted []byte, replace func([]byte)) {
+		if !done[owner] && bytes.Equal(encrypted, r.Was) {
+			replace(r.Now)
+			done[owner] = true
 		}
-	}
-	if old := n.people.OpenID; old != nil && bytes.Equal(old.Secret, r.Was) {
-		n.people.OpenID = new(*old)
-		n.people.OpenID.Secret = r.Now
-	}
-	if i := slices.IndexFunc(n.receivers, func(d Destination) bool { return bytes.Equal(d.Settings, r.Was) }); i >= 0 {
-		n.receivers = slices.Clone(n.receivers)
-		n.receivers[i].Settings = r.Now
-	}
+	})
 }

@@ -447,20 +447,16 @@ func (n *State) deleteSnapshot(c *metapb.DeleteSnapshot) error {
 	if err != nil {
 		return err
 	}
-	if x := n.Replication(d.ID); x != nil && n.Replicates(snap) {
-		return refuse(ErrInUse, snapshotThing(d.Name, c.Name), "the replication to "+x.To[0]+" needs it as the base for sending the next snapshot",
-			"wait until a later snapshot has been replicated, or run `petal replicate delete "+d.Name+"`")
-	}
-	if err := n.checkNotBackedUp(d, snap); err != nil {
+	if err := n.checkNotBeingSent(d, snap); err != nil {
 		return err
 	}
 	switch x := n.CopyOf(d.ID); {
 	case d.Copy != nil: // the snapshot is a twin
 		return d.checkWhole()
+	case n.BeingCopied(snap):
+		return beingCopied(snapshotThing(d.Name, snap.Name), x)
 	case x.converts(d.ID) && !snap.Internal():
 		n.withdrawSnapshot(x, snap)
-	case x != nil && x.reads(c.Name):
-		return beingCopied(snapshotThing(d.Name, c.Name), x)
 	case n.endReferences(snap):
 		return nil
 	default:

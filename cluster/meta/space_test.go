@@ -15,7 +15,7 @@ func TestBrickSpace(t *testing.T) {
 	s = s.with(t, start(2))
 	events := len(s.Events())
 	s = s.with(t, full(2, 95), full(2, 95))
-	if got := s.Node(2).Full; got != 95 || len(s.Events()) != events+1 || s.Node(1).Full != 0 {
+	if got := s.Node(2).Brick(0).Full; got != 95 || len(s.Events()) != events+1 || s.Node(1).Brick(0).Full != 0 {
 		t.Errorf("beyond %d %%, %d events", got, len(s.Events())-events)
 	}
 	refused(t, s, full(2, 101), ErrInvalid)

@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 	"petal/placement"
 )
 
@@ -271,7 +272,7 @@ func TestLUNPairIsNeverReused(t *testing.T) {
 		t.Fatalf("the second disk is exported at %v, want LUN 1", got)
 	}
 	_, err := apply(s, Command(&metapb.MapLun{Target: "iqn.2026-11.petal:t", Disk: "b", Number: 0}))
-	if !errors.Is(err, ErrInUse) || HintOf(err) == "" {
+	if !errors.Is(err, ErrInUse) || phrase.HintOf(err) == "" {
 		t.Fatalf("LUN 0, which disk a had: %v", err)
 	}
 }

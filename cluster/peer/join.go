@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"petal/cluster/peer/pki"
+	"petal/cluster/phrase"
 	"petal/placement"
 )
 
@@ -221,12 +222,7 @@ func errorMessage(err error) *joinMessage {
 			return &joinMessage{Error: name, Text: truncate(text)}
 		}
 	}
-	m := &joinMessage{Error: "refused", Text: truncate(err.Error())}
-	var h interface{ Hint() string }
-	if errors.As(err, &h) {
-		m.Hint = truncate(h.Hint())
-	}
-	return m
+	return &joinMessage{Error: "refused", Text: truncate(err.Error()), Hint: truncate(phrase.HintOf(err))}
 }
 
 func truncate(text string) string { return text[:min(len(text), joinTextMax)] }

@@ -1,4 +1,4 @@
-// Package phrase formats counts, lists and sizes for messages that people read.
+// Package phrase formats counts, lists and sizes for messages that people read, and finds the advice in an error.
 //
 // It imports only the standard library, so both the cluster and the appliance can use it. Programs must not parse
 // the text that it produces. They should read petal's JSON output instead.

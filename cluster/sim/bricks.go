@@ -102,7 +102,10 @@ func (b *store) number(m *machine, st *meta.State) (uint32, bool) {
 		return 0, true
 	}
 	if srv := st.Node(m.id); srv != nil {
-		for _, x := range srv.Further {
+		for _, x := range srv.AllBricks() {
+			if x.Number == 0 {
+				continue
+			}
 			if x.Path == b.path {
 				return x.Number, true
 			}

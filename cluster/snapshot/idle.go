@@ -11,9 +11,8 @@ import (
 // idleSchedules remembers the schedules that had no work. Finding the work of a schedule visits all snapshots of
 // its disks, which is too slow to repeat every few seconds for thousands of disks.
 type idleSchedules struct {
-	state    *meta.State
-	changed  map[meta.ID]bool // disks whose snapshots or automatic locks have changed since the previous round
-	backedUp map[meta.ID]bool // disks that have a backup plan
+	state   *meta.State
+	changed map[meta.ID]bool // disks whose snapshots or automatic locks have changed since the previous round
 
 	// These map each idle schedule to the start of the period in which it had no work, for the previous round
 	// and for the current one. A pointer can serve as the key because a schedule is never modified, only
@@ -23,12 +22,7 @@ type idleSchedules struct {
 
 // follow prepares for a round of calls to the method work, which will use the state s.
 func (c *idleSchedules) follow(s *meta.State) {
-	c.changed, c.backedUp = map[meta.ID]bool{}, map[meta.ID]bool{}
-	for _, x := range s.BackupPlans() {
-		for _, id := range x.Disks {
-			c.backedUp[id] = true
-		}
-	}
+	c.changed = map[meta.ID]bool{}
 	if len(c.now) > 0 {
 		s.SnapshotsSince(c.state, func(then, now *meta.Snapshot) { c.changed[cmp.Or(now, then).Disk] = true })
 		s.AutoLocksSince(c.state, func(then, now *meta.AutoLock) { c.changed[cmp.Or(now, then).Disk] = true })
@@ -41,15 +35,18 @@ func (c *idleSchedules) work(x *meta.Schedule, zone *time.Location, now time.Tim
 	s := c.state
 	at, _ := period(x, zone, now)
 	since, idle := c.before[x]
-	if !idle || !since.Equal(at) || slices.ContainsFunc(x.Disks, func(id meta.ID) bool { return c.changed[id] }) {
-		_, due = dueAt(s, x, zone, now)
-		prunes = len(prunable(s, x, zone)) > 0
+	if idle && since.Equal(at) && !slices.ContainsFunc(x.Disks, func(id meta.ID) bool { return c.changed[id] }) {
+		c.now[x] = at
+		return false, false
 	}
-	// An expired snapshot is kept while a replication, a backup or a copy reads it. These can stop needing
-	// it without a change to any snapshot, so the schedules of such disks are never remembered as idle.
-	retains := func(id meta.ID) bool { return s.Replication(id) != nil || s.CopyOf(id) != nil || c.backedUp[id] }
-	if !due && !prunes && !slices.ContainsFunc(x.Disks, retains) {
+	_, due = dueAt(s, x, zone, now)
+	// The method follow notices only the end of these two kinds of pins. The others can end without a change to any
+	// snapshot, so a schedule that waits for them is not remembered as idle.
+	if len(expiredWithout(s, x, zone, meta.PinLock|meta.PinBaseline)) > 0 {
+		return due, len(prunable(s, x, zone)) > 0
+	}
+	if !due {
 		c.now[x] = at
 	}
-	return due, prunes
+	return due, false
 }

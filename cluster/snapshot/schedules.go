@@ -9,6 +9,7 @@ import (
 	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 )
 
 // clockSlack is how far the time of the newest snapshot may lie in the future before dueAt assumes that a
@@ -77,7 +78,7 @@ func explain(failure string, err error) error {
 	if err == nil {
 		return nil
 	}
-	hint := meta.HintOf(err)
+	hint := phrase.HintOf(err)
 	if job.Temporary(err) {
 		hint = ""
 	}
@@ -131,17 +132,18 @@ func Prunable(s *meta.State, x *meta.Schedule) []*meta.Snapshot {
 	return prunable(s, x, zone)
 }
 
-// prunable returns the expired snapshots of a schedule, except those that are locked, and those that a
-// replication, a backup, a running copy or an automatic lock still reads.
-func prunable(s *meta.State, x *meta.Schedule, zone *time.Location) (out []*meta.Snapshot) {
+// prunable returns the expired snapshots of a schedule that nothing pins, except perhaps a copy that is waiting.
+func prunable(s *meta.State, x *meta.Schedule, zone *time.Location) []*meta.Snapshot {
+	return expiredWithout(s, x, zone, meta.AnyPin&^meta.PinWaitingCopy)
+}
+
+// expiredWithout returns the expired snapshots of a schedule that have no pin of the given kinds.
+func expiredWithout(s *meta.State, x *meta.Schedule, zone *time.Location, kinds meta.PinKind) (out []*meta.Snapshot) {
 	for _, id := range x.Disks {
-		to, held := s.CopyOf(id), s.AutoLockHeld(id)
-		out = append(out, slices.DeleteFunc(expired(s.Scheduled(id, x.Name), x.Keep, zone), func(snap *meta.Snapshot) bool {
-			if snap.Locked() || slices.Contains(held, snap) {
-				return true
-			}
-			return s.IsBeingSent(snap) || to != nil && to.Copy.Snapshot == snap.Name && to.Copy.Waits == ""
-		})...)
+		if old := expired(s.Scheduled(id, x.Name), x.Keep, zone); len(old) > 0 {
+			pins := s.Pins(id)
+			out = append(out, slices.DeleteFunc(old, func(snap *meta.Snapshot) bool { return pins.Has(snap, kinds) })...)
+		}
 	}
 	return out
 }
