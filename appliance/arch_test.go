@@ -53,7 +53,20 @@ cluster/peer              > cluster/peer/pki, cluster/cache, cluster/loop, clust
 cluster/brick             > journal, journal/vfs, journal/record, cluster/slab, cluster/cache, cluster/loop, cluster/mounts, placement
 cluster/phrase
 cluster/meta/metapb
-cluster/meta              > cluster/meta/metapb, cluster/times, placement
+cluster/meta/internal/table
+cluster/meta/internal/conv    > placement
+cluster/meta/internal/command > cluster/meta/metapb
+cluster/meta/change           > cluster/meta/metapb, placement
+cluster/meta/internal/uuid    > cluster/meta/change
+cluster/meta/logins       > cluster/meta/change, cluster/meta/metapb, placement
+cluster/meta/layout       > cluster/meta/change, cluster/meta/metapb, placement, cluster/times
+cluster/meta/disks        > cluster/meta/change, cluster/meta/metapb, placement, cluster/meta/layout, cluster/meta/logins
+cluster/meta/exports      > cluster/meta/change, cluster/meta/metapb, placement, cluster/meta/disks
+cluster/meta/plans        > cluster/meta/change, cluster/meta/metapb, cluster/meta/disks
+cluster/meta              > cluster/meta/change, cluster/meta/metapb, placement, cluster/meta/layout, cluster/meta/logins
+                          > cluster/meta/disks, cluster/meta/exports, cluster/meta/plans
+cluster/meta/control      > cluster/meta, cluster/meta/metapb, placement
+cluster/meta/internal/metatest > cluster/meta, cluster/meta/metapb, placement
 cluster/consensus         > cluster/meta, cluster/meta/metapb, cluster/times, journal, journal/vfs, placement
 cluster/shard             > cluster/brick, cluster/cache, cluster/meta, cluster/slab, cluster/times, cluster/wire, placement, placement/erasure
 cluster/replica           > cluster/blocklock, cluster/brick, cluster/cache, cluster/link, cluster/meta, cluster/shard, cluster/slab
@@ -130,6 +143,18 @@ appliance/csi/cmd/petal-csi > appliance/csi, appliance/config
 target/peers/gotgt
 `
 
+// stateParts are the packages below cluster/meta that the cluster state is made of, and its controller.
+var stateParts = []string{"change", "logins", "layout", "disks", "exports", "plans", "control"}
+
+// mayImport reports whether a package with the given rules may import another. Three kinds of imports need no rule of
+// their own, but are subject to the walls.
+func mayImport(rules []string, to string) bool {
+	part, inMeta := strings.CutPrefix(to, "cluster/meta/")
+	return slices.Contains(rules, to) || to == "cluster/phrase" ||
+		inMeta && slices.Contains(stateParts, part) && slices.Contains(rules, "cluster/meta") ||
+		inMeta && strings.HasPrefix(part, "internal/") // the compiler limits these to cluster/meta
+}
+
 // Reasons for imports that may be surprising:
 //   - target > login, iscsi: the target runs the login phase itself, before a session exists.
 //   - telemetry > scsi: metrics classify commands by operation code.
@@ -154,6 +179,7 @@ var walls = []struct{ from, to, reason string }{
 	{"appliance/stream", "*", "its files must stay readable by every version"},
 	{"appliance/cmd", "appliance/backup/s3test", "it is only for tests"},
 	{"appliance/cmd", "appliance/people/providertest", "it is only for tests"},
+	{"appliance/cmd", "cluster/meta/internal/metatest", "it is only for tests"},
 	{"appliance/api", "*", "the API's types are a library for other programs"},
 }
 
@@ -175,6 +201,7 @@ var modules = map[string]string{
 	"golang.org/x/sync":                   "groups of concurrent requests to a backup store",
 	"github.com/BurntSushi/toml":          "petal.toml",
 	"github.com/anishathalye/porcupine":   "checks histories in tests; not in the binary petal",
+	"pgregory.net/rapid":                  "draws random commands in tests; not in the binary petal",
 	"github.com/cespare/xxhash/v2":        "digests by which a token for copy offload notices changed data; Pebble brings it anyway",
 	"github.com/cockroachdb/pebble/v2":    "a brick's physical map",
 	"github.com/coreos/go-oidc/v3":        "logging in through OpenID Connect",
@@ -290,7 +317,7 @@ func TestImportsPointDown(t *testing.T) {
 				edges[s.pkg()] = map[string]bool{}
 			}
 			edges[s.pkg()][to] = true
-			if rules[s.pkg()] != nil && !slices.Contains(rules[s.pkg()], to) && to != "cluster/phrase" { // any package may import phrase, subject to the walls
+			if rules[s.pkg()] != nil && !mayImport(rules[s.pkg()], to) {
 				t.Errorf("%s imports %s: allowed are %v", s.path, to, rules[s.pkg()])
 			}
 		}
@@ -330,17 +357,36 @@ func TestPurity(t *testing.T) {
 		if s.test {
 			continue
 		}
-		for _, forbidden := range purity[s.pkg()] {
+		pkg := s.pkg()
+		if strings.HasPrefix(pkg, "cluster/meta/") {
+			pkg = "cluster/meta"
+		}
+		for _, forbidden := range purity[pkg] {
 			if slices.Contains(others, forbidden) {
 				t.Errorf("%s imports %s: package %s must get time, randomness and data from its events", s.path, forbidden, s.pkg())
 			}
 		}
-		if purity[s.pkg()] == nil {
+		if purity[pkg] == nil {
 			continue
 		}
 		ast.Inspect(s.file, func(n ast.Node) bool {
 			if g, ok := n.(*ast.GoStmt); ok {
 				t.Errorf("%s: a goroutine in a pure package; only its callers may start goroutines", fset.Position(g.Pos()))
+			}
+			return true
+		})
+	}
+}
+
+// TestStateIsOnlyRead checks that only the state machine makes the values that can change a cluster state.
+func TestStateIsOnlyRead(t *testing.T) {
+	for _, s := range sources(t) {
+		if strings.HasPrefix(s.path, "cluster/meta/") && s.pkg() != "cluster/meta/control" {
+			continue
+		}
+		ast.Inspect(s.file, func(n ast.Node) bool {
+			if sel, ok := n.(*ast.SelectorExpr); ok && (sel.Sel.Name == "Edit" || sel.Sel.Name == "Begin") && slices.Contains(stateParts, fmt.Sprint(sel.X)) {
+				t.Errorf("%s: a cluster state is immutable; propose a command instead", fset.Position(sel.Pos()))
 			}
 			return true
 		})

@@ -18,7 +18,7 @@ import (
 	"petal/appliance/telemetry"
 	"petal/appliance/web"
 	"petal/cluster"
-	"petal/cluster/meta"
+	"petal/cluster/meta/logins"
 )
 
 // adminHandlers builds the handlers of the admin listeners, with authentication for admin.listen.
@@ -52,7 +52,7 @@ func (a *appliance) adminHandlers() adminHandlers {
 	return adminHandlers{server.Handler(service, Version, scrape), scrape, remote, a.node.Trust.AdminTLS()}
 }
 
-func callerOf(t meta.Access, known bool, authority [32]byte, now time.Time) (api.Caller, error) {
+func callerOf(t logins.Access, known bool, authority [32]byte, now time.Time) (api.Caller, error) {
 	why := ""
 	switch {
 	case !known:

@@ -15,7 +15,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/config"
 	"petal/appliance/logging"
-	"petal/cluster/meta"
+	"petal/cluster/meta/logins"
 )
 
 // TestCallerOf checks that unknown and expired tokens are refused, and also those from before a node was
@@ -23,7 +23,7 @@ import (
 func TestCallerOf(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	authority := [32]byte{1}
-	token := meta.Access{Name: "ci", Role: "viewer", Authority: authority, Expires: now.Add(time.Second)}
+	token := logins.Access{Name: "ci", Role: "viewer", Authority: authority, Expires: now.Add(time.Second)}
 	if who, err := callerOf(token, true, authority, now); err != nil || who != (api.Caller{Name: "token ci", Role: api.Viewer, Access: "ci"}) {
 		t.Errorf("%+v, %v", who, err)
 	}

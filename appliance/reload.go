@@ -17,7 +17,8 @@ import (
 	"petal/appliance/keypair"
 	"petal/appliance/offline"
 	"petal/cluster"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/phrase"
 )
 
@@ -174,7 +175,7 @@ func (a *appliance) applyBricks(next []config.Brick) {
 	}
 	member := a.node.State().Node(a.node.Self())
 	for _, b := range now {
-		removed := member != nil && !slices.ContainsFunc(member.AllBricks(), func(k meta.Brick) bool { return k.Path == b.Path })
+		removed := member != nil && !slices.ContainsFunc(member.AllBricks(), func(k layout.Brick) bool { return k.Path == b.Path })
 		if !slices.Contains(next, b) && !removed || !related {
 			a.log.Warn(needsRestartMessage, "key", "brick", "path", b.Path)
 		}
@@ -199,7 +200,7 @@ func (a *appliance) introduce(ctx context.Context) bool {
 	}
 	for what, i := range introductions {
 		err := a.node.Introduce(ctx, i)
-		if errors.Is(err, meta.ErrNoQuorum) || ctx.Err() != nil {
+		if errors.Is(err, change.ErrNoQuorum) || ctx.Err() != nil {
 			return false
 		}
 		if err != nil {

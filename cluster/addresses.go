@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/peer"
 )
@@ -17,7 +19,7 @@ func claimAddresses(b *base, s *meta.State, cmd *metapb.Start) {
 		return
 	}
 	addr := cmd.Addresses[0]
-	holds := func(v *meta.Node) bool { return v.ID != b.self && slices.Contains(v.Addresses, addr) }
+	holds := func(v *layout.Node) bool { return v.ID != b.self && slices.Contains(v.Addresses, addr) }
 	recorded := slices.ContainsFunc(s.Nodes(), holds)
 	if t, ok := b.net.(*tcp); ok && recorded {
 		if v := s.Node(peer.Identify(b.ctx, t.Peers, addr)); v != nil && holds(v) {
@@ -25,7 +27,7 @@ func claimAddresses(b *base, s *meta.State, cmd *metapb.Start) {
 		}
 	}
 	switch {
-	case s.Supports(meta.AddressSwaps):
+	case s.Supports(change.AddressSwaps):
 		cmd.TakeAddresses = true
 	case recorded:
 		cmd.Addresses = nil

@@ -1,13 +1,13 @@
 package cluster
 
-import "petal/cluster/meta"
+import "petal/cluster/meta/plans"
 
-// EncryptStoreSecrets returns the value of meta.BackupStore.Secrets for the given secrets.
+// EncryptStoreSecrets returns the value of plans.BackupStore.Secrets for the given secrets.
 func EncryptStoreSecrets(x *Trust, secrets []byte) []byte {
-	return x.ring.encrypt(meta.StoreOwner, secrets)
+	return x.ring.encrypt(plans.StoreOwner, secrets)
 }
 
 // StoreSecrets returns the decrypted secrets of a backup store.
-func StoreSecrets(x *Trust, store *meta.BackupStore) ([]byte, error) {
-	return x.ring.decrypt(meta.StoreOwner, store.Secrets)
+func StoreSecrets(x *Trust, store *plans.BackupStore) ([]byte, error) {
+	return x.ring.decrypt(plans.StoreOwner, store.Secrets)
 }

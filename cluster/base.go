@@ -12,6 +12,7 @@ import (
 	"petal/cluster/consensus"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/query"
 	"petal/cluster/times"
@@ -31,7 +32,7 @@ type base struct {
 
 	// These fields are set while the node opens.
 	self       placement.NodeID
-	generation uint64    // see meta.Node.Generation
+	generation uint64    // see layout.Node.Generation
 	net        Transport // nil if the node is alone
 	queries    *query.Service
 	group      *consensus.Group
@@ -65,7 +66,7 @@ func (b *base) Self() placement.NodeID { return b.self }
 // that state. Without a majority, Propose fails within Times.Lease, but the command may still take effect
 // later.
 func (b *base) Propose(ctx context.Context, cmd *metapb.Command) (*meta.State, error) {
-	if caller := meta.CallerOf(ctx); caller != "" {
+	if caller := change.CallerOf(ctx); caller != "" {
 		cmd.Caller = caller
 	}
 	if err := ctx.Err(); err != nil {
@@ -90,7 +91,7 @@ func (b *base) ProposeAsync(cmd *metapb.Command, done func(*meta.State, error)) 
 // is not called.
 func (b *base) proposeUntilDecided(cmd *metapb.Command, done func(*meta.State, error)) {
 	b.ProposeAsync(cmd, func(s *meta.State, err error) {
-		if errors.Is(err, meta.ErrNoQuorum) {
+		if errors.Is(err, change.ErrNoQuorum) {
 			b.retry(err, func() { b.proposeUntilDecided(cmd, done) })
 			return
 		}
@@ -109,7 +110,7 @@ func (b *base) retry(why error, step func()) {
 }
 
 // Sync waits until State includes every command that was committed through any node before the call. Without
-// a majority the error is meta.ErrNoQuorum.
+// a majority the error is change.ErrNoQuorum.
 func (b *base) Sync(ctx context.Context) error {
 	return await(ctx, b.SyncAsync)
 }
@@ -123,8 +124,8 @@ func (b *base) SyncAsync(done func(error)) {
 
 // logEvent proposes an event. The last argument, unless nil, is called when the proposal has succeeded or
 // failed.
-func (b *base) logEvent(code meta.EventCode, text string, then func()) {
-	b.ProposeAsync(meta.Note(code, meta.AboutNode(b.self), text), func(_ *meta.State, err error) {
+func (b *base) logEvent(code change.EventCode, text string, then func()) {
+	b.ProposeAsync(change.Note(code, change.AboutNode(b.self), text), func(_ *meta.State, err error) {
 		if err != nil {
 			b.opt.Log.Info("an event could not be recorded", "event", text, "error", err)
 		}

@@ -11,6 +11,8 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/placement"
 )
 
@@ -82,7 +84,7 @@ func (l *brickList) claimID(c *configuredBrick, id meta.ID) error {
 	defer l.mu.Unlock()
 	for _, o := range l.list {
 		if o != c && o.id == id {
-			return &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", id),
+			return &change.Error{Kind: change.ErrInUse, Thing: fmt.Sprintf("brick %x", id),
 				Why:    "the configuration lists this brick twice; the other copy is at " + o.Path,
 				Advice: "remove one of the two from the configuration"}
 		}
@@ -120,7 +122,7 @@ func (l *brickList) update(list []BrickOptions, env func(*BrickOptions) BrickEnv
 // whyNotOpen returns why a brick is not in service. It returns nil if the brick is configured and opening it has not
 // failed, so that it might still open. If another brick of this node has been found at b's path, then b is treated as
 // missing from the configuration.
-func (l *brickList) whyNotOpen(b *meta.Brick) error {
+func (l *brickList) whyNotOpen(b *layout.Brick) error {
 	node := l.State().Node(l.self)
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -152,7 +154,7 @@ func (l *brickList) isUsed(c *configuredBrick) bool {
 func (l *brickList) isLeaving(c *configuredBrick) bool {
 	st, node := l.storage.Load(), l.State().Node(l.self)
 	return c.closing || node != nil && st != nil && slices.ContainsFunc(st.bricks, func(b openBrick) bool {
-		return b.conf == c && !slices.ContainsFunc(node.AllBricks(), func(k meta.Brick) bool { return k.Number == b.number })
+		return b.conf == c && !slices.ContainsFunc(node.AllBricks(), func(k layout.Brick) bool { return k.Number == b.number })
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
@@ -56,7 +57,7 @@ func brickComesAndGoes(t *testing.T) {
 		t.Errorf("%d links of a new disk are on the new brick", all)
 	}
 	remove := meta.Command(&metapb.RemoveBrick{Node: "n1", Brick: 1})
-	if _, err := s.Propose(t.Context(), remove); !errors.Is(err, meta.ErrInUse) {
+	if _, err := s.Propose(t.Context(), remove); !errors.Is(err, change.ErrInUse) {
 		t.Errorf("a brick with data is removed: %v", err)
 	}
 	if err := s.DeleteDisk(t.Context(), "data", false, false); err != nil {

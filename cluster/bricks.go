@@ -8,6 +8,8 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/keeper"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
 	"petal/cluster/shard"
@@ -84,8 +86,8 @@ func (n *Node) reportBrickFailed(incarnation uint64, number uint32, why error) {
 		return // the node is still starting, and serve will report the failure
 	}
 	cmd := &metapb.BrickFailed{Node: uint32(n.self), Incarnation: incarnation, Brick: number, Why: strings.ToValidUTF8(why.Error(), "?"),
-		Locked: errors.Is(why, meta.ErrDriveLocked) && n.State().Supports(meta.EncryptedBricks)}
-	cmd.JournalFailed = errors.As(why, new(*brick.JournalError)) && n.State().Supports(meta.DriveClasses)
+		Locked: errors.Is(why, layout.ErrDriveLocked) && n.State().Supports(change.EncryptedBricks)}
+	cmd.JournalFailed = errors.As(why, new(*brick.JournalError)) && n.State().Supports(change.DriveClasses)
 	n.proposeUntilDecided(meta.Command(cmd), func(_ *meta.State, err error) {
 		if err != nil {
 			n.opt.Log.Error("could not record the failure of a brick in the cluster state", "brick", number, "error", err)

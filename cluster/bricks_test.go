@@ -11,6 +11,7 @@ import (
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -247,7 +248,7 @@ func brickIsMissing(t *testing.T) {
 	there := s.more[0]
 	s.more[0] = newMemDisk()
 	c.start(0)
-	if b := s.Status().Bricks; b[0].Failed != nil || !errors.Is(b[1].Failed, meta.ErrNotFound) {
+	if b := s.Status().Bricks; b[0].Failed != nil || !errors.Is(b[1].Failed, change.ErrNotFound) {
 		t.Errorf("the bricks are %+v", b)
 	}
 	if n := c.served(1); n == 0 || n == c.chunks {
@@ -314,7 +315,7 @@ func replacedBrickIsNotWiped(t *testing.T) {
 	s.opt.AcceptLoss = false
 	c.third(there)
 	c.start(0)
-	if b := s.Status().Bricks; b[1].Failed != nil || !errors.Is(b[2].Failed, meta.ErrInUse) {
+	if b := s.Status().Bricks; b[1].Failed != nil || !errors.Is(b[2].Failed, change.ErrInUse) {
 		t.Errorf("the bricks are %+v", b)
 	}
 }
@@ -330,7 +331,7 @@ func copyOfABrick(t *testing.T) {
 	d := s.more[0]
 	c.third(memDisk{d.disk.Crash(1), d.maps.CrashClone(pebblefs.CrashCloneCfg{})})
 	c.start(0)
-	if b := s.Status().Bricks; b[1].Failed != nil || !errors.Is(b[2].Failed, meta.ErrInUse) {
+	if b := s.Status().Bricks; b[1].Failed != nil || !errors.Is(b[2].Failed, change.ErrInUse) {
 		t.Errorf("the bricks are %+v", b)
 	}
 	if n := c.served(2); n != c.chunks {

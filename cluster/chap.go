@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
 )
 
@@ -38,12 +39,12 @@ func (k *keyring) encryptCHAP(target, who string, a Account) *metapb.Chap {
 }
 
 // DecryptCHAP returns the account of a target, or of discovery if target is empty.
-func (x *Targets) DecryptCHAP(target string, c meta.CHAP) (Account, error) {
-	return x.DecryptCHAPUser(target, meta.CHAPUser{CHAP: c})
+func (x *Targets) DecryptCHAP(target string, c exports.CHAP) (Account, error) {
+	return x.DecryptCHAPUser(target, exports.CHAPUser{CHAP: c})
 }
 
 // DecryptCHAPUser returns the account of one initiator or group.
-func (x *Targets) DecryptCHAPUser(target string, u meta.CHAPUser) (Account, error) {
+func (x *Targets) DecryptCHAPUser(target string, u exports.CHAPUser) (Account, error) {
 	if !u.Enabled() {
 		return Account{}, nil
 	}
@@ -72,7 +73,7 @@ func chapOwner(target, who string, mutual bool) string {
 
 // reencrypt decrypts a secret of a target, and encrypts it again with the current key. The second argument is
 // the target's name from then on, which differs from the first if the target is being renamed.
-func (k *keyring) reencrypt(target, to string, x meta.Secret) (*metapb.Reencrypted, error) {
+func (k *keyring) reencrypt(target, to string, x exports.Secret) (*metapb.Reencrypted, error) {
 	secret, err := k.decrypt(chapOwner(target, x.Who, x.Mutual), x.Encrypted)
 	if err != nil {
 		return nil, err
@@ -81,6 +82,6 @@ func (k *keyring) reencrypt(target, to string, x meta.Secret) (*metapb.Reencrypt
 }
 
 // withDiscovery returns all targets, and a target without a name that holds the account of discovery.
-func withDiscovery(s *meta.State) []*meta.Target {
-	return append(s.Targets(), &meta.Target{CHAP: s.Discovery()})
+func withDiscovery(s *meta.State) []*exports.Target {
+	return append(s.Targets(), &exports.Target{CHAP: s.Discovery()})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/query"
 	"petal/placement"
 )
@@ -11,7 +12,7 @@ import (
 // classNews returns the class that the configuration names for a brick, or "" if the cluster state has already seen
 // that name or cannot store it yet.
 func (c *configuredBrick) classNews(s *meta.State, self placement.NodeID, number uint32) string {
-	if node := s.Node(self); node != nil && c.Class != node.Brick(number).ConfiguredClass && s.Supports(meta.DriveClasses) {
+	if node := s.Node(self); node != nil && c.Class != node.Brick(number).ConfiguredClass && s.Supports(change.DriveClasses) {
 		return c.Class
 	}
 	return ""
@@ -21,7 +22,7 @@ func (c *configuredBrick) classNews(s *meta.State, self placement.NodeID, number
 // ends. Only the fields Used, Available and Total of the results are meaningful. Available and Total leave out the
 // bricks that offer no space. Used includes them, because their data needs space elsewhere in the class.
 func ClassSpace(ctx context.Context, n *Node, class placement.Class) map[placement.NodeID]query.CopyProgress {
-	if !n.State().Supports(meta.DriveClasses) { // all bricks are in one class
+	if !n.State().Supports(change.DriveClasses) { // all bricks are in one class
 		return n.Copying(ctx)
 	}
 	all := query.ClassSpace.AskAll(ctx, n.queries, class.String())

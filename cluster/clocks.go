@@ -8,6 +8,7 @@ import (
 
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/query"
 	"petal/placement"
 )
@@ -22,7 +23,7 @@ func (n *Node) WatchClocks() {
 		return err
 	}
 	n.jobs.Add(job.Job{Name: "clock-check", Every: 5 * n.times.Current().Lease, Scale: n.times, Items: func() []job.Item {
-		return []job.Item{{Name: "the comparison of the nodes' clocks", Idle: !n.State().Supports(meta.Troubles), Run: check}}
+		return []job.Item{{Name: "the comparison of the nodes' clocks", Idle: !n.State().Supports(change.Troubles), Run: check}}
 	}})
 }
 
@@ -61,7 +62,7 @@ func (n *Node) reportClocks(offsets map[placement.NodeID]time.Duration) {
 		case len(differences) > 0 && !known:
 			slices.Sort(differences)
 			n.proposeIfAny(s.RecordTrouble(meta.Trouble{
-				Kind: meta.ClockTrouble, Subject: subject, About: meta.AboutNode(id), Text: clockText(name, differences[len(differences)/2]),
+				Kind: meta.ClockTrouble, Subject: subject, About: change.AboutNode(id), Text: clockText(name, differences[len(differences)/2]),
 				Advice: "synchronize all nodes with NTP (`timedatectl set-ntp true`)",
 			}))
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
@@ -88,7 +89,7 @@ func (h *history) forget(name string) {
 // ancestry lists the pairs of snapshots of which the first descends from the second.
 func (h *history) ancestry() (pairs []string) {
 	s := h.n.State()
-	all := slices.DeleteFunc(s.Snapshots(s.Disk("data").ID), (*meta.Snapshot).Internal)
+	all := slices.DeleteFunc(s.Snapshots(s.Disk("data").ID), (*disks.Snapshot).Internal)
 	for _, a := range all {
 		for _, b := range all {
 			if a != b && s.CommonEpoch(a, b) == b.Epoch {
@@ -101,11 +102,11 @@ func (h *history) ancestry() (pairs []string) {
 }
 
 // convert starts a conversion, and calls during each time that it has chosen another snapshot.
-func (h *history) convert(scheme string, during func(meta.Conversion)) {
+func (h *history) convert(scheme string, during func(disks.Conversion)) {
 	_, err := h.n.CreateDisk(h.Context(), DiskSpec{Name: "to", FromDisk: "data", Copy: true, Replaces: true, Scheme: scheme})
 	h.must(err)
-	for at := (meta.Conversion{}); ; during(at) {
-		var to *meta.Disk
+	for at := (disks.Conversion{}); ; during(at) {
+		var to *disks.Disk
 		eventually(h.T, h.n, func(s *meta.State) bool { to = s.Disk("to"); return to == nil || *to.Copy.Conversion != at })
 		if to == nil {
 			break
@@ -114,7 +115,7 @@ func (h *history) convert(scheme string, during func(meta.Conversion)) {
 	}
 	h.check()
 	eventually(h.T, h.n, func(s *meta.State) bool {
-		return len(s.Families()) == 1 && s.SnapshotCount() == len(h.want) && !slices.ContainsFunc(s.Merges(s.Families()[0]), meta.Merge.Moves)
+		return len(s.Families()) == 1 && s.SnapshotCount() == len(h.want) && !slices.ContainsFunc(s.Merges(s.Families()[0]), disks.Merge.Moves)
 	})
 	h.check()
 }
@@ -164,14 +165,14 @@ func convertSnapshots(t *testing.T) {
 	h.rollBack(small)
 	h.change()
 	before := h.ancestry()
-	h.convert("mirror3", func(meta.Conversion) {})
+	h.convert("mirror3", func(disks.Conversion) {})
 	if after := h.ancestry(); !slices.Equal(before, after) {
 		t.Errorf("the ancestry has changed from %q to %q", before, after)
 	}
 
 	h.forget(root) // the two branches have no snapshot in common
 	killed := false
-	h.convert("mirror", func(at meta.Conversion) {
+	h.convert("mirror", func(at disks.Conversion) {
 		if at.Next == branch && !killed {
 			killed = true
 			h.c.kill(0)
@@ -184,7 +185,7 @@ func convertSnapshots(t *testing.T) {
 	h.snapshot()
 
 	deleted := 0
-	h.convert("mirror3", func(at meta.Conversion) {
+	h.convert("mirror3", func(at disks.Conversion) {
 		for _, name := range []string{at.Base, at.Next} {
 			if h.want[name] != nil && deleted < 3 {
 				deleted++
@@ -219,7 +220,7 @@ func convertUnrelatedSnapshots(t *testing.T) {
 	if left := h.n.State().Unconverted(); len(left) != 4 {
 		t.Fatalf("a copy in the manner of petal 0.2 has left %d snapshots behind", len(left))
 	}
-	h.convert("parity:2+1", func(meta.Conversion) {})
+	h.convert("parity:2+1", func(disks.Conversion) {})
 	h.rollBack("s2")
 	h.check()
 }

@@ -8,7 +8,10 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/plans"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
 )
@@ -103,10 +106,10 @@ func snapshots(t *testing.T) {
 		kind error
 	}{
 		{"a snapshot of another family",
-			second1(n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "b", BackTo: "three", TakenFrom: "a"}}, nil)), meta.ErrNotFound},
-		{"a name that there is", second1(n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "a", Snapshot: "one"}}, nil)), meta.ErrExists},
-		{"a disk that there is not", second1(n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "c", Snapshot: "one"}}, nil)), meta.ErrNotFound},
-		{"a disk with snapshots is deleted", n.DeleteDisk(t.Context(), "a", false, false), meta.ErrInUse},
+			second1(n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "b", BackTo: "three", TakenFrom: "a"}}, nil)), change.ErrNotFound},
+		{"a name that there is", second1(n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "a", Snapshot: "one"}}, nil)), change.ErrExists},
+		{"a disk that there is not", second1(n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "c", Snapshot: "one"}}, nil)), change.ErrNotFound},
+		{"a disk with snapshots is deleted", n.DeleteDisk(t.Context(), "a", false, false), change.ErrInUse},
 	} {
 		if !errors.Is(x.err, x.kind) {
 			t.Errorf("%s: %v", x.what, x.err)
@@ -129,11 +132,11 @@ func schedule(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	every := &meta.Schedule{Name: "often", Disks: []meta.ID{disk.ID}, Every: time.Minute, Keep: meta.Keep{Last: 3}}
+	every := &plans.Schedule{Name: "often", Disks: []meta.ID{disk.ID}, Every: time.Minute, Keep: plans.Keep{Last: 3}}
 	if _, err = c.nodes[0].Propose(t.Context(), meta.Command(every.Command())); err != nil {
 		t.Fatal(err)
 	}
-	snapshots := func(i int) []*meta.Snapshot { return c.nodes[i].State().Snapshots(disk.ID) }
+	snapshots := func(i int) []*disks.Snapshot { return c.nodes[i].State().Snapshots(disk.ID) }
 	three := func(i int, after time.Time) {
 		t.Helper()
 		eventually(t, c.nodes[i].Node, func(s *meta.State) bool {

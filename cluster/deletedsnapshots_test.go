@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -44,19 +45,19 @@ func deletedSnapshotsDoNotCount(t *testing.T) {
 	d.kill(2)
 	d.without(2)
 	d.mergeWithout(2)
-	for i := 1; i < meta.MaxSnapshots+20; i++ {
+	for i := 1; i < disks.MaxSnapshots+20; i++ {
 		if i%32 == 0 {
 			d.write(i/32%16*placement.ChunkSize, placement.ChunkSize)
 		}
 		d.snapshot(fmt.Sprint(i))
 		d.deleteSnapshots(fmt.Sprint(i - 1))
 	}
-	if s := d.nodes[0].State(); s.SnapshotsLeft(s.Disk("data")) != meta.MaxSnapshots-2 {
+	if s := d.nodes[0].State(); s.SnapshotsLeft(s.Disk("data")) != disks.MaxSnapshots-2 {
 		t.Errorf("with two snapshots, %d more are possible", s.SnapshotsLeft(s.Disk("data")))
 	}
 	d.hasEpochs(3)
 	d.holds("data", d.want)
-	d.propose(&metapb.CreateDisk{Id: make([]byte, 16), Name: "clone", FromDisk: "data", FromSnapshot: fmt.Sprint(meta.MaxSnapshots + 19)})
+	d.propose(&metapb.CreateDisk{Id: make([]byte, 16), Name: "clone", FromDisk: "data", FromSnapshot: fmt.Sprint(disks.MaxSnapshots + 19)})
 	_, err := d.nodes[0].Snapshots().Take(t.Context(), []CutDisk{{Disk: "data", BackTo: "first"}}, nil)
 	d.must(err)
 
@@ -65,7 +66,7 @@ func deletedSnapshotsDoNotCount(t *testing.T) {
 	d.holds("clone", d.want)
 	d.holds("data", first)
 	d.propose(&metapb.DeleteDisk{Name: "clone"})
-	d.deleteSnapshots(fmt.Sprint(meta.MaxSnapshots + 19))
+	d.deleteSnapshots(fmt.Sprint(disks.MaxSnapshots + 19))
 	d.takes(3*size, 0)
 }
 

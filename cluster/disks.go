@@ -7,6 +7,9 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/snapshot"
 	"petal/cluster/volume"
@@ -28,7 +31,7 @@ type DiskSpec struct {
 
 	Home placement.NodeID // the node that heads all links of the disk; 0 spreads the disk; ignored for a clone
 
-	// Classes is ignored for a clone. If it is nil, a copy has the classes of its source, and a blank disk has meta.DefaultClass.
+	// Classes is ignored for a clone. If it is nil, a copy has the classes of its source, and a blank disk has State.DefaultClass.
 	Classes *placement.Classes
 
 	// FromDisk and FromSnapshot name the snapshot to clone, which then determines Size, BlockSize and Scheme.
@@ -43,28 +46,28 @@ type DiskSpec struct {
 	Guard *Guard
 
 	Replica bool   // the disk is the replica of a disk in another cluster, and changes only through NextOfReplica
-	Sender  string // see meta.Disk.Sender
+	Sender  string // see disks.Disk.Sender
 
 	// Copy creates an independent copy instead of a clone. FromSnapshot may then be empty, and Scheme
-	// applies. The data is copied in the background; see meta.DiskCopy.
+	// applies. The data is copied in the background; see disks.DiskCopy.
 	//
 	// If Replaces is also set, the disk FromDisk switches to the copied data when the copy is complete, and
 	// the new disk disappears. The snapshots of FromDisk switch too, provided that all nodes support
-	// meta.Conversions.
+	// change.Conversions.
 	Copy, Replaces bool
 }
 
 // CreateDisk creates a disk. On return the disk is durable and exported.
-func (n *Node) CreateDisk(ctx context.Context, spec DiskSpec) (*meta.Disk, error) {
+func (n *Node) CreateDisk(ctx context.Context, spec DiskSpec) (*disks.Disk, error) {
 	id := n.env.newID()
 	cmd := &metapb.CreateDisk{Id: id[:], Name: spec.Name, Size: spec.Size, BlockSize: uint32(spec.BlockSize), WriteBack: spec.WriteBack,
 		ReadOnly: spec.ReadOnly, CreatedUnix: n.env.Wall().Unix(), Target: spec.Target, AutoLun: spec.LUN == nil,
 		Scheme: spec.Scheme, Links: n.State().NewLinks(), Home: uint32(spec.Home), Sender: spec.Sender,
 		FromDisk: spec.FromDisk, FromSnapshot: spec.FromSnapshot, Acl: spec.ACL, Replica: spec.Replica, Copy: spec.Copy, Replaces: spec.Replaces}
 	cmd.Labels = spec.Labels
-	cmd.WithSnapshots = spec.Replaces && n.State().Supports(meta.Conversions)
-	if c := spec.Classes; c != nil && (*c != placement.Classes{} || n.State().Supports(meta.DriveClasses)) {
-		cmd.Classes = meta.EncodeClasses(*c)
+	cmd.WithSnapshots = spec.Replaces && n.State().Supports(change.Conversions)
+	if c := spec.Classes; c != nil && (*c != placement.Classes{} || n.State().Supports(change.DriveClasses)) {
+		cmd.Classes = layout.EncodeClasses(*c)
 	}
 	if spec.LUN != nil {
 		cmd.Lun = uint32(*spec.LUN)
@@ -91,8 +94,8 @@ type DiskChange struct {
 	ReadOnly  *bool
 	ClearLoss bool // clears the record that the disk has lost data
 	Limits    *LimitsChange
-	ByMap     *bool   // allows offloaded copies to be stored as references (see meta.Reference)
-	Sender    *string // see meta.Disk.Sender
+	ByMap     *bool   // allows offloaded copies to be stored as references (see disks.Reference)
+	Sender    *string // see disks.Disk.Sender
 
 	Labels       []string // "key=value"; replace the labels with the same keys
 	RemoveLabels []string // keys
@@ -103,9 +106,9 @@ type LimitsChange = metapb.Limits
 
 // UpdateDisk changes a disk. It discards the data beyond the end of the disk after shrinking it. It also discards that
 // range before growing a disk, in case a crash interrupted an earlier shrink. Old data therefore never reappears. If
-// another node changes the size meanwhile, the error is meta.ErrStale. After a change to write-through, UpdateDisk
+// another node changes the size meanwhile, the error is change.ErrStale. After a change to write-through, UpdateDisk
 // returns nil only when the cached writes are durable.
-func (n *Node) UpdateDisk(ctx context.Context, name string, c DiskChange) (*meta.Disk, error) {
+func (n *Node) UpdateDisk(ctx context.Context, name string, c DiskChange) (*disks.Disk, error) {
 	n.resizing.Lock()
 	defer n.resizing.Unlock()
 	before := n.State().Disk(name)
@@ -147,13 +150,13 @@ func emptyCache(ctx context.Context, v *volume.Volume, name string) error {
 	if !volume.Unavailable(err) {
 		return err
 	}
-	return &meta.Error{Kind: meta.ErrNotYet, Thing: fmt.Sprintf("disk %q", name),
+	return &change.Error{Kind: change.ErrNotYet, Thing: fmt.Sprintf("disk %q", name),
 		Why:    "it is write-through now, but the node that holds it has not confirmed that the cached writes are durable",
 		Advice: "see `petal status`, and repeat this command when that node and its drives are in service"}
 }
 
 // trim frees the data beyond the end of a disk.
-func (n *Node) trim(ctx context.Context, d *meta.Disk) error {
+func (n *Node) trim(ctx context.Context, d *disks.Disk) error {
 	v, err := n.Volume(d.ID)
 	if err != nil {
 		return err
@@ -165,14 +168,14 @@ func (n *Node) trim(ctx context.Context, d *meta.Disk) error {
 // space in the background. inUse means that hosts may be logged in, so the disk's LUN numbers should not be given to
 // other disks. A disk that has snapshots is deleted only if the argument snapshots is true.
 func (n *Node) DeleteDisk(ctx context.Context, name string, inUse, snapshots bool) error {
-	return n.Submit(ctx, &metapb.DeleteDisk{Name: name, InUse: inUse && n.State().Supports(meta.LUNReuse), Snapshots: snapshots})
+	return n.Submit(ctx, &metapb.DeleteDisk{Name: name, InUse: inUse && n.State().Supports(change.LUNReuse), Snapshots: snapshots})
 }
 
 // Volume returns the volume through which this node uses a disk. It is valid until the disk is deleted.
 func (n *Node) Volume(id meta.ID) (*volume.Volume, error) { return n.coord.Volume(n.State(), id) }
 
 // SnapshotVolume is like Volume, but returns the volume of a snapshot.
-func (n *Node) SnapshotVolume(x *meta.Snapshot) (*volume.Volume, error) {
+func (n *Node) SnapshotVolume(x *disks.Snapshot) (*volume.Volume, error) {
 	return n.coord.Snapshot(n.State(), x)
 }
 

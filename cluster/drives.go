@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
 	"petal/placement"
@@ -125,7 +126,7 @@ func (l *brickList) stallReport(s *meta.State, b openBrick) *metapb.Command {
 	node, incarnation := s.Node(l.self), l.incarnation.Load()
 	recorded := !node.Brick(b.number).Failed.IsZero()
 	switch why := l.outOfService(b); {
-	case !s.Supports(meta.EqualBricks) || node.Absent(b.number):
+	case !s.Supports(change.EqualBricks) || node.Absent(b.number):
 	case (why == errHangs || why == errSlow) && !recorded:
 		return meta.Command(&metapb.BrickFailed{Node: uint32(l.self), Incarnation: incarnation, Brick: b.number, Why: why.Error(), Stalled: true})
 	case why == nil && recorded:

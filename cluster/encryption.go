@@ -9,6 +9,8 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/dmcrypt"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/placement"
 )
 
@@ -24,8 +26,8 @@ func encryptionOf(dir string) func() (bool, error) {
 // peek is like brick.Peek, but the error for a locked drive does not name a file.
 func (e *BrickEnv) peek() (*brick.Super, error) {
 	super, err := brick.Peek(e.FS)
-	if errors.Is(err, meta.ErrDriveLocked) {
-		return nil, meta.ErrDriveLocked
+	if errors.Is(err, layout.ErrDriveLocked) {
+		return nil, layout.ErrDriveLocked
 	}
 	return super, err
 }
@@ -41,7 +43,7 @@ func (e *BrickEnv) isEncrypted() bool {
 
 // encryptionNews returns whether an open brick is encrypted, or nil if the cluster state already has that value or cannot record it.
 func encryptionNews(s *meta.State, at placement.Brick, e *BrickEnv) *bool {
-	if node, now := s.Node(at.Server), e.isEncrypted(); node != nil && now != node.Brick(at.Number).Encrypted && s.Supports(meta.EncryptedBricks) {
+	if node, now := s.Node(at.Server), e.isEncrypted(); node != nil && now != node.Brick(at.Number).Encrypted && s.Supports(change.EncryptedBricks) {
 		return &now
 	}
 	return nil
@@ -50,7 +52,7 @@ func encryptionNews(s *meta.State, at placement.Brick, e *BrickEnv) *bool {
 // seemsLocked reports whether a directory without a brick is the bare mount point of an encrypted drive. That is
 // assumed if the brick at that path was encrypted and the directory is not. This rule covers the drives that an
 // administrator has encrypted without petal, which dmcrypt.Locked does not know. The last argument is the error of brick.Peek.
-func seemsLocked(node *meta.Node, c *configuredBrick, peek error) bool {
+func seemsLocked(node *layout.Node, c *configuredBrick, peek error) bool {
 	bare := errors.Is(peek, brick.ErrNoBrick) || errors.Is(peek, fs.ErrPermission) || errors.Is(peek, syscall.EROFS)
 	if !bare || node == nil || c.env.Encrypted == nil || c.AcceptLoss {
 		return false

@@ -6,6 +6,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 )
 
 // TestBrickIsLocked checks that a node reports the encryption of its bricks, treats the bare mount point of an encrypted
@@ -32,7 +33,7 @@ func brickIsLocked(t *testing.T) {
 	s.encrypted.Store(false)
 	c.start(0)
 	await(true, true)
-	if _, err := brick.Peek(s.more[0].disk); !errors.Is(err, brick.ErrNoBrick) || !errors.Is(s.Status().Bricks[1].Failed, meta.ErrDriveLocked) {
+	if _, err := brick.Peek(s.more[0].disk); !errors.Is(err, brick.ErrNoBrick) || !errors.Is(s.Status().Bricks[1].Failed, layout.ErrDriveLocked) {
 		t.Errorf("the mount point: %v; the bricks: %+v", err, s.Status().Bricks)
 	}
 

@@ -60,7 +60,7 @@ type Peer struct {
 	Node      placement.NodeID `json:"Server"` // the JSON name is fixed by the format of the identity file
 	Name      string
 	Addresses []string // host:port
-	// Generation is the node's meta.Node.Generation. The transport refuses machines of earlier generations.
+	// Generation is the node's layout.Node.Generation. The transport refuses machines of earlier generations.
 	Generation uint64 `json:",omitempty"`
 	// PublicKey lets a machine that has just joined authenticate this peer before the machine has a cluster
 	// state.

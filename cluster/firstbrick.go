@@ -6,6 +6,8 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 )
 
@@ -56,7 +58,7 @@ func describeBricks(s *meta.State, cmd *metapb.Start, bricks []*openingBrick) er
 func startsWithFirstBrick(s *meta.State, first *openingBrick) bool {
 	node := s.Node(first.n.self)
 	switch {
-	case !s.Supports(meta.EqualBricks):
+	case !s.Supports(change.EqualBricks):
 		return true
 	case node.NoFirst:
 		return false
@@ -83,7 +85,7 @@ func describeFirstBrick(s *meta.State, cmd *metapb.Start, x *openingBrick) error
 	accept := "`petal serve --accept-loss-of " + x.Path + "`"
 	switch {
 	case super == nil && node.Brick(0).ID != (meta.ID{}) && !x.AcceptLoss:
-		return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("brick %x", node.Brick(0).ID),
+		return &change.Error{Kind: change.ErrNotFound, Thing: fmt.Sprintf("brick %x", node.Brick(0).ID),
 			Why: "this node's data is on that brick, but the configured directory contains no brick",
 			Advice: "mount the brick's drive, or correct the path in the configuration; if the drive is permanently lost, run " + accept +
 				" to start with an empty brick (the lost brick had the only complete copy of " + s.DisksOnlyOn(node.ID) + ")"}
@@ -95,12 +97,12 @@ func describeFirstBrick(s *meta.State, cmd *metapb.Start, x *openingBrick) error
 	case !x.own():
 		return foreignBrickError(super, x.id)
 	case isFurther(node, super.Brick): // opening it as the first would discard its data
-		return &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick),
+		return &change.Error{Kind: change.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick),
 			Why: fmt.Sprintf("it is listed first in the configuration, but this node's first brick is %x", node.Brick(0).ID),
 			Advice: "restore the previous order of the bricks in the configuration; if the original first brick is permanently lost, " +
 				"put an empty directory in its place and run " + accept}
 	case node.Brick(0).ID != (meta.ID{}) && node.Brick(0).ID != meta.ID(super.Brick) && !x.AcceptLoss:
-		return &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("brick %x", super.Brick),
+		return &change.Error{Kind: change.ErrInvalid, Thing: fmt.Sprintf("brick %x", super.Brick),
 			Why:    fmt.Sprintf("it is not the brick that this node used before, which is %x", node.Brick(0).ID),
 			Advice: "correct the path in the configuration; to replace a lost brick with an empty one, run " + accept}
 	case x.newer != nil:
@@ -110,13 +112,13 @@ func describeFirstBrick(s *meta.State, cmd *metapb.Start, x *openingBrick) error
 		cmd.Witnessed, cmd.Links = uint64(super.Incarnation), seenLinks(super)
 	}
 	cmd.Bricks, cmd.HasWitness, cmd.AcceptLoss = [][]byte{x.id.Brick[:]}, true, x.AcceptLoss
-	if s.Supports(meta.EqualBricks) {
+	if s.Supports(change.EqualBricks) {
 		cmd.FirstPath = x.Path
 	}
 	return x.n.bricks.claimID(x.configuredBrick, x.id.Brick)
 }
 
-func isFurther(node *meta.Node, id meta.ID) bool {
+func isFurther(node *layout.Node, id meta.ID) bool {
 	b, known := node.BrickWithID(id)
 	return known && b.Number != 0
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
 	"petal/cluster/wire"
@@ -118,7 +118,7 @@ func flushNeedsTheCachingNode(t *testing.T) {
 	if err := r.flush(1); !volume.Unavailable(err) {
 		t.Errorf("a flush that cannot reach the cache: %v", err)
 	}
-	if err := r.setWriteBack(1, false); !errors.Is(err, meta.ErrNotYet) {
+	if err := r.setWriteBack(1, false); !errors.Is(err, change.ErrNotYet) {
 		t.Errorf("a change to write-through that cannot reach the cache: %v", err)
 	}
 	r.kill(0)

@@ -7,7 +7,7 @@ import (
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"petal/cluster/brick"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/journal/vfs"
 )
 
@@ -42,11 +42,11 @@ func openRefusesOthersBricks(t *testing.T) {
 	if err := brick.Create(o, brick.Identity{Cluster: s.ClusterID(), Server: uint32(a.id), Brick: [16]byte{7}}); err != nil {
 		t.Fatal(err)
 	}
-	refused("a different brick of the same node", 1, meta.ErrNotFound)
+	refused("a different brick of the same node", 1, change.ErrNotFound)
 	a.disk, a.maps = own, maps
 	c.kill(2)
 	swap()
-	refused("another node's brick", 1, meta.ErrInUse)
+	refused("another node's brick", 1, change.ErrInUse)
 	swap()
 	c.start(1)
 	c.start(2)

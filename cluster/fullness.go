@@ -6,6 +6,8 @@ import (
 
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/query"
 	"petal/cluster/replica"
@@ -75,14 +77,14 @@ func spaceJob(n *Node) job.Job {
 func spaceItems(n *Node) (items []job.Item) {
 	st, s := n.storage.Load(), n.State()
 	self := s.Node(n.self)
-	if st == nil || self == nil || !s.Supports(meta.SeveralBricks) {
+	if st == nil || self == nil || !s.Supports(change.SeveralBricks) {
 		return nil
 	}
 	all, held := self.AllBricks(), uint64(0)
 	for _, b := range st.bricks {
 		space := b.space(s)
 		held += space.Used
-		at := slices.IndexFunc(all, func(k meta.Brick) bool { return k.Number == b.number })
+		at := slices.IndexFunc(all, func(k layout.Brick) bool { return k.Number == b.number })
 		if at < 0 {
 			n.closeRemoved(b)
 			continue

@@ -8,11 +8,14 @@ import (
 	"slices"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
 
-// Guard holds the access rules that a new disk inherits. It is meta.Guard with decrypted secrets.
+// Guard holds the access rules that a new disk inherits. It is exports.Guard with decrypted secrets.
 type Guard struct {
 	Initiators   []string           // initiators and groups; empty means all
 	Accounts     map[string]Account // by initiator or group; the key "" holds the account for all other initiators
@@ -33,7 +36,7 @@ const storedOwner = "guard"
 // first target, and adds the initiators of each target that has the same accounts, subnets and portals. It
 // lists the remaining targets in skipped. The result therefore never admits more initiators than the disk's
 // own targets do.
-func (x *Targets) GuardOf(s *meta.State, d *meta.Disk) (g *Guard, skipped []string, err error) {
+func (x *Targets) GuardOf(s *meta.State, d *disks.Disk) (g *Guard, skipped []string, err error) {
 	for _, stored := range s.Guards(d.ID) {
 		next, err := x.decryptGuard(stored)
 		switch {
@@ -42,7 +45,7 @@ func (x *Targets) GuardOf(s *meta.State, d *meta.Disk) (g *Guard, skipped []stri
 		case g == nil || g.Closed:
 			g = next
 		case next.Closed:
-		case !g.sameLogin(next) || len(g.Initiators)+len(next.Initiators) > meta.MaxACL:
+		case !g.sameLogin(next) || len(g.Initiators)+len(next.Initiators) > exports.MaxACL:
 			skipped = append(skipped, stored.Name)
 		case len(g.Initiators) == 0 || len(next.Initiators) == 0:
 			g.Initiators = nil
@@ -50,7 +53,7 @@ func (x *Targets) GuardOf(s *meta.State, d *meta.Disk) (g *Guard, skipped []stri
 			g.Initiators = slices.Compact(slices.Sorted(slices.Values(slices.Concat(g.Initiators, next.Initiators))))
 		}
 	}
-	if g == nil && (d.Replica || meta.IsPart(d.Name)) {
+	if g == nil && (d.Replica || disks.IsPart(d.Name)) {
 		g = &Guard{Closed: true}
 	}
 	return g, skipped, nil
@@ -76,7 +79,7 @@ func (g *Guard) Portable(s *meta.State) *Guard {
 	}
 	out := &Guard{Initiators: s.Initiators(g.Initiators...), Accounts: map[string]Account{}, Subnets: g.Subnets}
 	for _, who := range slices.Sorted(maps.Keys(g.Accounts)) {
-		if !meta.IsGroupName(who) {
+		if !exports.IsGroupName(who) {
 			out.Accounts[who] = g.Accounts[who] // an initiator's own account takes precedence
 			continue
 		}
@@ -87,7 +90,7 @@ func (g *Guard) Portable(s *meta.State) *Guard {
 		}
 	}
 	emptied := len(g.Initiators) > 0 && len(out.Initiators) == 0 || len(g.Accounts) > 0 && len(out.Accounts) == 0
-	if g.Closed || emptied || len(out.Initiators) > meta.MaxACL || len(out.Accounts) > meta.MaxUsers {
+	if g.Closed || emptied || len(out.Initiators) > exports.MaxACL || len(out.Accounts) > exports.MaxUsers {
 		return &Guard{Closed: true}
 	}
 	return out
@@ -101,9 +104,9 @@ func (g *Guard) Equal(o *Guard) bool {
 	return g.Closed == o.Closed && sameSet(g.Initiators, o.Initiators) && g.sameLogin(o)
 }
 
-func (x *Targets) decryptGuard(g *meta.Guard) (*Guard, error) {
+func (x *Targets) decryptGuard(g *exports.Guard) (*Guard, error) {
 	out := &Guard{Initiators: g.ACL, Accounts: map[string]Account{}, Subnets: g.Subnets, Nodes: g.Nodes, PortalGroups: g.PortalGroups, Closed: g.Closed}
-	for _, u := range append([]meta.CHAPUser{{CHAP: g.CHAP}}, g.Users...) {
+	for _, u := range append([]exports.CHAPUser{{CHAP: g.CHAP}}, g.Users...) {
 		account, err := x.DecryptCHAPUser(g.Name, u)
 		if err != nil {
 			return nil, fmt.Errorf("cannot read the CHAP secrets of target %s: %w", g.Name, err)
@@ -117,8 +120,8 @@ func (x *Targets) decryptGuard(g *meta.Guard) (*Guard, error) {
 
 // encryptGuard encodes a guard for a command, with its secrets encrypted for a target.
 func (x *Targets) encryptGuard(g *Guard, target string) *metapb.Guard {
-	rules := meta.Target{Name: target, ACL: g.Initiators, Subnets: g.Subnets, Nodes: g.Nodes, PortalGroups: g.PortalGroups}
-	p := (&meta.Guard{Target: rules, Closed: g.Closed}).Encode(nil)
+	rules := exports.Target{Name: target, ACL: g.Initiators, Subnets: g.Subnets, Nodes: g.Nodes, PortalGroups: g.PortalGroups}
+	p := (&exports.Guard{Target: rules, Closed: g.Closed}).Encode(nil)
 	for _, who := range slices.Sorted(maps.Keys(g.Accounts)) {
 		if account := x.ring.encryptCHAP(target, who, g.Accounts[who]); who == "" {
 			p.Target.Chap = account
@@ -130,9 +133,9 @@ func (x *Targets) encryptGuard(g *Guard, target string) *metapb.Guard {
 }
 
 // StoreGuard sets the access rules of a disk that is in no target. It does nothing until all nodes support
-// meta.Guards.
+// change.Guards.
 func (x *Targets) StoreGuard(ctx context.Context, disk meta.ID, g *Guard) error {
-	if !x.State().Supports(meta.Guards) {
+	if !x.State().Supports(change.Guards) {
 		return nil
 	}
 	p := x.encryptGuard(g, storedOwner)
@@ -158,7 +161,7 @@ func (x *Targets) CheckGuarded(target string, g *Guard) error {
 
 // inherit adds access rules to the command that creates a disk.
 func (x *Targets) inherit(cmd *metapb.CreateDisk, g *Guard) error {
-	known := x.State().Supports(meta.Guards)
+	known := x.State().Supports(change.Guards)
 	if cmd.Target == "" {
 		if known {
 			cmd.Guard = x.encryptGuard(g, storedOwner)
@@ -178,24 +181,24 @@ func (x *Targets) inherit(cmd *metapb.CreateDisk, g *Guard) error {
 func (x *Targets) guardedExport(target string, g *Guard) (*metapb.MapLun, error) {
 	s, cmd := x.State(), &metapb.MapLun{Target: target}
 	conflict := func(why string) error {
-		return &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("target %q", target), Why: why,
+		return &change.Error{Kind: change.ErrInvalid, Thing: fmt.Sprintf("target %q", target), Why: why,
 			Advice: "choose a new target, or add --open to let every initiator that may log in to this target use the disk"}
 	}
 	t := s.Target(target)
 	switch {
 	case g.Closed:
 		return nil, conflict("the new disk cannot inherit the access rules of its source disk, because those rules are unknown or admit no initiator")
-	case !s.Supports(meta.Guards) && t == nil && !g.sameLogin(&Guard{}):
-		return nil, &meta.Error{Kind: meta.ErrInvalid, Why: "a disk can inherit CHAP accounts, subnets and portals only when all nodes are upgraded",
+	case !s.Supports(change.Guards) && t == nil && !g.sameLogin(&Guard{}):
+		return nil, &change.Error{Kind: change.ErrInvalid, Why: "a disk can inherit CHAP accounts, subnets and portals only when all nodes are upgraded",
 			Advice: "finish the upgrade (`petal cluster status` shows how far it is), or give --to or --no-export"}
-	case !s.Supports(meta.Guards) && t == nil: // older nodes support no guards, but an access list is enough here
+	case !s.Supports(change.Guards) && t == nil: // older nodes support no guards, but an access list is enough here
 		cmd.Make, cmd.Acl = true, g.Initiators
 		return cmd, nil
 	case t == nil:
 		cmd.Make, cmd.Guard = true, x.encryptGuard(g, target)
 		return cmd, nil
 	}
-	has, err := x.decryptGuard(&meta.Guard{Target: *t})
+	has, err := x.decryptGuard(&exports.Guard{Target: *t})
 	switch {
 	case err != nil:
 		return nil, err

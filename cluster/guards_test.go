@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
 )
 
@@ -55,7 +56,7 @@ func storedGuard(t *testing.T) {
 		t.Errorf("in another cluster: %+v", got)
 	}
 	var many []string
-	for i := range meta.MaxUsers {
+	for i := range exports.MaxUsers {
 		many = append(many, fmt.Sprint(a, i))
 	}
 	if err := n.Submit(t.Context(), &metapb.ChangeGroup{Name: "hosts", Add: many}); err != nil {

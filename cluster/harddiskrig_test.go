@@ -15,6 +15,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
@@ -169,7 +170,7 @@ func newMixedCluster(t *testing.T, journal journalDrive) *mixedCluster {
 		}
 		c.start(i)
 	}
-	eventually(t, c.nodes[0].Node, func(s *meta.State) bool { return len(meta.NodesWith(s.Nodes(), "hdd")) == mixedNodes })
+	eventually(t, c.nodes[0].Node, func(s *meta.State) bool { return len(layout.NodesWith(s.Nodes(), "hdd")) == mixedNodes })
 	for _, s := range c.nodes {
 		if got := brick.JournalDir(s.brickAt(hddNumber)) != ""; got != journalOnSSD {
 			t.Fatalf("node %d: the journal is on the SSD: %t", s.id, got)

@@ -14,6 +14,8 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/journal/vfs"
 	"petal/placement"
 )
@@ -66,9 +68,9 @@ func readIdentity(fsys vfs.FS) (*identity, error) {
 	}
 	id := new(identity)
 	if err := json.Unmarshal(b, id); err != nil || id.Node == 0 || id.Cluster == (hexID{}) {
-		return nil, &meta.Error{Kind: meta.ErrInvalid, Thing: identityName, Why: fmt.Sprintf("the file is not readable (%v)", err),
+		return nil, &change.Error{Kind: change.ErrInvalid, Thing: identityName, Why: fmt.Sprintf("the file is not readable (%v)", err),
 			Advice: "remove the file, so that petal recreates it from the node's certificate; if the certificate is lost too, " +
-				meta.AdviceRetake}
+				layout.AdviceRetake}
 	}
 	return id, nil
 }
@@ -93,9 +95,9 @@ func (n *Node) refuseWithoutState(id *identity) error {
 	if !served {
 		return nil
 	}
-	return &meta.Error{Kind: meta.ErrNotFound, Thing: "the cluster state in the directory meta",
+	return &change.Error{Kind: change.ErrNotFound, Thing: "the cluster state in the directory meta",
 		Why:    fmt.Sprintf("it is missing, although the file %s shows that this is node %d of cluster %x", identityName, id.Node, id.Cluster),
-		Advice: meta.AdviceRetake}
+		Advice: layout.AdviceRetake}
 }
 
 // lostState reports whether the directory has no cluster state although the first brick has been used.
@@ -194,6 +196,6 @@ func (n *Node) handleExpelled(by placement.NodeID) {
 }
 
 func (n *Node) notMemberError(by string) error {
-	return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %d", n.self), Why: "it is no longer a member of the cluster" + by,
+	return &change.Error{Kind: change.ErrNotFound, Thing: fmt.Sprintf("node %d", n.self), Why: "it is no longer a member of the cluster" + by,
 		Advice: "empty the node's directory and bricks, and let it join again; if another machine has taken its place, give this machine a new name"}
 }

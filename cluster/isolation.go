@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/volume"
 	"petal/placement"
 )
@@ -60,11 +60,11 @@ func (x *Isolation) leasesChanged(ids []placement.NodeID, better bool) {
 	}
 	at := x.env.Wall().UTC().Format(time.TimeOnly) // include the time, because the event log would drop a second outage with the same text
 	if len(is) > 0 {
-		x.logEvent(meta.CutOffBegan,
+		x.logEvent(change.CutOffBegan,
 			fmt.Sprintf("%s does not reach %s, although another node does; it closed its portals at %s UTC, so that hosts use other nodes",
 				x.opt.Name, strings.Join(x.nodeNames(is), " and "), at), nil)
 	} else {
-		x.logEvent(meta.CutOffEnded, fmt.Sprintf("%s reaches %s again, or the other nodes have lost contact too; it opened its portals again at %s UTC",
+		x.logEvent(change.CutOffEnded, fmt.Sprintf("%s reaches %s again, or the other nodes have lost contact too; it opened its portals again at %s UTC",
 			x.opt.Name, strings.Join(x.nodeNames(was), " and "), at), nil)
 	}
 	for _, f := range watchers {

@@ -8,6 +8,8 @@ import (
 
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 )
 
@@ -20,7 +22,7 @@ func newRunner(n *Node) *job.Runner {
 		Node: fmt.Sprint(uint32(n.self)), Reports: jobReports{n},
 		Leads: func() bool { return n.isFirstUp(n.State()) },
 		Up: func(node string) bool {
-			return slices.ContainsFunc(n.State().Nodes(), func(v *meta.Node) bool {
+			return slices.ContainsFunc(n.State().Nodes(), func(v *layout.Node) bool {
 				return v.Down.IsZero() && fmt.Sprint(uint32(v.ID)) == node
 			})
 		},
@@ -28,8 +30,8 @@ func newRunner(n *Node) *job.Runner {
 }
 
 // upNodes returns the nodes that hold data and are up, in the same order at every node.
-func upNodes(s *meta.State) []*meta.Node {
-	return slices.DeleteFunc(s.DataNodes(), func(v *meta.Node) bool { return !v.Down.IsZero() })
+func upNodes(s *meta.State) []*layout.Node {
+	return slices.DeleteFunc(s.DataNodes(), func(v *layout.Node) bool { return !v.Down.IsZero() })
 }
 
 // isFirstUp reports whether this node has a lease and is the first of upNodes. That node runs the
@@ -61,7 +63,7 @@ func (r jobReports) Subjects(name string) (all []string) {
 func (r jobReports) Begin(f job.Failure) {
 	hint := cmp.Or(f.Hint, "`petal cluster status` shows the nodes and disks that have a problem")
 	r.n.proposeIfAny(r.n.State().RecordTrouble(meta.Trouble{
-		Kind: f.Job, Subject: f.Subject, About: meta.About{Type: "job", ID: f.Job + "/" + f.Subject, Name: f.Name},
+		Kind: f.Job, Subject: f.Subject, About: change.About{Type: "job", ID: f.Job + "/" + f.Subject, Name: f.Name},
 		Text: f.Name + " is failing: " + strings.TrimPrefix(f.Err.Error(), "cluster: "), Advice: hint,
 	}))
 }

@@ -15,6 +15,9 @@ import (
 	"petal/cluster/credential"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/peer"
 	"petal/cluster/peer/pki"
@@ -41,7 +44,8 @@ func Init(ctx context.Context, opt Options, name string) error {
 }
 
 func alreadyMemberError(opt *Options, id *identity) error {
-	return &meta.Error{Kind: meta.ErrExists, Thing: opt.Dir, Why: fmt.Sprintf("this directory already belongs to node %d of cluster %x", id.Node, id.Cluster),
+	return &change.Error{Kind: change.ErrExists, Thing: opt.Dir,
+		Why:    fmt.Sprintf("this directory already belongs to node %d of cluster %x", id.Node, id.Cluster),
 		Advice: "start that node, or give an empty directory for a new node; if that node cannot start, repeat this command with --replace and its name"}
 }
 
@@ -65,7 +69,7 @@ type JoinAnswer struct {
 	Node    placement.NodeID
 	Key     [32]byte
 	Peers   []Peer
-	// Generation is the machine's meta.Node.Generation.
+	// Generation is the machine's layout.Node.Generation.
 	Generation uint64
 	// Lost describes the data that a replacement has given up. It is empty if no loss is known.
 	Lost string
@@ -75,20 +79,20 @@ type JoinAnswer struct {
 func (n *Node) AddMember(r JoinRequest, done func(JoinAnswer, error)) {
 	cmd := meta.Command(&metapb.Join{TokenHash: r.TokenHash, Name: r.Name, Site: r.Site, Kind: nodeKind(r.Witness), Addresses: r.Addresses, Portals: r.Portals,
 		Release: r.Release, TimesPermille: r.Times})
-	if meta.ClusterTimeScale.In(r.Release) {
+	if change.ClusterTimeScale.In(r.Release) {
 		cmd.GetJoin().TimesPermille = 0
 	}
-	if n.State().Supports(meta.NodeKeys) && meta.NodeKeys.In(r.Release) {
+	if n.State().Supports(change.NodeKeys) && change.NodeKeys.In(r.Release) {
 		cmd.GetJoin().PublicKey = r.PublicKey
 	}
-	answer := func(s *meta.State, lost meta.Forecast, err error) {
+	answer := func(s *meta.State, lost disks.Forecast, err error) {
 		if err != nil {
 			done(JoinAnswer{}, err)
 			return
 		}
 		node := s.NodeByName(r.Name)
 		if node == nil {
-			done(JoinAnswer{}, &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %q", r.Name)})
+			done(JoinAnswer{}, &change.Error{Kind: change.ErrNotFound, Thing: fmt.Sprintf("node %q", r.Name)})
 			return
 		}
 		done(JoinAnswer{Cluster: s.ClusterID(), Node: node.ID, Key: n.Trust.ring.key(), Peers: peersOf(s, node.ID), Generation: node.Generation,
@@ -192,11 +196,11 @@ func requestMembership(ctx context.Context, opt *Options, t peer.Token, r *Repla
 	if err != nil {
 		return nil, a, err
 	}
-	q := &peer.JoinRequest{Name: opt.Name, Site: opt.Site, Kind: "data", Addrs: opt.addresses(), Portals: opt.Portals, Release: fmt.Sprint(meta.Release)}
+	q := &peer.JoinRequest{Name: opt.Name, Site: opt.Site, Kind: "data", Addrs: opt.addresses(), Portals: opt.Portals, Release: fmt.Sprint(change.Release)}
 	if opt.Witness {
 		q.Kind = "witness"
 	}
-	more := joinExtra{Release: meta.Release}
+	more := joinExtra{Release: change.Release}
 	if r != nil { // petal 0.2 ignores these fields, and then refuses the name because it is taken
 		q.Name, more.Name, more.Replace = r.Name, opt.Name, r
 	}
@@ -212,7 +216,7 @@ func requestMembership(ctx context.Context, opt *Options, t peer.Token, r *Repla
 	}
 	a = JoinAnswer{Cluster: t.Cluster, Node: answer.Node, Generation: answer.Generation, Lost: answer.Lost}
 	if r != nil && a.Generation == 0 {
-		return nil, a, &meta.Error{Kind: meta.ErrInvalid,
+		return nil, a, &change.Error{Kind: change.ErrInvalid,
 			Why:    "the cluster runs an older version of petal, so it has added this machine as a new node instead of replacing a node",
 			Advice: "run `petal node remove " + r.Name + "`, upgrade the nodes that are up, and check the name after --replace"}
 	}
@@ -243,7 +247,7 @@ func askToJoin(ctx context.Context, log *slog.Logger, ask func(context.Context) 
 		select {
 		case <-time.After(startRetry):
 		case <-ctx.Done():
-			return nil, &meta.Error{Kind: meta.ErrNotYet, Why: "the cluster cannot accept new nodes yet: a majority of its voters must be up and connected",
+			return nil, &change.Error{Kind: change.ErrNotYet, Why: "the cluster cannot accept new nodes yet: a majority of its voters must be up and connected",
 				Advice: "run `petal cluster status` on one of its nodes; then try again with the same token"}
 		}
 	}
@@ -283,14 +287,14 @@ func (j joiner) Join(ctx context.Context, secret [16]byte, q *peer.JoinRequest) 
 	}
 	if err != nil {
 		who := "a node"
-		if utf8.ValidString(q.Name) && len(q.Name) <= meta.MaxNodeName {
+		if utf8.ValidString(q.Name) && len(q.Name) <= layout.MaxNodeName {
 			who = fmt.Sprintf("node %q", q.Name)
 		}
 		n.logRefusal(fmt.Sprintf("%s was not let in: %v", who, err))
 		return nil, err
 	}
 	x, err := job.Wait(ctx, func(done func(JoinAnswer, error)) { n.AddMember(r, done) })
-	if errors.Is(err, meta.ErrNoQuorum) {
+	if errors.Is(err, change.ErrNoQuorum) {
 		return nil, peer.ErrNotReady
 	}
 	if err != nil {
@@ -334,17 +338,17 @@ type Introduction struct {
 }
 
 // Introduce records i and this node's public key in the cluster state, if they have changed. Without a
-// majority the error is meta.ErrNoQuorum.
+// majority the error is change.ErrNoQuorum.
 func (n *Node) Introduce(ctx context.Context, i Introduction) error {
 	s := n.State()
 	node := s.Node(n.self)
 	if node == nil {
-		return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %d", n.self), Why: "it is not a member of the cluster"}
+		return &change.Error{Kind: change.ErrNotFound, Thing: fmt.Sprintf("node %d", n.self), Why: "it is not a member of the cluster"}
 	}
 	cmd, news := &metapb.UpdateNode{Node: uint32(n.self)}, false
 	if i.Name != "" && i.Name != node.Name {
-		if !s.Supports(meta.NodeRenames) {
-			return &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("name %q", i.Name),
+		if !s.Supports(change.NodeRenames) {
+			return &change.Error{Kind: change.ErrInvalid, Thing: fmt.Sprintf("name %q", i.Name),
 				Why:    "a node can be renamed only when all nodes run petal 0.2 or later",
 				Advice: "upgrade all nodes, then start this one again"}
 		}

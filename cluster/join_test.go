@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/peer"
 	"petal/cluster/peer/pki"
 	"petal/cluster/phrase"
@@ -83,7 +83,7 @@ func TestJoinWaits(t *testing.T) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		})
-		if !errors.Is(err, meta.ErrNotYet) || errors.Is(err, context.DeadlineExceeded) || phrase.HintOf(err) == "" {
+		if !errors.Is(err, change.ErrNotYet) || errors.Is(err, context.DeadlineExceeded) || phrase.HintOf(err) == "" {
 			t.Errorf("the cluster never became ready: %v", err)
 		}
 		used := func(context.Context) (*peer.JoinAnswer, error) { return nil, peer.ErrTokenUsed }

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"petal/cluster/brick"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 )
 
 // journalPathProblem returns the result of CheckJournalPath.
@@ -48,7 +48,7 @@ func (x *openingBrick) openWithJournal(o brick.Options) (*brick.Brick, *brick.Re
 		if err := brick.GiveUpJournal(o, x.JournalPath); err != nil {
 			return nil, nil, err
 		}
-		x.n.logEvent(meta.JournalGivenUp, fmt.Sprintf("brick %s of node %s has lost its journal, and %s", x.Path, x.n.State().NameOf(x.n.self), outcome), nil)
+		x.n.logEvent(change.JournalGivenUp, fmt.Sprintf("brick %s of node %s has lost its journal, and %s", x.Path, x.n.State().NameOf(x.n.self), outcome), nil)
 	}
 	problem := x.journalPathProblem()
 	unmoved := problem

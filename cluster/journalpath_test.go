@@ -11,6 +11,8 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/phrase"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
@@ -95,7 +97,7 @@ func TestUnmountedJournal(t *testing.T) {
 		c.ssd = mounted
 		s.AddBricksIn(s.opt.Bricks, func(*BrickOptions) BrickEnv { return c.env(s).Bricks[1] })
 		eventually(t, s.Node, func(s *meta.State) bool {
-			return slices.ContainsFunc(s.Events(), func(e *meta.Event) bool { return e.Code == meta.BrickResponds })
+			return slices.ContainsFunc(s.Events(), func(e *change.Event) bool { return e.Code == change.BrickResponds })
 		})
 		l.check("the drive is mounted")
 		if !s.State().Disk("data").LostSince.IsZero() {
@@ -264,7 +266,7 @@ func TestLostJournalAndLostNode(t *testing.T) {
 		c.ssd = vfs.NewMemory(1 << 30)
 		d.start(0)
 		d.until("the node is down", func(s *meta.State) bool { return !s.Node(2).Down.IsZero() })
-		d.propose(meta.AcceptLoss([]placement.Brick{{Server: 2}}))
+		d.propose(layout.AcceptLoss([]placement.Brick{{Server: 2}}))
 		d.kill(0)
 		c.loseSSD()
 		d.holds("data", d.want)
@@ -296,7 +298,7 @@ func TestLostJournalOfParityDisk(t *testing.T) {
 		d.start(1)
 		d.until("all copies and shards are complete", func(s *meta.State) bool {
 			return whole(s) && !slices.ContainsFunc(s.Links(), func(id placement.LinkID) bool {
-				return slices.ContainsFunc(s.Shards(id).Places, func(p meta.ShardPlace) bool { return p.Lacks })
+				return slices.ContainsFunc(s.Shards(id).Places, func(p layout.ShardPlace) bool { return p.Lacks })
 			})
 		})
 		d.die(2)

@@ -10,7 +10,7 @@ import (
 	"syscall"
 
 	"petal/cluster/credential"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/peer/pki"
 	"petal/journal/vfs"
 )
@@ -31,7 +31,7 @@ func checkCredential(opt *Options, dir vfs.FS) error {
 	for _, name := range keyFiles {
 		stored, _ := readFile(dir, name, maxKeyFile)
 		if _, err := opt.Credential.Unwrap(stored); errors.Is(err, credential.ErrMissing) || errors.Is(err, credential.ErrWrong) {
-			return &meta.Error{Kind: meta.ErrInvalid, Thing: "key file " + filepath.Join(opt.Dir, name), Why: err.Error(), Advice: adviceCredential}
+			return &change.Error{Kind: change.ErrInvalid, Thing: "key file " + filepath.Join(opt.Dir, name), Why: err.Error(), Advice: adviceCredential}
 		}
 	}
 	return nil

@@ -9,6 +9,7 @@ import (
 
 	"petal/cluster/credential"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/peer/pki"
 	"petal/journal/vfs"
 )
@@ -107,7 +108,7 @@ func readKey(fsys vfs.FS, wrapping *credential.Key, name string) (key secretKey,
 		err = fmt.Errorf("it has %d bytes instead of %d", len(b), len(key))
 	}
 	if err != nil {
-		return key, &meta.Error{Kind: meta.ErrInvalid, Thing: name, Why: err.Error(), Advice: adviceKey}
+		return key, &change.Error{Kind: change.ErrInvalid, Thing: name, Why: err.Error(), Advice: adviceKey}
 	}
 	return secretKey(b), nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
@@ -136,7 +137,7 @@ func TestLabelsAreDeleted(t *testing.T) {
 		d := newModelled(t, 3, "parity:2+1", size, 0)
 		d.seal()
 		d.hasLabels(size / placement.ChunkSize * 3 / 2)
-		d.discard(meta.Run{Count: size / 2 / placement.BlockSize})
+		d.discard(disks.Run{Count: size / 2 / placement.BlockSize})
 		d.hasLabels(size / 2 / placement.ChunkSize * 3 / 2)
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
 )
@@ -49,7 +50,7 @@ func (c *linkChanges) proposeBatch(kind replica.ProposalKind) {
 		return
 	}
 	now := min(len(all), linkChangesMax)
-	if !c.State().Supports(meta.LinkBatches) {
+	if !c.State().Supports(change.LinkBatches) {
 		now = 1
 	}
 	c.next[kind] = all[now:]

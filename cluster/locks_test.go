@@ -7,7 +7,10 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/plans"
 	"petal/cluster/snapshot"
 )
 
@@ -30,7 +33,7 @@ func TestLockOutlastsClocks(t *testing.T) {
 		for deleted := false; !deleted; <-time.After(time.Second) {
 			err := d.nodes[1].Snapshots().Delete(t.Context(), "data", "keep")
 			deleted = err == nil
-			if elapsed := time.Since(began); deleted && elapsed < length || elapsed > length+2*meta.MaxClockStep {
+			if elapsed := time.Since(began); deleted && elapsed < length || elapsed > length+2*disks.MaxClockStep {
 				t.Fatalf("after %v the deletion returns %v", elapsed, err)
 			}
 		}
@@ -42,13 +45,13 @@ func TestLockOutlastsClocks(t *testing.T) {
 func TestLockingSchedule(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := newScheduling(t, 1)
-		x := meta.Schedule{Name: "a", Disks: []meta.ID{c.data}, Every: time.Minute, Keep: meta.Keep{Last: 1}, Lock: 160 * time.Second}
+		x := plans.Schedule{Name: "a", Disks: []meta.ID{c.data}, Every: time.Minute, Keep: plans.Keep{Last: 1}, Lock: 160 * time.Second}
 		c.must(second1(c.nodes[0].Propose(t.Context(), meta.Command(x.Command()))))
 		c.pass(5)
 		c.has(c.data, "a", 3)
 		c.told("schedule")
 		oldest := c.nodes[0].State().Snapshots(c.data)[0]
-		if err := c.nodes[0].Snapshots().Delete(t.Context(), "data", oldest.Name); !errors.Is(err, meta.ErrInUse) {
+		if err := c.nodes[0].Snapshots().Delete(t.Context(), "data", oldest.Name); !errors.Is(err, change.ErrInUse) {
 			t.Errorf("deleting a scheduled snapshot: %v", err)
 		}
 	})
@@ -62,10 +65,10 @@ func TestAutomaticLock(t *testing.T) {
 		const size, part = 4 << 20, 64 << 10
 		d := newModelled(t, 1, "stripe", size/4, 0)
 		id := d.nodes[0].State().Disk("data").ID
-		plan := meta.Schedule{Name: "plan", Disks: []meta.ID{id}, Every: time.Hour, Keep: meta.Keep{Last: 1}}
+		plan := plans.Schedule{Name: "plan", Disks: []meta.ID{id}, Every: time.Hour, Keep: plans.Keep{Last: 1}}
 		d.propose(plan.Command())
 		d.propose(&metapb.SetAutoLock{Disk: "data", ForS: 3600})
-		auto := func() *meta.AutoLock { return d.nodes[0].State().AutoLockOf(id) }
+		auto := func() *plans.AutoLock { return d.nodes[0].State().AutoLockOf(id) }
 		nextHour := func() {
 			d.nodes[0].ahead.Add(int64(time.Hour))
 			<-time.After(time.Second) // the node gives up its lease when it notices the jump

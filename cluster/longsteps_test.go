@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"petal/cluster/brick"
-	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
@@ -44,7 +44,7 @@ func shardToRead(d *modelled) (off uint64, at *memMachine) {
 	d.reaches("sealed links", modelledLinks, func(s *memMachine) int { return s.SealedLinks(family.ID, frozen) })
 	link := s.GMap(family.GMap).LinkOf(placement.BucketOf(family.ID, 0))
 	places := s.Shards(link).Places[:k]
-	i := slices.IndexFunc(places, func(p meta.ShardPlace) bool { return !slices.Contains(s.LinkNodes(link), p.At.Server) })
+	i := slices.IndexFunc(places, func(p layout.ShardPlace) bool { return !slices.Contains(s.LinkNodes(link), p.At.Server) })
 	return uint64(i) * placement.ChunkSize, d.nodes[places[i].At.Server-1]
 }
 

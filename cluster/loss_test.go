@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
@@ -33,7 +36,7 @@ func (d *modelled) die(i int) {
 	d.until("the node is down", func(s *meta.State) bool { return !s.Node(d.nodes[i].id).Down.IsZero() })
 }
 
-// lostText describes the result of meta.ListLost.
+// lostText describes the result of State.ListLost.
 func lostText(s *meta.State) (text string) {
 	for _, x := range s.ListLost() {
 		if text += x.Disk.Name; x.Snapshot != nil {
@@ -46,7 +49,7 @@ func lostText(s *meta.State) (text string) {
 
 // unreadable reads every block of a disk or snapshot, and returns the runs that fail with a medium error. All other blocks
 // must equal want.
-func (d *modelled) unreadable(name string, want []byte) (runs []meta.Run, blocks uint64) {
+func (d *modelled) unreadable(name string, want []byte) (runs []disks.Run, blocks uint64) {
 	d.t.Helper()
 	s := d.nodes[0].State()
 	var v *volume.Volume
@@ -65,8 +68,8 @@ func (d *modelled) unreadable(name string, want []byte) (runs []meta.Run, blocks
 		}
 		switch {
 		case medium:
-			run := meta.Run{First: bad.Off / placement.BlockSize, Count: bad.N / placement.BlockSize}
-			runs, blocks, off = meta.AppendRun(runs, run, len(want)), blocks+run.Count, off+int(bad.N)
+			run := disks.Run{First: bad.Off / placement.BlockSize, Count: bad.N / placement.BlockSize}
+			runs, blocks, off = disks.AppendRun(runs, run, len(want)), blocks+run.Count, off+int(bad.N)
 		case r.Err != nil || !bytes.Equal(r.Data, want[off:][:len(r.Data)]):
 			d.t.Fatalf("%s has wrong data at offset %d: %v", name, off, r.Err)
 		default:
@@ -78,7 +81,7 @@ func (d *modelled) unreadable(name string, want []byte) (runs []meta.Run, blocks
 
 // listsExactly waits until the cluster state lists exactly the blocks of the disk that cannot be read, followed by rest. It
 // returns those blocks.
-func (d *modelled) listsExactly(rest string) []meta.Run {
+func (d *modelled) listsExactly(rest string) []disks.Run {
 	d.t.Helper()
 	runs, blocks := d.unreadable("data", d.want)
 	if blocks > 0 {
@@ -98,11 +101,11 @@ func (d *modelled) acceptLoss(want ...placement.NodeID) {
 	if !slices.Equal(got, want) || s.ForecastLoss(s.AwaitedBricks()).Lossless() {
 		d.t.Fatalf("nodes %v are awaited, not %v; the forecast is %q", got, want, s.ForecastLoss(s.AwaitedBricks()))
 	}
-	d.propose(meta.AcceptLoss(s.AwaitedBricks()))
+	d.propose(layout.AcceptLoss(s.AwaitedBricks()))
 	d.until("the disk is writable", func(s *meta.State) bool { return !s.Disk("data").Gaps.Hide(s.Disk("data").Epoch) })
 }
 
-func (d *modelled) discard(r meta.Run) {
+func (d *modelled) discard(r disks.Run) {
 	d.t.Helper()
 	d.must(<-volumetest.Zero(d.volume(0, "data"), r.First*placement.BlockSize, r.Count*placement.BlockSize))
 	clear(d.want[r.First*placement.BlockSize:][:r.Count*placement.BlockSize])
@@ -136,9 +139,9 @@ func lostLinks(t *testing.T) {
 	}
 
 	d.write(int(first+1)*block, 2*block)
-	d.discard(meta.Run{First: first + 5, Count: 1})
+	d.discard(disks.Run{First: first + 5, Count: 1})
 	runs := d.listsExactly(inSnapshot)
-	if want := []meta.Run{{First: first, Count: 1}, {First: first + 3, Count: 2}}; !slices.Equal(runs[:2], want) {
+	if want := []disks.Run{{First: first, Count: 1}, {First: first + 3, Count: 2}}; !slices.Equal(runs[:2], want) {
 		t.Fatalf("the lost runs begin with %v, not %v", runs[:2], want)
 	}
 
@@ -147,7 +150,7 @@ func lostLinks(t *testing.T) {
 	d.propose(&metapb.DeleteSnapshot{Disk: "data", Name: "before"})
 	d.propose(&metapb.DeleteSnapshot{Disk: "data", Name: "middle"})
 	d.until("the merges are complete", func(s *meta.State) bool {
-		return !slices.ContainsFunc(s.Merges(s.Family(d.family)), meta.Merge.Moves)
+		return !slices.ContainsFunc(s.Merges(s.Family(d.family)), disks.Merge.Moves)
 	})
 	if got, _ := d.unreadable("after", d.want); !slices.Equal(got, runs) {
 		t.Fatalf("after the merges, %v are lost, not %v", got, runs)
@@ -166,7 +169,7 @@ func lostLinks(t *testing.T) {
 	d.propose(&metapb.DeleteDisk{Name: "copy"})
 	d.propose(&metapb.DeleteSnapshot{Disk: "data", Name: "after"})
 
-	d.discard(meta.Run{Count: size / block}) // so long that it lists the mapped chunks
+	d.discard(disks.Run{Count: size / block}) // so long that it lists the mapped chunks
 	if runs := d.listsExactly(""); runs != nil {
 		t.Fatalf("%v are still lost", runs)
 	}
@@ -322,7 +325,7 @@ func damageWhileAway(t *testing.T, returns bool) {
 	if x := s.Scrubbed(d.link()); x.Lost != 1 || x.Awaited != 1 || x.Unrepaired != 0 || !slices.Equal(s.PartsOf(dead), []placement.LinkID{d.link()}) {
 		t.Fatalf("the scrub has found %+v, and the dead node has the links %v", x, s.PartsOf(dead))
 	}
-	if err := s.CheckReplaceable(placement.Brick{Server: dead}); !errors.Is(err, meta.ErrInUse) {
+	if err := s.CheckReplaceable(placement.Brick{Server: dead}); !errors.Is(err, change.ErrInUse) {
 		t.Errorf("the brick with the only good copy may be replaced: %v", err)
 	}
 	if returns {
@@ -330,7 +333,7 @@ func damageWhileAway(t *testing.T, returns bool) {
 	} else {
 		d.acceptLoss(dead)
 		d.until("the loss is final", func(s *meta.State) bool { return whole(s) && s.Scrubbed(d.link()).Awaited == 0 })
-		if runs := d.listsExactly(""); !slices.Equal(runs, []meta.Run{{First: 3, Count: 1}}) {
+		if runs := d.listsExactly(""); !slices.Equal(runs, []disks.Run{{First: 3, Count: 1}}) {
 			t.Fatalf("%v are lost", runs)
 		}
 		d.write(3*placement.BlockSize, placement.BlockSize)
@@ -356,7 +359,7 @@ func tooFewShards(t *testing.T, corrupt bool) {
 	d.takes(0, size*3/2)
 	s := d.nodes[0].State()
 	g := s.GMap(s.Family(d.family).GMap)
-	chunk, places := 0, []meta.ShardPlace(nil)
+	chunk, places := 0, []layout.ShardPlace(nil)
 	for ; places == nil || places[0].At.Server == 1 || places[2].At.Server == 1; chunk += 2 {
 		places = s.Shards(g.LinkOf(placement.BucketOf(d.family, placement.Chunk(chunk)))).Places
 	}
@@ -379,7 +382,7 @@ func tooFewShards(t *testing.T, corrupt bool) {
 	d.until("the loss is listed before any host reads it", func(s *meta.State) bool { return lostText(s) != "" })
 	runs := d.listsExactly("")
 	first := uint64(chunk-2) * placement.BlocksPerChunk
-	if want := []meta.Run{{First: first + 3, Count: 1}, {First: first + 19, Count: 1}}; len(runs) == 0 || corrupt && !slices.Equal(runs, want) {
+	if want := []disks.Run{{First: first + 3, Count: 1}, {First: first + 19, Count: 1}}; len(runs) == 0 || corrupt && !slices.Equal(runs, want) {
 		t.Fatalf("%v are lost", runs)
 	}
 	d.write(0, size)

@@ -11,7 +11,8 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/dmcrypt"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/mounts"
 	"petal/cluster/times"
 	"petal/journal/vfs"
@@ -34,7 +35,7 @@ func Open(opt Options) (*Node, error) {
 	}
 	if opt.networked() {
 		if id == nil && lostState(env) {
-			return nil, &meta.Error{Kind: meta.ErrInUse, Thing: "brick " + env.Bricks[0].Path,
+			return nil, &change.Error{Kind: change.ErrInUse, Thing: "brick " + env.Bricks[0].Path,
 				Why: "it holds data, but the node's directory has no cluster state", Advice: adviceEmpty}
 		}
 		if id == nil {
@@ -52,8 +53,8 @@ func realEnv(opt *Options) (env Env, id *identity, err error) {
 		env.Bricks[0].FS, err = openBrickDir(opt.Bricks[0].Path, opt.Log)
 	}
 	for _, b := range opt.Bricks {
-		if dmcrypt.Locked(b.Path) && (err == nil || err == meta.ErrDriveLocked) {
-			return env, id, fmt.Errorf("brick %s: %w", b.Path, meta.ErrDriveLocked)
+		if dmcrypt.Locked(b.Path) && (err == nil || err == layout.ErrDriveLocked) {
+			return env, id, fmt.Errorf("brick %s: %w", b.Path, layout.ErrDriveLocked)
 		}
 	}
 	return env, id, err
@@ -91,7 +92,7 @@ func lazyEnv(opt *Options) (env Env, id *identity, err error) {
 // where a new brick would be stored on the system drive, and in clear if the brick's own drive is encrypted.
 func openBrickDir(path string, log *slog.Logger) (vfs.FS, error) {
 	if dmcrypt.Locked(path) {
-		return nil, meta.ErrDriveLocked
+		return nil, layout.ErrDriveLocked
 	}
 	if err := checkMounted(path, "super", brick.CreateMarker); err != nil {
 		return nil, err

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 )
 
 // TestManyDisks checks that the work for a new state grows with the size of the change, not with the number
@@ -12,16 +12,16 @@ import (
 func TestManyDisks(t *testing.T) { virtual(t, manyDisks) }
 
 func manyDisks(t *testing.T) {
-	const disks = 1000
+	const count = 1000
 	n := newMemCluster(t, 1, 1).nodes[0].Node
-	create := func(name string) *meta.Disk {
+	create := func(name string) *disks.Disk {
 		d, err := n.CreateDisk(t.Context(), DiskSpec{Name: name, Size: 1 << 20, BlockSize: 512})
 		if err != nil {
 			t.Fatal(err)
 		}
 		return d
 	}
-	for i := range disks {
+	for i := range count {
 		d := create(fmt.Sprint("d", i))
 		if _, err := n.Volume(d.ID); err != nil {
 			t.Fatal(err)
@@ -35,10 +35,10 @@ func manyDisks(t *testing.T) {
 		n.coord.Apply(before)
 		n.coord.Apply(s)
 	})
-	if made > disks/5 { // the comparison also reports a few unchanged disks
+	if made > count/5 { // the comparison also reports a few unchanged disks
 		t.Errorf("adding or deleting one disk takes %v allocations", made)
 	}
-	if made = testing.AllocsPerRun(10, func() { n.applyState(s) }); made > disks/2 {
-		t.Errorf("an unchanged state with %d disks takes %v allocations", disks, made)
+	if made = testing.AllocsPerRun(10, func() { n.applyState(s) }); made > count/2 {
+		t.Errorf("an unchanged state with %d disks takes %v allocations", count, made)
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
 	"petal/cluster/volume"
@@ -61,7 +62,7 @@ func newMemCluster(t *testing.T, n int, scale float64) *memCluster {
 }
 
 // newMemClusterWith lets the caller change the options of node i+1.
-func newMemClusterWith(t *testing.T, n int, scale float64, change func(i int, o *Options)) *memCluster {
+func newMemClusterWith(t *testing.T, n int, scale float64, edit func(i int, o *Options)) *memCluster {
 	t.Helper()
 	c := &memCluster{t: t, net: newMemNet(), began: time.Now().Add(-time.Hour)}
 	for i := range n {
@@ -72,7 +73,7 @@ func newMemClusterWith(t *testing.T, n int, scale float64, change func(i int, o 
 				Bricks: []BrickOptions{{Path: "/brick", Journal: 16 << 20, Capacity: 256 << 20}},
 				brick:  func(o *brick.Options) { o.SegmentBytes, o.DestageAge = 1<<20, 20*time.Millisecond },
 			}})
-		change(i, &c.nodes[i].opt)
+		edit(i, &c.nodes[i].opt)
 		for range c.nodes[i].opt.Bricks[1:] {
 			c.nodes[i].more = append(c.nodes[i].more, newMemDisk())
 		}
@@ -86,7 +87,7 @@ func newMemClusterWith(t *testing.T, n int, scale float64, change func(i int, o 
 		got := make(chan result, 1)
 		o := &c.nodes[i].opt
 		r := JoinRequest{Name: o.Name, Site: o.Site, Witness: o.Witness, Addresses: []string{o.Name + ":1"}, Portals: o.Portals,
-			Release: meta.Release, Times: o.timesPermille()}
+			Release: change.Release, Times: o.timesPermille()}
 		c.nodes[0].AddMember(r, func(a JoinAnswer, err error) { got <- result{a, err} })
 		x := <-got
 		if x.err != nil {

@@ -13,6 +13,8 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
@@ -346,7 +348,7 @@ func mergeWaitsForAGoodCopy(t *testing.T) {
 	d.rot(0, 7)
 	d.deleteSnapshots("one")
 	troubles := func(s *memMachine) int {
-		return len(slices.DeleteFunc(s.State().Troubles(meta.MergeTrouble), func(t *meta.Trouble) bool {
+		return len(slices.DeleteFunc(s.State().Troubles(disks.MergeTrouble), func(t *meta.Trouble) bool {
 			const want = "the merge of deleted snapshots of disk data is failing: a block cannot be read"
 			return !strings.HasPrefix(t.Text, want) || !strings.HasSuffix(t.Advice, "cluster")
 		}))
@@ -357,7 +359,7 @@ func mergeWaitsForAGoodCopy(t *testing.T) {
 	d.hasEpochs(2)
 	d.holds("data", d.want)
 	d.reaches("troubles", 0, troubles)
-	if !slices.ContainsFunc(d.nodes[0].State().Events(), func(e *meta.Event) bool {
+	if !slices.ContainsFunc(d.nodes[0].State().Events(), func(e *change.Event) bool {
 		return e.Code == "merge.ended" && strings.HasPrefix(e.Text, "the merge of deleted snapshots of disk data ")
 	}) {
 		t.Error("no event says that the wait is over")

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/control"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -47,7 +48,7 @@ func (c *memCluster) drain(name string, on bool) {
 func (c *memCluster) moved(ok func(*meta.State) bool) {
 	c.t.Helper()
 	eventually(c.t, c.nodes[0].Node, func(s *meta.State) bool {
-		return ok(s) && len(s.Moves(time.Now())) == 0 && !slices.ContainsFunc(s.Links(), func(id placement.LinkID) bool {
+		return ok(s) && len(control.Moves(s, time.Now())) == 0 && !slices.ContainsFunc(s.Links(), func(id placement.LinkID) bool {
 			l := s.LinkInfo(id)
 			return !l.Degraded.IsZero() || l.Slots.Len() > s.GMap(id.GMap).Copies
 		})

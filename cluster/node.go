@@ -14,6 +14,8 @@ import (
 	"petal/cluster/consensus"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/qos"
 	"petal/cluster/replica"
@@ -170,7 +172,7 @@ func (n *Node) open() (err error) {
 		}
 		n.setPeers(id.Peers)
 	case id != nil && hexID(c) != id.Cluster:
-		return &meta.Error{Kind: meta.ErrInvalid, Thing: identityName,
+		return &change.Error{Kind: change.ErrInvalid, Thing: identityName,
 			Why:    fmt.Sprintf("it belongs to cluster %x, but the cluster state in the same directory belongs to cluster %x", id.Cluster, c),
 			Advice: "either that file or the cluster state is damaged or comes from another node: restore the node's directory from a backup"}
 	}
@@ -208,7 +210,7 @@ func (n *Node) openGroup() (err error) {
 	return nil
 }
 
-const adviceEmpty = "start the node with the directory that it had before (node.dir); if that directory is lost, " + meta.AdviceRetake +
+const adviceEmpty = "start the node with the directory that it had before (node.dir); if that directory is lost, " + layout.AdviceRetake +
 	"; if this is meant to be a new node, give it an empty brick directory"
 
 // bootstrap creates a cluster if the node is new and has not joined one.
@@ -219,7 +221,7 @@ func (n *Node) bootstrap(id *identity) error {
 	for i, b := range n.env.Bricks {
 		super, err := b.peek()
 		if err == nil {
-			return fmt.Errorf("brick %s: %w", n.opt.Bricks[i].Path, &meta.Error{Kind: meta.ErrInUse,
+			return fmt.Errorf("brick %s: %w", n.opt.Bricks[i].Path, &change.Error{Kind: change.ErrInUse,
 				Thing: fmt.Sprintf("brick %x of cluster %x", super.Brick, super.Cluster),
 				Why:   "it holds data, but the node's directory has no cluster state", Advice: adviceEmpty})
 		}
@@ -230,7 +232,7 @@ func (n *Node) bootstrap(id *identity) error {
 	cluster := n.env.newID()
 	return n.group.Bootstrap(&metapb.Init{ClusterId: cluster[:], NodeName: n.opt.Name, Name: n.opt.ClusterName,
 		Site: n.opt.Site, Kind: nodeKind(n.opt.Witness),
-		Addresses: n.opt.addresses(), Portals: n.opt.Portals, Release: meta.Release, TimesPermille: n.opt.timesPermille()})
+		Addresses: n.opt.addresses(), Portals: n.opt.Portals, Release: change.Release, TimesPermille: n.opt.timesPermille()})
 }
 
 // Watch registers f to be called, in order, after every change of the state. f must not block or change the

@@ -12,6 +12,8 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/phrase"
 	"petal/cluster/times"
 	"petal/cluster/volume"
@@ -43,7 +45,7 @@ func longTimes() times.Times {
 	return t
 }
 
-func testDisk(t *testing.T, n *Node, name string, size uint64) *meta.Disk {
+func testDisk(t *testing.T, n *Node, name string, size uint64) *disks.Disk {
 	t.Helper()
 	d, err := n.CreateDisk(t.Context(), DiskSpec{Name: name, Size: size, BlockSize: 512, Target: "iqn.2026-11.petal:" + name})
 	if err != nil {
@@ -148,7 +150,7 @@ func TestReservationsCompareAndSwap(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-told
-	if err := r.Store(t.Context(), []byte("b"), 0, false); !errors.Is(err, meta.ErrStale) {
+	if err := r.Store(t.Context(), []byte("b"), 0, false); !errors.Is(err, change.ErrStale) {
 		t.Errorf("a swap on an old version: %v", err)
 	}
 	if v, _ := r.Load(); string(v) != "a" {
@@ -186,7 +188,7 @@ func TestDeleteDiskFreesSpace(t *testing.T) {
 	if f := n.State().Families(); len(f) != 0 {
 		t.Errorf("families left: %v", f)
 	}
-	if _, err := n.Volume(d.ID); !errors.Is(err, meta.ErrNotFound) {
+	if _, err := n.Volume(d.ID); !errors.Is(err, change.ErrNotFound) {
 		t.Errorf("volume of a deleted disk: %v", err)
 	}
 	d = testDisk(t, n, "data", 64<<20)
@@ -208,7 +210,7 @@ func TestShrinkForgets(t *testing.T) {
 	}
 	writeAt(t, v, 0, bytes.Repeat([]byte{7}, 1<<20))
 	small, big := uint64(512<<10+512), uint64(1<<20)
-	if _, err := n.UpdateDisk(t.Context(), "data", DiskChange{Size: &small}); !errors.Is(err, meta.ErrInvalid) {
+	if _, err := n.UpdateDisk(t.Context(), "data", DiskChange{Size: &small}); !errors.Is(err, change.ErrInvalid) {
 		t.Fatalf("shrinking without DiskChange.Shrink: %v", err)
 	}
 	if _, err := n.UpdateDisk(t.Context(), "data", DiskChange{Size: &small, Shrink: true}); err != nil {
@@ -240,18 +242,18 @@ func TestOpenRefusesForeignParts(t *testing.T) {
 
 	foreign := testOptions(dir)
 	foreign.Bricks[0].Path = filepath.Join(other, "brick")
-	wantRefusal(t, "another cluster's brick", foreign, meta.ErrInUse)
+	wantRefusal(t, "another cluster's brick", foreign, change.ErrInUse)
 	path, away := testOptions(dir).Bricks[0].Path, filepath.Join(dir, "elsewhere")
 	if err := os.Rename(path, away); err != nil {
 		t.Fatal(err)
 	}
-	wantRefusal(t, "a brick that is not mounted", testOptions(dir), meta.ErrNotFound)
+	wantRefusal(t, "a brick that is not mounted", testOptions(dir), change.ErrNotFound)
 	if err := errors.Join(os.Remove(path), os.Rename(away, path)); err != nil {
 		t.Fatal(err)
 	}
 	fresh := testOptions(dir)
 	fresh.Dir = filepath.Join(t.TempDir(), "node")
-	wantRefusal(t, "a brick without its node's state", fresh, meta.ErrInUse)
+	wantRefusal(t, "a brick without its node's state", fresh, change.ErrInUse)
 
 	n = testNode(t, dir)
 	if n.State().Disk("data") == nil {
@@ -273,7 +275,7 @@ func TestOpenRefusesOldState(t *testing.T) {
 	if err := os.Rename(filepath.Join(dir, "backup"), filepath.Join(dir, "node")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Open(testOptions(dir)); !errors.Is(err, meta.ErrOld) {
+	if _, err := Open(testOptions(dir)); !errors.Is(err, change.ErrOld) {
 		t.Errorf("a state older than the brick: %v", err)
 	}
 }
@@ -347,7 +349,7 @@ func resizeThroughTwoNodes(t *testing.T) {
 	n.state.Store(old) // as if the node had not applied the change yet
 	to = size + 1<<20
 	_, err := n.UpdateDisk(t.Context(), "data", DiskChange{Size: &to})
-	if !errors.Is(err, meta.ErrStale) {
+	if !errors.Is(err, change.ErrStale) {
 		t.Errorf("the second resize: %v", err)
 	}
 	n.state.Store(now)

@@ -10,6 +10,8 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 	"petal/placement"
@@ -61,7 +63,7 @@ func examineBricks(n *Node) (list []*openingBrick) {
 func (x *openingBrick) examine() {
 	super, err := x.env.peek()
 	if seemsLocked(x.n.State().Node(x.n.self), x.configuredBrick, err) {
-		err = meta.ErrDriveLocked
+		err = layout.ErrDriveLocked
 	}
 	x.env.isEncrypted() // the first call may wait for the drive, so it must happen here
 	if err != nil {
@@ -157,7 +159,7 @@ func (x *openingBrick) identify() bool {
 	default:
 		x.id.Brick = x.super.Brick
 		if _, known := x.n.State().Node(x.n.self).BrickWithID(x.id.Brick); !known && len(x.super.Links) > 0 {
-			err = &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", x.id.Brick),
+			err = &change.Error{Kind: change.ErrInUse, Thing: fmt.Sprintf("brick %x", x.id.Brick),
 				Why:    "its data is out of date, because the node has continued without this brick",
 				Advice: "remove the brick from petal.toml, or put an empty directory in its place; do not erase the brick while you may still need its data"}
 		}
@@ -192,8 +194,8 @@ func registerInTurn(list []*openingBrick, then func()) {
 	}
 	x, n := list[0], list[0].n
 	cmd := &metapb.OpenBrick{Node: uint32(n.self), Incarnation: x.incarnation, Id: x.id.Brick[:], Path: x.Path, AcceptLoss: x.AcceptLoss}
-	cmd.JournalLost = x.losesWrites && n.State().Supports(meta.DriveClasses)
-	cmd.LastWrites = cmd.JournalLost && !x.restored && n.State().Supports(meta.LastWrites)
+	cmd.JournalLost = x.losesWrites && n.State().Supports(change.DriveClasses)
+	cmd.LastWrites = cmd.JournalLost && !x.restored && n.State().Supports(change.LastWrites)
 	if x.super != nil {
 		cmd.Witnessed, cmd.Links = uint64(x.super.Incarnation), seenLinks(x.super)
 	}
@@ -267,7 +269,7 @@ func (x *openingBrick) open(number uint32) error {
 		}
 		if x.hadFailed { // this resolves the alert; the number keeps the event from being dropped as a repetition
 			text := fmt.Sprintf("brick %s of node %s is back in service (start number %d)", x.Path, n.State().NameOf(n.self), x.incarnation)
-			n.logEvent(meta.BrickResponds, text, nil)
+			n.logEvent(change.BrickResponds, text, nil)
 		}
 		n.run(func() {
 			serve()
@@ -302,7 +304,7 @@ func (x *openingBrick) fail(err error) {
 	default: // it has never served
 		n.proposeUntilDecided(s.RemoveBrickCommand(node, b.Number), func(*meta.State, error) {})
 	}
-	n.logEvent(meta.BrickNotOpened, fmt.Sprintf("brick %s of node %s could not be opened: %v", x.Path, node.Name, err), nil)
+	n.logEvent(change.BrickNotOpened, fmt.Sprintf("brick %s of node %s could not be opened: %v", x.Path, node.Name, err), nil)
 }
 
 // openingLate is how long a brick may take to open before the delay is logged.
@@ -335,7 +337,7 @@ func foreignBrickError(super *brick.Super, own brick.Identity) error {
 	if super.Cluster != own.Cluster {
 		why = fmt.Sprintf("it belongs to cluster %x, but this node belongs to cluster %x", super.Cluster, own.Cluster)
 	}
-	return &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick), Why: why,
+	return &change.Error{Kind: change.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick), Why: why,
 		Advice: "correct the path in the configuration, or give the node an empty directory"}
 }
 

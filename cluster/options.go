@@ -10,7 +10,7 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/credential"
 	"petal/cluster/loop"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/times"
 )
 
@@ -59,7 +59,7 @@ type Options struct {
 	ResyncRate int64
 	// ColdAfter is the interval at which data written to parity disks is sealed. 0 means DefaultColdAfter.
 	ColdAfter time.Duration
-	// InitialTrash, if not 0, turns the trash on with this time if the cluster is new; see meta.InitialTrash.
+	// InitialTrash, if not 0, turns the trash on with this time if the cluster is new; see State.InitialTrash.
 	InitialTrash time.Duration
 	// Loops runs the bricks and the connections to other nodes. If it is nil, they use goroutines.
 	Loops *loop.Group
@@ -132,10 +132,10 @@ const defaultMemoryBytes = 256 << 20
 
 func (o *Options) check() error {
 	if len(o.Bricks) == 0 && !o.Witness {
-		return &meta.Error{Kind: meta.ErrInvalid, Thing: "a node without bricks", Advice: "configure a brick, or make the node a witness"}
+		return &change.Error{Kind: change.ErrInvalid, Thing: "a node without bricks", Advice: "configure a brick, or make the node a witness"}
 	}
 	if o.Witness && len(o.Bricks) > 0 {
-		return &meta.Error{Kind: meta.ErrInvalid, Thing: "a witness with bricks", Why: "a witness holds no data",
+		return &change.Error{Kind: change.ErrInvalid, Thing: "a witness with bricks", Why: "a witness holds no data",
 			Advice: "remove either the bricks or the witness setting from the configuration"}
 	}
 	if o.Log == nil {

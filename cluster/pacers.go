@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/qos"
 	"petal/cluster/query"
 	"petal/placement"
@@ -53,7 +54,7 @@ func (t *Pacers) All() map[meta.ID]*qos.Pacer {
 func (t *Pacers) apply(s, old *meta.State) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s.DisksSince(old, func(then, now *meta.Disk) {
+	s.DisksSince(&old.Catalog, func(then, now *disks.Disk) {
 		if now == nil {
 			delete(t.byDisk, then.ID)
 		} else if p := t.byDisk[now.ID]; p != nil {

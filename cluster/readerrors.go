@@ -5,6 +5,8 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/placement"
 )
 
@@ -49,8 +51,8 @@ func (x badBlocks) givenUp(marks []brick.Mark) {
 	})
 }
 
-func (x badBlocks) report(s *meta.State, d *meta.Disk, marks []brick.Mark) {
-	code, advice, bytes := meta.EventCode("brick.blocks-given-up"), "repairs them from the other nodes", 0
+func (x badBlocks) report(s *meta.State, d *disks.Disk, marks []brick.Mark) {
+	code, advice, bytes := change.EventCode("brick.blocks-given-up"), "repairs them from the other nodes", 0
 	for _, m := range marks {
 		bytes += m.Mask.Len() * placement.BlockSize
 		if link, ok := linkOf(s, m.Key); ok && s.Link(link).InSync.Len() < 2 {

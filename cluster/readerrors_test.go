@@ -11,6 +11,8 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -95,7 +97,7 @@ func (d *flaky) copied() {
 	d.until("the copy is complete", func(s *meta.State) bool { return len(s.Copies()) == 0 })
 }
 
-func lossEvents(s *meta.State) (codes []meta.EventCode) {
+func lossEvents(s *meta.State) (codes []change.EventCode) {
 	for _, e := range s.Events() {
 		if e.Kind == "loss" {
 			codes = append(codes, e.Code)
@@ -113,7 +115,7 @@ func (d *flaky) intact(disk string) {
 	}
 }
 
-func (d *flaky) reports(code meta.EventCode) {
+func (d *flaky) reports(code change.EventCode) {
 	d.t.Helper()
 	d.until("an event reports "+string(code), func(s *meta.State) bool { return slices.Contains(lossEvents(s), code) })
 }
@@ -194,7 +196,7 @@ func TestBadSectors(t *testing.T) {
 	const chunk1Block3 = placement.BlocksPerChunk + 3
 	lacksOneBlock := func(d *flaky, disk string) {
 		d.t.Helper()
-		if runs, _ := d.unreadable(disk, d.want); !slices.Equal(runs, []meta.Run{{First: chunk1Block3, Count: 1}}) {
+		if runs, _ := d.unreadable(disk, d.want); !slices.Equal(runs, []disks.Run{{First: chunk1Block3, Count: 1}}) {
 			d.t.Errorf("%v cannot be read", runs)
 		}
 	}
@@ -212,7 +214,7 @@ func TestBadSectors(t *testing.T) {
 			<-time.After(5 * time.Minute)
 			d.drained(source)
 			lacksOneBlock(d, "data")
-			d.reports(meta.ScrubFoundLoss)
+			d.reports(change.ScrubFoundLoss)
 		},
 		"copy": func(t *testing.T) {
 			d := newFlaky(t, 1, "stripe")
@@ -222,7 +224,7 @@ func TestBadSectors(t *testing.T) {
 			<-time.After(5 * time.Minute)
 			d.copied()
 			lacksOneBlock(d, "copy")
-			d.reports(meta.CopyLoss)
+			d.reports(change.CopyLoss)
 		},
 		"journal": func(t *testing.T) {
 			d := newFlaky(t, 1, "stripe")

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -27,10 +29,10 @@ func (r *reclaimer) freeDropped(s, old *meta.State) {
 		return
 	}
 	st.sweepShards(s, old)
-	if s.KeptChanged(old) && len(r.keeping(s)) < len(r.keeping(old)) {
+	if s.KeptChanged(&old.Layout) && len(r.keeping(s)) < len(r.keeping(old)) {
 		r.run(func() { r.freeForgotten(s) })
 	}
-	s.FamiliesSince(old, func(then, now *meta.Family) {
+	s.FamiliesSince(&old.Catalog, func(then, now *disks.Family) {
 		if then != nil && now != nil && r.missedDrop(then, now) {
 			for _, b := range st.bricks {
 				if b.Failed() == nil {
@@ -39,10 +41,10 @@ func (r *reclaimer) freeDropped(s, old *meta.State) {
 			}
 		}
 	})
-	if s.LinksChanged(old) { // this node may have received data of families that were dropped earlier
+	if s.LinksChanged(&old.Layout) { // this node may have received data of families that were dropped earlier
 		old = &meta.State{}
 	}
-	s.DroppedSince(old, func(f *meta.Family) {
+	s.DroppedSince(&old.Catalog, func(f *disks.Family) {
 		if !slices.Contains(s.Holders(f.GMap), r.self) || !st.has(s, r.self, f.GMap) {
 			return
 		}
@@ -50,9 +52,9 @@ func (r *reclaimer) freeDropped(s, old *meta.State) {
 			r.free(st, placement.Key{Family: f.ID}, f.Freed)
 			return
 		}
-		free := func(x meta.Epoch) { r.free(st, placement.Key{Family: f.ID, Node: x.ID}, x.Freed) }
+		free := func(x disks.Epoch) { r.free(st, placement.Key{Family: f.ID, Node: x.ID}, x.Freed) }
 		if then := old.Family(f.ID); then != nil {
-			f.EpochsSince(then, func(_, x *meta.Epoch) {
+			f.EpochsSince(then, func(_, x *disks.Epoch) {
 				if x != nil && x.Dropped {
 					free(*x)
 				}
@@ -67,7 +69,7 @@ func (r *reclaimer) freeDropped(s, old *meta.State) {
 
 // missedDrop reports whether an epoch was removed from the cluster state before this node began to free it.
 // That happens to epochs that are dropped while the node is down.
-func (r *reclaimer) missedDrop(then, now *meta.Family) bool {
+func (r *reclaimer) missedDrop(then, now *disks.Family) bool {
 	for id := then.NextEpoch; id < now.NextEpoch; id++ {
 		if !now.Has(id) {
 			return true
@@ -76,7 +78,7 @@ func (r *reclaimer) missedDrop(then, now *meta.Family) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	missed := false
-	now.EpochsSince(then, func(x, still *meta.Epoch) {
+	now.EpochsSince(then, func(x, still *disks.Epoch) {
 		missed = missed || still == nil && !slices.Contains(x.Freed, r.self) && !r.freeing[placement.Key{Family: now.ID, Node: x.ID}]
 	})
 	return missed
@@ -162,7 +164,7 @@ func (r *reclaimer) reportFreed(what placement.Key) {
 		r.mu.Lock()
 		delete(r.freeing, what)
 		r.mu.Unlock()
-		familyDeleted := what.Node != 0 && errors.Is(err, meta.ErrNotFound)
+		familyDeleted := what.Node != 0 && errors.Is(err, change.ErrNotFound)
 		if err != nil && !familyDeleted && r.ctx.Err() == nil {
 			r.opt.Log.Error("could not free the space of a deleted disk or snapshot", "family", what.Family, "node", what.Node, "error", err)
 		}
@@ -197,7 +199,7 @@ func (r *reclaimer) freeForgotten(s *meta.State) {
 	}
 }
 
-func (r *reclaimer) freeForgottenEpochs(b *openBrick, f *meta.Family) {
+func (r *reclaimer) freeForgottenEpochs(b *openBrick, f *disks.Family) {
 	found, err := b.Epochs(f.ID, nil)
 	if err != nil {
 		r.opt.Log.Error("could not look for the data of deleted snapshots", "brick", b.number, "error", err)

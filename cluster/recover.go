@@ -12,6 +12,9 @@ import (
 
 	"petal/cluster/consensus"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/peer"
 	"petal/cluster/peer/pki"
@@ -39,7 +42,7 @@ type Recovery struct {
 	// Stale means that even the newest available state is older than the data on the bricks. Later changes
 	// are unknown, and Salvage describes what happens to the data that depends on them.
 	Stale   bool
-	Salvage meta.Salvage
+	Salvage disks.Salvage
 	// Unread holds an error for each brick that could not be examined completely.
 	Unread []error
 	// Absent lists the paths of the node's bricks that are empty, not mounted or not configured. If Restored
@@ -177,7 +180,7 @@ func (r *Recovery) inspect(opt *Options, self placement.NodeID, keep []string, b
 	s := r.survivor.State()
 	node := s.Node(self)
 	if node == nil {
-		return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %d in the cluster state of %s", self, opt.Dir),
+		return &change.Error{Kind: change.ErrNotFound, Thing: fmt.Sprintf("node %d in the cluster state of %s", self, opt.Dir),
 			Why:    "the cluster never accepted it as a member",
 			Advice: "recover from another node"}
 	}
@@ -193,7 +196,7 @@ func (r *Recovery) inspect(opt *Options, self placement.NodeID, keep []string, b
 	r.compareBricks(s, node, bricks)
 	left := append([]placement.NodeID{self}, r.change.Keep...)
 	if s.Majority(left) && !r.Restored && r.Expelled == "" {
-		return IntactError{r.Server, &meta.Error{Kind: meta.ErrInvalid, Thing: "the cluster of node " + r.Server,
+		return IntactError{r.Server, &change.Error{Kind: change.ErrInvalid, Thing: "the cluster of node " + r.Server,
 			Why:    "it needs no recovery, because the remaining nodes are a majority",
 			Advice: "start the remaining nodes, and check `petal cluster status`"}}
 	}
@@ -223,20 +226,20 @@ func (r *Recovery) resolveNames(s *meta.State, self placement.NodeID) error {
 		o := s.NodeByName(name)
 		switch thing := fmt.Sprintf("node %q", name); {
 		case o == nil || o.ID == self:
-			return &meta.Error{Kind: meta.ErrNotFound, Thing: thing, Why: "it is not one of the other members of this cluster",
+			return &change.Error{Kind: change.ErrNotFound, Thing: thing, Why: "it is not one of the other members of this cluster",
 				Advice: "the other members are " + otherNames(s, self)}
 		case i < len(r.Keep):
 			r.change.Keep = append(r.change.Keep, o.ID)
 		case slices.Contains(r.Keep, name):
-			return &meta.Error{Kind: meta.ErrInvalid, Thing: thing, Why: "it cannot be both kept and replaced", Advice: "name it only once"}
+			return &change.Error{Kind: change.ErrInvalid, Thing: thing, Why: "it cannot be both kept and replaced", Advice: "name it only once"}
 		default:
-			r.change.Replace, r.ReplaceCommands = append(r.change.Replace, o.ID), append(r.ReplaceCommands, meta.ReplaceCommand(o))
+			r.change.Replace, r.ReplaceCommands = append(r.change.Replace, o.ID), append(r.ReplaceCommands, layout.ReplaceCommand(o))
 		}
 	}
 	for _, id := range append([]placement.NodeID{self}, r.change.Keep...) {
-		if v := s.Node(id); len(r.Replace) > 0 && !meta.Replacements.In(v.Release) {
-			return &meta.Error{Kind: meta.ErrInvalid, Thing: "node " + v.Name,
-				Why:    "it last ran petal " + meta.Version(v.Release) + ", which cannot replace nodes",
+		if v := s.Node(id); len(r.Replace) > 0 && !change.Replacements.In(v.Release) {
+			return &change.Error{Kind: change.ErrInvalid, Thing: "node " + v.Name,
+				Why:    "it last ran petal " + change.Version(v.Release) + ", which cannot replace nodes",
 				Advice: "recover without --replace; the lost nodes are then removed, and new machines join with empty bricks"}
 		}
 	}
@@ -255,7 +258,7 @@ func otherNames(s *meta.State, but placement.NodeID) string {
 
 // outlook describes how much of a disk the remaining nodes still hold. The argument "left" lists those nodes, and
 // "absent" lists their unavailable bricks.
-func outlook(s *meta.State, d *meta.Disk, left []placement.NodeID, absent []placement.Brick) Outlook {
+func outlook(s *meta.State, d *disks.Disk, left []placement.NodeID, absent []placement.Brick) Outlook {
 	isLeft := func(b placement.Brick) bool { return slices.Contains(left, b.Server) }
 	isPresent := func(b placement.Brick) bool { return isLeft(b) && !slices.Contains(absent, b) }
 	g := s.GMap(s.Family(d.Family).GMap)
@@ -295,7 +298,7 @@ func outlook(s *meta.State, d *meta.Disk, left []placement.NodeID, absent []plac
 	if parts[0].Copy == WholeCopy {
 		parts = []OutlookPart{{Copy: WholeCopy, Buckets: placement.Buckets}}
 	}
-	damaged := d.Loss != meta.Loss{} || slices.ContainsFunc(s.LinksIn(g.ID), func(id placement.LinkID) bool {
+	damaged := d.Loss != disks.Loss{} || slices.ContainsFunc(s.LinksIn(g.ID), func(id placement.LinkID) bool {
 		return slices.ContainsFunc(s.LostBlocks(id), func(p *metapb.LostPart) bool { return meta.ID(p.Disk) == d.ID && meta.ID(p.Cut) == meta.ID{} })
 	})
 	return Outlook{Disk: d.Name, Parts: parts, SealedLost: sealedLost, Damaged: damaged}
@@ -364,7 +367,7 @@ func (r *Recovery) errAnswers() error {
 		advice = "the nodes that answer have a majority, so the cluster needs no recovery; if this node cannot start because its cluster state is " +
 			"lost or out of date, run `petal node join --token TOKEN --replace " + r.Server + "`; the data on its bricks is kept"
 	}
-	return &meta.Error{Kind: meta.ErrInUse, Thing: "node " + strings.Join(r.Answer, " and "), Advice: advice,
+	return &change.Error{Kind: change.ErrInUse, Thing: "node " + strings.Join(r.Answer, " and "), Advice: advice,
 		Why: "it answers, so it is not lost; a recovery would split the cluster into two parts that serve different data"}
 }
 

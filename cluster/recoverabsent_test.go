@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/phrase"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -72,7 +73,7 @@ func TestRecoverInWorkingCluster(t *testing.T) {
 		defer r.Close()
 		for answer, want := range map[string]string{"n1 n2": "--replace n3`", "n2": "switch it off permanently"} {
 			r.Answer = strings.Fields(answer)
-			if err := r.Do("test"); !errors.Is(err, meta.ErrInUse) || !strings.Contains(phrase.HintOf(err), want) {
+			if err := r.Do("test"); !errors.Is(err, change.ErrInUse) || !strings.Contains(phrase.HintOf(err), want) {
 				t.Errorf("%s answer: error %v with hint %q, want %q", answer, err, phrase.HintOf(err), want)
 			}
 		}

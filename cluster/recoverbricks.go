@@ -9,6 +9,9 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/placement"
 )
 
@@ -60,7 +63,7 @@ func (r *Recovery) chooseState(self placement.NodeID, bricks []closedBrick) erro
 	}
 	copies := slices.DeleteFunc(slices.Clone(bricks), func(b closedBrick) bool { return b.state == nil })
 	if len(copies) == 0 && empty {
-		return &meta.Error{Kind: meta.ErrNotFound, Thing: "the cluster state", Why: "it is not in the node's directory, and no brick has a usable copy",
+		return &change.Error{Kind: change.ErrNotFound, Thing: "the cluster state", Why: "it is not in the node's directory, and no brick has a usable copy",
 			Advice: "restore the node's directory from a backup and run this command again, or recover from another node"}
 	}
 	if len(copies) == 0 {
@@ -76,7 +79,7 @@ func (r *Recovery) chooseState(self placement.NodeID, bricks []closedBrick) erro
 // findAbsent sets r.Absent, and returns the node's bricks whose data cannot be relied on. Normally these are
 // just the absent bricks. If the state is stale and any brick is absent, the result contains all bricks,
 // because a stale state does not show which data has moved to the absent one.
-func (r *Recovery) findAbsent(node *meta.Node, bricks []closedBrick) (absent []placement.Brick) {
+func (r *Recovery) findAbsent(node *layout.Node, bricks []closedBrick) (absent []placement.Brick) {
 	for _, e := range r.env.Bricks { // a stale state may not know the brick
 		if r.Stale && !slices.ContainsFunc(bricks, func(b closedBrick) bool { return b.opt.Path == e.Path }) {
 			r.Absent = append(r.Absent, e.Path)
@@ -102,9 +105,9 @@ func (r *Recovery) findAbsent(node *meta.Node, bricks []closedBrick) (absent []p
 
 // compareBricks determines whether the bricks are newer than s (R14), and collects the highest versions that
 // they have recorded.
-func (r *Recovery) compareBricks(s *meta.State, node *meta.Node, bricks []closedBrick) {
+func (r *Recovery) compareBricks(s *meta.State, node *layout.Node, bricks []closedBrick) {
 	c := &r.change
-	c.Versions, c.Holdings = map[placement.LinkID]uint64{}, meta.Holdings{}
+	c.Versions, c.Holdings = map[placement.LinkID]uint64{}, disks.Holdings{}
 	for _, b := range bricks {
 		c.Incarnation, c.Index = max(c.Incarnation, uint64(b.super.Incarnation)), max(c.Index, b.reached)
 		if err := brick.Survey(b.opt, c.Holdings.Add); err != nil {

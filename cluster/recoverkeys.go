@@ -6,6 +6,9 @@ import (
 	"slices"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/exports"
+	"petal/cluster/meta/plans"
 	"petal/cluster/peer/pki"
 )
 
@@ -61,7 +64,7 @@ func (r *Recovery) inspectKeys(own *pki.Identity) error {
 	case own != nil:
 		return nil // the remaining nodes can decrypt the authority's key
 	default:
-		return &meta.Error{Kind: meta.ErrNotFound, Thing: "the keys of node " + r.Server,
+		return &change.Error{Kind: change.ErrNotFound, Thing: "the keys of node " + r.Server,
 			Why:    "the nodes named with --keep cannot authenticate this node without these keys",
 			Advice: "recover from one of those nodes, or restore " + keyFile + " and the subdirectory tls of the node's directory from a backup"}
 	}
@@ -72,7 +75,7 @@ func (r *Recovery) inspectKeys(own *pki.Identity) error {
 
 func lostSecrets(s *meta.State, ring *keyring) (lost LostSecrets) {
 	for _, t := range withDiscovery(s) {
-		switch closed := slices.ContainsFunc(t.Secrets(), func(x meta.Secret) bool {
+		switch closed := slices.ContainsFunc(t.Secrets(), func(x exports.Secret) bool {
 			_, err := ring.decrypt(chapOwner(t.Name, x.Who, x.Mutual), x.Encrypted)
 			return err != nil
 		}); {
@@ -83,12 +86,12 @@ func lostSecrets(s *meta.State, ring *keyring) (lost LostSecrets) {
 		}
 	}
 	for _, x := range s.Replications() {
-		if _, err := ring.decrypt(meta.TokenOwner, x.Token); err != nil {
+		if _, err := ring.decrypt(plans.TokenOwner, x.Token); err != nil {
 			lost.Replications = append(lost.Replications, s.DiskByID(x.Disks[0]).Name)
 		}
 	}
 	for _, x := range s.BackupStores() {
-		if _, err := ring.decrypt(meta.StoreOwner, x.Secrets); err != nil {
+		if _, err := ring.decrypt(plans.StoreOwner, x.Secrets); err != nil {
 			lost.BackupStores = append(lost.BackupStores, x.Name)
 		}
 	}

@@ -8,6 +8,9 @@ import (
 	"testing"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/logins"
+	"petal/cluster/meta/plans"
 )
 
 // TestRecoverKeys recovers a member that has lost its directory, with or without its key. The bricks must
@@ -33,10 +36,10 @@ func TestRecoverKeys(t *testing.T) {
 			d := testDisk(t, n, "data", 1<<20)
 			must(n.Targets.SetCHAP(ctx, target, Account{User: "u", Secret: secret}))
 			must(n.Targets.SetCHAP(ctx, "", Account{User: "u", Secret: secret}))
-			must(n.SetReplication(ctx, meta.Replication{Disks: []meta.ID{d.ID}, Names: []string{"data"}, To: []string{"127.0.0.1:1"}, Keep: 1}, token))
-			store := &meta.BackupStore{Name: "s", URL: "/b", Recipients: []string{"age1"}, Secrets: EncryptStoreSecrets(n.Trust, []byte(token))}
+			must(n.SetReplication(ctx, plans.Replication{Disks: []meta.ID{d.ID}, Names: []string{"data"}, To: []string{"127.0.0.1:1"}, Keep: 1}, token))
+			store := &plans.BackupStore{Name: "s", URL: "/b", Recipients: []string{"age1"}, Secrets: EncryptStoreSecrets(n.Trust, []byte(token))}
 			must(n.Submit(ctx, store.Command(nil)))
-			access, _, err := n.Trust.CreateAccess(ctx, meta.Access{Name: "alice", Role: "admin"}, 0)
+			access, _, err := n.Trust.CreateAccess(ctx, logins.Access{Name: "alice", Role: "admin"}, 0)
 			must(err)
 			must(n.Close(ctx))
 
@@ -54,7 +57,7 @@ func TestRecoverKeys(t *testing.T) {
 			if !want.Authority {
 				writeTree(t, node, map[string][]byte{keyFile: key})
 			}
-			wantRefusal(t, "a member without its state", options(), meta.ErrInUse)
+			wantRefusal(t, "a member without its state", options(), change.ErrInUse)
 			r, err := OpenRecovery(ctx, options(), nil)
 			must(err)
 			must(r.Do("test"))
@@ -73,7 +76,7 @@ func TestRecoverKeys(t *testing.T) {
 			if left := len(n.State().Access()) > 0; left == want.Authority {
 				t.Errorf("the access token is left: %t", left)
 			}
-			_, _, err = n.Trust.CreateAccess(ctx, meta.Access{Name: "bob", Role: "admin"}, 0) // needs a usable authority
+			_, _, err = n.Trust.CreateAccess(ctx, logins.Access{Name: "bob", Role: "admin"}, 0) // needs a usable authority
 			must(err)
 		})
 	}

@@ -10,7 +10,8 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/job"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
@@ -24,22 +25,22 @@ const mebi = 1 << 20
 func (d *modelled) byMap(disk string) { d.propose(&metapb.UpdateDisk{Name: disk, ByMap: new(true)}) }
 
 // source returns a source of a range through a node. Its name is empty if there is none.
-func (d *modelled) source(n *memMachine, disk string, off, length int) meta.Source {
+func (d *modelled) source(n *memMachine, disk string, off, length int) disks.Source {
 	id := d.nodes[0].State().Disk(disk).ID
 	name, _ := job.Wait(d.t.Context(), func(done func(string, error)) {
 		n.Snapshots().SourceAsync(id, []Range{{Off: uint64(off), N: uint64(length)}}, func(name string) { done(name, nil) })
 	})
-	return meta.Source{Disk: id, Snapshot: name}
+	return disks.Source{Disk: id, Snapshot: name}
 }
 
-func (d *modelled) refer(n *memMachine, from meta.Source, off int, disk string, to, length int) (bool, error) {
+func (d *modelled) refer(n *memMachine, from disks.Source, off int, disk string, to, length int) (bool, error) {
 	return job.Wait(d.t.Context(), func(done func(bool, error)) {
 		n.Snapshots().ReferAsync(volume.Unconditional, d.nodes[0].State().Disk(disk).ID, Range{Off: uint64(to), N: uint64(length)}, from, uint64(off), done)
 	})
 }
 
 // copyByMap copies inside the disk, and returns the source.
-func (d *modelled) copyByMap(from, to, length int) meta.Source {
+func (d *modelled) copyByMap(from, to, length int) disks.Source {
 	d.t.Helper()
 	source := d.source(d.nodes[0], "data", from, length)
 	if ok, err := d.refer(d.nodes[0], source, from, "data", to, length); !ok {
@@ -142,7 +143,7 @@ func referencesOfAnotherDisk(t *testing.T) {
 	d.holds("mirror", want)
 
 	remove := func() error { return n.DeleteDisk(t.Context(), "data", false, false) }
-	if err := remove(); !errors.Is(err, meta.ErrInUse) {
+	if err := remove(); !errors.Is(err, change.ErrInUse) {
 		t.Fatalf("deleting the source's disk: %v", err)
 	}
 	d.must(n.Snapshots().Delete(t.Context(), "data", source.Snapshot))
@@ -169,7 +170,7 @@ func sourceHasWhatTheDiskHas(t *testing.T) {
 	if second := d.source(d.nodes[2], "data", mebi, mebi); second.Snapshot == "" || second == first {
 		t.Errorf("later the source is %q", second.Snapshot)
 	}
-	<-time.After(meta.SourceLife + 5*time.Second)
+	<-time.After(disks.SourceLife + 5*time.Second)
 	if left := d.nodes[0].State().Sources(first.Disk); len(left) != 1 || left[0].Name != first.Snapshot {
 		t.Errorf("sources: %+v", left)
 	}

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 )
 
 // These limits keep refused connections and logins from flooding the event log.
@@ -49,7 +49,7 @@ type refusalLog struct {
 }
 
 // log proposes an event without waiting, unless a limit is reached. It reports whether the event was within the limits.
-func (l *refusalLog) log(code meta.EventCode, k refusedKey) bool {
+func (l *refusalLog) log(code change.EventCode, k refusedKey) bool {
 	l.mu.Lock()
 	admitted := !l.closed.Load() && l.recent.add(k, l.env.Clock.Now())
 	l.mu.Unlock()
@@ -62,7 +62,7 @@ func (l *refusalLog) log(code meta.EventCode, k refusedKey) bool {
 // logRefusal logs an event about another node that this node has refused. The refused node cannot log the
 // event itself. logRefusal does not wait.
 func (n *Node) logRefusal(text string) {
-	if text = truncate(text, refusedTextMax); n.refusals.log(meta.JoinRefused, refusedKey{"", text}) {
+	if text = truncate(text, refusedTextMax); n.refusals.log(change.JoinRefused, refusedKey{"", text}) {
 		n.opt.Log.Warn("refused", "what", text)
 	}
 }
@@ -70,7 +70,7 @@ func (n *Node) logRefusal(text string) {
 // LoginRefused logs an event about a refused login from a host. It does not wait. Logins have separate
 // limits, so that they cannot crowd out events about nodes.
 func (x *Sessions) LoginRefused(host, text string) {
-	x.refusals.log(meta.LoginRefused, refusedKey{host, truncate(text, loginTextMax)})
+	x.refusals.log(change.LoginRefused, refusedKey{host, truncate(text, loginTextMax)})
 }
 
 // truncate shortens text to the given number of bytes, and removes any invalid UTF-8.

@@ -10,11 +10,12 @@ import (
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/journal/vfs"
 )
 
 func hasEvent(s *meta.State, words ...string) bool {
-	return slices.ContainsFunc(s.Events(), func(e *meta.Event) bool {
+	return slices.ContainsFunc(s.Events(), func(e *change.Event) bool {
 		return e.Kind == "refused" && !slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(e.Text, w) })
 	})
 }
@@ -29,11 +30,11 @@ func refusedStartIsReported(t *testing.T) {
 	c.kill(2)
 	disk, maps := s.disk, s.maps
 	s.disk, s.maps = vfs.NewMemory(1<<30), pebblefs.NewCrashableMem()
-	s.disk.Stop(meta.ErrNotFound)
+	s.disk.Stop(change.ErrNotFound)
 	s.opt.AcceptLoss = true // the node then needs the new brick
 	c.open(2)
 	<-s.Ready()
-	if err := s.Failed(); !errors.Is(err, meta.ErrNotFound) {
+	if err := s.Failed(); !errors.Is(err, change.ErrNotFound) {
 		t.Errorf("without its brick the node starts, or fails with %v", err)
 	}
 	eventually(t, c.nodes[0].Node, func(s *meta.State) bool {
@@ -62,7 +63,7 @@ func refusalTextIsValid(t *testing.T) {
 		eventually(t, n, func(s *meta.State) bool { return hasEvent(s, text[:1]) })
 	}
 	got := make(chan error, 1)
-	n.logEvent(meta.LoginRefused, "c\xff", func() { got <- nil })
+	n.logEvent(change.LoginRefused, "c\xff", func() { got <- nil })
 	<-got
 	if hasEvent(n.State(), "c") {
 		t.Error("invalid UTF-8 was committed")

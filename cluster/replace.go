@@ -15,6 +15,9 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -64,11 +67,11 @@ func planReplacement(opt *Options, env Env, cluster meta.ID, name string, unused
 		case err != nil:
 			return nil, fmt.Errorf("brick %s: %w", found.Path, err)
 		case super.Cluster != cluster:
-			return nil, &meta.Error{Kind: meta.ErrInUse, Thing: "brick " + found.Path,
+			return nil, &change.Error{Kind: change.ErrInUse, Thing: "brick " + found.Path,
 				Why:    fmt.Sprintf("it belongs to cluster %x, but the token is for cluster %x", super.Cluster, cluster),
 				Advice: "use a token from the cluster that the brick belongs to, or give this machine the drives of " + name + " or empty drives"}
 		case r.Owner != 0 && r.Owner != placement.NodeID(super.Server):
-			return nil, &meta.Error{Kind: meta.ErrInUse, Thing: "brick " + found.Path,
+			return nil, &change.Error{Kind: change.ErrInUse, Thing: "brick " + found.Path,
 				Why:    fmt.Sprintf("it belongs to node number %d, but another brick of this machine belongs to node number %d", super.Server, r.Owner),
 				Advice: "`petal node list` shows the numbers; leave out the bricks that do not belong to " + name}
 		default:
@@ -95,11 +98,11 @@ func (r *Replacement) command(join *metapb.Join) *metapb.Command {
 // propose proposes the replacement. The cluster refuses it while the dead node still appears to be up, as it
 // does shortly after its death. In that case propose retries until the given deadline. It also passes
 // to done the data that the replacement gives up.
-func (r *Replacement) propose(b *base, join *metapb.Join, until time.Duration, done func(*meta.State, meta.Forecast, error)) {
+func (r *Replacement) propose(b *base, join *metapb.Join, until time.Duration, done func(*meta.State, disks.Forecast, error)) {
 	cmd := r.command(join)
 	lost := b.State().ForecastReplacement(cmd.GetReplaceNode())
 	b.ProposeAsync(cmd, func(s *meta.State, err error) {
-		if errors.Is(err, meta.ErrNotYet) && b.env.Clock.Now() < until {
+		if errors.Is(err, change.ErrNotYet) && b.env.Clock.Now() < until {
 			b.retry(err, func() { r.propose(b, join, until, done) })
 			return
 		}
@@ -133,7 +136,7 @@ func closedBrickOptions(opt *Options, env Env, i int) brick.Options {
 	return o
 }
 
-// generationFile names the file that holds the machine's meta.Node.Generation in decimal. There is no file
+// generationFile names the file that holds the machine's layout.Node.Generation in decimal. There is no file
 // for generation 0. The number is not in the identity file, because that file may be recreated from the
 // certificate, which lacks the number.
 const generationFile = "generation"
@@ -145,8 +148,8 @@ func readGeneration(fsys vfs.FS) (uint64, error) {
 	}
 	generation, unreadable := strconv.ParseUint(strings.TrimSpace(string(b)), 10, 64)
 	if err = cmp.Or(err, unreadable); err != nil {
-		return 0, &meta.Error{Kind: meta.ErrInvalid, Thing: "the file " + generationFile + " in the node's directory", Why: err.Error(),
-			Advice: meta.AdviceRetake}
+		return 0, &change.Error{Kind: change.ErrInvalid, Thing: "the file " + generationFile + " in the node's directory", Why: err.Error(),
+			Advice: layout.AdviceRetake}
 	}
 	return generation, nil
 }
@@ -194,7 +197,7 @@ func openOldDirectory(opt *Options, env Env, id *identity, name string) (*oldDir
 		return nil, nil, err
 	}
 	if r.Owner != 0 && r.Owner != id.Node {
-		return nil, nil, &meta.Error{Kind: meta.ErrInUse, Thing: opt.Dir,
+		return nil, nil, &change.Error{Kind: change.ErrInUse, Thing: opt.Dir,
 			Why:    fmt.Sprintf("it is the directory of node number %d, but the bricks belong to node number %d", id.Node, r.Owner),
 			Advice: "correct the paths in the configuration, or give an empty directory"}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/phrase"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
@@ -85,21 +86,21 @@ func (x *replaceTest) replace(i, via int, name string) error {
 	if err != nil {
 		return err
 	}
-	q := JoinRequest{Name: o.Name, Witness: o.Witness, Addresses: []string{o.Name + ":1"}, Release: meta.Release, Times: o.timesPermille(), Replace: r}
+	q := JoinRequest{Name: o.Name, Witness: o.Witness, Addresses: []string{o.Name + ":1"}, Release: change.Release, Times: o.timesPermille(), Replace: r}
 	for attempt := 0; ; attempt++ {
 		a, err := job.Wait(x.t.Context(), func(done func(JoinAnswer, error)) { x.nodes[via].AddMember(q, done) })
 		if err == nil {
 			x.lost = a.Lost
 			return r.Save(o, x.env(m), a)
 		}
-		if !errors.Is(err, meta.ErrNoQuorum) || attempt == 5 {
+		if !errors.Is(err, change.ErrNoQuorum) || attempt == 5 {
 			return err
 		}
 	}
 }
 
 // refused checks that err has the given kind, and that its message or its hint contains text.
-func (x *replaceTest) refused(err error, kind meta.Kind, text string) {
+func (x *replaceTest) refused(err error, kind change.Kind, text string) {
 	x.t.Helper()
 	if !errors.Is(err, kind) || !strings.Contains(err.Error()+"\n"+phrase.HintOf(err), text) {
 		x.t.Fatalf("error %v with hint %q, want %q with %q", err, phrase.HintOf(err), kind, text)
@@ -163,15 +164,15 @@ func TestReplaceRefusals(t *testing.T) {
 		sound, soundMaps := m.disk, m.maps
 
 		x.reinstall(2, true)
-		x.refused(x.replace(2, 0, "n2"), meta.ErrNotYet, "node n2 is up")
-		x.refused(x.replace(2, 1, "n1"), meta.ErrNotYet, "node n1 is up")
-		x.refused(x.replace(2, 0, "n9"), meta.ErrNotFound, "petal node list")
-		x.refused(x.replace(2, 0, "n3"), meta.ErrOld, "this machine does not have it")
+		x.refused(x.replace(2, 0, "n2"), change.ErrNotYet, "node n2 is up")
+		x.refused(x.replace(2, 1, "n1"), change.ErrNotYet, "node n1 is up")
+		x.refused(x.replace(2, 0, "n9"), change.ErrNotFound, "petal node list")
+		x.refused(x.replace(2, 0, "n3"), change.ErrOld, "this machine does not have it")
 		m.disk, m.maps = older, olderMaps
-		x.refused(x.replace(2, 0, "n3"), meta.ErrOld, "an older copy")
+		x.refused(x.replace(2, 0, "n3"), change.ErrOld, "an older copy")
 		m.disk, m.maps = sound, soundMaps
 		_, err := PlanReplacement(m.opt, x.env(m), meta.ID{1}, "n3")
-		x.refused(err, meta.ErrInUse, "belongs to cluster")
+		x.refused(err, change.ErrInUse, "belongs to cluster")
 
 		x.must(x.replace(2, 0, "n3"))
 		x.start(2)
@@ -181,7 +182,7 @@ func TestReplaceRefusals(t *testing.T) {
 		x.kill(1)
 		x.nodes[1].disk = older
 		x.reinstall(1, false)
-		x.refused(x.replace(1, 0, "n2"), meta.ErrInUse, "use --replace n3")
+		x.refused(x.replace(1, 0, "n2"), change.ErrInUse, "use --replace n3")
 	})
 }
 
@@ -232,7 +233,7 @@ func TestReplacedMachineIsIgnored(t *testing.T) {
 		m.dir, m.disk, m.maps = dir, disk, maps
 		x.open(2)
 		<-time.After(10 * m.opt.Times.Lease)
-		if err := x.nodes[0].Sync(t.Context()); !errors.Is(err, meta.ErrNoQuorum) || m.Started() {
+		if err := x.nodes[0].Sync(t.Context()); !errors.Is(err, change.ErrNoQuorum) || m.Started() {
 			t.Errorf("with the old machine, the cluster answers %v; it has started: %t", err, m.Started())
 		}
 	})

@@ -7,6 +7,8 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -32,7 +34,7 @@ type BrickReplacement struct {
 //
 // A brick that is in service is drained and then removed, so nothing is lost. A brick that has failed, hangs
 // or is missing is removed immediately, and the new brick rebuilds its data from the other nodes. If that
-// might lose data (see meta.OnlyOnBrick), the step fails with meta.ErrInUse unless AcceptLoss is set.
+// might lose data (see State.OnlyOnBrick), the step fails with change.ErrInUse unless AcceptLoss is set.
 func (n *Node) ReplaceBrick(r BrickReplacement, done func(finished bool, err error)) {
 	cmds, finished, err := planBrickReplacement(n, r)
 	var next func(*meta.State, error)
@@ -42,7 +44,7 @@ func (n *Node) ReplaceBrick(r BrickReplacement, done func(finished bool, err err
 			return
 		}
 		cmd := cmds[0]
-		if cmds = cmds[1:]; n.State().Supports(meta.Callers) {
+		if cmds = cmds[1:]; n.State().Supports(change.Callers) {
 			cmd.Caller = r.Caller
 		}
 		n.ProposeAsync(cmd, next)
@@ -55,14 +57,14 @@ func planBrickReplacement(n *Node, r BrickReplacement) (cmds []*metapb.Command, 
 	s, st := n.State(), n.storage.Load()
 	node := s.Node(n.self)
 	if !n.Started() || node == nil {
-		return nil, false, &meta.Error{Kind: meta.ErrNoQuorum, Why: "the node has not started yet", Advice: "see `petal status`"}
+		return nil, false, &change.Error{Kind: change.ErrNoQuorum, Why: "the node has not started yet", Advice: "see `petal status`"}
 	}
 	old, known := node.BrickAt(r.Old)
 	thing := fmt.Sprintf("brick %s of node %s", r.Old, node.Name)
 	if !known {
-		return nil, false, &meta.Error{Kind: meta.ErrNotFound, Thing: thing, Advice: "see `petal brick list`"}
+		return nil, false, &change.Error{Kind: change.ErrNotFound, Thing: thing, Advice: "see `petal brick list`"}
 	}
-	if err := s.CheckSupported(meta.EqualBricks); err != nil {
+	if err := s.CheckSupported(change.EqualBricks); err != nil {
 		return nil, false, err
 	}
 	var open openBrick
@@ -76,7 +78,7 @@ func planBrickReplacement(n *Node, r BrickReplacement) (cmds []*metapb.Command, 
 	awaitsConfirm := func(b openBrick) bool { return b.conf.Path == r.New && b.Failed() == nil && node.Absent(b.number) }
 	switch {
 	case r.New == r.Old && working:
-		return nil, false, &meta.Error{Kind: meta.ErrInUse, Thing: thing, Why: "the node is still using that directory",
+		return nil, false, &change.Error{Kind: change.ErrInUse, Thing: thing, Why: "the node is still using that directory",
 			Advice: "name a new drive with --drive, or another directory with --with"}
 	case !r.Check && slices.ContainsFunc(st.bricks, awaitsConfirm):
 		return nil, false, nil
@@ -102,16 +104,16 @@ func planBrickReplacement(n *Node, r BrickReplacement) (cmds []*metapb.Command, 
 }
 
 // planDrain does the work of planBrickReplacement for a brick that is in service.
-func planDrain(s *meta.State, node *meta.Node, old meta.Brick, to string) (cmds []*metapb.Command, last bool, err error) {
+func planDrain(s *meta.State, node *layout.Node, old layout.Brick, to string) (cmds []*metapb.Command, last bool, err error) {
 	next, known := node.BrickAt(to)
 	switch {
 	case len(s.PartsOn(node.ID, old.Number)) == 0 && old.Draining:
 		return append(cmds, s.RemoveBrickCommand(node, old.Number)), true, nil
 	case !known || next.Draining || !s.Serves(placement.Brick{Server: node.ID, Number: next.Number}):
-		return nil, false, &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("brick %s of node %s", to, node.Name),
+		return nil, false, &change.Error{Kind: change.ErrInvalid, Thing: fmt.Sprintf("brick %s of node %s", to, node.Name),
 			Why: "it accepts no data, because it is out of service or being drained", Advice: "`petal status` shows its state"}
 	case old.Encrypted && s.Barred(next):
-		return nil, false, &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("brick %s of node %s", to, node.Name),
+		return nil, false, &change.Error{Kind: change.ErrInvalid, Thing: fmt.Sprintf("brick %s of node %s", to, node.Name),
 			Why: "it is not encrypted, and the cluster requires encryption", Advice: "remove it with `petal brick remove`, and use an encrypted drive"}
 	}
 	class, err := s.Succeeds(node, old, next)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -139,7 +140,7 @@ func replaceKeepsOnlyCopy(t *testing.T) {
 		return own
 	}
 	own := withoutDrive()
-	if err := c.replaceOnly(0, BrickReplacement{Old: "/brick", New: "/brick"}); !errors.Is(err, meta.ErrInUse) {
+	if err := c.replaceOnly(0, BrickReplacement{Old: "/brick", New: "/brick"}); !errors.Is(err, change.ErrInUse) {
 		t.Fatalf("the only copy is given up: %v", err)
 	}
 	c.kill(0)

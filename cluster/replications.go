@@ -3,8 +3,8 @@ package cluster
 import (
 	"context"
 
-	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/plans"
 )
 
 // These rules state whether a disk must be a replica before a cut, and whether it is one afterwards. A cut is
@@ -17,13 +17,13 @@ const (
 
 // SetReplication durably creates or replaces a replication. The token for the other cluster is stored
 // encrypted.
-func (n *Node) SetReplication(ctx context.Context, x meta.Replication, token string) error {
-	x.Token = n.Trust.ring.encrypt(meta.TokenOwner, []byte(token))
+func (n *Node) SetReplication(ctx context.Context, x plans.Replication, token string) error {
+	x.Token = n.Trust.ring.encrypt(plans.TokenOwner, []byte(token))
 	return n.Submit(ctx, x.Command())
 }
 
 // ReplicationToken returns the decrypted token of a replication.
-func (n *Node) ReplicationToken(x *meta.Replication) (string, error) {
-	token, err := n.Trust.ring.decrypt(meta.TokenOwner, x.Token)
+func (n *Node) ReplicationToken(x *plans.Replication) (string, error) {
+	token, err := n.Trust.ring.decrypt(plans.TokenOwner, x.Token)
 	return string(token), err
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 	"petal/placement/erasure"
@@ -33,7 +34,7 @@ func weakStripeIsSealedAgain(t *testing.T) {
 	d := newWeakStripe(t)
 	d.until("only the lost block remains to be reported", func(s *meta.State) bool {
 		found := s.Scrubbed(d.link()).Findings
-		return len(found) > 0 && !slices.ContainsFunc(found, func(f meta.Finding) bool { return f.Kind != meta.FoundLost })
+		return len(found) > 0 && !slices.ContainsFunc(found, func(f layout.Finding) bool { return f.Kind != layout.FoundLost })
 	})
 	d.write(3*placement.BlockSize, placement.BlockSize)
 	d.flip(d.holder(1), d.block(1, 3))

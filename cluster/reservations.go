@@ -7,6 +7,8 @@ import (
 
 	"petal/cluster/barrier"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 )
 
@@ -17,10 +19,10 @@ type Reservations struct {
 	watcher atomic.Pointer[func()]
 	version atomic.Uint64 // version of which the watcher was last notified
 	// ahead is a committed value that is not in Node.State yet, or nil.
-	ahead atomic.Pointer[meta.Reservation]
+	ahead atomic.Pointer[disks.Reservation]
 
 	barriers    sharedCall
-	barrierDone atomic.Uint64 // the latest meta.Disk.Revoked whose barrier is known to be complete
+	barrierDone atomic.Uint64 // the latest disks.Disk.Revoked whose barrier is known to be complete
 }
 
 // Load returns the latest value that this node knows, and its version.
@@ -100,7 +102,7 @@ func (r *Reservations) Announce(ctx context.Context) {
 }
 
 // Upgraded reports whether all nodes can read every format of a reservation, which requires petal 0.2.
-func (r *Reservations) Upgraded() bool { return r.table.State().Supports(meta.SharedReservations) }
+func (r *Reservations) Upgraded() bool { return r.table.State().Supports(change.SharedReservations) }
 
 // Watch registers f to be called after every change. It replaces any earlier f.
 func (r *Reservations) Watch(f func()) {
@@ -130,7 +132,7 @@ func (n *Node) Reset(ctx context.Context, disk meta.ID, hard bool) error {
 
 // ResetAsync is like Reset, but returns immediately and passes the result to done.
 func (n *Node) ResetAsync(disk meta.ID, hard bool, done func(error)) {
-	n.ProposeAsync(meta.Command(&metapb.BumpVVer{Disk: disk[:], Hard: hard && n.State().Supports(meta.SharedReservations)}), func(s *meta.State, err error) {
+	n.ProposeAsync(meta.Command(&metapb.BumpVVer{Disk: disk[:], Hard: hard && n.State().Supports(change.SharedReservations)}), func(s *meta.State, err error) {
 		if err != nil {
 			done(err)
 			return
@@ -167,7 +169,7 @@ func (t *reservationTable) of(disk meta.ID) *Reservations {
 // changed passes each committed value to the disk's watcher, even if one new state covers several changes.
 // The watcher needs every value, because initiators must be notified of the effect of each change, and the
 // last value alone does not show those effects.
-func (t *reservationTable) changed(disk meta.ID, v meta.Reservation) {
+func (t *reservationTable) changed(disk meta.ID, v disks.Reservation) {
 	t.mu.Lock()
 	r := t.byDisk[disk]
 	t.mu.Unlock()
@@ -180,13 +182,13 @@ func (t *reservationTable) changed(disk meta.ID, v meta.Reservation) {
 // apply forgets deleted disks, and notifies the watchers of the values that differ between old and s.
 func (t *reservationTable) apply(s, old *meta.State) {
 	t.mu.Lock()
-	s.DisksSince(old, func(then, now *meta.Disk) {
+	s.DisksSince(&old.Catalog, func(then, now *disks.Disk) {
 		if now == nil {
 			delete(t.byDisk, then.ID)
 		}
 	})
 	var changed []*Reservations
-	s.ReservationsSince(old, func(id meta.ID) {
+	s.ReservationsSince(&old.Catalog, func(id meta.ID) {
 		if r := t.byDisk[id]; r != nil {
 			changed = append(changed, r)
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
@@ -172,7 +173,7 @@ func storeWithoutMajority(t *testing.T) {
 	c.net.cut(1, 3, true)
 	began := time.Now()
 	err := c.nodes[0].Reservations(id).Store(t.Context(), []byte("mine"), 0, true)
-	if !errors.Is(err, meta.ErrNoQuorum) {
+	if !errors.Is(err, change.ErrNoQuorum) {
 		t.Errorf("alone: %v", err)
 	}
 	if took := time.Since(began); took > 4*time.Second {
@@ -197,7 +198,7 @@ func storeWithoutMajority(t *testing.T) {
 	}
 	err = theirs()
 	for range 2 {
-		if !errors.Is(err, meta.ErrStale) {
+		if !errors.Is(err, change.ErrStale) {
 			break
 		}
 		eventually(t, c.nodes[1].Node, func(s *meta.State) bool { return s.Reservation(id).Version > 0 })

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/phrase"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
@@ -206,17 +207,17 @@ func (x *restoreTest) checkFreshClone() {
 // TestRestoredStateLosesNothing checks that a state older than the brick is refused, and that a recovery
 // keeps all writes.
 func TestRestoredStateLosesNothing(t *testing.T) {
-	for change := range laterChanges {
-		t.Run(change, func(t *testing.T) {
+	for edit := range laterChanges {
+		t.Run(edit, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
-				x := changedAfterBackup(t, change, false)
-				x.wantRefused(meta.ErrOld)
+				x := changedAfterBackup(t, edit, false)
+				x.wantRefused(change.ErrOld)
 				if r := x.recoverFrom(0); r.Source != "/brick" || r.Stale {
 					t.Errorf("recovered from %q, stale %t", r.Source, r.Stale)
 				}
 				x.restartTwice()
 				x.verify()
-				if change != "delete" {
+				if edit != "delete" {
 					x.checkFreshClone()
 				}
 			})
@@ -229,7 +230,7 @@ func TestRecoverWithoutState(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		x := changedAfterBackup(t, "clone", true)
 		x.nodes[0].dir = vfs.NewMemory(1 << 30)
-		x.wantRefused(meta.ErrInUse)
+		x.wantRefused(change.ErrInUse)
 		x.recoverFrom(0)
 		x.restartTwice()
 		x.verify()
@@ -252,7 +253,7 @@ func TestRestoredStateWithoutCopy(t *testing.T) {
 			virtual(t, func(t *testing.T) {
 				x := changedAfterBackup(t, c.change, c.restart)
 				x.removeCopies(x.nodes[0].disk)
-				x.wantRefused(meta.ErrOld)
+				x.wantRefused(change.ErrOld)
 				if r := x.recoverFrom(0); !r.Stale || slices.Contains(r.Salvage.Outdated, "data") != c.outdated {
 					t.Errorf("stale %t, %+v", r.Stale, r.Salvage)
 				}
@@ -296,7 +297,7 @@ func TestRecoverFromNewestCopy(t *testing.T) {
 		restoreCopies()
 		x.removeCopies(s.more[0].disk)
 		s.dir = backup
-		x.wantRefused(meta.ErrOld)
+		x.wantRefused(change.ErrOld)
 		if r := x.recoverFrom(0); r.Source != "/brick2" || r.Stale {
 			t.Errorf("recovered from %q, stale %t", r.Source, r.Stale)
 		}
@@ -314,7 +315,7 @@ func TestRecoverRestoredSurvivor(t *testing.T) {
 		x.kill(0)
 		x.kill(1)
 		x.nodes[0].dir = backup
-		x.wantRefused(meta.ErrOld)
+		x.wantRefused(change.ErrOld)
 		if r := x.recoverFrom(0); !slices.Equal(r.Lost, []string{"n2"}) || r.Stale {
 			t.Errorf("lost %v, stale %t", r.Lost, r.Stale)
 		}
@@ -366,7 +367,7 @@ func TestBrickMissesRecovery(t *testing.T) {
 		x.start(0)
 		x.kill(0)
 		s.more[0] = absent
-		x.wantRefused(meta.ErrOld)
+		x.wantRefused(change.ErrOld)
 		if r := x.recoverFrom(0); !slices.Equal(r.Salvage.Outdated, []string{"data"}) {
 			t.Errorf("%+v", r.Salvage)
 		}
@@ -392,7 +393,7 @@ func TestRecoverRestoredCluster(t *testing.T) {
 				x.open(i)
 			}
 			for i, s := range x.nodes {
-				if <-s.Ready(); !errors.Is(s.Failed(), meta.ErrOld) {
+				if <-s.Ready(); !errors.Is(s.Failed(), change.ErrOld) {
 					t.Fatalf("node %d starts with an old state: %v", i+1, s.Failed())
 				}
 			}

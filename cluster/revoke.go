@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 )
 
 // nextKeyFile names the file that holds a standalone node's new key until the cluster state uses that key. A
@@ -16,7 +16,7 @@ const nextKeyFile = keyFile + ".next"
 const revokeAttempts = 5
 
 // Revoke replaces the certificate authorities and the cluster key, and deletes all access tokens and join
-// tokens, in one atomic step. Members that are down get the new key when they return. After meta.ErrNoQuorum
+// tokens, in one atomic step. Members that are down get the new key when they return. After change.ErrNoQuorum
 // the revocation may still take effect; repeating it is harmless.
 func (x *Trust) Revoke(ctx context.Context) (err error) {
 	x.revoking.Lock()
@@ -28,7 +28,7 @@ func (x *Trust) Revoke(ctx context.Context) (err error) {
 		return err
 	}
 	for range revokeAttempts {
-		if err = x.revokeOnce(ctx); !errors.Is(err, meta.ErrStale) {
+		if err = x.revokeOnce(ctx); !errors.Is(err, change.ErrStale) {
 			break
 		}
 	}
@@ -58,7 +58,7 @@ func (x *Trust) revokeOnce(ctx context.Context) error {
 	}
 	for _, node := range members {
 		if s.PublicKey(node.ID) == nil {
-			return &meta.Error{Kind: meta.ErrNotYet, Thing: "node " + node.Name,
+			return &change.Error{Kind: change.ErrNotYet, Thing: "node " + node.Name,
 				Why:    "its public key is unknown, so the cluster cannot send it the new encryption key",
 				Advice: "start that node with the subdirectory tls that it had when it joined, or remove the node: `petal node remove " + node.Name + "`"}
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
 )
 
@@ -26,7 +27,7 @@ func revoke(t *testing.T, n *Node) {
 			t.Fatal(err)
 		}
 	}
-	_, pinned, err := n.Trust.CreateAccess(ctx, meta.Access{Name: "ci", Role: "admin"}, 0)
+	_, pinned, err := n.Trust.CreateAccess(ctx, logins.Access{Name: "ci", Role: "admin"}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +84,7 @@ func TestRevokeAlone(t *testing.T) {
 func TestRevoke(t *testing.T) {
 	c := newTestCluster(t, 5)
 	ctx, one := t.Context(), c.nodes[0]
-	_, pinned, err := one.Trust.CreateAccess(ctx, meta.Access{Name: "old", Role: "viewer"}, 0)
+	_, pinned, err := one.Trust.CreateAccess(ctx, logins.Access{Name: "old", Role: "viewer"}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

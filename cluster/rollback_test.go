@@ -10,6 +10,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
 )
@@ -44,7 +45,7 @@ func brickSetBack(t *testing.T) {
 	s.disk, s.maps = disk, maps
 	c.start(2)
 	c.whole(0)
-	if !slices.ContainsFunc(c.nodes[0].State().Events(), func(e *meta.Event) bool {
+	if !slices.ContainsFunc(c.nodes[0].State().Events(), func(e *change.Event) bool {
 		return e.Node == 3 && e.Code == "link.discarded"
 	}) {
 		t.Error("no event reports the old brick")
@@ -84,7 +85,7 @@ func TestOpenRefusesStateOlderThanALink(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.Close(t.Context())
-	wantRefusal(t, "a state older than a link", testOptions(dir), meta.ErrOld)
+	wantRefusal(t, "a state older than a link", testOptions(dir), change.ErrOld)
 	// The recovery that the refusal recommends must work.
 	r, err := OpenRecovery(t.Context(), testOptions(dir), nil)
 	if err != nil {

@@ -11,6 +11,8 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/shard"
 	"petal/cluster/volume"
 	"petal/placement"
@@ -34,9 +36,9 @@ func salvageItems(n *Node) (items []job.Item) {
 			continue
 		}
 		all := s.KeptOf(k.Link)
-		newer := all[1+slices.IndexFunc(all, func(o meta.KeptCopy) bool { return o.Brick == k.Brick }):]
+		newer := all[1+slices.IndexFunc(all, func(o layout.KeptCopy) bool { return o.Brick == k.Brick }):]
 		for _, x := range k.Salvages {
-			if slices.ContainsFunc(newer, func(o meta.KeptCopy) bool { return o.Salvaging(x.Disk) }) {
+			if slices.ContainsFunc(newer, func(o layout.KeptCopy) bool { return o.Salvaging(x.Disk) }) {
 				continue
 			}
 			type key struct {
@@ -61,11 +63,11 @@ type salvage struct {
 	from    *brick.Brick
 	to      *volume.Volume
 	size    uint64 // of the disk, in bytes
-	family  *meta.Family
+	family  *disks.Family
 	lineage []placement.Epoch
 }
 
-func runSalvage(n *Node, t *job.Task, k meta.KeptCopy, disk meta.ID) (err error) {
+func runSalvage(n *Node, t *job.Task, k layout.KeptCopy, disk meta.ID) (err error) {
 	s := n.State()
 	if d := s.DiskByID(disk); d != nil && d.Trash == nil && s.Family(d.Family).GMap == k.Link.GMap {
 		at, _ := s.KeptAt(k)

@@ -7,6 +7,10 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/control"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -24,7 +28,7 @@ func (d *modelled) useOlderData() {
 	}
 	d.propose(&metapb.Salvage{Disk: disk.ID[:]})
 	d.until("the lost blocks are filled", func(s *meta.State) bool {
-		return !slices.ContainsFunc(s.Kept(), func(k meta.KeptCopy) bool { return k.Salvaging(disk.ID) })
+		return !slices.ContainsFunc(s.Kept(), func(k layout.KeptCopy) bool { return k.Salvaging(disk.ID) })
 	})
 }
 
@@ -53,7 +57,7 @@ func TestNoOrderErasesTheLastCopy(t *testing.T) {
 				d.kill(1)
 				giveUp := func(bricks ...placement.Brick) {
 					d.until("the node is down", func(s *meta.State) bool { return !s.Node(2).Down.IsZero() })
-					d.propose(meta.AcceptLoss(append(bricks, placement.Brick{Server: 2})))
+					d.propose(layout.AcceptLoss(append(bricks, placement.Brick{Server: 2})))
 				}
 				c.ssd = vfs.NewMemory(1 << 30)
 				switch order {
@@ -74,7 +78,7 @@ func TestNoOrderErasesTheLastCopy(t *testing.T) {
 				d.useOlderData()
 				d.holds("data", d.want)
 				d.until("all copies are complete, and none is kept", func(s *meta.State) bool {
-					return whole(s) && !slices.ContainsFunc(s.Kept(), func(k meta.KeptCopy) bool { return k.Node == 1 })
+					return whole(s) && !slices.ContainsFunc(s.Kept(), func(k layout.KeptCopy) bool { return k.Node == 1 })
 				})
 				d.holds("data", d.want)
 			})
@@ -92,7 +96,7 @@ func TestLostJournalAfterCleanStop(t *testing.T) {
 		d.stop(0)
 		c.openWithoutSSD()
 		d.holds("data", d.want)
-		if loss := d.nodes[0].State().Disk("data").Loss; loss != (meta.Loss{}) {
+		if loss := d.nodes[0].State().Disk("data").Loss; loss != (disks.Loss{}) {
 			t.Errorf("after a clean stop, the loss is %+v", loss)
 		}
 		d.stop(0)
@@ -132,7 +136,7 @@ func TestReplacedCopyIsKept(t *testing.T) {
 		d.start(2)
 		d.until("the loss is known", func(s *meta.State) bool { return len(s.NeededBy(s.Disk("data"))) == 1 })
 		d.until("only the copy of the damaged link is kept", func(s *meta.State) bool { return len(s.Kept()) == 1 })
-		if _, err := d.nodes[0].Propose(t.Context(), meta.Command(&metapb.Leave{Name: "n3"})); !errors.Is(err, meta.ErrInUse) {
+		if _, err := d.nodes[0].Propose(t.Context(), meta.Command(&metapb.Leave{Name: "n3"})); !errors.Is(err, change.ErrInUse) {
 			t.Errorf("the removal of the node: %v", err)
 		}
 		d.kill(2)
@@ -144,7 +148,7 @@ func TestReplacedCopyIsKept(t *testing.T) {
 		d.holds("data", d.want)
 
 		d.deleteSnapshots("second")
-		d.until("nothing is kept", func(s *meta.State) bool { return len(s.Kept()) == 0 && len(s.Moves(time.Now())) == 0 })
+		d.until("nothing is kept", func(s *meta.State) bool { return len(s.Kept()) == 0 && len(control.Moves(s, time.Now())) == 0 })
 		d.until("node 3 has only the copies of its links", func(s *meta.State) bool {
 			return !slices.ContainsFunc(d.nodes[2].brickAt(0).Links(), func(id placement.LinkID) bool { return !slices.Contains(s.LinksOf(3), id) })
 		})

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/plans"
 )
 
 // scheduling is a cluster in virtual time with the disks "data" and "log".
@@ -36,7 +38,7 @@ func (c scheduling) must(err error) {
 
 func (c scheduling) set(name string, keep int, disks ...meta.ID) {
 	c.t.Helper()
-	x := meta.Schedule{Name: name, Disks: disks, Every: time.Minute, Keep: meta.Keep{Last: keep}}
+	x := plans.Schedule{Name: name, Disks: disks, Every: time.Minute, Keep: plans.Keep{Last: keep}}
 	c.must(second1(c.nodes[0].Propose(c.t.Context(), meta.Command(x.Command()))))
 }
 
@@ -77,13 +79,13 @@ func TestSchedulesShareADisk(t *testing.T) {
 		c := newScheduling(t, 1)
 		c.set("a", 2, c.data)
 		c.set("b", 3, c.log, c.data)
-		c.must(c.nodes[0].SetReplication(t.Context(), meta.Replication{Disks: []meta.ID{c.data}, Names: []string{"data"}, To: []string{"there:1"},
+		c.must(c.nodes[0].SetReplication(t.Context(), plans.Replication{Disks: []meta.ID{c.data}, Names: []string{"data"}, To: []string{"there:1"},
 			Every: time.Minute, Keep: 1}, "token"))
 		c.pass(3)
 		c.has(c.data, "a", 2)
 		c.has(c.data, "b", 3)
 		c.has(c.log, "b", 3)
-		c.has(c.data, meta.ReplicationSchedule, 1)
+		c.has(c.data, plans.ReplicationSchedule, 1)
 
 		c.set("a", 1, c.data, c.log) // the snapshot of this minute has its name on one disk already
 		<-time.After(10 * time.Second)
@@ -112,7 +114,7 @@ func TestScheduleFails(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := newScheduling(t, 1)
 		n, ctx := c.nodes[0], t.Context()
-		for i := range meta.MaxSnapshots {
+		for i := range disks.MaxSnapshots {
 			c.must(second1(n.Snapshots().Take(ctx, []CutDisk{{Disk: "data", Snapshot: fmt.Sprint("s", i)}}, nil)))
 		}
 		c.set("a", 9, c.data)

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"petal/cluster/job"
-	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/query"
 	"petal/placement"
 )
@@ -49,7 +49,7 @@ func (x *Sessions) Serve(count func() map[string]int, logins func(target string)
 }
 
 // Count asks all nodes how many sessions they have. Each answer describes some moment after the call. Count
-// takes at most 4 Times.Lease. Without a majority the error is meta.ErrNoQuorum, because the list of nodes
+// takes at most 4 Times.Lease. Without a majority the error is change.ErrNoQuorum, because the list of nodes
 // may be out of date.
 func (x *Sessions) Count(ctx context.Context) (SessionCount, error) {
 	at, silent, err := askTargets(ctx, x, &query.Sessions, query.None{}, func(own *localSessions) map[string]int { return own.count() })
@@ -86,7 +86,7 @@ func askTargets[Q, A any](ctx context.Context, x *Sessions, q *query.Question[Q,
 		return nil, nil, err
 	}
 	for _, node := range x.State().Nodes() {
-		if node.Kind != meta.Witness && !q.Supported(node) && node.Down.IsZero() && node.Incarnation > 0 {
+		if node.Kind != layout.Witness && !q.Supported(node) && node.Down.IsZero() && node.Incarnation > 0 {
 			silent = append(silent, node.ID)
 		}
 	}

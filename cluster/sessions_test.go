@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -26,12 +27,12 @@ func countSessions(t *testing.T) {
 		}
 		return got
 	}
-	c.nodes[0].Sessions.Serve(func() map[string]int { return map[string]int{"iqn.a": 2, "iqn.b": 1} }, logins("host-a"))
-	c.nodes[1].Sessions.Serve(func() map[string]int { return map[string]int{"iqn.a": 1} }, logins("host-a", "a host \"b\""))
+	c.nodes[0].Sessions.Serve(func() map[string]int { return map[string]int{"iqn.a": 2, "iqn.b": 1} }, loginsOf("host-a"))
+	c.nodes[1].Sessions.Serve(func() map[string]int { return map[string]int{"iqn.a": 1} }, loginsOf("host-a", "a host \"b\""))
 	if got := count(0); !slices.Equal(got.Silent, []placement.NodeID{3}) {
 		t.Errorf("n3 does not serve yet, but is not reported as silent: %+v", got)
 	}
-	c.nodes[2].Sessions.Serve(func() map[string]int { return nil }, logins())
+	c.nodes[2].Sessions.Serve(func() map[string]int { return nil }, loginsOf())
 	for at := range c.nodes {
 		got := count(at)
 		if len(got.Silent) > 0 || len(got.At) != 3 || got.At[1]["iqn.a"] != 2 || got.At[1]["iqn.b"] != 1 || got.At[2]["iqn.a"] != 1 || len(got.At[3]) != 0 {
@@ -53,13 +54,13 @@ func countSessions(t *testing.T) {
 		t.Errorf("n2 is dead: %+v", got)
 	}
 	c.net.cut(1, 3, true)
-	if got, err := c.nodes[0].Sessions.Count(t.Context()); !errors.Is(err, meta.ErrNoQuorum) {
+	if got, err := c.nodes[0].Sessions.Count(t.Context()); !errors.Is(err, change.ErrNoQuorum) {
 		t.Errorf("without a majority: %+v, %v", got, err)
 	}
 }
 
-// logins returns a function that reports names as logged in to the target iqn.a.
-func logins(names ...string) func(string) []string {
+// loginsOf returns a function that reports names as logged in to the target iqn.a.
+func loginsOf(names ...string) func(string) []string {
 	return func(target string) []string {
 		if target != "iqn.a" {
 			return nil

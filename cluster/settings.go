@@ -3,19 +3,19 @@ package cluster
 import (
 	"context"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/logins"
 )
 
-// Settings encrypts and decrypts the values that meta.EncryptedSettings lists. It is safe for concurrent use.
+// Settings encrypts and decrypts the values that State.EncryptedSettings lists. It is safe for concurrent use.
 type Settings struct{ *Trust }
 
 // Encrypt encrypts a value with the cluster key.
-func (x Settings) Encrypt(owner meta.SettingOwner, value []byte) []byte {
+func (x Settings) Encrypt(owner logins.SettingOwner, value []byte) []byte {
 	return x.ring.encrypt(string(owner), value)
 }
 
 // Decrypt is the inverse of Encrypt. It returns meta.ErrDecrypt if the node has none of the keys that fit.
-func (x Settings) Decrypt(owner meta.SettingOwner, encrypted []byte) ([]byte, error) {
+func (x Settings) Decrypt(owner logins.SettingOwner, encrypted []byte) ([]byte, error) {
 	return x.ring.decrypt(string(owner), encrypted)
 }
 

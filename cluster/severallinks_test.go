@@ -7,7 +7,7 @@ import (
 
 	"petal/cluster/job"
 	"petal/cluster/keeper"
-	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
 	"petal/placement"
@@ -21,9 +21,9 @@ func severalLinksAtOnce(t *testing.T) {
 	const links, size = 64, 64 * 2 * 2 << 20 // each place of a link has 2 MiB
 	f := &figures{newMixedCluster(t, onHardDisk)}
 	family := f.propose(&metapb.CreateDisk{Id: []byte{15: 1}, Name: "data", Size: size, BlockSize: placement.BlockSize, Scheme: "parity:2+1",
-		Links: links, Classes: meta.EncodeClasses(placement.Classes{Copies: "ssd", Shards: "hdd"})}).Disk("data").Family
+		Links: links, Classes: layout.EncodeClasses(placement.Classes{Copies: "ssd", Shards: "hdd"})}).Disk("data").Family
 	f.propose(&metapb.CreateDisk{Id: []byte{15: 2}, Name: "host", Size: 1 << 20, BlockSize: placement.BlockSize, Scheme: "stripe",
-		Home: uint32(f.nodes[0].id), Classes: meta.EncodeClasses(placement.OneClass("hdd"))})
+		Home: uint32(f.nodes[0].id), Classes: layout.EncodeClasses(placement.OneClass("hdd"))})
 	f.rest()
 	data, host := f.volume(0, "data"), f.volume(0, "host")
 	hostLoad{write: true, bytes: 1 << 20, depth: 32, span: size}.once(t, data)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/query"
 	"petal/placement"
 )
@@ -31,7 +32,7 @@ const (
 // aside. If trials had a fixed length, such a drive would delay hosts half of the time.
 const trialDoublings = 5
 
-var errSlow = &meta.Error{Why: "its drive is far slower than the others",
+var errSlow = &change.Error{Why: "its drive is far slower than the others",
 	Advice: "check the drive in the kernel's log; the brick returns to service by itself when the drive is fast again"}
 
 // driveSpeed judges a drive by the duration of its probes. It is safe for concurrent use.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/query"
 	"petal/placement"
 )
@@ -164,7 +165,7 @@ func (n *Node) parityUsage(only placement.Family) (list []query.FamilyUsage) {
 		return nil
 	}
 	s := n.State()
-	families := []*meta.Family{s.Family(only)}
+	families := []*disks.Family{s.Family(only)}
 	if only == 0 {
 		families = s.Families()
 	}

@@ -12,6 +12,7 @@ import (
 	"petal/cluster/consensus"
 	"petal/cluster/credential"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
@@ -75,7 +76,7 @@ func (a *standalone) check(ctx context.Context, id *identity) error {
 		holds = append(holds, "the CHAP account for iSCSI discovery")
 	}
 	if len(holds) > 0 {
-		return &meta.Error{Kind: meta.ErrInUse, Thing: a.opt.Dir,
+		return &change.Error{Kind: change.ErrInUse, Thing: a.opt.Dir,
 			Why: "joining a cluster would destroy what this standalone node holds: " + phrase.Some(holds),
 			Advice: "to keep the data, make this node the first of the cluster (`petal cluster init` here, `petal node join` on the others). " +
 				"To join anyway, use an empty directory and an empty brick, or empty this node first: start it without [cluster] in petal.toml, " +
@@ -89,7 +90,7 @@ func (a *standalone) check(ctx context.Context, id *identity) error {
 func (a *standalone) checkBricks(own meta.ID) error {
 	for i, b := range a.env.Bricks {
 		if super, err := brick.Peek(b.FS); err == nil && super.Cluster != own && a.adopt == (meta.ID{}) {
-			return fmt.Errorf("brick %s: %w", a.opt.Bricks[i].Path, &meta.Error{Kind: meta.ErrInUse,
+			return fmt.Errorf("brick %s: %w", a.opt.Bricks[i].Path, &change.Error{Kind: change.ErrInUse,
 				Thing: fmt.Sprintf("brick %x of cluster %x", super.Brick, super.Cluster),
 				Why:   "it does not belong to this node",
 				Advice: "if the brick belongs to a dead node that this machine should replace, add --replace NAME; " +
@@ -182,9 +183,9 @@ func openUnused(ctx context.Context, opt *Options) (*standalone, error) {
 	if id != nil {
 		return nil, alreadyMemberError(opt, id)
 	}
-	inUse := &meta.Error{Kind: meta.ErrInUse, Thing: opt.Dir, Why: "this standalone node is in use, so petal will not discard its data"}
+	inUse := &change.Error{Kind: change.ErrInUse, Thing: opt.Dir, Why: "this standalone node is in use, so petal will not discard its data"}
 	a, err := openStandalone(ctx, opt, env, nil, meta.ID{})
-	if errors.Is(err, meta.ErrInUse) { // that error's text is about joining
+	if errors.Is(err, change.ErrInUse) { // that error's text is about joining
 		return nil, inUse
 	}
 	if err != nil {

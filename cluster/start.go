@@ -9,6 +9,7 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/loop"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/mounts"
 	"petal/cluster/replica"
@@ -64,7 +65,7 @@ func (n *Node) failStart(err error) {
 	if node := n.State().Node(n.self); node != nil {
 		name = node.Name
 	}
-	n.logEvent(meta.StartRefused, fmt.Sprintf("node %s could not start: %v", name, err), func() { n.fail(err) })
+	n.logEvent(change.StartRefused, fmt.Sprintf("node %s could not start: %v", name, err), func() { n.fail(err) })
 }
 
 // requestIncarnation obtains an incarnation for this process. The cluster state records the incarnation
@@ -201,7 +202,7 @@ func (n *Node) checkJournalLoss(b *configuredBrick, number uint32, rec *brick.Re
 		n.opt.Log.Warn("some writes in the brick's journal are damaged; no data is lost, because other nodes have all of them", "buckets", len(rec.Gaps))
 		return nil
 	}
-	return &meta.Error{Kind: meta.ErrInvalid, Thing: "the brick's journal",
+	return &change.Error{Kind: change.ErrInvalid, Thing: "the brick's journal",
 		Why: fmt.Sprintf("it is damaged, so some acknowledged writes are lost (records %d to %d, in %s); "+
 			"petal cannot tell which blocks they were for", rec.Lost[0].From, rec.Lost[len(rec.Lost)-1].To, strings.Join(rec.LostIn, ", ")),
 		Advice: brick.HintLoss}
@@ -221,11 +222,11 @@ func (n *Node) recordJournalLoss(rec *brick.Recovery) error {
 	}
 	name := n.State().NameOf(n.self)
 	text := "node " + name + " has lost acknowledged writes that no other node had: its journal is damaged, and the loss was accepted"
-	if !n.State().Supports(meta.LossRecords) {
+	if !n.State().Supports(change.LossRecords) {
 		lost = nil
 	}
-	cmd := meta.Note(meta.JournalLoss, meta.AboutNode(n.self), text)
-	cmd.GetNote().Lost, cmd.GetNote().LastWrites = lost, n.State().Supports(meta.LastWrites)
+	cmd := change.Note(change.JournalLoss, change.AboutNode(n.self), text)
+	cmd.GetNote().Lost, cmd.GetNote().LastWrites = lost, n.State().Supports(change.LastWrites)
 	_, err := n.Propose(n.ctx, cmd)
 	return err
 }

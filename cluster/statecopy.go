@@ -5,6 +5,8 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/placement"
 )
 
@@ -105,10 +107,10 @@ func checkNotOlder(s *meta.State, o brick.Options, super *brick.Super) error {
 	if b.current() || super.Incarnation == 0 {
 		return nil
 	}
-	held := meta.Holdings{}
+	held := disks.Holdings{}
 	_ = brick.Survey(o, held.Add) // opening the brick reports what is wrong with it
 	if len(s.Unknown(held)) > 0 {
-		return meta.OlderThanBricks("the bricks hold data of disks or snapshots that were created after it was saved")
+		return layout.OlderThanBricks("the bricks hold data of disks or snapshots that were created after it was saved")
 	}
 	return nil
 }

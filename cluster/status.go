@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"petal/cluster/consensus"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
 	"petal/cluster/volume"
@@ -94,7 +94,8 @@ func (n *Node) ReportDeath(node placement.NodeID, incarnation uint64) {
 func (n *Node) ForceLink(ctx context.Context, id placement.LinkID, node placement.NodeID, acceptLoss bool, who string) error {
 	m, ok := n.State().MemberOf(id, node)
 	if !ok {
-		return &meta.Error{Kind: meta.ErrNotFound, Thing: "link " + id.String(), Why: "the node is not a member of it", Advice: "see `petal cluster status`"}
+		return &change.Error{Kind: change.ErrNotFound, Thing: "link " + id.String(), Why: "the node is not a member of it",
+			Advice: "see `petal cluster status`"}
 	}
 	return n.Submit(ctx, &metapb.ForceLink{Gmap: id.GMap, Position: id.Position, Member: uint32(m), AcceptLoss: acceptLoss, Who: who})
 }

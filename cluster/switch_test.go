@@ -13,6 +13,7 @@ import (
 
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/snapshot"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
@@ -173,7 +174,7 @@ func switchDisk(t *testing.T) {
 			t.Errorf("snapshot %s is not as it was: %v", x.Name, r.Err)
 		}
 	}
-	if _, err := n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "data", BackTo: "first0"}}, nil); !errors.Is(err, meta.ErrInvalid) {
+	if _, err := n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "data", BackTo: "first0"}}, nil); !errors.Is(err, change.ErrInvalid) {
 		t.Errorf("the disk goes back to another family: %v", err)
 	}
 	if _, err := n.CreateDisk(t.Context(), DiskSpec{Name: "old", FromDisk: "data", FromSnapshot: "first0"}); err != nil {
@@ -214,11 +215,11 @@ func switchTakesTooLong(t *testing.T) {
 		last  func(context.Context) error
 		kinds []error
 	}{
-		{"copy", func(context.Context) error { <-time.After(3 * time.Second); return nil }, []error{ErrBarrier, meta.ErrStale}},
+		{"copy", func(context.Context) error { <-time.After(3 * time.Second); return nil }, []error{ErrBarrier, change.ErrStale}},
 		{"copy", func(context.Context) error { return broken }, []error{broken}},
-		{"short", nil, []error{meta.ErrInvalid}},
-		{"data", nil, []error{meta.ErrInvalid}},
-		{"none", nil, []error{meta.ErrNotFound}},
+		{"short", nil, []error{change.ErrInvalid}},
+		{"data", nil, []error{change.ErrInvalid}},
+		{"none", nil, []error{change.ErrNotFound}},
 	} {
 		began := time.Now()
 		read := make(chan time.Duration, 1)

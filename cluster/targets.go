@@ -6,6 +6,8 @@ import (
 	"net/netip"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -58,7 +60,7 @@ func (x *Targets) mapLUN(ctx context.Context, cmd *metapb.MapLun, lun *uint16) (
 func (x *Targets) lunRule(ctx context.Context, target string) metapb.LunRule {
 	s := x.State()
 	switch t := s.Target(target); {
-	case !s.Supports(meta.LUNReuse):
+	case !s.Supports(change.LUNReuse):
 		return metapb.LunRule_NEVER_AGAIN
 	case t == nil:
 		return metapb.LunRule_RESET_IF_EMPTY
@@ -78,25 +80,25 @@ func (x *Targets) lunRule(ctx context.Context, target string) metapb.LunRule {
 
 // UnmapLUN removes a LUN from a target and keeps the disk. For inUse, see Node.DeleteDisk.
 func (x *Targets) UnmapLUN(ctx context.Context, target string, lun uint16, inUse bool) error {
-	return x.Submit(ctx, &metapb.UnmapLun{Target: target, Number: uint32(lun), InUse: inUse && x.State().Supports(meta.LUNReuse)})
+	return x.Submit(ctx, &metapb.UnmapLun{Target: target, Number: uint32(lun), InUse: inUse && x.State().Supports(change.LUNReuse)})
 }
 
 // SetACL sets the initiators and groups that may log in to a target; an empty list admits all. The names must
-// be in lower case. Once all nodes support meta.FreeformACLs, they need not be iSCSI names.
+// be in lower case. Once all nodes support change.FreeformACLs, they need not be iSCSI names.
 //
-// If version is neither empty nor the target's meta.Target.Version, the error is meta.ErrStale. The version is ignored
-// until all nodes support meta.ListVersions.
+// If version is neither empty nor the target's exports.Target.Version, the error is change.ErrStale. The version is ignored
+// until all nodes support change.ListVersions.
 func (x *Targets) SetACL(ctx context.Context, target string, initiators []string, version string) error {
-	return x.Submit(ctx, &metapb.SetAcl{Target: target, Acl: initiators, Text: x.State().Supports(meta.FreeformACLs), IfVersion: x.condition(version)})
+	return x.Submit(ctx, &metapb.SetAcl{Target: target, Acl: initiators, Text: x.State().Supports(change.FreeformACLs), IfVersion: x.condition(version)})
 }
 
 // MaskLUN gives a LUN of a target the mask l.Mask. For version, see SetACL.
-func (x *Targets) MaskLUN(ctx context.Context, target string, l meta.LUN, version string) error {
+func (x *Targets) MaskLUN(ctx context.Context, target string, l exports.LUN, version string) error {
 	return x.Submit(ctx, &metapb.MaskLun{Target: target, Number: uint32(l.Number), Disk: l.Disk[:], Mask: l.Mask, IfVersion: x.condition(version)})
 }
 
 func (x *Targets) condition(version string) string {
-	if !x.State().Supports(meta.ListVersions) {
+	if !x.State().Supports(change.ListVersions) {
 		return ""
 	}
 	return version
@@ -104,10 +106,10 @@ func (x *Targets) condition(version string) string {
 
 // DeleteTarget removes a target that has no LUNs.
 func (x *Targets) DeleteTarget(ctx context.Context, name string) error {
-	return x.Submit(ctx, &metapb.DeleteTarget{Name: name, Forget: x.State().Supports(meta.LUNReuse)})
+	return x.Submit(ctx, &metapb.DeleteTarget{Name: name, Forget: x.State().Supports(change.LUNReuse)})
 }
 
-// TargetLimits holds new values for the lists that restrict a meta.Target. A nil field is left unchanged, and
+// TargetLimits holds new values for the lists that restrict a exports.Target. A nil field is left unchanged, and
 // an empty list means no limit.
 type TargetLimits struct {
 	Subnets      *[]netip.Prefix
@@ -141,13 +143,13 @@ func numbersOf[T uint16 | placement.NodeID](list *[]T) *metapb.LimitTarget_Numbe
 
 // RenameTarget renames a target and encrypts its secrets for the new name. For inUse, see Node.DeleteDisk.
 // Unless force is true, it refuses a new name under which hosts may remember other disks. If the target's
-// CHAP accounts change meanwhile, the error is meta.ErrStale.
-func (x *Targets) RenameTarget(ctx context.Context, t *meta.Target, to string, inUse, force bool) error {
+// CHAP accounts change meanwhile, the error is change.ErrStale.
+func (x *Targets) RenameTarget(ctx context.Context, t *exports.Target, to string, inUse, force bool) error {
 	cmd := &metapb.RenameTarget{Name: t.Name, To: to, InUse: inUse, Force: force}
 	for _, secret := range t.Secrets() {
 		r, err := x.ring.reencrypt(t.Name, to, secret)
 		if err != nil {
-			return &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("target %q", t.Name), Why: err.Error(),
+			return &change.Error{Kind: change.ErrInvalid, Thing: fmt.Sprintf("target %q", t.Name), Why: err.Error(),
 				Advice: "set its CHAP secrets again, or run the command on another node"}
 		}
 		cmd.Secrets = append(cmd.Secrets, r)

@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/peer"
 	"petal/cluster/peer/pki"
 	"petal/cluster/times"
@@ -25,7 +27,7 @@ type tcp struct {
 	extraAddrs []string      // Options.Peers
 }
 
-const adviceTLS = "restore the subdirectory tls that this node had when it joined; if it is lost, " + meta.AdviceRetake
+const adviceTLS = "restore the subdirectory tls that this node had when it joined; if it is lost, " + layout.AdviceRetake
 
 // transportOf returns the Env.Transport of a real node.
 func transportOf(opt *Options, id *identity) func(placement.NodeID, Handler) (Transport, error) {
@@ -35,10 +37,10 @@ func transportOf(opt *Options, id *identity) func(placement.NodeID, Handler) (Tr
 			if errors.Is(err, fs.ErrPermission) {
 				return nil, fmt.Errorf("certificate: %w", err)
 			}
-			return nil, &meta.Error{Kind: meta.ErrInvalid, Thing: "certificate in " + filepath.Join(opt.Dir, "tls"), Why: err.Error(), Advice: adviceTLS}
+			return nil, &change.Error{Kind: change.ErrInvalid, Thing: "certificate in " + filepath.Join(opt.Dir, "tls"), Why: err.Error(), Advice: adviceTLS}
 		}
 		if want := (pki.Name{Cluster: id.Cluster, Node: self}); own != nil && own.Name() != want {
-			return nil, &meta.Error{Kind: meta.ErrInvalid, Thing: "certificate in " + filepath.Join(opt.Dir, "tls"),
+			return nil, &change.Error{Kind: change.ErrInvalid, Thing: "certificate in " + filepath.Join(opt.Dir, "tls"),
 				Why: fmt.Sprintf("it belongs to node %d of cluster %x, but this is node %d of cluster %x",
 					own.Name().Node, own.Name().Cluster, self, id.Cluster), Advice: adviceTLS}
 		}
@@ -90,7 +92,7 @@ func knownKey(s *meta.State, id *identity, node placement.NodeID) []byte {
 // releaseText returns the text that a node announces when it connects: the release, a space and the version.
 // Nodes of petal 0.1 announce only the release, and do not parse the text.
 func releaseText(version string) string {
-	return strings.TrimSpace(fmt.Sprint(meta.Release) + " " + version)
+	return strings.TrimSpace(fmt.Sprint(change.Release) + " " + version)
 }
 
 // SetPeers implements Transport.

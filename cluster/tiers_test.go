@@ -10,6 +10,7 @@ import (
 
 	"petal/cluster/keeper"
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
 	"petal/cluster/volume/volumetest"
@@ -24,10 +25,10 @@ func newTiered(t *testing.T) *memCluster {
 			{Path: "/hdd", Class: "hdd", Journal: 16 << 20, Capacity: 64 << 20}}
 	})
 	eventually(t, c.nodes[0].Node, func(s *meta.State) bool {
-		return len(meta.NodesWith(s.Nodes(), "ssd")) == 3 && len(meta.NodesWith(s.Nodes(), "hdd")) == 3
+		return len(layout.NodesWith(s.Nodes(), "ssd")) == 3 && len(layout.NodesWith(s.Nodes(), "hdd")) == 3
 	})
 	create := &metapb.CreateDisk{Id: []byte{15: 1}, Name: "data", Size: 1 << 30, BlockSize: placement.BlockSize, Scheme: "parity:2+1", Links: 16,
-		Classes: meta.EncodeClasses(placement.Classes{Copies: "ssd", Shards: "hdd"})}
+		Classes: layout.EncodeClasses(placement.Classes{Copies: "ssd", Shards: "hdd"})}
 	if _, err := c.nodes[0].Propose(t.Context(), meta.Command(create)); err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +76,7 @@ func fastClassStaysFull(t *testing.T) {
 	const stripe = 2 * placement.ChunkSize
 	c := newTiered(t)
 	create := &metapb.CreateDisk{Id: []byte{15: 2}, Name: "hot", Size: 1 << 30, BlockSize: placement.BlockSize, Scheme: "mirror3", Links: 16,
-		Classes: meta.EncodeClasses(placement.OneClass("ssd"))}
+		Classes: layout.EncodeClasses(placement.OneClass("ssd"))}
 	if _, err := c.nodes[0].Propose(t.Context(), meta.Command(create)); err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
+	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/peer"
 	"petal/cluster/peer/pki"
@@ -22,8 +23,8 @@ import (
 // client recognizes the cluster. The argument a supplies the name, the role and the limits. With a ttl of 0 the token
 // does not expire.
 //
-// The token stays valid when a node is removed, provided that all members support meta.LastingTokens.
-func (x *Trust) CreateAccess(ctx context.Context, a meta.Access, ttl time.Duration) (secret, authority [32]byte, err error) {
+// The token stays valid when a node is removed, provided that all members support change.LastingTokens.
+func (x *Trust) CreateAccess(ctx context.Context, a logins.Access, ttl time.Duration) (secret, authority [32]byte, err error) {
 	x.awaitAuthority(ctx)
 	if _, err := x.ensureAuthority(ctx); err != nil {
 		return secret, authority, err
@@ -116,7 +117,7 @@ func (x *Trust) awaitAuthority(ctx context.Context) {
 	defer cancel()
 	tick := time.NewTicker(x.times.Current().Tick)
 	defer tick.Stop()
-	leaving := func(node *meta.Node) bool { return node.Leaving }
+	leaving := func(node *layout.Node) bool { return node.Leaving }
 	for s := x.State(); ctx.Err() == nil && (replaceable(s, x.env.Wall()) || slices.ContainsFunc(s.Nodes(), leaving)); s = x.State() {
 		select {
 		case <-tick.C:

@@ -9,6 +9,7 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
 	"petal/placement"
@@ -29,7 +30,7 @@ func expiredTrashItems(n *Node) (items []job.Item) {
 		return nil
 	}
 	if expired := s.ExpiredTrash(now); len(expired) > 0 {
-		cmd := meta.Command(meta.EmptyTrash(metapb.EmptyTrash_EXPIRED, expired))
+		cmd := meta.Command(disks.EmptyTrash(metapb.EmptyTrash_EXPIRED, expired))
 		items = append(items, proposalItem(n, "expired", "the removal of expired entries from the trash", cmd))
 	}
 	if s.TrashChangeDue(now) {
@@ -38,7 +39,7 @@ func expiredTrashItems(n *Node) (items []job.Item) {
 	return items
 }
 
-// crowdedTrashItems returns an item for each brick of this node that is beyond meta.TrashPercent. The item removes
+// crowdedTrashItems returns an item for each brick of this node that is beyond disks.TrashPercent. The item removes
 // as many of the oldest entries as are needed to bring the brick below that limit.
 func crowdedTrashItems(n *Node, freeing map[uint32]freeingProgress) (items []job.Item) {
 	st, s := n.storage.Load(), n.State()
@@ -47,7 +48,7 @@ func crowdedTrashItems(n *Node, freeing map[uint32]freeingProgress) (items []job
 	}
 	for _, b := range st.bricks {
 		space := b.space(s)
-		limit := space.Total / 100 * meta.TrashPercent
+		limit := space.Total / 100 * disks.TrashPercent
 		if b.Failed() != nil || space.Used <= limit {
 			continue
 		}
@@ -61,7 +62,7 @@ func crowdedTrashItems(n *Node, freeing map[uint32]freeingProgress) (items []job
 		if used <= limit {
 			continue
 		}
-		cmd := meta.EmptyTrash(metapb.EmptyTrash_SPACE, enoughEntries(entries, s.TrashSizes(entries, sizesOn(b)), used-limit))
+		cmd := disks.EmptyTrash(metapb.EmptyTrash_SPACE, enoughEntries(entries, s.TrashSizes(entries, sizesOn(b)), used-limit))
 		cmd.Node = uint32(n.self)
 		name := fmt.Sprintf("the removal of entries from the trash to make room on brick %s of node %s", b.conf.Path, s.NameOf(n.self))
 		items = append(items, proposalItem(n, fmt.Sprint("brick ", b.number), name, meta.Command(cmd)))
@@ -70,7 +71,7 @@ func crowdedTrashItems(n *Node, freeing map[uint32]freeingProgress) (items []job
 }
 
 // enoughEntries returns the shortest prefix of the entries whose sizes add up to need, or all of them.
-func enoughEntries(entries []*meta.Disk, sizes []uint64, need uint64) []*meta.Disk {
+func enoughEntries(entries []*disks.Disk, sizes []uint64, need uint64) []*disks.Disk {
 	var sum uint64
 	for i, size := range sizes {
 		if sum += size; sum >= need {

@@ -12,7 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/control"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
@@ -50,7 +52,7 @@ func treeWhileLinksMove(t *testing.T, seed int) {
 			s.storage.Load().replica.SetFillRate(256 << 10)
 			d.drain(s.opt.Name, s == drained)
 		}
-		for acts := 0; acts < 40 || len(d.nodes[0].State().Moves(time.Now())) > 0 && acts < 80; acts++ {
+		for acts := 0; acts < 40 || len(control.Moves(d.nodes[0].State(), time.Now())) > 0 && acts < 80; acts++ {
 			m.act()
 			<-time.After(time.Second / 10)
 		}
@@ -89,7 +91,7 @@ func (m *treeModel) act() {
 	part := data[off:min(len(data), off+512<<m.rng.IntN(11))]
 	cut := func(c CutDisk) bool { // a cut may be refused while links open, and then changes nothing
 		_, err := n.Snapshots().Take(ctx, []CutDisk{c}, nil)
-		if !errors.Is(err, ErrBarrier) && !errors.Is(err, meta.ErrStale) && !errors.Is(err, meta.ErrNotYet) {
+		if !errors.Is(err, ErrBarrier) && !errors.Is(err, change.ErrStale) && !errors.Is(err, change.ErrNotYet) {
 			m.must(err)
 		}
 		return err == nil
@@ -114,7 +116,7 @@ func (m *treeModel) act() {
 		delete(m.all, name)
 	case x == 4 && len(n.State().Disks()) > 1:
 		err := n.DeleteDisk(ctx, disk, false, true)
-		if errors.Is(err, meta.ErrInUse) { // other disks refer to it
+		if errors.Is(err, change.ErrInUse) { // other disks refer to it
 			return
 		}
 		m.must(err)
@@ -151,7 +153,7 @@ func (m *treeModel) copyByMap(from, name string) {
 	copy(m.all[to][at:], data)
 }
 
-func (m *treeModel) sources() (all []*meta.Snapshot) {
+func (m *treeModel) sources() (all []*disks.Snapshot) {
 	s := m.nodes[0].State()
 	for _, d := range s.Disks() {
 		all = append(all, s.Sources(d.ID)...)
@@ -159,8 +161,8 @@ func (m *treeModel) sources() (all []*meta.Snapshot) {
 	return all
 }
 
-func (m *treeModel) deleteSource(x *meta.Snapshot) {
-	if err := m.nodes[0].Snapshots().Delete(m.t.Context(), m.nodes[0].State().DiskByID(x.Disk).Name, x.Name); !errors.Is(err, meta.ErrNotFound) {
+func (m *treeModel) deleteSource(x *disks.Snapshot) {
+	if err := m.nodes[0].Snapshots().Delete(m.t.Context(), m.nodes[0].State().DiskByID(x.Disk).Name, x.Name); !errors.Is(err, change.ErrNotFound) {
 		m.must(err)
 	}
 }

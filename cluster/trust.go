@@ -13,6 +13,9 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/exports"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/peer/pki"
 )
@@ -38,7 +41,8 @@ func (x *Trust) authority() (*pki.Authority, error) {
 // openAuthority decrypts the key of an authority in the cluster state.
 func (x *Trust) openAuthority(cert, encrypted []byte) (*pki.Authority, error) {
 	if len(cert) == 0 {
-		return nil, &meta.Error{Kind: meta.ErrNotFound, Thing: "the cluster's certificate authority", Advice: "create the cluster with `petal cluster init`"}
+		return nil, &change.Error{Kind: change.ErrNotFound, Thing: "the cluster's certificate authority",
+			Advice: "create the cluster with `petal cluster init`"}
 	}
 	key, err := x.ring.decrypt(caOwner, encrypted)
 	if err != nil {
@@ -55,7 +59,7 @@ func (x *Trust) openAuthority(cert, encrypted []byte) (*pki.Authority, error) {
 // standalone node.
 func (x *Trust) ensureAuthority(ctx context.Context) (*pki.Authority, error) {
 	a, err := x.authority()
-	if !errors.Is(err, meta.ErrNotFound) {
+	if !errors.Is(err, change.ErrNotFound) {
 		return a, err
 	}
 	if a, err = pki.NewAuthority(x.State().ClusterID()); err != nil {
@@ -160,10 +164,10 @@ func (x *Trust) renewIfDue() {
 }
 
 // publicKey returns this node's public key if the key needs to be published, and nil otherwise. It needs to
-// be published if the cluster state lacks it and all members support meta.NodeKeys.
+// be published if the cluster state lacks it and all members support change.NodeKeys.
 func (x *Trust) publicKey(s *meta.State) []byte {
 	_, own := x.identity()
-	if own == nil || !s.Supports(meta.NodeKeys) || bytes.Equal(s.PublicKey(x.self), own.Public()) {
+	if own == nil || !s.Supports(change.NodeKeys) || bytes.Equal(s.PublicKey(x.self), own.Public()) {
 		return nil
 	}
 	return own.Public()
@@ -210,20 +214,20 @@ func (x *Trust) replaceAuthority() {
 // the public keys of all members must be known. If it is due only because a machine was replaced, replaceable
 // returns false while more machines are expected to join. Several machines are often replaced together.
 func replaceable(s *meta.State, now time.Time) bool {
-	return s.AuthorityDue() && s.Supports(meta.NodeKeys) && (s.RemovedNodeKnowsKey() || !expectsNodes(s, now)) &&
-		!slices.ContainsFunc(s.Nodes(), func(node *meta.Node) bool { return s.PublicKey(node.ID) == nil })
+	return s.AuthorityDue() && s.Supports(change.NodeKeys) && (s.RemovedNodeKnowsKey() || !expectsNodes(s, now)) &&
+		!slices.ContainsFunc(s.Nodes(), func(node *layout.Node) bool { return s.PublicKey(node.ID) == nil })
 }
 
 // expectsNodes reports whether a join token can still be used, or a machine has joined but not started. Such a machine
 // may have to repeat its join request. The request would fail if the authority had been replaced meanwhile, because
 // replacing the authority invalidates all join tokens.
 func expectsNodes(s *meta.State, now time.Time) bool {
-	return slices.ContainsFunc(s.Tokens(), func(t meta.Token) bool { return t.Usable(now) }) ||
-		slices.ContainsFunc(s.Nodes(), func(node *meta.Node) bool { return node.Incarnation == 0 || node.Awaited() })
+	return slices.ContainsFunc(s.Tokens(), func(t layout.Token) bool { return t.Usable(now) }) ||
+		slices.ContainsFunc(s.Nodes(), func(node *layout.Node) bool { return node.Incarnation == 0 || node.Awaited() })
 }
 
 // nextAuthority returns the command that replaces the authority after a node was removed. If all members
-// support meta.LastingTokens, the command keeps the present authority for access tokens, so that those tokens
+// support change.LastingTokens, the command keeps the present authority for access tokens, so that those tokens
 // stay valid.
 func (x *Trust) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
 	present, err := x.openAuthority(s.CA())
@@ -233,7 +237,7 @@ func (x *Trust) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
 	var key secretKey
 	x.env.Rand(key[:])
 	cmd, err := x.successor(s, present, key, s.Nodes())
-	if err != nil || !s.Supports(meta.LastingTokens) {
+	if err != nil || !s.Supports(change.LastingTokens) {
 		return cmd, err
 	}
 	cert, encrypted := s.AccessAuthority()
@@ -251,7 +255,7 @@ func (x *Trust) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
 
 // successor returns a command that replaces the present authority and the cluster key. The command contains
 // the given new key once for each of the members, encrypted with that member's public key.
-func (x *Trust) successor(s *meta.State, present *pki.Authority, key secretKey, members []*meta.Node) (*metapb.SetCA, error) {
+func (x *Trust) successor(s *meta.State, present *pki.Authority, key secretKey, members []*layout.Node) (*metapb.SetCA, error) {
 	next, err := present.Successor()
 	if err != nil {
 		return nil, err
@@ -324,7 +328,7 @@ func (x *Trust) reencrypt() {
 		return
 	}
 	cmd := &metapb.Reencrypt{}
-	add := func(t *meta.Target, guardOf []byte) {
+	add := func(t *exports.Target, guardOf []byte) {
 		for _, secret := range t.Secrets() {
 			_, err := keys.ciphers[0].Decrypt(chapOwner(t.Name, secret.Who, secret.Mutual), secret.Encrypted)
 			if err == nil || len(cmd.Secrets) == reencryptBatch {

@@ -12,7 +12,10 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/plans"
 	"petal/cluster/peer/pki"
 )
 
@@ -55,7 +58,7 @@ func TestRemovedNodeKnowsNothing(t *testing.T) {
 		}
 		return sha256.Sum256(cert.Certificate[1])
 	}
-	_, believed, err := one.Trust.CreateAccess(ctx, meta.Access{Name: "ci", Role: "viewer"}, 0)
+	_, believed, err := one.Trust.CreateAccess(ctx, logins.Access{Name: "ci", Role: "viewer"}, 0)
 	if err != nil || believed != shown() || believed != one.Trust.Authority() {
 		t.Errorf("a remote client does not trust another node: %v", err)
 	}
@@ -93,7 +96,7 @@ func TestRemovedNodeKnowsNothing(t *testing.T) {
 		t.Error("the holder of an access token does not recognize the cluster after the removal")
 	}
 	s := one.State()
-	if !slices.ContainsFunc(s.Events(), func(e *meta.Event) bool { return strings.Contains(e.Text, "new certificate authority") }) {
+	if !slices.ContainsFunc(s.Events(), func(e *change.Event) bool { return strings.Contains(e.Text, "new certificate authority") }) {
 		t.Error("no event reports the new certificate authority")
 	}
 	_, sealed := s.CA()
@@ -211,11 +214,11 @@ func TestTokensAreReencrypted(t *testing.T) { virtual(t, tokensAreReencrypted) }
 func tokensAreReencrypted(t *testing.T) {
 	n := newMemCluster(t, 1, 1).nodes[0].Node
 	d := testDisk(t, n, "data", 1<<20)
-	replication := meta.Replication{Disks: []meta.ID{d.ID}, Names: []string{"data"}, To: []string{"there"}, Keep: 1}
+	replication := plans.Replication{Disks: []meta.ID{d.ID}, Names: []string{"data"}, To: []string{"there"}, Keep: 1}
 	if err := n.SetReplication(t.Context(), replication, "its token"); err != nil {
 		t.Fatal(err)
 	}
-	store := &meta.BackupStore{Name: "s", URL: "/b", Recipients: []string{"age1"}, Secrets: EncryptStoreSecrets(n.Trust, []byte("its keys"))}
+	store := &plans.BackupStore{Name: "s", URL: "/b", Recipients: []string{"age1"}, Secrets: EncryptStoreSecrets(n.Trust, []byte("its keys"))}
 	if err := n.Submit(t.Context(), store.Command(nil)); err != nil {
 		t.Fatal(err)
 	}
@@ -225,13 +228,13 @@ func tokensAreReencrypted(t *testing.T) {
 	}
 	n.Trust.reencrypt()
 	eventually(t, n, func(s *meta.State) bool {
-		_, err := former.Decrypt(meta.TokenOwner, s.Replication(d.ID).Token)
+		_, err := former.Decrypt(plans.TokenOwner, s.Replication(d.ID).Token)
 		return err != nil
 	})
 	if token, err := n.ReplicationToken(n.State().Replication(d.ID)); err != nil || token != "its token" {
 		t.Errorf("under the new key: %q, %v", token, err)
 	}
-	secrets, err := n.Trust.ring.now.Load().ciphers[0].Decrypt(meta.StoreOwner, n.State().BackupStoreNamed("s").Secrets)
+	secrets, err := n.Trust.ring.now.Load().ciphers[0].Decrypt(plans.StoreOwner, n.State().BackupStoreNamed("s").Secrets)
 	if err != nil || string(secrets) != "its keys" {
 		t.Errorf("the store's secrets under the new key: %q, %v", secrets, err)
 	}

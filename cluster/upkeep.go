@@ -7,6 +7,7 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/keeper"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/shard"
 	"petal/placement"
 )
@@ -48,8 +49,8 @@ func (n *Node) brickAt(number uint32) *brick.Brick {
 // sweepShards deletes the shards that this node no longer has to keep. It does nothing unless shard places
 // or kept copies have changed between old and s, or a family with parity was dropped.
 func (st *storage) sweepShards(s, old *meta.State) {
-	due := old.Index() == 0 || s.ShardsChanged(old) || s.KeptChanged(old)
-	s.FamiliesSince(old, func(then, now *meta.Family) {
+	due := old.Index() == 0 || s.ShardsChanged(&old.Layout) || s.KeptChanged(&old.Layout)
+	s.FamiliesSince(&old.Catalog, func(then, now *disks.Family) {
 		due = due || then != nil && !then.Dropped && (now == nil || now.Dropped) && old.Shards(placement.LinkID{GMap: then.GMap}) != nil
 	})
 	if !due {

@@ -11,6 +11,9 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/control"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/shard"
 	"petal/cluster/volume"
@@ -229,11 +232,11 @@ func deadNodeAndRottenShard(t *testing.T) {
 		t.Fatal("the node that has the block was given up unasked")
 	}
 	member := rotten.id
-	if err := n.ForceLink(t.Context(), d.link(), member, false, "test"); !errors.Is(err, meta.ErrInvalid) {
+	if err := n.ForceLink(t.Context(), d.link(), member, false, "test"); !errors.Is(err, change.ErrInvalid) {
 		t.Errorf("without accepting the loss: %v", err)
 	}
 	d.must(n.ForceLink(t.Context(), d.link(), member, true, "test"))
-	d.reaches("moves", 0, func(s *memMachine) int { return len(s.State().Moves(time.Now())) })
+	d.reaches("moves", 0, func(s *memMachine) int { return len(control.Moves(s.State(), time.Now())) })
 	d.scrub(0, "LOST chunk 0 blocks [0]", "LOST chunk 1 blocks [0]")
 	if r := <-volumetest.Read(d.volume(0, "data"), 0, 512); !errors.As(r.Err, new(*volume.MediumError)) {
 		t.Errorf("a read of the lost block ends with %v", r.Err)
@@ -256,7 +259,7 @@ func rottenRowThatNobodyReads(t *testing.T) {
 	d.scrub(0) // a tally follows
 	for range 16 {
 		<-time.After(d.nodes[0].opt.Times.Lease / 4) // of virtual time
-		if x := d.nodes[0].State().Shards(d.link()); slices.ContainsFunc(x.Places, func(p meta.ShardPlace) bool { return p.Lacks }) {
+		if x := d.nodes[0].State().Shards(d.link()); slices.ContainsFunc(x.Places, func(p layout.ShardPlace) bool { return p.Lacks }) {
 			t.Fatalf("the places are %+v", x.Places)
 		}
 	}

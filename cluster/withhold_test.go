@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/volume/volumetest"
 	"petal/cluster/wire"
 	"petal/placement"
@@ -36,7 +36,7 @@ func hangingBrickIsGivenUp(t *testing.T) {
 	d.reportedFailed(n.id, 0, true)
 
 	d.net.lose(func(_, to placement.NodeID, m *wire.Message) bool { return to == n.id && m.Kind == wire.Raft })
-	d.propose(meta.AcceptLoss([]placement.Brick{{Server: n.id}}))
+	d.propose(layout.AcceptLoss([]placement.Brick{{Server: n.id}}))
 	respond()
 	read := volumetest.Read(lagging, uint64(off), block)
 	<-time.After(3 * time.Second) // virtual time, in which the node's lease expires

@@ -11,7 +11,8 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/api/server"
 	"petal/appliance/apierr"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 )
@@ -33,10 +34,10 @@ func (a tokens) AccessTokens(context.Context) ([]api.Access, error) {
 	return out, nil
 }
 
-func (a tokens) describeAccess(t meta.Access) api.Access {
+func (a tokens) describeAccess(t logins.Access) api.Access {
 	out := api.Access{Name: t.Name, Role: api.Role(t.Role), Created: t.Created, State: "good",
 		AccessLimits: api.AccessLimits{Prefix: t.Prefix, Quota: t.Quota, KeepFor: uint64(t.KeepFor / time.Second), FollowRules: t.FollowRules}}
-	if t.Prefix != "" || t.Role == meta.ReplicaRole {
+	if t.Prefix != "" || t.Role == logins.ReplicaRole {
 		out.Used = a.node.State().QuotaUsed(t)
 	}
 	if !t.Expires.IsZero() {
@@ -57,7 +58,7 @@ func (a tokens) CreateAccess(ctx context.Context, n api.NewAccess) (api.Access, 
 		return api.Access{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("an access token cannot be valid for %d seconds", n.Seconds),
 			Advice: "omit the lifetime to create a token that is valid until it is removed"}
 	}
-	token := meta.Access{Name: n.Name, Role: string(n.Role), Prefix: n.Prefix, Quota: n.Quota, FollowRules: n.FollowRules,
+	token := logins.Access{Name: n.Name, Role: string(n.Role), Prefix: n.Prefix, Quota: n.Quota, FollowRules: n.FollowRules,
 		KeepFor: time.Duration(min(n.KeepFor, uint64(maxAccessLife/time.Second))) * time.Second}
 	if n.Role == api.Replica {
 		token.KeepFor = cmp.Or(token.KeepFor, defaultKeepFor)
@@ -154,9 +155,9 @@ type audit struct{ *core }
 // that name.
 func (a audit) Attribute(ctx context.Context, who string, from netip.Addr) context.Context {
 	if from.IsValid() {
-		return meta.WithCaller(ctx, who+" from "+from.String())
+		return change.WithCaller(ctx, who+" from "+from.String())
 	}
-	return meta.WithCaller(ctx, who+" on "+a.conf.Node.Name)
+	return change.WithCaller(ctx, who+" on "+a.conf.Node.Name)
 }
 
 // Audited writes a line of the audit log. docs/api.md describes the format.

@@ -14,7 +14,9 @@ import (
 	"petal/appliance/health"
 	"petal/appliance/transfer"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/plans"
 	"petal/cluster/phrase"
 	"petal/cluster/snapshot"
 )
@@ -31,7 +33,7 @@ func (a backups) SetBackupPlan(ctx context.Context, n api.NewBackupPlan) (api.Ba
 	if err != nil {
 		return api.BackupPlan{}, err
 	}
-	x := &meta.BackupPlan{Schedule: &meta.Schedule{Every: time.Duration(n.Every) * time.Second}, Store: n.Store,
+	x := &plans.BackupPlan{Schedule: &plans.Schedule{Every: time.Duration(n.Every) * time.Second}, Store: n.Store,
 		KeepFor: time.Duration(n.Keep) * time.Second, Lock: n.Lock}
 	rand.Read(x.ID[:])
 	if err := setTimeOfDay(x.Schedule, n.At, n.Zone); err != nil {
@@ -74,19 +76,19 @@ type planChange struct {
 }
 
 // comparePlans compares x with the plans that it replaces.
-func (a backups) comparePlans(ctx context.Context, s *meta.State, x *meta.BackupPlan) (c planChange) {
+func (a backups) comparePlans(ctx context.Context, s *meta.State, x *plans.BackupPlan) (c planChange) {
 	var affected []meta.ID
 	for _, id := range x.Disks {
-		plans := s.BackupPlansOf(id)
-		at := slices.IndexFunc(plans, func(old *meta.BackupPlan) bool { return old.Store == x.Store })
+		all := s.BackupPlansOf(id)
+		at := slices.IndexFunc(all, func(old *plans.BackupPlan) bool { return old.Store == x.Store })
 		if at < 0 {
 			affected = append(affected, id)
 			continue
 		}
-		if old := plans[at]; x.KeepFor < old.KeepFor {
+		if old := all[at]; x.KeepFor < old.KeepFor {
 			affected, c.longest = append(affected, id), max(c.longest, old.KeepFor)
 		}
-		for _, text := range droppedSettings(plans[at], x) {
+		for _, text := range droppedSettings(all[at], x) {
 			if !slices.Contains(c.dropped, text) {
 				c.dropped = append(c.dropped, text)
 			}
@@ -100,7 +102,7 @@ func (a backups) comparePlans(ctx context.Context, s *meta.State, x *meta.Backup
 	return c
 }
 
-func droppedSettings(old, x *meta.BackupPlan) (out []string) {
+func droppedSettings(old, x *plans.BackupPlan) (out []string) {
 	if x.KeepFor < old.KeepFor {
 		out = append(out, fmt.Sprintf("kept for %s instead of %s", phrase.Duration(x.KeepFor), phrase.Duration(old.KeepFor)))
 	}
@@ -121,7 +123,7 @@ func (c planChange) deletes() bool { return c.longest > 0 || len(c.expired) > 0 
 
 // expiryRule returns how the change affects the deletion of backups. confirmed is api.NewBackupPlan.DeleteNow.
 func (c planChange) expiryRule(s *meta.State, confirmed bool) (metapb.ExpiryRule, error) {
-	switch supported := s.Supports(meta.ExpiryPauses); {
+	switch supported := s.Supports(change.ExpiryPauses); {
 	case !supported && c.deletes() && !confirmed:
 		return 0, &api.Error{Kind: api.Invalid,
 			Message: "this plan would delete backups earlier than before, and nodes older than petal 0.4 cannot delay that" + c.forecast(),
@@ -154,7 +156,7 @@ func (c planChange) forecast() string {
 
 // report returns the event for the change, given the resulting plan. The text continues a sentence about the plan's
 // backups, and is empty if nothing is taken away.
-func (c planChange) report(plan api.BackupPlan) (meta.EventCode, string) {
+func (c planChange) report(plan api.BackupPlan) (change.EventCode, string) {
 	settings := c.dropped
 	if c.longest == 0 && c.forecast() != "" {
 		settings = append(settings, "kept for "+phrase.Duration(time.Duration(plan.Keep)*time.Second))
@@ -171,7 +173,7 @@ func (c planChange) report(plan api.BackupPlan) (meta.EventCode, string) {
 		fmt.Fprintf(&text, "; to undo this, run `petal backup set` with --keep %s", phrase.Duration(c.longest))
 	}
 	if c.deletes() {
-		return meta.BackupWeakened, text.String()
+		return change.BackupWeakened, text.String()
 	}
 	return "backup.plan-changed", text.String()
 }

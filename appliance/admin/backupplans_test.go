@@ -9,6 +9,8 @@ import (
 	"petal/appliance/backup"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 )
 
 // TestReplacedBackupPlan checks a request that does not come through the admin socket. It replaces the plan, but must
@@ -32,12 +34,12 @@ func TestReplacedBackupPlan(t *testing.T) {
 	}
 	request.DeleteNow = false
 	x, err := a.SetBackupPlan(ctx, request)
-	if err != nil || x.ExpiryPaused == nil || time.Until(*x.ExpiryPaused).Round(time.Hour) != meta.WeakeningDelay {
+	if err != nil || x.ExpiryPaused == nil || time.Until(*x.ExpiryPaused).Round(time.Hour) != disks.WeakeningDelay {
 		t.Fatalf("the shortened plan is %+v: %v", x, err)
 	}
 	var alerts []string
 	for _, e := range a.node.State().Events() {
-		if e.Code == meta.BackupWeakened {
+		if e.Code == change.BackupWeakened {
 			alerts = append(alerts, e.Text)
 		}
 	}
@@ -49,7 +51,7 @@ func TestExpiryForecast(t *testing.T) {
 	noon := time.Date(2026, 1, 1, 12, 0, 0, 0, time.Local)
 	c := planChange{stored: 9, expired: []backup.Backup{{Created: noon.AddDate(0, 1, 0)}, {Created: noon}}}
 	code, text := c.report(api.BackupPlan{NewBackupPlan: api.NewBackupPlan{Disks: []string{"data"}, Store: "s", Keep: 60}})
-	wantWords(t, []string{fmt.Sprint(code, " ", text)}, string(meta.BackupWeakened),
+	wantWords(t, []string{fmt.Sprint(code, " ", text)}, string(change.BackupWeakened),
 		"2 of 9 existing backups, taken from 2026-01-01 12:00:00 to 2026-02-01 12:00:00, will be deleted")
 
 	old := new(meta.State)

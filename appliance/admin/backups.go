@@ -14,7 +14,9 @@ import (
 	"petal/appliance/transfer"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/plans"
 	"petal/cluster/phrase"
 )
 
@@ -29,7 +31,7 @@ func (a backups) BackupStores(context.Context) ([]api.BackupStore, error) {
 	return out, nil
 }
 
-func describeStore(x *meta.BackupStore) api.BackupStore {
+func describeStore(x *plans.BackupStore) api.BackupStore {
 	return api.BackupStore{Name: x.Name, URL: x.URL, Endpoint: x.Endpoint, Region: x.Region, Recipients: x.Recipients,
 		Origin: x.Origin, Limit: x.Limit, Locks: x.Locks}
 }
@@ -38,14 +40,14 @@ func (a backups) AddBackupStore(ctx context.Context, n api.NewBackupStore) (api.
 	if err := a.node.State().CheckNewBackupStore(n.Name); err != nil {
 		return api.BackupStore{}, apierr.From(err)
 	}
-	x := meta.BackupStore{Name: n.Name, URL: n.URL, Endpoint: n.Endpoint, Region: n.Region}
+	x := plans.BackupStore{Name: n.Name, URL: n.URL, Endpoint: n.Endpoint, Region: n.Region}
 	return a.setStore(ctx, nil, x, transfer.NewStoreSecrets(), api.BackupStoreChange{CA: n.CA, Recipients: n.Recipients, Secret: n.Secret, Limit: &n.Limit})
 }
 
 func (a backups) ChangeBackupStore(ctx context.Context, name string, c api.BackupStoreChange) (api.BackupStore, error) {
 	old := a.node.State().BackupStoreNamed(name)
 	if old == nil {
-		return api.BackupStore{}, apierr.From(meta.NoBackupStore(name))
+		return api.BackupStore{}, apierr.From(plans.NoBackupStore(name))
 	}
 	secrets, err := transfer.SecretsOf(a.node, old)
 	if err != nil {
@@ -57,7 +59,7 @@ func (a backups) ChangeBackupStore(ctx context.Context, name string, c api.Backu
 }
 
 // setStore applies a change to x, checks the result, and stores it in place of old, which is nil for a new store.
-func (a backups) setStore(ctx context.Context, old *meta.BackupStore, x meta.BackupStore, secrets transfer.StoreSecrets,
+func (a backups) setStore(ctx context.Context, old *plans.BackupStore, x plans.BackupStore, secrets transfer.StoreSecrets,
 	c api.BackupStoreChange) (api.BackupStore, error) {
 	if c.Secret != "" {
 		keys, err := backup.ParseCredentials([]byte(c.Secret))
@@ -129,12 +131,12 @@ func (a backups) progress(ctx context.Context) map[string]int {
 }
 
 // backupPlanOf returns the plan of a disk for a store. The store may be empty if the disk has only one plan.
-func backupPlanOf(s *meta.State, disk, store string) (*meta.BackupPlan, error) {
+func backupPlanOf(s *meta.State, disk, store string) (*plans.BackupPlan, error) {
 	d := s.Disk(disk)
 	if d == nil {
 		return nil, apierr.NoDisk(disk)
 	}
-	plans := slices.DeleteFunc(s.BackupPlansOf(d.ID), func(x *meta.BackupPlan) bool { return store != "" && x.Store != store })
+	plans := slices.DeleteFunc(s.BackupPlansOf(d.ID), func(x *plans.BackupPlan) bool { return store != "" && x.Store != store })
 	var stores []string
 	for _, x := range plans {
 		stores = append(stores, x.Store)
@@ -175,7 +177,7 @@ func (a backups) BackUpNow(ctx context.Context, disk string, n api.BackupNow) (a
 	}
 	var labels []string
 	if n.Full {
-		labels = append(labels, meta.FullBackupLabel)
+		labels = append(labels, plans.FullBackupLabel)
 	}
 	defer a.node.Jobs().Wake(transfer.BackupJob)
 	return a.snapshotAsScheduled(ctx, s, x.Name, x.Disks, disk, labels...)
@@ -183,14 +185,14 @@ func (a backups) BackUpNow(ctx context.Context, disk string, n api.BackupNow) (a
 
 // snapshotAsScheduled takes snapshots of some disks, which then count as those of the named schedule. It returns the
 // snapshot of the disk with the name "of".
-func (a *core) snapshotAsScheduled(ctx context.Context, s *meta.State, schedule string, disks []meta.ID, of string, labels ...string) (api.Snapshot, error) {
-	names := health.DiskNames(s, disks)
+func (a *core) snapshotAsScheduled(ctx context.Context, s *meta.State, schedule string, ids []meta.ID, of string, labels ...string) (api.Snapshot, error) {
+	names := health.DiskNames(s, ids)
 	name := timestampName(s, schedule+"-", names, time.Now())
 	var cut []cluster.CutDisk
 	for _, d := range names {
 		cut = append(cut, cluster.CutDisk{Disk: d, Snapshot: name})
 	}
-	if _, err := a.cutDisks(ctx, cut, append(labels, meta.ScheduleLabel+schedule)); err != nil {
+	if _, err := a.cutDisks(ctx, cut, append(labels, disks.ScheduleLabel+schedule)); err != nil {
 		return api.Snapshot{}, err
 	}
 	return a.api.Snapshot(ctx, of, name)

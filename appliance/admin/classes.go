@@ -14,6 +14,7 @@ import (
 	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 	"petal/placement"
@@ -49,13 +50,13 @@ func (a classes) SetBrickClass(ctx context.Context, node string, brick uint32, t
 }
 
 // checkLeavesClass returns an error if the other bricks of b's class are too few or too small for the data of b.
-func (a classes) checkLeavesClass(ctx context.Context, s *meta.State, member *meta.Node, b meta.Brick, to placement.Class) error {
+func (a classes) checkLeavesClass(ctx context.Context, s *meta.State, member *layout.Node, b layout.Brick, to placement.Class) error {
 	kind, why := api.InUse, health.ClassObstacle(s, member, b.Number, b.Class, time.Now())
 	if why == "" {
 		ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 		defer cancel()
 		used, total, space := uint64(0), uint64(0), cluster.ClassSpace(ctx, a.node, b.Class)
-		for _, v := range meta.NodesWith(s.DataNodes(), b.Class) {
+		for _, v := range layout.NodesWith(s.DataNodes(), b.Class) {
 			c, answered := space[v.ID]
 			if used, total = used+c.Used, total+c.Total; !answered {
 				return nil
@@ -65,7 +66,7 @@ func (a classes) checkLeavesClass(ctx context.Context, s *meta.State, member *me
 		if b.OffersSpace() {
 			left -= min(total, b.Capacity)
 		}
-		if used <= left/100*meta.FullPercent+a.api.trash.reclaimable(ctx, s)[b.Class] {
+		if used <= left/100*layout.FullPercent+a.api.trash.reclaimable(ctx, s)[b.Class] {
 			return nil
 		}
 		kind, why = api.NoSpace, fmt.Sprintf("the class holds %s, and its other bricks have a size of only %s", phrase.Size(used), phrase.Size(left))
@@ -152,7 +153,7 @@ func (a *core) classSpaces(ctx context.Context, s *meta.State) []api.ClassSpace 
 			space := cluster.ClassSpace(ctx, a.node, class)
 			x := api.ClassSpace{Class: class.String(), Default: class == s.DefaultClass(),
 				Capacity: capacities(newDiskNodes(s, class, time.Now()), limitByHomes(homeHolders(s, class), space))}
-			for _, v := range meta.NodesWith(s.DataNodes(), class) {
+			for _, v := range layout.NodesWith(s.DataNodes(), class) {
 				x.Nodes, x.Bricks = x.Nodes+1, x.Bricks+len(v.BricksIn(class))
 			}
 			out[i] = x

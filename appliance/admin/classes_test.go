@@ -8,6 +8,8 @@ import (
 
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 	"petal/placement"
@@ -21,7 +23,7 @@ func twoClasses(t *testing.T) func(...*metapb.Command) *meta.State {
 		agree(meta.Command(&metapb.SetBrickClass{Node: node, Class: class}))
 	}
 	in := func(copies, shards placement.Class, c *metapb.Command) *metapb.Command {
-		c.GetCreateDisk().Classes = meta.EncodeClasses(placement.Classes{Copies: copies, Shards: shards})
+		c.GetCreateDisk().Classes = layout.EncodeClasses(placement.Classes{Copies: copies, Shards: shards})
 		return c
 	}
 	agree(in("ssd", "ssd", create("fast", 1, "mirror")), in("hdd", "hdd", create("slow", 2, "stripe")), in("ssd", "hdd", create("tiered", 3, "parity:2+1")))
@@ -34,7 +36,7 @@ func TestTrashByClass(t *testing.T) {
 		remove := func(name string) *metapb.Command { return meta.Command(&metapb.DeleteDisk{Name: name}) }
 		s := twoClasses(t)(meta.Command(&metapb.SetTrash{KeepS: 3600}), remove("fast"), remove("slow"), remove("tiered"))
 		all := s.Trash()
-		got := reclaimableOf(s, map[*meta.Disk]uint64{all[0]: 1, all[1]: 10, all[2]: 200})
+		got := reclaimableOf(s, map[*disks.Disk]uint64{all[0]: 1, all[1]: 10, all[2]: 200})
 		if want := map[placement.Class]uint64{"ssd": 2, "hdd": 310}; !maps.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
 		}

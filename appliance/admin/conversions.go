@@ -11,6 +11,9 @@ import (
 	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
@@ -19,7 +22,7 @@ import (
 // of the disk and its snapshots. When the copy is complete, it replaces their data. Asking for the scheme that the disk
 // already has normally does nothing. But if an earlier change left some snapshots in an old scheme, rewrite
 // starts a copy that converts them.
-func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) (err error) {
+func (a diskService) rewrite(ctx context.Context, d *disks.Disk, c api.DiskChange) (err error) {
 	s := a.node.State()
 	_, clone := originOf(s, d)
 	if c.Flatten && !clone {
@@ -44,14 +47,14 @@ func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) (err
 			return err
 		}
 	}
-	moving := slices.DeleteFunc(s.Snapshots(d.ID), func(x *meta.Snapshot) bool { return !x.Convertible() || !s.Supports(meta.Conversions) })
+	moving := slices.DeleteFunc(s.Snapshots(d.ID), func(x *disks.Snapshot) bool { return !x.Convertible() || !s.Supports(change.Conversions) })
 	switch {
 	case scheme != g.Scheme.String() || classes != g.Classes || to.Home != g.Home:
 	case !d.Replica && s.CopyOf(d.ID) == nil && len(moving) > 0 && moving[0].Family != d.Family:
 	case !c.Flatten:
 		return nil
 	}
-	if c.Home == nil && to.Home != 0 && !slices.Contains(meta.NodesWith(s.Destinations(time.Now()), classes.Copies), s.Node(to.Home)) {
+	if c.Home == nil && to.Home != 0 && !slices.Contains(layout.NodesWith(s.Destinations(time.Now()), classes.Copies), s.Node(to.Home)) {
 		if to.Home, err = resolveHome(s, d, classes.Copies, api.AutoHome); err != nil {
 			return err
 		}
@@ -83,7 +86,7 @@ func valueOf(text *string) string {
 // checkSameConversion returns an error unless the running copy, which will replace the data of d, has the scheme, the
 // classes and the home that c asks for. A command that was interrupted can therefore be repeated. The argument "to" has
 // the resolved scheme and classes of c.
-func checkSameConversion(s *meta.State, d, running *meta.Disk, c api.DiskChange, to cluster.DiskSpec) error {
+func checkSameConversion(s *meta.State, d, running *disks.Disk, c api.DiskChange, to cluster.DiskSpec) error {
 	g, home := gmapOf(s, running), api.NoHome
 	if g.Home != 0 {
 		home = s.NameOf(g.Home)
@@ -103,7 +106,7 @@ func checkSameConversion(s *meta.State, d, running *meta.Disk, c api.DiskChange,
 
 // checkSnapshotsMove returns an error if the snapshots of a disk cannot be copied to a scheme, because a
 // snapshot is unreadable or there is not enough space.
-func (a disks) checkSnapshotsMove(ctx context.Context, s *meta.State, d *meta.Disk, moving []*meta.Snapshot, to cluster.DiskSpec) error {
+func (a diskService) checkSnapshotsMove(ctx context.Context, s *meta.State, d *disks.Disk, moving []*disks.Snapshot, to cluster.DiskSpec) error {
 	kind, err := placement.ParseScheme(to.Scheme)
 	if err != nil || len(moving) == 0 {
 		return nil // the cluster refuses an invalid scheme
@@ -137,7 +140,7 @@ func noSpaceForCopy(s *meta.State, source string, to cluster.DiskSpec, free uint
 }
 
 // warnLeftBehind warns about the snapshots and clones that keep their scheme when a disk is rewritten.
-func warnLeftBehind(ctx context.Context, s *meta.State, d *meta.Disk, moving []*meta.Snapshot) {
+func warnLeftBehind(ctx context.Context, s *meta.State, d *disks.Disk, moving []*disks.Snapshot) {
 	var left, cloned []string
 	for _, x := range s.Snapshots(d.ID) {
 		if !x.Internal() && !slices.Contains(moving, x) {
@@ -151,7 +154,7 @@ func warnLeftBehind(ctx context.Context, s *meta.State, d *meta.Disk, moving []*
 		}
 	}
 	why := "because the disk has lost some data"
-	if !s.Supports(meta.Conversions) {
+	if !s.Supports(change.Conversions) {
 		why = "because not all nodes run petal 0.3"
 		if s.Replication(d.ID) != nil {
 			api.Warn(ctx, fmt.Sprintf("after this change, the replication of disk %s must start over with a new replica, %s; "+

@@ -16,13 +16,15 @@ import (
 	"petal/appliance/transfer"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/placement"
 )
 
-// disks creates, changes and describes disks.
-type disks struct{ *core }
+// diskService creates, changes and describes disks.
+type diskService struct{ *core }
 
-func (a disks) Disks(ctx context.Context) ([]api.Disk, error) {
+func (a diskService) Disks(ctx context.Context) ([]api.Disk, error) {
 	state, sessions := a.node.State(), a.exports.SessionCounts()
 	disks, withParity := health.NewDisks(state, a.hasQuorum()), a.parities(ctx, state, 0)
 	out, stored := []api.Disk{}, a.stored(ctx, 0)
@@ -32,7 +34,7 @@ func (a disks) Disks(ctx context.Context) ([]api.Disk, error) {
 	return out, nil
 }
 
-func (a disks) Disk(ctx context.Context, name string) (api.Disk, error) {
+func (a diskService) Disk(ctx context.Context, name string) (api.Disk, error) {
 	state := a.node.State()
 	d := state.Disk(name)
 	if d == nil {
@@ -42,14 +44,14 @@ func (a disks) Disk(ctx context.Context, name string) (api.Disk, error) {
 	return withParity(d, a.describeDisk(state, d, a.exports.SessionCounts(), health.NewDisks(state, a.hasQuorum()), a.stored(ctx, d.Family))), nil
 }
 
-func (a disks) describeDisk(state *meta.State, d *meta.Disk, sessions map[string]int, disks health.Disks, stored epochSizes) api.Disk {
-	snapshots := slices.DeleteFunc(state.Snapshots(d.ID), (*meta.Snapshot).ForCopy)
+func (a diskService) describeDisk(state *meta.State, d *disks.Disk, sessions map[string]int, facts health.Disks, stored epochSizes) api.Disk {
+	snapshots := slices.DeleteFunc(state.Snapshots(d.ID), (*disks.Snapshot).ForCopy)
 	out := api.Disk{ID: meta.UUID(d.ID), Name: d.Name, WWID: wwidOf(d.ID), Size: d.Size, Used: stored(d.Family, 0),
 		Own: stored(d.Family, d.Epoch), BlockSize: d.BlockSize,
 		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Created: d.Created, Scheme: gmapOf(state, d).Scheme.String(),
-		Health: disks.Of(d), Earlier: disks.Earlier(d, snapshots), Exports: []api.Export{}, URLs: []string{},
+		Health: facts.Of(d), Earlier: facts.Earlier(d, snapshots), Exports: []api.Export{}, URLs: []string{},
 		Snapshots: len(snapshots), SnapshotsLeft: state.SnapshotsLeft(d), Replica: d.Replica, Sender: d.Sender,
-		Part: meta.IsPart(d.Name), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
+		Part: disks.IsPart(d.Name), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
 	out.Labels = describeLabels(d.Labels)
 	out.From, out.Clone = originOf(state, d)
 	out.Home, out.ActingHome = describeHome(state, d)
@@ -76,7 +78,7 @@ func exportingTargets(state *meta.State, id meta.ID) []string {
 	return slices.Compact(out)
 }
 
-func (a disks) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, error) {
+func (a diskService) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, error) {
 	spec := cluster.DiskSpec{Name: d.Name, Size: d.Size, BlockSize: d.BlockSize, WriteBack: d.WriteBack, ReadOnly: d.ReadOnly,
 		Target: targetName(d.Target), LUN: d.LUN}
 	var err error
@@ -114,7 +116,7 @@ func (a disks) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, error) 
 }
 
 // setSource fills in the snapshot or disk from which a new disk is cloned or copied, and where its data goes.
-func (a disks) setSource(ctx context.Context, spec *cluster.DiskSpec, d api.NewDisk) (err error) {
+func (a diskService) setSource(ctx context.Context, spec *cluster.DiskSpec, d api.NewDisk) (err error) {
 	if d.From == "" && !d.Copy {
 		spec.BlockSize = cmp.Or(spec.BlockSize, 512)
 		return a.setLayout(ctx, spec, nil, d)
@@ -143,7 +145,7 @@ func (a disks) setSource(ctx context.Context, spec *cluster.DiskSpec, d api.NewD
 }
 
 // setLayout fills in the scheme, the classes and the home of a new disk. The placement is that of its source, or nil.
-func (a disks) setLayout(ctx context.Context, spec *cluster.DiskSpec, from *placement.GMap, d api.NewDisk) error {
+func (a diskService) setLayout(ctx context.Context, spec *cluster.DiskSpec, from *placement.GMap, d api.NewDisk) error {
 	scheme, classes, err := a.layout(ctx, from, d.Scheme, d.Class, d.SealedClass)
 	if err == nil {
 		spec.Scheme, spec.Classes = scheme, &classes
@@ -178,13 +180,13 @@ func (a *core) defaultTarget(disk string) string {
 	return a.process.Config().ISCSI.IQNBase + ":" + disk
 }
 
-func (a disks) ChangeDisk(ctx context.Context, name string, c api.DiskChange) (api.Disk, error) {
+func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChange) (api.Disk, error) {
 	d := a.node.State().Disk(name)
 	if d == nil {
 		return api.Disk{}, apierr.NoDisk(name)
 	}
 	if !a.hasQuorum() { // fail early: a resize would read the disk first, and report a less helpful error
-		return api.Disk{}, apierr.From(&meta.Error{Kind: meta.ErrNoQuorum, Thing: "node " + a.conf.Node.Name,
+		return api.Disk{}, apierr.From(&change.Error{Kind: change.ErrNoQuorum, Thing: "node " + a.conf.Node.Name,
 			Why:    "this node cannot reach a majority of the voters, so it accepts no changes",
 			Advice: "see `petal cluster status`; a majority of the voters must be up and reachable"})
 	}
@@ -199,7 +201,7 @@ func (a disks) ChangeDisk(ctx context.Context, name string, c api.DiskChange) (a
 	change := cluster.DiskChange{Size: c.Size, Shrink: c.Shrink, WriteBack: c.WriteBack, ReadOnly: c.ReadOnly,
 		ClearLoss: c.ClearLoss, Limits: limitsChange(c.Limits), ByMap: c.OffloadByMap, Sender: c.Sender}
 	if c.Name != nil {
-		if err := meta.CheckDiskName(*c.Name); err != nil { // also refuses an empty name
+		if err := disks.CheckDiskName(*c.Name); err != nil { // also refuses an empty name
 			return api.Disk{}, apierr.From(err)
 		}
 		change.Name = *c.Name
@@ -238,7 +240,7 @@ func (a disks) ChangeDisk(ctx context.Context, name string, c api.DiskChange) (a
 	return a.Disk(ctx, cmp.Or(change.Name, name))
 }
 
-func (a disks) DeleteDisk(ctx context.Context, name string, o api.DeleteDisk) error {
+func (a diskService) DeleteDisk(ctx context.Context, name string, o api.DeleteDisk) error {
 	before := a.node.State()
 	d := before.Disk(name)
 	if d == nil {
@@ -270,8 +272,8 @@ func (a *core) dropDefaultTarget(ctx context.Context, disk string) error {
 	return a.publish(ctx, a.node.Targets.DeleteTarget(ctx, t.Name))
 }
 
-func describeLimits(l meta.Limits) *api.Limits {
-	if l == (meta.Limits{}) {
+func describeLimits(l disks.Limits) *api.Limits {
+	if l == (disks.Limits{}) {
 		return nil
 	}
 	return &api.Limits{IOPS: l.IOPS, Bandwidth: l.Bandwidth, Burst: uint64(l.Burst / time.Second)}
@@ -297,7 +299,7 @@ func (a *core) stored(ctx context.Context, only placement.Family) epochSizes {
 }
 
 // describeCopy returns the progress of a disk that is being copied from another one, or nil.
-func describeCopy(s *meta.State, d *meta.Disk) *api.Copy {
+func describeCopy(s *meta.State, d *disks.Disk) *api.Copy {
 	if d.Copy == nil {
 		return nil
 	}
@@ -317,7 +319,7 @@ func describeCopy(s *meta.State, d *meta.Disk) *api.Copy {
 // createDisk creates a disk. If the new disk is a copy of a live disk, createDisk first takes a snapshot of
 // the source. The copy therefore cannot contain anything that hosts write to the source after the copy was
 // created.
-func (a disks) createDisk(ctx context.Context, spec cluster.DiskSpec) (made *meta.Disk, err error) {
+func (a diskService) createDisk(ctx context.Context, spec cluster.DiskSpec) (made *disks.Disk, err error) {
 	if !spec.Copy || spec.FromSnapshot != "" {
 		return a.node.CreateDisk(ctx, spec)
 	}
@@ -330,7 +332,7 @@ func (a disks) createDisk(ctx context.Context, spec cluster.DiskSpec) (made *met
 }
 
 // copiedTo returns the name of the disk to which d is being copied, or "".
-func copiedTo(s *meta.State, d *meta.Disk) string {
+func copiedTo(s *meta.State, d *disks.Disk) string {
 	if x := s.CopyOf(d.ID); x != nil {
 		return x.Name
 	}
@@ -339,7 +341,7 @@ func copiedTo(s *meta.State, d *meta.Disk) string {
 
 // checkCopySpace returns an error if the nodes have no space for a copy of a disk or snapshot. The argument "to" has
 // the scheme, the classes and the home of the copy.
-func (a disks) checkCopySpace(ctx context.Context, from string, to cluster.DiskSpec) error {
+func (a diskService) checkCopySpace(ctx context.Context, from string, to cluster.DiskSpec) error {
 	disk, snapshot, _ := strings.Cut(from, "@")
 	s := a.node.State()
 	d := s.Disk(disk)
@@ -379,7 +381,7 @@ func dataIn(free uint64, kind placement.Scheme, classes placement.Classes) uint6
 // freeSpace returns how many bytes are available for copying a disk, summed over the nodes that accept new
 // data, in the class in which the data will end up. If the copy has a home, the space is limited by the fullest
 // of the nodes that would hold it. The space of the trash counts as available, because the trash gives way.
-func (a disks) freeSpace(ctx context.Context, s *meta.State, kind placement.Scheme, to cluster.DiskSpec) (free uint64, err error) {
+func (a diskService) freeSpace(ctx context.Context, s *meta.State, kind placement.Scheme, to cluster.DiskSpec) (free uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 	defer cancel()
 	space := cluster.ClassSpace(ctx, a.node, to.Classes.Shards)

@@ -11,7 +11,8 @@ import (
 	"petal/appliance/doctor"
 	"petal/appliance/export"
 	"petal/appliance/transfer"
-	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
+	"petal/cluster/meta/plans"
 	"petal/cluster/query"
 	"petal/placement"
 )
@@ -28,7 +29,7 @@ type checkups struct {
 func (a *checkups) Doctor(ctx context.Context) (api.Checkup, error) {
 	own := make(chan []api.Condition, 1)
 	a.examine(func(found []api.Condition) { own <- found })
-	strong := make(chan []*meta.Replication, 1)
+	strong := make(chan []*plans.Replication, 1)
 	go func() { strong <- transfer.WithStrongTokens(ctx, a.node) }()
 	answers := query.Checkup.AskAll(ctx, a.node.Queries(), query.None{})
 	state := a.node.State()
@@ -78,7 +79,7 @@ func (a *checkups) examine(done func([]api.Condition)) {
 func (a *checkups) machine() doctor.Machine {
 	state := a.node.State()
 	m := doctor.Machine{Name: a.monitor.NodeName(state), Config: a.process.Config(), Running: true, Clocks: map[string]time.Duration{},
-		Others: slices.DeleteFunc(slices.Clone(state.Nodes()), func(node *meta.Node) bool { return node.ID == a.node.Self() })}
+		Others: slices.DeleteFunc(slices.Clone(state.Nodes()), func(node *layout.Node) bool { return node.ID == a.node.Self() })}
 	for _, p := range a.server.Portals() {
 		m.Portals = append(m.Portals, describePortal(p, export.GroupOf(p.TPGT)))
 	}

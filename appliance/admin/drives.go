@@ -16,6 +16,8 @@ import (
 	"petal/cluster"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/query"
 	"petal/placement"
 )
@@ -67,8 +69,8 @@ func (w *driveWatch) items() []job.Item {
 }
 
 // drain starts to move the data off a brick. It makes the same checks as a request for a drain.
-func (w *driveWatch) drain(ctx context.Context, node *meta.Node, b meta.Brick) (err error) {
-	ctx = meta.WithCaller(ctx, "node.drain_failing")
+func (w *driveWatch) drain(ctx context.Context, node *layout.Node, b layout.Brick) (err error) {
+	ctx = change.WithCaller(ctx, "node.drain_failing")
 	if len(node.AllBricks()) == 1 {
 		err = w.api.DrainNode(ctx, node.Name, true)
 	} else {
@@ -146,7 +148,7 @@ func (w *driveWatch) bricks(s *meta.State, own cluster.Status) (all []health.Bri
 
 // under returns the drives under the directory or the journal of this node's brick at path. Only the former have peers.
 func (w *driveWatch) under(s *meta.State, path, dir string) (drives []health.Drive) {
-	var b meta.Brick
+	var b layout.Brick
 	if node := s.Node(w.node.Self()); node != nil {
 		b, _ = node.BrickAt(path)
 	}

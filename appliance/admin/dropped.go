@@ -9,18 +9,21 @@ import (
 	"petal/appliance/api/server"
 	"petal/appliance/apierr"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/exports"
 	"petal/cluster/phrase"
 )
 
 // reportDropped tells the caller and the event log what a completed request has taken away by replacing a setting as a
 // whole. Each loss continues a sentence that begins with the subject.
-func (a *core) reportDropped(ctx context.Context, code meta.EventCode, about meta.About, subject string, losses ...string) {
+func (a *core) reportDropped(ctx context.Context, code change.EventCode, about change.About, subject string, losses ...string) {
 	if len(losses) == 0 {
 		return
 	}
 	text := subject + " " + phrase.And(losses)
 	api.Warn(ctx, text)
-	if _, err := a.node.Propose(ctx, meta.Note(code, about, text)); err != nil {
+	if _, err := a.node.Propose(ctx, change.Note(code, about, text)); err != nil {
 		api.Warn(ctx, fmt.Sprintf("the change is made, but this warning is missing from the events: %v", err))
 	}
 }
@@ -34,7 +37,7 @@ func without[T comparable](list, other []T) []T {
 // because its sender has seen the old list. Neither is an empty list, which admits everybody.
 func (a *core) reportDroppedNames(ctx context.Context, target, list string, old, now []string) {
 	if gone := without(old, now); len(gone) > 0 && len(now) > 0 && server.IfVersion(ctx) == "" {
-		a.reportDropped(ctx, "target.rules-dropped", meta.AboutName("target", target), list+" of "+target, "no longer has "+someNames(gone))
+		a.reportDropped(ctx, "target.rules-dropped", change.AboutName("target", target), list+" of "+target, "no longer has "+someNames(gone))
 	}
 }
 
@@ -42,19 +45,19 @@ func (a *core) reportDroppedNames(ctx context.Context, target, list string, old,
 func checkDeleteNow(ctx context.Context, now bool) error {
 	if now && !server.OnSocket(ctx) {
 		return &api.Error{Kind: api.Forbidden, Message: "a shorter retention can be confirmed only on a node itself",
-			Advice: "omit --delete-now and wait " + phrase.Duration(meta.WeakeningDelay) + ", or run the command as root on a node"}
+			Advice: "omit --delete-now and wait " + phrase.Duration(disks.WeakeningDelay) + ", or run the command as root on a node"}
 	}
 	return nil
 }
 
-// mustWait reports whether a shorter retention has to wait for meta.WeakeningDelay. It need not if the request asks for
+// mustWait reports whether a shorter retention has to wait for disks.WeakeningDelay. It need not if the request asks for
 // the change now; see checkDeleteNow. While a node is too old to wait, mustWait refuses a change that
 // would delete snapshots.
 func mustWait(ctx context.Context, s *meta.State, now, deletes bool) (bool, error) {
 	switch err := checkDeleteNow(ctx, now); {
 	case err != nil:
 		return false, err
-	case now || s.Supports(meta.DelayedRetention):
+	case now || s.Supports(change.DelayedRetention):
 		return !now, nil
 	case deletes:
 		return false, &api.Error{Kind: api.Invalid, Message: "the shorter retention would delete snapshots, and cannot be delayed until all nodes are upgraded",
@@ -64,7 +67,7 @@ func mustWait(ctx context.Context, s *meta.State, now, deletes bool) (bool, erro
 }
 
 // currentTarget catches up with the cluster state, and returns a target. It fails if the request expects another version.
-func (a *core) currentTarget(ctx context.Context, name string) (*meta.Target, error) {
+func (a *core) currentTarget(ctx context.Context, name string) (*exports.Target, error) {
 	if err := a.node.Sync(ctx); err != nil {
 		return nil, apierr.From(err)
 	}

@@ -9,7 +9,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster"
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/snapshot"
 )
 
@@ -20,12 +20,12 @@ func TestShorterRetentionWaits(t *testing.T) {
 	c.OnWarning = func(text string) { warnings += text + "\n" }
 	must(c.CreateDisk(ctx, api.NewDisk{Name: "data", Size: 1 << 20}))
 	for i := range 4 {
-		must(a.node.Snapshots().Take(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: fmt.Sprint("s", i)}}, []string{meta.ScheduleLabel + "x"}))
+		must(a.node.Snapshots().Take(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: fmt.Sprint("s", i)}}, []string{disks.ScheduleLabel + "x"}))
 	}
 	x := api.Schedule{Name: "x", Disks: []string{"data"}, Every: 366 * 24 * 60 * 60, Keep: api.Keep{Last: 9}}
 	must(c.SetSchedule(ctx, x))
 	x.Keep.Last = 1
-	shorten := func(when string) meta.Deadline {
+	shorten := func(when string) disks.Deadline {
 		t.Helper()
 		warnings = ""
 		must(c.SetSchedule(ctx, x))

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/placement"
 )
 
@@ -20,7 +21,7 @@ type epoch struct {
 type tree struct {
 	state      *meta.State
 	stored     func(placement.Family, placement.Epoch) uint64 // see cluster.Node.Stored
-	referenced func() map[meta.Source]uint64
+	referenced func() map[disks.Source]uint64
 	upTo       map[epoch]base // caches the results of tree.including
 }
 
@@ -32,7 +33,7 @@ type base struct {
 
 // including returns the description of an epoch and all its ancestors. The result is the base on which each
 // child of the epoch builds.
-func (t tree) including(f *meta.Family, at placement.Epoch) base {
+func (t tree) including(f *disks.Family, at placement.Epoch) base {
 	b, known := t.upTo[epoch{f.ID, at}]
 	if !known && at != 0 {
 		b = t.including(f, f.Epoch(at).Parent)
@@ -47,7 +48,7 @@ func newTree(s *meta.State, stored func(placement.Family, placement.Epoch) uint6
 }
 
 // snapshotAt returns the snapshot that an epoch belongs to, as DISK@NAME, or "".
-func snapshotAt(s *meta.State, f *meta.Family, at placement.Epoch) string {
+func snapshotAt(s *meta.State, f *disks.Family, at placement.Epoch) string {
 	if x := s.SnapshotAt(f, at); x != nil {
 		return s.DiskByID(x.Disk).Name + "@" + x.Name
 	}
@@ -55,7 +56,7 @@ func snapshotAt(s *meta.State, f *meta.Family, at placement.Epoch) string {
 }
 
 // liveSnapshotAt is like snapshotAt, but treats a snapshot in the trash as deleted.
-func liveSnapshotAt(s *meta.State, f *meta.Family, at placement.Epoch) string {
+func liveSnapshotAt(s *meta.State, f *disks.Family, at placement.Epoch) string {
 	if x := s.SnapshotAt(f, at); x != nil && s.DiskByID(x.Disk).Trash != nil {
 		return ""
 	}
@@ -63,7 +64,7 @@ func liveSnapshotAt(s *meta.State, f *meta.Family, at placement.Epoch) string {
 }
 
 // clonesOf returns the sorted names of the disks that were cloned from a snapshot.
-func clonesOf(s *meta.State, x *meta.Snapshot) []string {
+func clonesOf(s *meta.State, x *disks.Snapshot) []string {
 	names, f := []string{}, s.Family(x.Family)
 	for child := range f.Children(x.Epoch) {
 		if d := s.DiskFrom(f, child.ID); d != nil && d.ID != x.Disk && d.Trash == nil {
@@ -77,7 +78,7 @@ func clonesOf(s *meta.State, x *meta.Snapshot) []string {
 // originOf reports whether a disk is a clone, and returns the snapshot from which it was cloned, as
 // DISK@NAME. The name is "" if that snapshot was deleted. It is also "" if the snapshot belongs to the disk
 // itself, which is the case for a disk that was received from a stream.
-func originOf(s *meta.State, d *meta.Disk) (snapshot string, clone bool) {
+func originOf(s *meta.State, d *disks.Disk) (snapshot string, clone bool) {
 	f := s.Family(d.Family)
 	if !f.Has(d.FirstEpoch) {
 		return "", false

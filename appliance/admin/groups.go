@@ -8,6 +8,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/cluster/meta"
+	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
 	"petal/target"
 )
@@ -65,7 +66,7 @@ func (a *core) hostList(ctx context.Context, names []string) ([]string, error) {
 func accessList(names []string) (list []string, err error) {
 	for _, typed := range names {
 		name, err := target.InitiatorName(typed)
-		if group := targetName(typed); meta.IsGroupName(group) {
+		if group := targetName(typed); exports.IsGroupName(group) {
 			name = group
 		} else if err != nil {
 			return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("initiator %q: %v", typed, err),

@@ -12,6 +12,8 @@ import (
 	"petal/appliance/apierr"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/exports"
 	"petal/cluster/phrase"
 )
 
@@ -59,7 +61,7 @@ func inheritGuard(ctx context.Context, node *cluster.Node, spec *cluster.DiskSpe
 	s := node.State()
 	source := s.Disk(spec.FromDisk)
 	if source == nil {
-		return apierr.From(meta.NoDisk(spec.FromDisk))
+		return apierr.From(disks.NoDisk(spec.FromDisk))
 	}
 	g, skipped, err := node.Targets.GuardOf(s, source)
 	if spec.Guard = g; err != nil || spec.Target == "" {
@@ -142,7 +144,7 @@ func describeGuard(g *cluster.Guard) string {
 }
 
 // storedRules describes the access rules of a disk that is in no target. It is empty if there are none.
-func storedRules(node *cluster.Node, s *meta.State, d *meta.Disk) string {
+func storedRules(node *cluster.Node, s *meta.State, d *disks.Disk) string {
 	if len(s.Exports(d.ID)) > 0 {
 		return ""
 	}
@@ -164,7 +166,7 @@ func warnNotApplied(ctx context.Context, before, after *meta.State, target, disk
 	if d == nil || t == nil || len(before.Exports(d.ID)) > 0 {
 		return
 	}
-	masked := slices.ContainsFunc(t.LUNs, func(l meta.LUN) bool { return l.Disk == d.ID && len(l.Mask) > 0 })
+	masked := slices.ContainsFunc(t.LUNs, func(l exports.LUN) bool { return l.Disk == d.ID && len(l.Mask) > 0 })
 	var lacks []string
 	for _, g := range before.Guards(d.ID) {
 		if (g.Closed || len(g.ACL) > 0) && len(t.ACL) == 0 && !masked {

@@ -10,13 +10,15 @@ import (
 	"petal/appliance/api"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/query"
 	"petal/placement"
 )
 
 // resolveHome returns the node that the field Home of a request selects, or 0 for no home. If the request changes a
 // disk, d is that disk. The class is the one that the disk will have.
-func resolveHome(s *meta.State, d *meta.Disk, class placement.Class, name string) (placement.NodeID, error) {
+func resolveHome(s *meta.State, d *disks.Disk, class placement.Class, name string) (placement.NodeID, error) {
 	switch v := s.NodeByName(name); {
 	case name == "" || name == api.NoHome:
 		return 0, nil
@@ -38,13 +40,13 @@ func warnUnfitHome(ctx context.Context, s *meta.State, spec cluster.DiskSpec) {
 	case v == nil:
 	case !v.Down.IsZero():
 		api.Warn(ctx, fmt.Sprintf("the home %s is down: the disk lacks a copy until that node returns, and a stripe cannot be used at all", v.Name))
-	case v.FullestIn(*spec.Classes) >= meta.FullPercent:
+	case v.FullestIn(*spec.Classes) >= layout.FullPercent:
 		api.Warn(ctx, fmt.Sprintf("a brick of the home %s is nearly full, so writes to the disk may soon fail", v.Name))
 	}
 }
 
 // describeHome returns the values of api.Disk.Home and api.Disk.ActingHome.
-func describeHome(s *meta.State, d *meta.Disk) (home, acting string) {
+func describeHome(s *meta.State, d *disks.Disk) (home, acting string) {
 	g := gmapOf(s, d)
 	if g.Home == 0 {
 		return "", ""

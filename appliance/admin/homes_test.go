@@ -3,14 +3,14 @@ package admin
 import (
 	"testing"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/query"
 	"petal/placement"
 )
 
 // TestRoomWithHomes checks that the room for spread disks ends when a node with a copy of a disk with a home is full.
 func TestRoomWithHomes(t *testing.T) {
-	nodes := []*meta.Node{{ID: 1}, {ID: 2}, {ID: 3}, {ID: 4}}
+	nodes := []*layout.Node{{ID: 1}, {ID: 2}, {ID: 3}, {ID: 4}}
 	space := map[placement.NodeID]query.CopyProgress{
 		1: {Available: 100, Total: 1000}, 2: {Available: 200, Total: 1000}, 3: {Available: 1000, Total: 1000}, 4: {Available: 2000, Total: 2000},
 	}

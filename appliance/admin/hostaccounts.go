@@ -11,6 +11,7 @@ import (
 	"petal/appliance/apierr"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/exports"
 	"petal/cluster/phrase"
 )
 
@@ -23,9 +24,9 @@ import (
 type admission struct{ *core }
 
 // visibleHosts returns the hosts that the caller may name.
-func (a admission) visibleHosts(ctx context.Context, s *meta.State) []*meta.InitiatorGroup {
+func (a admission) visibleHosts(ctx context.Context, s *meta.State) []*exports.InitiatorGroup {
 	who := server.CallerOf(ctx)
-	return slices.DeleteFunc(s.InitiatorGroups(), func(g *meta.InitiatorGroup) bool {
+	return slices.DeleteFunc(s.InitiatorGroups(), func(g *exports.InitiatorGroup) bool {
 		return g.System == "" || who.Narrow() && !a.api.Scope(who).Includes(server.Host, g.Name)
 	})
 }
@@ -98,13 +99,13 @@ func (a admission) protectHosts(ctx context.Context, target string, initiators [
 	case target == "" || rules.Closed, t != nil && (len(initiators) > 0 || len(rules.Accounts) > 0): // the cluster checks the target
 		return g, nil
 	case t != nil:
-		return g, a.admitHostsToLUN(ctx, t, meta.LUN{Mask: rules.Initiators})
+		return g, a.admitHostsToLUN(ctx, t, exports.LUN{Mask: rules.Initiators})
 	case len(rules.Accounts) > 0:
 		return a.withPresentSecrets(s, rules), nil
 	}
 	rules.Initiators, rules.Accounts = a.asHosts(ctx, s, rules.Initiators), map[string]cluster.Account{}
 	hosts := slices.DeleteFunc(slices.Clone(rules.Initiators), func(name string) bool { return s.HostNamed(name) == nil })
-	if len(hosts) == 0 || len(hosts) > meta.MaxUsers || !covered(s, rules.Initiators, hosts) {
+	if len(hosts) == 0 || len(hosts) > exports.MaxUsers || !covered(s, rules.Initiators, hosts) {
 		return g, nil
 	}
 	for _, host := range hosts {
@@ -120,8 +121,8 @@ func noteAccounts(ctx context.Context, target string, hosts []string) {
 }
 
 // admitHostsToLUN is admitHosts for a LUN that is about to be added to a target, or to get another mask.
-func (a admission) admitHostsToLUN(ctx context.Context, t *meta.Target, l meta.LUN) error {
-	others := slices.DeleteFunc(slices.Clone(t.LUNs), func(x meta.LUN) bool { return x.Disk == l.Disk })
+func (a admission) admitHostsToLUN(ctx context.Context, t *exports.Target, l exports.LUN) error {
+	others := slices.DeleteFunc(slices.Clone(t.LUNs), func(x exports.LUN) bool { return x.Disk == l.Disk })
 	next := *t
 	next.LUNs = append(slices.Clone(others), l)
 	return a.admitHosts(ctx, t, &next, others)
@@ -129,7 +130,7 @@ func (a admission) admitHostsToLUN(ctx context.Context, t *meta.Target, l meta.L
 
 // admitHosts adds the accounts of the hosts that will get a disk when the target t changes to next. The argument
 // "others" lists the LUNs that the change is not about. An account must not change who can use them, or how.
-func (a admission) admitHosts(ctx context.Context, t, next *meta.Target, others []meta.LUN) error {
+func (a admission) admitHosts(ctx context.Context, t, next *exports.Target, others []exports.LUN) error {
 	s := a.node.State()
 	hosts := slices.DeleteFunc(s.NewHosts(next, t), func(host string) bool { return s.Reaches(next, host, others) })
 	if len(hosts) == 0 || !t.NeedsCHAP() && (len(others) > 0 || !covered(s, next.Named(), hosts)) {
@@ -144,7 +145,7 @@ func (a admission) admitHosts(ctx context.Context, t, next *meta.Target, others 
 }
 
 // addAccounts sets accounts of a target, by owner. The key "" stands for the target's own account.
-func (a admission) addAccounts(ctx context.Context, t *meta.Target, accounts map[string]cluster.Account) (err error) {
+func (a admission) addAccounts(ctx context.Context, t *exports.Target, accounts map[string]cluster.Account) (err error) {
 	for _, who := range slices.Sorted(maps.Keys(accounts)) {
 		if who == "" {
 			err = a.node.Targets.SetCHAP(ctx, t.Name, accounts[who])
@@ -175,7 +176,7 @@ func (a admission) warnWithoutCHAP(ctx context.Context, target, disk string) {
 				names = t.ACL
 			}
 			named := slices.ContainsFunc(names, func(name string) bool { return name == h.Name || slices.Contains(h.Initiators, name) })
-			if name := s.DiskByID(l.Disk).Name; named && (disk == "" || name == disk) && s.Reaches(t, h.Name, []meta.LUN{l}) {
+			if name := s.DiskByID(l.Disk).Name; named && (disk == "" || name == disk) && s.Reaches(t, h.Name, []exports.LUN{l}) {
 				disks = append(disks, name)
 			}
 		}
@@ -192,13 +193,13 @@ func (a admission) warnWithoutCHAP(ctx context.Context, target, disk string) {
 
 // warnAboutLogins reports the initiators that are logged in to a target, and whose accounts have changed since it had
 // the settings old. Their sessions continue, so they would otherwise notice only when they have to log in again.
-func (a admission) warnAboutLogins(ctx context.Context, old *meta.Target) {
+func (a admission) warnAboutLogins(ctx context.Context, old *exports.Target) {
 	s := a.node.State()
 	t := s.Target(old.Name)
 	if t == nil || !t.NeedsCHAP() {
 		return
 	}
-	accounts := func(t *meta.Target, initiator string) (out []cluster.Account) {
+	accounts := func(t *exports.Target, initiator string) (out []cluster.Account) {
 		for _, u := range s.AccountsOf(t, initiator) {
 			account, _ := a.node.Targets.DecryptCHAPUser(t.Name, u) // an unreadable account differs from every new one
 			out = append(out, account)

@@ -11,6 +11,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/export"
 	"petal/cluster/meta"
+	"petal/cluster/meta/exports"
 	"petal/cluster/phrase"
 	"petal/cluster/query"
 	"petal/target/lun"
@@ -48,7 +49,7 @@ func (a hosts) sessionsByInitiator(ctx context.Context) (map[string][]api.NodeSe
 
 func wwidOf(disk meta.ID) string { return fmt.Sprintf("%x", lun.NAA(disk)) }
 
-func describeHost(s *meta.State, g *meta.InitiatorGroup, sessions map[string][]api.NodeSession) api.Host {
+func describeHost(s *meta.State, g *exports.InitiatorGroup, sessions map[string][]api.NodeSession) api.Host {
 	h := api.Host{Name: g.Name, System: g.System, Initiators: append([]string{}, g.Initiators...), Disks: []api.HostDisk{}, Paths: []api.HostPath{}}
 	targets := map[string]bool{}
 	for _, x := range s.LUNsOfHost(g.Name) {

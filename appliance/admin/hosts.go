@@ -13,14 +13,16 @@ import (
 	"petal/appliance/apierr"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 )
 
-// hosts adds, changes and removes hosts. Each change is one command of the cluster state; see meta.HostNamed.
+// hosts adds, changes and removes hosts. Each change is one command of the cluster state; see State.HostNamed.
 type hosts struct{ *core }
 
-func findHost(s *meta.State, name string) (*meta.InitiatorGroup, error) {
+func findHost(s *meta.State, name string) (*exports.InitiatorGroup, error) {
 	if h := s.HostNamed(targetName(name)); h != nil {
 		return h, nil
 	}
@@ -95,7 +97,7 @@ func (a hosts) gifts(ctx context.Context, s *meta.State, cmd *metapb.ChangeHost,
 			return nil, apierr.NoDisk(name)
 		}
 		target := targetName(a.defaultTarget(name))
-		if i := slices.IndexFunc(held, func(x meta.HostLUN) bool { return x.Disk == d.ID }); i >= 0 {
+		if i := slices.IndexFunc(held, func(x exports.HostLUN) bool { return x.Disk == d.ID }); i >= 0 {
 			target = held[i].Target.Name
 		} else if exports := s.Exports(d.ID); len(exports) > 0 {
 			target = exports[0].Target
@@ -140,9 +142,9 @@ func newSecret() string {
 }
 
 // openAt reports whether any initiator can use a disk at a target without a secret. t may be nil.
-func openAt(t *meta.Target, d *meta.Disk) bool {
+func openAt(t *exports.Target, d *disks.Disk) bool {
 	return t != nil && len(t.ACL) == 0 && !t.NeedsCHAP() &&
-		slices.ContainsFunc(t.LUNs, func(l meta.LUN) bool { return l.Disk == d.ID && len(l.Mask) == 0 })
+		slices.ContainsFunc(t.LUNs, func(l exports.LUN) bool { return l.Disk == d.ID && len(l.Mask) == 0 })
 }
 
 // checkNobodyLockedOut returns an error if the command would take a disk from an initiator that is logged in. Like
@@ -237,7 +239,7 @@ func (a hosts) warnAboutChange(ctx context.Context, before *meta.State, cmd *met
 
 // warnAboutOldSessions reports the machines that are logged in to a target at which they now need the host's account.
 // Their sessions continue, so the loss of access would otherwise show only at the next restart of a node.
-func (a hosts) warnAboutOldSessions(ctx context.Context, before, after *meta.State, host *meta.InitiatorGroup) {
+func (a hosts) warnAboutOldSessions(ctx context.Context, before, after *meta.State, host *exports.InitiatorGroup) {
 	sessions, _ := a.sessionsByInitiator(ctx) // the response also lists the sessions, and reports the error
 	members := before.Initiators(host.Name)
 	for _, t := range after.TargetsNaming(host.Name) {
@@ -257,7 +259,7 @@ func (a hosts) warnAboutOldSessions(ctx context.Context, before, after *meta.Sta
 	}
 }
 
-func (a hosts) warnAboutGift(ctx context.Context, before *meta.State, host *meta.InitiatorGroup, d *meta.Disk, x meta.HostLUN) {
+func (a hosts) warnAboutGift(ctx context.Context, before *meta.State, host *exports.InitiatorGroup, d *disks.Disk, x exports.HostLUN) {
 	warn := func(format string, args ...any) { api.Warn(ctx, fmt.Sprintf(format, args...)) }
 	t, state := x.Target, a.node.State()
 	if openAt(before.Target(t.Name), d) {
@@ -292,10 +294,10 @@ func warnAboutLostDisks(ctx context.Context, before, after *meta.State, host str
 	kept, members := after.LUNsOfHost(host), before.Initiators(host)
 	for _, x := range before.LUNsOfHost(host) {
 		d := after.DiskByID(x.Disk)
-		if d == nil || slices.ContainsFunc(kept, func(y meta.HostLUN) bool { return y.Disk == x.Disk }) {
+		if d == nil || slices.ContainsFunc(kept, func(y exports.HostLUN) bool { return y.Disk == x.Disk }) {
 			continue
 		}
-		admits := func(g *meta.Guard) bool {
+		admits := func(g *exports.Guard) bool {
 			return slices.ContainsFunc(after.Initiators(g.ACL...), func(name string) bool { return slices.Contains(members, name) })
 		}
 		if len(after.Exports(d.ID)) == 0 {

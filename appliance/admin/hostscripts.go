@@ -16,6 +16,8 @@ import (
 	"petal/appliance/export"
 	"petal/appliance/hostscript"
 	"petal/cluster/meta"
+	"petal/cluster/meta/exports"
+	"petal/cluster/meta/layout"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
@@ -68,7 +70,7 @@ func renewAdvice(host string) string {
 	return fmt.Sprintf("`petal host set %s --renew-chap` creates a suitable secret", host)
 }
 
-func (a hosts) scriptTarget(ctx context.Context, c portalChoice, t *meta.Target, portals []string) (hostscript.Target, error) {
+func (a hosts) scriptTarget(ctx context.Context, c portalChoice, t *exports.Target, portals []string) (hostscript.Target, error) {
 	if len(portals) == 0 {
 		return hostscript.Target{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("target %q: none of the portals offers it", t.Name),
 			Advice: fmt.Sprintf("`petal target offer %s` shows where it is offered", t.Name)}
@@ -120,7 +122,7 @@ func isPortal(typed, portal string) bool {
 
 // check returns an error if the request names a portal that no node has.
 func (c portalChoice) check(s *meta.State) error {
-	all := export.PortalsOf(s, &meta.Target{})
+	all := export.PortalsOf(s, &exports.Target{})
 	for _, typed := range c.wanted {
 		if !slices.ContainsFunc(all, func(p string) bool { return isPortal(typed, p) }) {
 			return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("portal %q: not found", typed),
@@ -132,13 +134,13 @@ func (c portalChoice) check(s *meta.State) error {
 
 // portals returns the portals for a target. Every node contributes one before any contributes a second. The order of the
 // nodes keeps the paths that the host has, and otherwise spreads the hosts over the nodes.
-func (c portalChoice) portals(s *meta.State, t *meta.Target, home placement.NodeID) []string {
+func (c portalChoice) portals(s *meta.State, t *exports.Target, home placement.NodeID) []string {
 	if len(c.wanted) > 0 {
 		return slices.DeleteFunc(export.PortalsOf(s, t), func(p string) bool {
 			return !slices.ContainsFunc(c.wanted, func(typed string) bool { return isPortal(typed, p) })
 		})
 	}
-	rank := func(n *meta.Node) int {
+	rank := func(n *layout.Node) int {
 		switch {
 		case n.Draining || n.Leaving:
 			return 3
@@ -149,9 +151,9 @@ func (c portalChoice) portals(s *meta.State, t *meta.Target, home placement.Node
 		}
 		return 2
 	}
-	hash := func(n *meta.Node) uint32 { return crc32.ChecksumIEEE(fmt.Appendf(nil, "%d %s", n.ID, c.host.Name)) }
+	hash := func(n *layout.Node) uint32 { return crc32.ChecksumIEEE(fmt.Appendf(nil, "%d %s", n.ID, c.host.Name)) }
 	var byNode [][]string
-	for _, n := range slices.SortedFunc(slices.Values(s.DataNodes()), func(x, y *meta.Node) int {
+	for _, n := range slices.SortedFunc(slices.Values(s.DataNodes()), func(x, y *layout.Node) int {
 		return cmp.Or(rank(x)-rank(y), cmp.Compare(hash(x), hash(y)))
 	}) {
 		byNode = append(byNode, nearest(portalsAt(s, t, n), c.addresses))
@@ -169,11 +171,11 @@ func (c portalChoice) portals(s *meta.State, t *meta.Target, home placement.Node
 }
 
 // portalsAt returns the portals at which one node offers a target.
-func portalsAt(s *meta.State, t *meta.Target, n *meta.Node) []string {
+func portalsAt(s *meta.State, t *exports.Target, n *layout.Node) []string {
 	if len(t.Nodes) > 0 && !slices.Contains(t.Nodes, n.ID) {
 		return nil
 	}
-	return export.PortalsOf(s, &meta.Target{Nodes: []placement.NodeID{n.ID}, PortalGroups: t.PortalGroups})
+	return export.PortalsOf(s, &exports.Target{Nodes: []placement.NodeID{n.ID}, PortalGroups: t.PortalGroups})
 }
 
 // nearest selects the portals of one node that a host is likely to reach: the nearest to each of its addresses. If no

@@ -9,6 +9,8 @@ import (
 	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/plans"
 )
 
 // problemsAt returns the problems of a node that has a majority and a lease, each with its code.
@@ -32,8 +34,8 @@ func TestLate(t *testing.T) {
 	must(nil, err)
 	must(node.Snapshots().Take(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: "sent"}}, nil))
 	sent := node.State().Snapshot(d.ID, "sent")
-	must(nil, node.SetReplication(ctx, meta.Replication{Disks: []meta.ID{d.ID}, Names: []string{"data"}, To: []string{"there:1"}, Keep: 1}, "token"))
-	must(nil, node.Submit(ctx, node.State().Replication(d.ID).Note(meta.Replicated{Sent: sent.Cut, SentAt: sent.Created})))
+	must(nil, node.SetReplication(ctx, plans.Replication{Disks: []meta.ID{d.ID}, Names: []string{"data"}, To: []string{"there:1"}, Keep: 1}, "token"))
+	must(nil, node.Submit(ctx, node.State().Replication(d.ID).Note(plans.Replicated{Sent: sent.Cut, SentAt: sent.Created})))
 	says := func(got []string, want string) {
 		t.Helper()
 		if text := strings.Join(got, "\n"); !strings.Contains(text, want) || want == "" && text != "" {
@@ -44,8 +46,8 @@ func TestLate(t *testing.T) {
 	const late = "[replication-late] disk data is not replicated to there:1 in time"
 
 	says(problemsAt(node.State(), after(1000), after(1000)), "") // nothing is promised
-	daily := &meta.Schedule{Name: "daily", Disks: []meta.ID{d.ID}, Every: 24 * time.Hour, Keep: meta.Keep{Last: 1}}
-	must(node.Snapshots().Take(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: "scheduled"}}, []string{meta.ScheduleLabel + "daily"}))
+	daily := &plans.Schedule{Name: "daily", Disks: []meta.ID{d.ID}, Every: 24 * time.Hour, Keep: plans.Keep{Last: 1}}
+	must(node.Snapshots().Take(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: "scheduled"}}, []string{disks.ScheduleLabel + "daily"}))
 	must(node.Propose(ctx, meta.Command(daily.Command())))
 	s := node.State()
 	says(problemsAt(s, after(35), after(35)), "")
@@ -69,8 +71,8 @@ func TestBackupLate(t *testing.T) {
 	}
 	d, err := node.CreateDisk(ctx, cluster.DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 512})
 	must(err)
-	store := &meta.BackupStore{Name: "far", URL: "/b", Recipients: []string{"age1"}, Secrets: []byte{1}}
-	plan := &meta.BackupPlan{Schedule: &meta.Schedule{Disks: []meta.ID{d.ID}, Every: 2 * time.Hour}, Store: "far", KeepFor: time.Hour}
+	store := &plans.BackupStore{Name: "far", URL: "/b", Recipients: []string{"age1"}, Secrets: []byte{1}}
+	plan := &plans.BackupPlan{Schedule: &plans.Schedule{Disks: []meta.ID{d.ID}, Every: 2 * time.Hour}, Store: "far", KeepFor: time.Hour}
 	must(node.Submit(ctx, store.Command(nil)))
 	must(node.Submit(ctx, plan.Command()))
 	lateAfter := func(hours time.Duration, want bool) {
@@ -86,7 +88,7 @@ func TestBackupLate(t *testing.T) {
 
 	s, err := node.Snapshots().Take(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: "sent"}}, nil)
 	must(err)
-	must(node.Submit(ctx, plan.Note(meta.Replicated{Sent: s.Snapshot(d.ID, "sent").Cut, SentAt: time.Now()}, meta.BackupResult{})))
+	must(node.Submit(ctx, plan.Note(plans.Replicated{Sent: s.Snapshot(d.ID, "sent").Cut, SentAt: time.Now()}, plans.BackupResult{})))
 	lateAfter(2, false)
 	lateAfter(4, true)
 	lateAfter(-4, true) // the clock was set back

@@ -13,7 +13,11 @@ import (
 	"petal/appliance/apierr"
 	"petal/appliance/health"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/plans"
 	"petal/cluster/phrase"
 	"petal/cluster/snapshot"
 )
@@ -37,7 +41,7 @@ func (a locks) Locks(ctx context.Context) (api.Locks, error) {
 	return out, nil
 }
 
-func describeLocks(s *meta.State, d *meta.Disk, stored epochSizes, now time.Time) api.DiskLocks {
+func describeLocks(s *meta.State, d *disks.Disk, stored epochSizes, now time.Time) api.DiskLocks {
 	locked := s.LockedSnapshots(d.ID)
 	out := api.DiskLocks{Disk: d.Name, Snapshots: len(locked), Bytes: health.KeptBytes(s, locked, stored)}
 	if len(locked) > 0 {
@@ -94,18 +98,18 @@ func (a locks) SetAutoLock(ctx context.Context, disk string, l api.Lock) (api.Di
 
 // isCharged reports whether the locks that the caller requests count against quotas.
 func isCharged(ctx context.Context, s *meta.State) bool {
-	return server.CallerOf(ctx).Narrow() && s.Supports(meta.ChargedLocks)
+	return server.CallerOf(ctx).Narrow() && s.Supports(change.ChargedLocks)
 }
 
 // checkMayAutoLock refuses to turn on or lengthen an automatic lock for a narrow token, if a quota covers the disk. The
 // token could raise an alarm by overwriting the disk, which locks all its snapshots regardless of the quota.
 func checkMayAutoLock(ctx context.Context, s *meta.State, disk string, l api.Lock) error {
 	d := s.Disk(disk)
-	limits := func(t meta.Access) bool {
-		return t.Quota != 0 && t.Role != meta.ReplicaRole && strings.HasPrefix(disk, t.Prefix) && !t.Expired(time.Now())
+	limits := func(t logins.Access) bool {
+		return t.Quota != 0 && t.Role != logins.ReplicaRole && strings.HasPrefix(disk, t.Prefix) && !t.Expired(time.Now())
 	}
 	if d == nil || !server.CallerOf(ctx).Narrow() || !slices.ContainsFunc(s.Access(), limits) ||
-		l.For <= uint64(cmp.Or(s.AutoLockOf(d.ID), &meta.AutoLock{}).For/time.Second) {
+		l.For <= uint64(cmp.Or(s.AutoLockOf(d.ID), &plans.AutoLock{}).For/time.Second) {
 		return nil
 	}
 	return &api.Error{Kind: api.Forbidden, Advice: "use a token without a prefix, or a schedule with --lock",
@@ -187,7 +191,7 @@ func checkMayLoseData(ctx context.Context, s *meta.State) error {
 // checkMayAddNode refuses a request for a join token if it comes with an access token and the cluster uses locks. A node
 // that joins is fully trusted, so a stolen token could otherwise move the locked snapshots to the thief's machines.
 func checkMayAddNode(ctx context.Context, s *meta.State) error {
-	locking := func(x *meta.Schedule) bool { return x.Lock > 0 }
+	locking := func(x *plans.Schedule) bool { return x.Lock > 0 }
 	usesLocks := len(s.AllLockedSnapshots())+len(s.AutoLocks()) > 0 || slices.ContainsFunc(s.Schedules(), locking)
 	if server.CallerOf(ctx).Role != api.Admin || !usesLocks { // the admin socket has a separate role
 		return nil

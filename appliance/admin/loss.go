@@ -9,6 +9,8 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 	"petal/placement"
@@ -23,9 +25,9 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 	}
 	out := api.AcceptedLoss{Nodes: []string{}}
 	var bricks []placement.Brick
-	var kept []meta.KeptCopy // on bricks in service
+	var kept []layout.KeptCopy // on bricks in service
 	for _, id := range ids {
-		own, wanted := s.OutOfService(id), slices.DeleteFunc(s.Wanted(), func(k meta.KeptCopy) bool { return k.Node != id })
+		own, wanted := s.OutOfService(id), slices.DeleteFunc(s.Wanted(), func(k layout.KeptCopy) bool { return k.Node != id })
 		switch {
 		case len(own) > 0:
 			bricks = append(bricks, own...)
@@ -45,10 +47,10 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 	}
 	err = checkMayLoseData(ctx, s)
 	if err == nil && len(bricks) > 0 {
-		err = a.node.Submit(ctx, meta.AcceptLoss(bricks))
+		err = a.node.Submit(ctx, layout.AcceptLoss(bricks))
 	}
 	if err == nil && len(kept) > 0 {
-		err = a.node.Submit(ctx, meta.ReleaseKept(kept))
+		err = a.node.Submit(ctx, layout.ReleaseKept(kept))
 	}
 	return out, a.commit(ctx, err, "loss accepted", "nodes", out.Nodes)
 }
@@ -81,8 +83,8 @@ func nodesToGiveUp(s *meta.State, names []string) (ids []placement.NodeID, _ err
 
 // checkClearable refuses a request that only clears a disk's loss, if the disk has lost blocks and the request would have no
 // effect. Blocks that were lost individually, as in a received disk, stay unreadable until a host overwrites them.
-func checkClearable(s *meta.State, d *meta.Disk, c api.DiskChange) error {
-	if c != (api.DiskChange{ClearLoss: true}) || d.Loss != (meta.Loss{}) || len(s.NeededBy(d)) > 0 {
+func checkClearable(s *meta.State, d *disks.Disk, c api.DiskChange) error {
+	if c != (api.DiskChange{ClearLoss: true}) || d.Loss != (disks.Loss{}) || len(s.NeededBy(d)) > 0 {
 		return nil
 	}
 	for _, x := range s.ListLost() {
@@ -105,11 +107,11 @@ const salvageWait = 20 * time.Second
 
 // salvage clears the loss of a disk after filling its lost blocks from the kept copies. If that takes long, it continues
 // in the background.
-func (a disks) salvage(ctx context.Context, d *meta.Disk) error {
+func (a diskService) salvage(ctx context.Context, d *disks.Disk) error {
 	if err := a.node.Submit(ctx, &metapb.Salvage{Disk: d.ID[:]}); err != nil {
 		return apierr.From(err)
 	}
-	for end := time.Now().Add(salvageWait); slices.ContainsFunc(a.node.State().Kept(), func(k meta.KeptCopy) bool { return k.Salvaging(d.ID) }); {
+	for end := time.Now().Add(salvageWait); slices.ContainsFunc(a.node.State().Kept(), func(k layout.KeptCopy) bool { return k.Salvaging(d.ID) }); {
 		if time.Now().After(end) {
 			api.Warn(ctx, "the lost blocks are still being filled from an older copy; the loss is cleared afterwards (see `petal job list`)")
 			return nil

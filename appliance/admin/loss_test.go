@@ -7,6 +7,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 )
 
@@ -22,7 +23,7 @@ func clearLossWithoutEffect(t *testing.T) {
 	wantWords(t, []string{fmt.Sprint(checkClearable(s, d, clearOnly))}, `disk "received" (8 KiB)`, "nothing was changed")
 
 	withGap := *d
-	withGap.Gaps = new(meta.Gaps)
+	withGap.Gaps = new(disks.Gaps)
 	for name, err := range map[string]error{
 		"a disk without a loss": checkClearable(s, s.Disk("sound"), clearOnly),
 		"a disk with a gap":     checkClearable(s, &withGap, clearOnly),

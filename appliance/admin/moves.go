@@ -16,6 +16,9 @@ import (
 	"petal/cluster"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/control"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 	"petal/cluster/query"
@@ -34,7 +37,8 @@ func (a moves) Moves(ctx context.Context) (api.Moves, error) {
 	defer cancel()
 	copying := a.node.Copying(ctx)
 	s := a.node.State()
-	out := api.Moves{Rebalance: s.Rebalances(), Rebalancing: s.Rebalancing(), Moves: sumMoves(s, s.Moves(time.Now()), copying), Copying: []api.Copying{}}
+	out := api.Moves{Rebalance: s.Rebalances(), Rebalancing: s.Rebalancing(), Moves: sumMoves(s, control.Moves(s, time.Now()), copying),
+		Copying: []api.Copying{}}
 	for _, id := range slices.Sorted(maps.Keys(copying)) {
 		if c := copying[id]; c.Links > 0 || c.Full {
 			out.Copying = append(out.Copying, describeCopying(s.NameOf(id), c))
@@ -52,7 +56,7 @@ func describeCopying(node string, c query.CopyProgress) api.Copying {
 }
 
 // sumMoves groups moves by source and destination.
-func sumMoves(s *meta.State, all []meta.Move, copying map[placement.NodeID]query.CopyProgress) []api.Move {
+func sumMoves(s *meta.State, all []control.Move, copying map[placement.NodeID]query.CopyProgress) []api.Move {
 	type way struct{ from, to placement.Brick } // from one node to another, or between two bricks of a node
 	perLink := map[placement.NodeID]uint64{}
 	for id, c := range copying {
@@ -87,7 +91,7 @@ func sumMoves(s *meta.State, all []meta.Move, copying map[placement.NodeID]query
 // Among the nodes that have a complete copy of the link, linkSize uses the one with the smallest average. The
 // reason is that the average of a nearly drained node is too high: it includes data that the node is still
 // deleting.
-func linkSize(l meta.Link, perLink map[placement.NodeID]uint64) (least uint64) {
+func linkSize(l layout.Link, perLink map[placement.NodeID]uint64) (least uint64) {
 	for m, member := range l.Members() {
 		if size := perLink[member]; (l.InSync &^ l.Filling).Has(m) && size > 0 && (least == 0 || size < least) {
 			least = size
@@ -133,7 +137,7 @@ func (a moves) RebalanceNow(ctx context.Context) error {
 }
 
 // checkDrain returns an error if the other nodes are too few or too small to take a node's data.
-func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node) error {
+func (a moves) checkDrain(ctx context.Context, s *meta.State, member *layout.Node) error {
 	if why, class := health.DrainObstacle(s, member, time.Now()); why != "" {
 		advice := "add a node (`petal cluster token`), start a node that is down, " +
 			"or give these disks a scheme that needs fewer nodes (`petal disk set NAME --scheme`)"
@@ -141,7 +145,7 @@ func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node)
 			advice = fmt.Sprintf("give a node without class %s a drive (`%s`), ", class, health.BrickAddCommand(s, class)) + advice + orLeaveClass(s)
 		}
 		if !member.Down.IsZero() {
-			advice = meta.AdviceReplace(member) + ", and no drain is needed; otherwise " + advice
+			advice = layout.AdviceReplace(member) + ", and no drain is needed; otherwise " + advice
 		}
 		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("node %q cannot be drained: %s", member.Name, why), Advice: advice}
 	}
@@ -161,7 +165,7 @@ func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node)
 
 // spaceObstacle returns a message if the other nodes lack the space for a node's data. It returns "" if they
 // have enough, or if some node has not reported its space. inTrash is the space that the trash would give up.
-func spaceObstacle(member *meta.Node, destinations []*meta.Node, space map[placement.NodeID]query.CopyProgress, inTrash uint64) string {
+func spaceObstacle(member *layout.Node, destinations []*layout.Node, space map[placement.NodeID]query.CopyProgress, inTrash uint64) string {
 	own, known := space[member.ID]
 	var free uint64
 	var names []string
@@ -210,7 +214,7 @@ func (a moves) ReplaceBrick(ctx context.Context, r api.BrickReplacement) (out ap
 		}
 	}
 	out.Finished, err = job.Wait(ctx, func(done func(bool, error)) {
-		a.node.ReplaceBrick(cluster.BrickReplacement{Old: r.Old, New: r.New, AcceptLoss: r.AcceptLoss, Check: r.Check, Caller: meta.CallerOf(ctx)}, done)
+		a.node.ReplaceBrick(cluster.BrickReplacement{Old: r.Old, New: r.New, AcceptLoss: r.AcceptLoss, Check: r.Check, Caller: change.CallerOf(ctx)}, done)
 	})
 	if err != nil || out.Finished {
 		return out, a.commit(ctx, err, "brick replaced", "path", r.Old)
@@ -267,7 +271,7 @@ func (a links) ForceLink(ctx context.Context, name string, f api.ForceLink) erro
 	if err := checkMayLoseData(ctx, s); err != nil {
 		return err
 	}
-	if err := a.publish(ctx, a.node.ForceLink(ctx, id, member.ID, true, meta.CallerOf(ctx))); err != nil {
+	if err := a.publish(ctx, a.node.ForceLink(ctx, id, member.ID, true, change.CallerOf(ctx))); err != nil {
 		return err
 	}
 	a.log.Warn("link forced", "link", name, "node", f.Node)

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/control"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/query"
 	"petal/placement"
@@ -21,7 +23,7 @@ func checkMoves(t *testing.T) {
 	says := func(s *meta.State, now time.Time, from string, links int) {
 		t.Helper()
 		got, bytes := 0, uint64(0)
-		for _, m := range sumMoves(s, s.Moves(now), copying) {
+		for _, m := range sumMoves(s, control.Moves(s, now), copying) {
 			if m.From == from && m.To != from && m.To != "" {
 				got, bytes = got+m.Links, bytes+m.Bytes
 			}
@@ -36,7 +38,7 @@ func checkMoves(t *testing.T) {
 	says(s, time.Now(), "n3", len(s.LinksOf(3)))
 
 	// The new copy is added before the old one is removed, so the link has an extra member for a while.
-	m := s.Moves(time.Now())[0]
+	m := control.Moves(s, time.Now())[0]
 	s = agree(meta.Command(&metapb.AddMember{Gmap: m.Link.GMap,
 		Position: m.Link.Position, Ver: s.Link(m.Link).Ver, Node: uint32(m.To.Server)}))
 	says(s, time.Now(), "n3", len(s.LinksOf(3)))
@@ -49,7 +51,7 @@ func checkMoves(t *testing.T) {
 // TestLinkSize checks that nodes with few links left, or without a complete copy, do not distort the
 // estimate.
 func TestLinkSize(t *testing.T) {
-	l := meta.Link{Config: placement.Config{InSync: placement.Members(0).With(0).With(1).With(2)},
+	l := layout.Link{Config: placement.Config{InSync: placement.Members(0).With(0).With(1).With(2)},
 		Nodes: []placement.NodeID{1, 2, 3, 4}, Filling: placement.Members(0).With(2)}
 	if got := linkSize(l, map[placement.NodeID]uint64{1: 183 << 20, 2: 8 << 20, 3: 1 << 20, 4: 2 << 20}); got != 8<<20 {
 		t.Errorf("the estimate is %d bytes", got)
@@ -61,7 +63,7 @@ func TestLinkSize(t *testing.T) {
 
 // TestSpaceObstacle checks that a drain is refused for lack of space only if all nodes have reported theirs.
 func TestSpaceObstacle(t *testing.T) {
-	member, others := &meta.Node{ID: 1, Name: "n1"}, []*meta.Node{{ID: 2, Name: "n2"}, {ID: 3, Name: "n3"}}
+	member, others := &layout.Node{ID: 1, Name: "n1"}, []*layout.Node{{ID: 2, Name: "n2"}, {ID: 3, Name: "n3"}}
 	space := map[placement.NodeID]query.CopyProgress{1: {Used: 100 << 30}, 2: {Available: 60 << 30, Total: 200 << 30},
 		3: {Available: 60 << 30, Total: 200 << 30}}
 	if why := spaceObstacle(member, others, space, 0); why != "" {

@@ -31,5 +31,5 @@ func loneService(t *testing.T) *core {
 	exports := export.New(export.Config{Node: node, Log: log})
 	t.Cleanup(exports.Server().Close)
 	conf := config.Default(t.TempDir())
-	return New(Config{Node: node, Exports: exports, Log: log, Process: Process{Config: func() *config.Config { return conf }}}).disks.core
+	return New(Config{Node: node, Exports: exports, Log: log, Process: Process{Config: func() *config.Config { return conf }}}).diskService.core
 }

@@ -13,6 +13,8 @@ import (
 	"petal/appliance/export"
 	"petal/appliance/health"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -74,7 +76,7 @@ func (a nodes) Nodes(context.Context) ([]api.Node, error) {
 	return out, nil
 }
 
-func bricksOf(s *meta.State, member *meta.Node) []api.NodeBrick {
+func bricksOf(s *meta.State, member *layout.Node) []api.NodeBrick {
 	out := []api.NodeBrick{}
 	for _, b := range member.AllBricks() {
 		x := api.NodeBrick{Number: b.Number, Path: b.Path, State: "ok", Total: b.Capacity, Full: b.Full,
@@ -96,12 +98,12 @@ func bricksOf(s *meta.State, member *meta.Node) []api.NodeBrick {
 
 // isUp reports whether this node can trust the cluster state's claim that a member is up. Without a quorum
 // the state may be outdated, so this node must have an open connection to the member.
-func (a *core) isUp(member *meta.Node, quorum bool) bool {
+func (a *core) isUp(member *layout.Node, quorum bool) bool {
 	return quorum || member.ID == a.node.Self() || a.node.Connected(member.ID)
 }
 
 // findNode finds a node by its name or, failing that, by its number.
-func findNode(s *meta.State, typed string) (*meta.Node, error) {
+func findNode(s *meta.State, typed string) (*layout.Node, error) {
 	if member := s.NodeByName(typed); member != nil {
 		return member, nil
 	}
@@ -122,7 +124,7 @@ func (a nodes) RemoveNode(ctx context.Context, name string) error {
 		return explainRemoval(a.node.State(), member, err)
 	}
 	s := a.node.State()
-	older := func(v *meta.Node) bool { return v.ID != member.ID && !meta.LastingTokens.In(v.Release) }
+	older := func(v *layout.Node) bool { return v.ID != member.ID && !change.LastingTokens.In(v.Release) }
 	if len(s.Access()) > 0 && slices.ContainsFunc(s.Nodes(), older) {
 		api.Warn(ctx, "some nodes do not run petal 0.3 yet, so removing the node revokes all access tokens: create them again with `petal access create`")
 	}
@@ -159,12 +161,12 @@ func (a nodes) MaintainNode(ctx context.Context, name string, on bool) (api.Main
 
 func (a nodes) Sync(ctx context.Context) error { return apierr.From(a.node.Sync(ctx)) }
 
-// control acts on this node's process.
-type control struct{ *core }
+// controlService acts on this node's process.
+type controlService struct{ *core }
 
-func (a control) Reload(ctx context.Context) error { return a.process.Reload(ctx) }
+func (a controlService) Reload(ctx context.Context) error { return a.process.Reload(ctx) }
 
-func (a control) Cut(_ context.Context, on bool) error {
+func (a controlService) Cut(_ context.Context, on bool) error {
 	if a.process.Partition == nil {
 		return &api.Error{Kind: api.Invalid, Message: "this node cannot simulate a network partition",
 			Advice: "use a cluster whose nodes communicate with TLS, that is, without cluster.plain"}
@@ -175,7 +177,7 @@ func (a control) Cut(_ context.Context, on bool) error {
 }
 
 // Diagnostics returns the node's configuration, recent log and build information.
-func (a control) Diagnostics(context.Context) (api.Diagnostics, error) {
+func (a controlService) Diagnostics(context.Context) (api.Diagnostics, error) {
 	conf, err := json.Marshal(a.process.Config())
 	out := api.Diagnostics{Config: conf, Log: a.process.RecentLog(), Build: "petal " + a.process.Version + "\n"}
 	if build, ok := debug.ReadBuildInfo(); ok {

@@ -10,6 +10,8 @@ import (
 	"petal/appliance/notify"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/logins"
 	"petal/placement"
 )
 
@@ -63,7 +65,7 @@ func (n notifiedNode) View(receiver string) notify.View {
 	s := node.State()
 	d := s.Delivery(receiver)
 	v := notify.View{Self: uint32(node.Self()), Quorum: n.a.hasQuorum(), Removed: len(node.Removed()) > 0,
-		Agrees: len(s.Nodes()) > 0 && s.Supports(meta.Deliveries), LastEvent: health.LastEvent(s),
+		Agrees: len(s.Nodes()) > 0 && s.Supports(change.Deliveries), LastEvent: health.LastEvent(s),
 		Progress: notify.Progress{Turn: d.Turn, Through: d.Through, Sender: uint32(d.Node), Sending: d.Sending, Failures: d.Failures, Failed: d.Failed}}
 	for _, srv := range s.Nodes() {
 		if srv.ID < node.Self() && node.Connected(srv.ID) {
@@ -75,7 +77,7 @@ func (n notifiedNode) View(receiver string) notify.View {
 }
 
 func (n notifiedNode) Agree(ctx context.Context, receiver string, p notify.Progress) error {
-	d := meta.Delivery{Receiver: receiver, Turn: p.Turn, Through: p.Through, Node: placement.NodeID(p.Sender),
+	d := logins.Delivery{Receiver: receiver, Turn: p.Turn, Through: p.Through, Node: placement.NodeID(p.Sender),
 		Sending: p.Sending, Failures: p.Failures, Failed: p.Failed}
 	_, err := n.a.node.Propose(ctx, d.Command())
 	return err

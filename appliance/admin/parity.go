@@ -12,6 +12,8 @@ import (
 	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 	"petal/cluster/query"
@@ -31,19 +33,19 @@ func (a *core) queryTimeout(ctx context.Context) (context.Context, context.Cance
 	return context.WithTimeout(ctx, 500*time.Millisecond)
 }
 
-func gmapOf(s *meta.State, d *meta.Disk) *placement.GMap { return s.GMap(s.Family(d.Family).GMap) }
+func gmapOf(s *meta.State, d *disks.Disk) *placement.GMap { return s.GMap(s.Family(d.Family).GMap) }
 
 // parities returns a function that adds the space figures to the description of a disk with parity. That
 // function queries the nodes at most once, no matter how often it is called. The query covers the family that
 // the last argument names, or all families if that argument is 0.
-func (a *core) parities(ctx context.Context, s *meta.State, only placement.Family) func(*meta.Disk, api.Disk) api.Disk {
+func (a *core) parities(ctx context.Context, s *meta.State, only placement.Family) func(*disks.Disk, api.Disk) api.Disk {
 	spaces := sync.OnceValue(func() map[placement.Family]cluster.ParitySpace {
 		ctx, cancel := a.queryTimeout(ctx)
 		defer cancel()
 		return a.node.ParitySpace(ctx, only)
 	})
 	waits := map[uint32]string{}
-	return func(d *meta.Disk, out api.Disk) api.Disk {
+	return func(d *disks.Disk, out api.Disk) api.Disk {
 		g := gmapOf(s, d)
 		if !g.Scheme.Seals() {
 			return out
@@ -65,7 +67,7 @@ func addSpace(p *api.Parity, x cluster.ParitySpace) {
 }
 
 // parityDisk returns the named disk, or an error if it has no parity.
-func parityDisk(s *meta.State, name string) (*meta.Disk, error) {
+func parityDisk(s *meta.State, name string) (*disks.Disk, error) {
 	switch d := s.Disk(name); {
 	case d == nil:
 		return nil, apierr.NoDisk(name)
@@ -141,12 +143,12 @@ func (a parity) Space(ctx context.Context) (out api.Space, _ error) {
 }
 
 // newDiskNodes returns the nodes on which the cluster may place new data of a class.
-func newDiskNodes(s *meta.State, class placement.Class, now time.Time) []*meta.Node {
-	return slices.DeleteFunc(meta.NodesWith(s.Destinations(now), class), func(v *meta.Node) bool { return !s.CanEncrypt(v, class) })
+func newDiskNodes(s *meta.State, class placement.Class, now time.Time) []*layout.Node {
+	return slices.DeleteFunc(layout.NodesWith(s.Destinations(now), class), func(v *layout.Node) bool { return !s.CanEncrypt(v, class) })
 }
 
 // capacities returns the usable space under each scheme. It ignores nodes that have not reported their space.
-func capacities(destinations []*meta.Node, space map[placement.NodeID]query.CopyProgress) []api.Capacity {
+func capacities(destinations []*layout.Node, space map[placement.NodeID]query.CopyProgress) []api.Capacity {
 	var available, total []uint64
 	for _, v := range destinations {
 		if c, ok := space[v.ID]; ok {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/control"
 	"petal/cluster/meta/metapb"
 )
 
@@ -52,7 +53,7 @@ func movesOfShards(t *testing.T) {
 	agree(meta.Command(&metapb.Reconfigure{Down: []uint32{2, 4}}))
 	s = agree(join("n6"), start(6), join("n7"), start(7))
 	places := 0
-	for _, m := range sumMoves(s, s.Moves(time.Now().Add(time.Hour)), nil) {
+	for _, m := range sumMoves(s, control.Moves(s, time.Now().Add(time.Hour)), nil) {
 		places += m.Shards
 	}
 	if places != 10 {

@@ -12,7 +12,7 @@ import (
 	"petal/appliance/config"
 	"petal/appliance/notify"
 	"petal/cluster"
-	"petal/cluster/meta"
+	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 )
@@ -20,7 +20,7 @@ import (
 // receivers manages the notification settings of the cluster.
 type receivers struct{ *core }
 
-// storedSettings is the content of meta.Destination.Settings, before its encryption. It is stored as JSON.
+// storedSettings is the content of logins.Destination.Settings, before its encryption. It is stored as JSON.
 type storedSettings struct {
 	URL      string   `json:"url,omitempty"`
 	To       []string `json:"to,omitempty"`
@@ -38,8 +38,8 @@ func (x storedSettings) config() config.Notify {
 
 var errUnreadableSettings = errors.New("the settings cannot be decrypted with this node's key; set them again with `petal notify`")
 
-func (a receivers) settingsOf(d meta.Destination) (x storedSettings, err error) {
-	text, err := cluster.Settings{Trust: a.node.Trust}.Decrypt(meta.DestinationOwner, d.Settings)
+func (a receivers) settingsOf(d logins.Destination) (x storedSettings, err error) {
+	text, err := cluster.Settings{Trust: a.node.Trust}.Decrypt(logins.DestinationOwner, d.Settings)
 	if err != nil || json.Unmarshal(text, &x) != nil {
 		return storedSettings{}, errUnreadableSettings
 	}
@@ -136,7 +136,7 @@ func (a receivers) setDestination(ctx context.Context, kind string, change setti
 	was, _ := json.Marshal(old)
 	if now, _ := json.Marshal(x); string(now) != string(was) {
 		cmd := &metapb.SetDestination{Kind: kind, Replaces: d.Receiver, Text: text, SameAddress: notify.SameAddress(kind, old.config(), x.config()),
-			EncryptedSettings: cluster.Settings{Trust: a.node.Trust}.Encrypt(meta.DestinationOwner, now)}
+			EncryptedSettings: cluster.Settings{Trust: a.node.Trust}.Encrypt(logins.DestinationOwner, now)}
 		if err := a.publish(ctx, a.node.Submit(ctx, cmd)); err != nil {
 			return api.NotifySettings{}, err
 		}

@@ -14,7 +14,11 @@ import (
 	"petal/appliance/transfer"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/plans"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
@@ -27,7 +31,7 @@ func (a replications) Replications(context.Context) ([]api.Replication, error) {
 }
 
 // disksNamed looks up disks by name, and removes duplicates.
-func (a *core) disksNamed(names []string) (out []*meta.Disk, err error) {
+func (a *core) disksNamed(names []string) (out []*disks.Disk, err error) {
 	for _, name := range names {
 		d := a.node.State().Disk(name)
 		if d == nil {
@@ -44,13 +48,13 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 	if err := a.node.Sync(ctx); err != nil { // the replication may have just been changed through another node
 		return api.Replication{}, apierr.From(err)
 	}
-	disks, err := a.disksNamed(n.Disks)
+	all, err := a.disksNamed(n.Disks)
 	if err != nil {
 		return api.Replication{}, err
 	}
 	before := a.node.State()
-	var replaced []*meta.Replication
-	for _, d := range disks {
+	var replaced []*plans.Replication
+	for _, d := range all {
 		if old := before.Replication(d.ID); old != nil && !slices.Contains(replaced, old) {
 			replaced = append(replaced, old)
 		}
@@ -67,14 +71,14 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 	if _, err := api.ParseAccessToken(n.Token); err != nil {
 		return api.Replication{}, err
 	}
-	x := meta.Replication{Names: n.Names, Every: time.Duration(n.Every) * time.Second, Keep: n.Keep, Scheme: n.Scheme}
+	x := plans.Replication{Names: n.Names, Every: time.Duration(n.Every) * time.Second, Keep: n.Keep, Scheme: n.Scheme}
 	if x.Class, x.SealedClass, err = replicaClasses(n); err != nil {
 		return api.Replication{}, err
 	}
 	for _, to := range n.To {
 		x.To = append(x.To, api.WithPort(to, api.DefaultPort))
 	}
-	for _, d := range disks {
+	for _, d := range all {
 		x.Disks = append(x.Disks, d.ID)
 	}
 	if len(x.Names) == 0 {
@@ -96,7 +100,7 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 			a.reportChange(ctx, before, old, now)
 		}
 		if len(replaced) == 0 && kept > now.Keep {
-			about := meta.AboutDisk(disks[0])
+			about := disks.AboutDisk(all[0])
 			a.reportDropped(ctx, "snapshot.replication-reduced", about, "the replication of disk "+about.Name,
 				"deletes "+surplusText(kept, now.Keep)+" with its next transfer")
 		}
@@ -115,7 +119,7 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 // keptSoFar returns how many snapshots the replicas of x have been keeping. If x begins to send to some of them, they may
 // remain from a deleted replication, so keptSoFar asks the other cluster. If that does not answer, and one of the disks is
 // known to have lost its replication, it assumes the most.
-func keptSoFar(ctx context.Context, s *meta.State, x *meta.Replication, token string) (kept int) {
+func keptSoFar(ctx context.Context, s *meta.State, x *plans.Replication, token string) (kept int) {
 	var begins, resumes bool
 	for i, id := range x.Disks {
 		old := s.Replication(id)
@@ -133,15 +137,17 @@ func keptSoFar(ctx context.Context, s *meta.State, x *meta.Replication, token st
 	defer cancel()
 	held, err := transfer.HeldSnapshots(ctx, x, token)
 	if err != nil && resumes {
-		held = meta.MaxKeep
+		held = disks.MaxKeep
 	}
-	return max(kept, min(held, meta.MaxKeep))
+	return max(kept, min(held, disks.MaxKeep))
 }
 
 // wasReplicated reports whether a disk has snapshots that it may share with a replica, and traces of a replication.
 func wasReplicated(s *meta.State, disk meta.ID) bool {
-	removed := func(e *meta.Event) bool { return e.Code == meta.ReplicationRemoved && e.About.ID == meta.UUID(disk) }
-	return len(s.Scheduled(disk, meta.ReplicationSchedule)) > 0 || len(s.Snapshots(disk)) > 0 && slices.ContainsFunc(s.Events(), removed)
+	removed := func(e *change.Event) bool {
+		return e.Code == change.ReplicationRemoved && e.About.ID == meta.UUID(disk)
+	}
+	return len(s.Scheduled(disk, plans.ReplicationSchedule)) > 0 || len(s.Snapshots(disk)) > 0 && slices.ContainsFunc(s.Events(), removed)
 }
 
 func surplusText(old, keep int) string {
@@ -149,7 +155,7 @@ func surplusText(old, keep int) string {
 }
 
 // reportChange reports what the replication x lacks of the replication old, which it has replaced.
-func (a replications) reportChange(ctx context.Context, before *meta.State, old, x *meta.Replication) {
+func (a replications) reportChange(ctx context.Context, before *meta.State, old, x *plans.Replication) {
 	var losses []string
 	add := func(lost bool, format string, args ...any) {
 		if lost {
@@ -166,7 +172,7 @@ func (a replications) reportChange(ctx context.Context, before *meta.State, old,
 	add(old.Class != "" && x.Class == "", "no longer asks for the class %s", old.Class)
 	add(old.SealedClass != "" && x.SealedClass == "", "no longer asks for the sealed class %s", old.SealedClass)
 	add(old.NextKeep != 0 && x.NextKeep == 0 && x.Keep >= old.Keep, "is no longer going to keep only %d snapshots", old.NextKeep)
-	about := meta.AboutDisk(before.DiskByID(old.Disks[0]))
+	about := disks.AboutDisk(before.DiskByID(old.Disks[0]))
 	a.reportDropped(ctx, "snapshot.replication-reduced", about, "the replication of disk "+about.Name, losses...)
 }
 
@@ -193,7 +199,7 @@ func noReplication(disk string) error {
 	return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("disk %q is not replicated", disk), Advice: "`petal replicate list` lists the replicated disks"}
 }
 
-func (a replications) replicationOf(disk string) (*meta.Replication, error) {
+func (a replications) replicationOf(disk string) (*plans.Replication, error) {
 	found, err := a.disksNamed([]string{disk})
 	if err != nil {
 		return nil, err
@@ -218,20 +224,20 @@ func (a replications) ReplicateNow(ctx context.Context, disk string) (api.Snapsh
 	if err != nil {
 		return api.Snapshot{}, err
 	}
-	return a.snapshotAsScheduled(ctx, a.node.State(), meta.ReplicationSchedule, x.Disks, disk)
+	return a.snapshotAsScheduled(ctx, a.node.State(), plans.ReplicationSchedule, x.Disks, disk)
 }
 
 // Yield turns disks into replicas atomically.
 func (a replications) Yield(ctx context.Context, y api.Yield) (out api.Switched, err error) {
-	disks, err := a.disksNamed(y.Disks)
+	all, err := a.disksNamed(y.Disks)
 	if err != nil {
 		return out, err
 	}
 	name := timestampName(a.node.State(), "yielded-", y.Disks, time.Now())
 	var cut []cluster.CutDisk
-	for _, d := range disks {
+	for _, d := range all {
 		if d.Replica {
-			return out, apierr.From(meta.RefuseReplica(d))
+			return out, apierr.From(disks.RefuseReplica(d))
 		}
 		if !y.Force {
 			if _, err := a.checkDiskUnused(ctx, d, harmOfRemoval); err != nil {
@@ -244,15 +250,15 @@ func (a replications) Yield(ctx context.Context, y api.Yield) (out api.Switched,
 		return out, err
 	}
 	a.log.Info("disks have yielded", "disks", y.Disks, "snapshot", name)
-	for _, d := range disks {
+	for _, d := range all {
 		if err := a.dropDefaultTarget(ctx, d.Name); err != nil {
 			return out, err
 		}
 	}
-	return a.describeSwitch(ctx, disks, name)
+	return a.describeSwitch(ctx, all, name)
 }
 
-func (a replications) describeSwitch(ctx context.Context, disks []*meta.Disk, snapshot string) (api.Switched, error) {
+func (a replications) describeSwitch(ctx context.Context, disks []*disks.Disk, snapshot string) (api.Switched, error) {
 	out := api.Switched{Snapshot: snapshot}
 	for _, d := range disks {
 		now, err := a.api.Disk(ctx, d.Name)
@@ -270,7 +276,7 @@ func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Swi
 	if err := cmp.Or(checkOpen(t.Open, t.NoExport, t.Initiators), apierr.From(a.node.Sync(ctx))); err != nil {
 		return out, err
 	}
-	disks, err := a.disksNamed(t.Disks)
+	all, err := a.disksNamed(t.Disks)
 	if err != nil {
 		return out, err
 	}
@@ -278,9 +284,9 @@ func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Swi
 		return out, err
 	}
 	s := a.node.State()
-	again := !t.NoExport && !slices.ContainsFunc(disks, func(d *meta.Disk) bool { return !transfer.AwaitsExport(s, d) })
+	again := !t.NoExport && !slices.ContainsFunc(all, func(d *disks.Disk) bool { return !transfer.AwaitsExport(s, d) })
 	var ids []meta.ID
-	for _, d := range disks {
+	for _, d := range all {
 		if !d.Replica && !again {
 			return out, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q is not a replica: hosts can already use it", d.Name),
 				Advice: "`petal target map` exports it"}
@@ -294,7 +300,7 @@ func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Swi
 	}
 	if !again {
 		var cut []cluster.CutDisk
-		for i, d := range disks {
+		for i, d := range all {
 			cut = append(cut, cluster.CutDisk{Disk: d.Name, BackTo: latest[i].Name, Replica: cluster.TakeOver})
 		}
 		if _, err := a.cutDisks(ctx, cut, nil); err != nil {
@@ -302,17 +308,17 @@ func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Swi
 		}
 		a.log.Info("disks taken over", "disks", t.Disks, "snapshot", latest[0].Name)
 	}
-	for _, d := range disks { // the takeover has happened, so continue after an error
+	for _, d := range all { // the takeover has happened, so continue after an error
 		err = cmp.Or(err, a.receiver.DropParts(ctx, d.Name, ""), a.exportTakenOver(ctx, d, t))
 	}
 	if err != nil {
 		return out, err
 	}
-	return a.describeSwitch(ctx, disks, latest[0].Name)
+	return a.describeSwitch(ctx, all, latest[0].Name)
 }
 
 // exportTakenOver exports a disk after a takeover. The disk is open to all hosts only if the request asks for that.
-func (a replications) exportTakenOver(ctx context.Context, d *meta.Disk, t api.Takeover) error {
+func (a replications) exportTakenOver(ctx context.Context, d *disks.Disk, t api.Takeover) error {
 	s := a.node.State()
 	g, _, err := a.node.Targets.GuardOf(s, d)
 	if err == nil && len(s.Guards(d.ID)) == 0 {
@@ -326,7 +332,8 @@ func (a replications) exportTakenOver(ctx context.Context, d *meta.Disk, t api.T
 	// its rules contradict those of the source, the target's rules apply.
 	request := exportRequest{initiators: t.Initiators, open: t.Open}
 	own := s.Target(a.defaultTarget(d.Name))
-	if own != nil && !own.OpenToAll(meta.LUN{}) && len(own.LUNs) == 0 && !t.Open && len(t.Initiators) == 0 && a.node.Targets.CheckGuarded(own.Name, g) != nil {
+	if own != nil && !own.OpenToAll(exports.LUN{}) && len(own.LUNs) == 0 && !t.Open && len(t.Initiators) == 0 &&
+		a.node.Targets.CheckGuarded(own.Name, g) != nil {
 		request.open = true
 		api.Warn(ctx, fmt.Sprintf("disk %s has the access rules of the existing target %s, not those of its source", d.Name, own.Name))
 	}

@@ -13,6 +13,9 @@ import (
 	"petal/appliance/export"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/exports"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -22,7 +25,7 @@ func (a targets) MaskLUN(ctx context.Context, name string, lun uint16, initiator
 	if err != nil {
 		return api.Target{}, err
 	}
-	at := slices.IndexFunc(t.LUNs, func(l meta.LUN) bool { return l.Number == lun })
+	at := slices.IndexFunc(t.LUNs, func(l exports.LUN) bool { return l.Number == lun })
 	if at < 0 {
 		return api.Target{}, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("LUN %d of target %q: not found", lun, t.Name),
 			Advice: "see `petal target list`"}
@@ -38,7 +41,7 @@ func (a targets) MaskLUN(ctx context.Context, name string, lun uint16, initiator
 }
 
 // setMask replaces the mask of a LUN of t. Unless version is empty, the target must still have that version.
-func (a *core) setMask(ctx context.Context, t *meta.Target, old meta.LUN, mask []string, version string) error {
+func (a *core) setMask(ctx context.Context, t *exports.Target, old exports.LUN, mask []string, version string) error {
 	l := old
 	l.Mask = mask
 	if err := a.admit.admitHostsToLUN(ctx, t, l); err != nil {
@@ -52,8 +55,8 @@ func (a *core) setMask(ctx context.Context, t *meta.Target, old meta.LUN, mask [
 }
 
 // warnUnmasked warns if a LUN has no mask although other LUNs of its target do.
-func warnUnmasked(ctx context.Context, s *meta.State, x meta.Export) {
-	if t := s.Target(x.Target); t.Masked() && slices.ContainsFunc(t.LUNs, func(l meta.LUN) bool { return l.Number == x.LUN && len(l.Mask) == 0 }) {
+func warnUnmasked(ctx context.Context, s *meta.State, x exports.Export) {
+	if t := s.Target(x.Target); t.Masked() && slices.ContainsFunc(t.LUNs, func(l exports.LUN) bool { return l.Number == x.LUN && len(l.Mask) == 0 }) {
 		api.Warn(ctx, fmt.Sprintf("every initiator that may log in sees LUN %d, although other LUNs of %s are masked; "+
 			"to restrict this LUN too, run `petal target mask`", x.LUN, x.Target))
 	}
@@ -132,7 +135,7 @@ func offeringNode(s *meta.State, node string) (placement.NodeID, error) {
 	switch {
 	case member == nil:
 		return 0, apierr.NotFound("node", node, "petal node list")
-	case member.Kind != meta.Data:
+	case member.Kind != layout.Data:
 		return 0, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("node %q: a witness offers no targets", node), Advice: "remove it from the list"}
 	}
 	return member.ID, nil
@@ -148,7 +151,7 @@ func checkPortalGroup(group uint16) (uint16, error) {
 
 // checkOffered returns an error if the new lists of nodes and portal groups would leave a target without any
 // portal.
-func checkOffered(s *meta.State, t meta.Target, l cluster.TargetLimits) error {
+func checkOffered(s *meta.State, t exports.Target, l cluster.TargetLimits) error {
 	if l.Nodes != nil {
 		t.Nodes = *l.Nodes
 	}
@@ -180,14 +183,14 @@ func (a targets) SetCHAP(ctx context.Context, name string, account api.CHAPAccou
 	}
 	t, err := a.afterAccessChange(ctx, name, "chap", a.node.Targets.SetCHAP(ctx, name, cluster.Account(account)))
 	if warnOnlyUsers(ctx, t); err == nil {
-		a.reportDroppedMutual(ctx, meta.AboutName("target", name), "the CHAP account of "+name, old.CHAP, account)
+		a.reportDroppedMutual(ctx, change.AboutName("target", name), "the CHAP account of "+name, old.CHAP, account)
 		a.admit.warnAboutLogins(ctx, old)
 	}
 	return t, err
 }
 
 // reportDroppedMutual reports that a one-way account has replaced a mutual one.
-func (a *core) reportDroppedMutual(ctx context.Context, about meta.About, subject string, old meta.CHAP, now api.CHAPAccount) {
+func (a *core) reportDroppedMutual(ctx context.Context, about change.About, subject string, old exports.CHAP, now api.CHAPAccount) {
 	if old.MutualUser != "" && now.User != "" && now.MutualUser == "" {
 		a.reportDropped(ctx, "target.rules-dropped", about, "mutual authentication is off now:",
 			fmt.Sprintf("user %s was removed from %s; to turn it on again, give --mutual-user and --mutual-secret-file", old.MutualUser, subject))
@@ -205,7 +208,7 @@ func (a targets) SetDiscoveryCHAP(ctx context.Context, account api.CHAPAccount) 
 	old := a.node.State().Discovery()
 	err := a.commit(ctx, a.node.Targets.SetCHAP(ctx, "", cluster.Account(account)), "discovery chap changed")
 	if err == nil {
-		a.reportDroppedMutual(ctx, meta.About{}, "the CHAP account of discovery", old, account)
+		a.reportDroppedMutual(ctx, change.About{}, "the CHAP account of discovery", old, account)
 	}
 	return err
 }
@@ -256,7 +259,7 @@ func (a targets) SetCHAPUser(ctx context.Context, name, who string, account api.
 		warnOnlyUsers(ctx, t)
 	}
 	if err == nil {
-		a.reportDroppedMutual(ctx, meta.AboutName("target", name), "the CHAP account for "+list[0]+" at "+name, old.Account(list[0]).CHAP, account)
+		a.reportDroppedMutual(ctx, change.AboutName("target", name), "the CHAP account for "+list[0]+" at "+name, old.Account(list[0]).CHAP, account)
 		a.admit.warnAboutLogins(ctx, old)
 	}
 	return t, err

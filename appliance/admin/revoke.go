@@ -7,6 +7,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/cluster/meta"
+	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
 )
 
@@ -45,7 +46,7 @@ func (a tokens) describeRevocation(s *meta.State) api.Revocation {
 			out.CHAPTargets = append(out.CHAPTargets, t.Name)
 		}
 	}
-	s.StoredGuards(func(id meta.ID, g *meta.Guard) {
+	s.StoredGuards(func(id meta.ID, g *exports.Guard) {
 		if d := s.DiskByID(id); d != nil && len(g.Secrets()) > 0 {
 			out.CHAPDisks = append(out.CHAPDisks, d.Name)
 		}

@@ -15,7 +15,10 @@ import (
 	"petal/appliance/apierr"
 	"petal/appliance/health"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/plans"
 	"petal/cluster/phrase"
 	"petal/cluster/snapshot"
 )
@@ -31,7 +34,7 @@ func (a schedules) Schedules(context.Context) ([]api.Schedule, error) {
 	return out, nil
 }
 
-func describeSchedule(s *meta.State, x *meta.Schedule, started time.Time) api.Schedule {
+func describeSchedule(s *meta.State, x *plans.Schedule, started time.Time) api.Schedule {
 	out := api.Schedule{Name: x.Name, Disks: health.DiskNames(s, x.Disks), Every: uint64(x.Every / time.Second), Zone: x.Zone, Keep: api.Keep(x.Keep)}
 	out.At = health.TimeOfDay(x)
 	out.Lock, out.Pending = uint64(x.Lock/time.Second), pendingChange(s, x.Name, time.Now())
@@ -43,7 +46,7 @@ func describeSchedule(s *meta.State, x *meta.Schedule, started time.Time) api.Sc
 }
 
 // setTimeOfDay checks the time of day and the zone that a request gives for a schedule, and stores them in x.
-func setTimeOfDay(x *meta.Schedule, at, zone string) error {
+func setTimeOfDay(x *plans.Schedule, at, zone string) error {
 	if _, err := snapshot.LoadZone(zone); err != nil {
 		return &api.Error{Kind: api.Invalid, Message: err.Error(), Advice: phrase.HintOf(err)}
 	}
@@ -68,7 +71,7 @@ func (a schedules) SetSchedule(ctx context.Context, in api.Schedule) (api.Schedu
 		return api.Schedule{}, apierr.From(err)
 	}
 	before := a.node.State()
-	x := &meta.Schedule{Name: in.Name, Every: time.Duration(in.Every) * time.Second, Keep: meta.Keep(in.Keep)}
+	x := &plans.Schedule{Name: in.Name, Every: time.Duration(in.Every) * time.Second, Keep: plans.Keep(in.Keep)}
 	x.Lock = time.Duration(min(in.Lock, math.MaxUint32)) * time.Second
 	x.Charged = x.Lock > 0 && isCharged(ctx, before)
 	if err := setTimeOfDay(x, in.At, in.Zone); err != nil {
@@ -104,28 +107,28 @@ func (a schedules) SetSchedule(ctx context.Context, in api.Schedule) (api.Schedu
 }
 
 // doomedBy returns the snapshots that the settings x would delete now, and the settings old would not. old may be nil.
-func doomedBy(s *meta.State, old, x *meta.Schedule) []*meta.Snapshot {
-	expired := map[*meta.Snapshot]bool{}
+func doomedBy(s *meta.State, old, x *plans.Schedule) []*disks.Snapshot {
+	expired := map[*disks.Snapshot]bool{}
 	if old != nil {
 		for _, snap := range snapshot.Prunable(s, old) {
 			expired[snap] = true
 		}
 	}
-	return slices.DeleteFunc(snapshot.Prunable(s, x), func(snap *meta.Snapshot) bool { return expired[snap] })
+	return slices.DeleteFunc(snapshot.Prunable(s, x), func(snap *disks.Snapshot) bool { return expired[snap] })
 }
 
-func longerOf(a, b meta.Keep) meta.Keep {
-	return meta.Keep{Last: max(a.Last, b.Last), Hourly: max(a.Hourly, b.Hourly), Daily: max(a.Daily, b.Daily),
+func longerOf(a, b plans.Keep) plans.Keep {
+	return plans.Keep{Last: max(a.Last, b.Last), Hourly: max(a.Hourly, b.Hourly), Daily: max(a.Daily, b.Daily),
 		Weekly: max(a.Weekly, b.Weekly), Monthly: max(a.Monthly, b.Monthly)}
 }
 
 // setMeanwhile sets the schedule x with a retention that keeps the existing snapshots during the delay. old may be nil.
-func (a schedules) setMeanwhile(ctx context.Context, s *meta.State, old *meta.Schedule, x meta.Schedule) error {
-	if total := x.Keep.Total(); total == 0 || total > meta.MaxKeep || x.Every < meta.MinEvery {
+func (a schedules) setMeanwhile(ctx context.Context, s *meta.State, old *plans.Schedule, x plans.Schedule) error {
+	if total := x.Keep.Total(); total == 0 || total > disks.MaxKeep || x.Every < plans.MinEvery {
 		return nil // the cluster refuses the request
 	}
 	if old != nil {
-		if x.Keep = longerOf(old.Keep, x.Keep); x.Keep.Total() > meta.MaxKeep {
+		if x.Keep = longerOf(old.Keep, x.Keep); x.Keep.Total() > disks.MaxKeep {
 			x.Keep = old.Keep
 		}
 	}
@@ -134,9 +137,9 @@ func (a schedules) setMeanwhile(ctx context.Context, s *meta.State, old *meta.Sc
 		for _, id := range x.Disks {
 			most = max(most, len(s.Scheduled(id, x.Name)))
 		}
-		x.Keep.Last = min(most+int(meta.WeakeningDelay/x.Every)+2, meta.MaxKeep)
-		if x.Keep.Total() > meta.MaxKeep {
-			x.Keep = meta.Keep{Last: x.Keep.Last}
+		x.Keep.Last = min(most+int(disks.WeakeningDelay/x.Every)+2, disks.MaxKeep)
+		if x.Keep.Total() > disks.MaxKeep {
+			x.Keep = plans.Keep{Last: x.Keep.Last}
 		}
 	}
 	if old != nil && proto.Equal(old.Command(), x.Command()) { // repeating a request does not restart its delay
@@ -146,7 +149,7 @@ func (a schedules) setMeanwhile(ctx context.Context, s *meta.State, old *meta.Sc
 }
 
 // reportChange reports what a change of the named schedule has dropped, what is pending, and which snapshots it deletes.
-func (a schedules) reportChange(ctx context.Context, before, after *meta.State, name string, doomed []*meta.Snapshot) {
+func (a schedules) reportChange(ctx context.Context, before, after *meta.State, name string, doomed []*disks.Snapshot) {
 	old, x, pending := before.NamedSchedule(name), after.NamedSchedule(name), after.PendingScheduleOf(name)
 	var losses []string
 	if old != nil && x != nil {
@@ -166,7 +169,7 @@ func (a schedules) reportChange(ctx context.Context, before, after *meta.State, 
 	if len(doomed) > 0 && pending == nil {
 		losses = append(losses, "deletes "+snapshotNames(before, doomed)+" now")
 	}
-	a.reportDropped(ctx, "snapshot.schedule-reduced", meta.AboutName("schedule", name), "schedule "+name, losses...)
+	a.reportDropped(ctx, "snapshot.schedule-reduced", change.AboutName("schedule", name), "schedule "+name, losses...)
 	warnPending(ctx, after, name, a.node.Now())
 	if len(doomed) > 0 && pending != nil {
 		api.Warn(ctx, fmt.Sprintf("of its present snapshots, schedule %s will then delete %s", name, snapshotNames(before, doomed)))
@@ -177,7 +180,7 @@ func (a schedules) reportChange(ctx context.Context, before, after *meta.State, 
 }
 
 // snapshotNames counts snapshots, and names some of them.
-func snapshotNames(s *meta.State, list []*meta.Snapshot) string {
+func snapshotNames(s *meta.State, list []*disks.Snapshot) string {
 	names := make([]string, len(list))
 	for i, x := range list {
 		names[i] = s.DiskByID(x.Disk).Name + "@" + x.Name

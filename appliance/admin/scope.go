@@ -7,6 +7,9 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/api/server"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/exports"
+	"petal/cluster/meta/plans"
 	"petal/placement"
 )
 
@@ -23,7 +26,7 @@ func (a tokens) Scope(who api.Caller) server.Scope {
 	return scope{a.node.State(), who, targetName(a.defaultTarget(who.Prefix))}
 }
 
-func (scope) IsPart(disk string) bool { return meta.IsPart(disk) }
+func (scope) IsPart(disk string) bool { return disks.IsPart(disk) }
 
 func (x scope) Includes(kind server.Kind, name string) bool {
 	if x.who.Role == api.Replica {
@@ -42,12 +45,12 @@ func (x scope) Includes(kind server.Kind, name string) bool {
 	case server.Target:
 		return x.ownsTarget(targetName(name))
 	case server.Schedule:
-		return x.hasPrefix(name) && every(x.s.Schedules(), func(y *meta.Schedule) bool { return y.Name != name || every(y.Disks, x.ownsDisk) })
+		return x.hasPrefix(name) && every(x.s.Schedules(), func(y *plans.Schedule) bool { return y.Name != name || every(y.Disks, x.ownsDisk) })
 	case server.Group:
 		name = targetName(name)
-		return x.hasPrefix(name) && every(x.s.TargetsNaming(name), func(t *meta.Target) bool { return x.ownsTarget(t.Name) })
+		return x.hasPrefix(name) && every(x.s.TargetsNaming(name), func(t *exports.Target) bool { return x.ownsTarget(t.Name) })
 	case server.Host:
-		return !meta.IsGroupName(targetName(name)) || x.hasPrefix(targetName(name))
+		return !exports.IsGroupName(targetName(name)) || x.hasPrefix(targetName(name))
 	}
 	return false
 }
@@ -58,7 +61,7 @@ func (x scope) ownsDisk(id meta.ID) bool { return x.Includes(server.Disk, x.s.Di
 
 func (x scope) ownsTarget(name string) bool {
 	t := x.s.Target(name)
-	return strings.HasPrefix(name, x.targets) && (t == nil || every(t.LUNs, func(l meta.LUN) bool { return x.ownsDisk(l.Disk) }))
+	return strings.HasPrefix(name, x.targets) && (t == nil || every(t.LUNs, func(l exports.LUN) bool { return x.ownsDisk(l.Disk) }))
 }
 
 func every[T any](list []T, ok func(T) bool) bool {
@@ -70,7 +73,7 @@ func every[T any](list []T, ok func(T) bool) bool {
 // token's disks.
 func (x scope) Neighbours() (names []string) {
 	families, related := map[placement.Family]bool{}, map[meta.ID]bool{}
-	var foreign []*meta.Disk
+	var foreign []*disks.Disk
 	for _, d := range x.s.AllDisks() {
 		if !x.ownsDisk(d.ID) {
 			foreign = append(foreign, d)

@@ -11,6 +11,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -80,7 +81,7 @@ func describeScrub(s *meta.State, started, now time.Time) api.Scrub {
 			*n++
 		}
 	}
-	var findings []meta.Finding
+	var findings []layout.Finding
 	for _, id := range s.Links() {
 		last := s.Scrubbed(id)
 		ever := !last.Ended.IsZero()
@@ -115,14 +116,14 @@ func describeScrub(s *meta.State, started, now time.Time) api.Scrub {
 
 // addFindings adds the findings to out, sorted by disk and LBA. If a finding is in data that has been
 // deleted, addFindings leaves it out and subtracts its size from the totals in out.
-func addFindings(out *api.Scrub, s *meta.State, findings []meta.Finding) {
+func addFindings(out *api.Scrub, s *meta.State, findings []layout.Finding) {
 	readersOf := readers(s)
 	for _, f := range findings {
 		kind, total := "unmended", &out.Unmended
 		switch f.Kind {
-		case meta.FoundDiffering:
+		case layout.FoundDiffering:
 			kind, total = "differing", &out.Differing
-		case meta.FoundLost:
+		case layout.FoundLost:
 			kind, total = "lost", &out.Lost
 		}
 		who := readersOf(epoch{f.Family, f.Node})

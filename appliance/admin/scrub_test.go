@@ -10,6 +10,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/health"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 )
 
@@ -51,7 +52,7 @@ func scrubReport(t *testing.T) {
 		t.Errorf("no fix names the entry of the trash: %s", all)
 	}
 
-	s = agree(meta.Command(meta.EmptyTrash(metapb.EmptyTrash_REQUESTED, s.Trash())))
+	s = agree(meta.Command(disks.EmptyTrash(metapb.EmptyTrash_REQUESTED, s.Trash())))
 	if x := describeScrub(s, now, now); x.Findings != nil || scrubProblems(x) != nil {
 		t.Errorf("after the disk is deleted: %+v", x)
 	}

@@ -21,6 +21,8 @@ import (
 	"petal/cluster"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/phrase"
 	"petal/cluster/query"
 	"petal/placement"
@@ -60,8 +62,8 @@ type Service struct {
 	backups
 	*checkups
 	classes
-	control
-	disks
+	controlService
+	diskService
 	groups
 	hosts
 	links
@@ -115,12 +117,15 @@ func New(c Config) *Service {
 	k.admit = admission{k}
 	k.watch = &driveWatch{core: k, drives: drive.NewMonitor(drive.ReportFile)}
 	k.notifier = notify.New(notifiedNode{status{k}}, func() time.Duration { return c.Node.Times().Longest().Lease }, c.Log)
-	k.api = &Service{audit{k}, backups{k}, &checkups{core: k}, classes{k}, control{k}, disks{k}, groups{k}, hosts{k}, links{k}, locks{k}, moves{k}, nodes{k},
+	k.api = &Service{audit{k}, backups{k}, &checkups{core: k}, classes{k}, controlService{k}, diskService{k}, groups{k}, hosts{k},
+		links{k}, locks{k}, moves{k}, nodes{k},
 		parity{k}, receivers{k}, replications{k}, schedules{k}, scrubs{k}, sessions{k, c.Monitor, c.Monitor}, shares{k}, snapshots{k},
 		status{k}, targets{k}, tokens{k}, transfers{k}, trash{k}, users{k}, k.notifier}
 	k.receiver = &transfer.Receiver{Node: c.Node, Log: c.Log, Publish: k.publish, Cut: k.cutDisks,
 		WithSnapshot: k.withSnapshot, Layout: k.layout, Home: resolveHome, DeleteDisk: k.api.DeleteDisk,
-		CheckUnused: func(ctx context.Context, d *meta.Disk) (bool, error) { return k.checkDiskUnused(ctx, d, harmOfRemoval) }}
+		CheckUnused: func(ctx context.Context, d *disks.Disk) (bool, error) {
+			return k.checkDiskUnused(ctx, d, harmOfRemoval)
+		}}
 	query.DriveSpeeds.Answer(c.Node.Queries(), k.watch.answerSpeeds)
 	query.Jobs.Answer(c.Node.Queries(), status{k}.answerJobs)
 	query.Attempts.Answer(c.Node.Queries(), hosts{k}.answerAttempts)
@@ -196,7 +201,7 @@ func (a *core) cutDisks(ctx context.Context, disks []cluster.CutDisk, labels []s
 		state, err := a.node.Snapshots().Take(ctx, disks, labels)
 		// Do not retry after ErrNoQuorum. The cut may have taken effect anyway, and a rollback must not
 		// happen twice.
-		if !job.Temporary(err) || errors.Is(err, meta.ErrNoQuorum) || time.Now().After(end) {
+		if !job.Temporary(err) || errors.Is(err, change.ErrNoQuorum) || time.Now().After(end) {
 			return state, a.publish(ctx, err)
 		}
 		select {

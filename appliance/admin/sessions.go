@@ -12,6 +12,8 @@ import (
 	"petal/appliance/export"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/phrase"
 )
 
@@ -87,14 +89,14 @@ func (a *core) checkUnused(ctx context.Context, thing, harm string, targets func
 	return cutOff, inUse(s.Nodes(), thing, harm, list, count)
 }
 
-func (a *core) checkDiskUnused(ctx context.Context, d *meta.Disk, harm string) (cutOff bool, err error) {
+func (a *core) checkDiskUnused(ctx context.Context, d *disks.Disk, harm string) (cutOff bool, err error) {
 	return a.checkUnused(ctx, fmt.Sprintf("disk %q", d.Name), harm, func(s *meta.State) []string {
 		return exportingTargets(s, d.ID)
 	})
 }
 
 // inUse returns an error if the targets have sessions, or if a node has not answered.
-func inUse(members []*meta.Node, thing, harm string, targets []string, count cluster.SessionCount) error {
+func inUse(members []*layout.Node, thing, harm string, targets []string, count cluster.SessionCount) error {
 	if len(targets) == 0 {
 		return nil
 	}

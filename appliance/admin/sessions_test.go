@@ -6,18 +6,18 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster"
-	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/placement"
 )
 
 // TestInUse checks that sessions at all nodes count, and that a node which does not answer may have some.
 func TestInUse(t *testing.T) {
-	all := []*meta.Node{{ID: 1, Name: "n1"}, {ID: 2, Name: "n2"}, {ID: 5, Name: "n5"}}
+	all := []*layout.Node{{ID: 1, Name: "n1"}, {ID: 2, Name: "n2"}, {ID: 5, Name: "n5"}}
 	type at = map[placement.NodeID]map[string]int
 	const advice = ", or use --force: " + harmOfRemoval
 	for _, c := range []struct {
 		name            string
-		nodes           []*meta.Node
+		nodes           []*layout.Node
 		targets         []string
 		at              at
 		silent          []placement.NodeID

@@ -12,6 +12,8 @@ import (
 	"petal/appliance/export"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/exports"
 	"petal/cluster/phrase"
 )
 
@@ -63,7 +65,7 @@ func (a shares) ShareDisk(ctx context.Context, name string, initiators []string)
 }
 
 // checkShareVersion fails if a request expects another version of the disk's target, or expects that it has none.
-func checkShareVersion(s *meta.State, d *meta.Disk, version string) error {
+func checkShareVersion(s *meta.State, d *disks.Disk, version string) error {
 	exports := s.Exports(d.ID)
 	switch {
 	case version == "", version == api.NotExported && len(exports) == 0:
@@ -74,19 +76,19 @@ func checkShareVersion(s *meta.State, d *meta.Disk, version string) error {
 	return &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("disk %q: another request has just mapped or unmapped it", d.Name), Advice: "try again"}
 }
 
-func hasOtherDisks(t *meta.Target, d *meta.Disk) bool {
-	return slices.ContainsFunc(t.LUNs, func(l meta.LUN) bool { return l.Disk != d.ID })
+func hasOtherDisks(t *exports.Target, d *disks.Disk) bool {
+	return slices.ContainsFunc(t.LUNs, func(l exports.LUN) bool { return l.Disk != d.ID })
 }
 
 // checkShare refuses a share that would remove LUNs or change which hosts see other disks. t is nil if the
 // target does not exist yet.
-func checkShare(s *meta.State, d *meta.Disk, t *meta.Target, hosts []string) error {
+func checkShare(s *meta.State, d *disks.Disk, t *exports.Target, hosts []string) error {
 	thing := fmt.Sprintf("disk %q: ", d.Name)
 	switch exports := s.Exports(d.ID); {
 	case len(hosts) == 0:
 		return &api.Error{Kind: api.Invalid, Message: thing + "no hosts were named to share it with", Advice: "name initiators or groups"}
 	case d.Replica:
-		return apierr.From(meta.RefuseReplica(d))
+		return apierr.From(disks.RefuseReplica(d))
 	case len(exports) > 1:
 		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("%sit is exported as %d LUNs, but a shared disk must have only one", thing, len(exports)),
 			Advice: "remove all but one with `petal target unmap`; `petal disk show` lists them"}
@@ -104,7 +106,7 @@ func checkShare(s *meta.State, d *meta.Disk, t *meta.Target, hosts []string) err
 
 // exportOnlyTo restricts a disk to hosts. It uses the access list if the target has no other disk, and a mask
 // otherwise. The disk's stored accounts and subnets apply again if they were meant for these hosts.
-func (a shares) exportOnlyTo(ctx context.Context, s *meta.State, d *meta.Disk, name string, hosts []string) error {
+func (a shares) exportOnlyTo(ctx context.Context, s *meta.State, d *disks.Disk, name string, hosts []string) error {
 	stored, _ := a.admit.rulesToApply(s, d) // warnNotApplied reports the rules that cannot be applied
 	if !meantFor(s, stored, hosts) {
 		stored = nil
@@ -128,14 +130,14 @@ func (a shares) exportOnlyTo(ctx context.Context, s *meta.State, d *meta.Disk, n
 		}
 		t, mask, version = cmp.Or(a.node.State().Target(name), t), nil, ""
 	}
-	at := slices.IndexFunc(t.LUNs, func(l meta.LUN) bool { return l.Disk == d.ID })
+	at := slices.IndexFunc(t.LUNs, func(l exports.LUN) bool { return l.Disk == d.ID })
 	switch {
 	case at >= 0 && slices.Equal(t.LUNs[at].Mask, mask):
 		return nil
 	case at >= 0:
 		return a.setMask(ctx, t, t.LUNs[at], mask, version)
 	}
-	err := a.admit.admitHostsToLUN(ctx, t, meta.LUN{Disk: d.ID, Mask: mask})
+	err := a.admit.admitHostsToLUN(ctx, t, exports.LUN{Disk: d.ID, Mask: mask})
 	if err == nil {
 		_, err = a.node.Targets.MapLUN(ctx, name, d.Name, nil, mask...)
 	}
@@ -143,7 +145,7 @@ func (a shares) exportOnlyTo(ctx context.Context, s *meta.State, d *meta.Disk, n
 }
 
 // exportInNewTarget creates a target for a disk and the given hosts. stored may be nil.
-func (a shares) exportInNewTarget(ctx context.Context, s *meta.State, d *meta.Disk, name string, hosts []string, stored *cluster.Guard) (err error) {
+func (a shares) exportInNewTarget(ctx context.Context, s *meta.State, d *disks.Disk, name string, hosts []string, stored *cluster.Guard) (err error) {
 	if stored != nil {
 		stored = &cluster.Guard{Initiators: hosts, Accounts: stored.Accounts, Subnets: stored.Subnets}
 	}

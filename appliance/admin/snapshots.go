@@ -15,6 +15,7 @@ import (
 	"petal/appliance/transfer"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
@@ -25,7 +26,7 @@ type snapshots struct{ *core }
 func (a snapshots) Snapshots(ctx context.Context, disk string) ([]api.Snapshot, error) {
 	state := a.node.State()
 	if disk == "" {
-		return a.listSnapshots(ctx, state, func(d *meta.Disk) []*meta.Snapshot { return state.Snapshots(d.ID) })
+		return a.listSnapshots(ctx, state, func(d *disks.Disk) []*disks.Snapshot { return state.Snapshots(d.ID) })
 	}
 	d := state.Disk(disk)
 	if d == nil {
@@ -46,12 +47,12 @@ func (a snapshots) FindSnapshots(ctx context.Context, q api.SnapshotSearch) ([]a
 		return nil, &api.Error{Kind: api.Invalid, Message: "the parameter `cut` is not a UUID", Advice: "use the value of the field `cut` of a snapshot"}
 	}
 	copy(cut[:], id)
-	return a.listSnapshots(ctx, state, func(d *meta.Disk) []*meta.Snapshot {
-		found := []*meta.Snapshot{state.Snapshot(d.ID, q.Name)}
+	return a.listSnapshots(ctx, state, func(d *disks.Disk) []*disks.Snapshot {
+		found := []*disks.Snapshot{state.Snapshot(d.ID, q.Name)}
 		if q.Name == "" {
 			found = state.Snapshots(d.ID)
 		}
-		return slices.DeleteFunc(found, func(x *meta.Snapshot) bool { return x == nil || q.Cut != "" && x.Cut != cut })
+		return slices.DeleteFunc(found, func(x *disks.Snapshot) bool { return x == nil || q.Cut != "" && x.Cut != cut })
 	})
 }
 
@@ -60,8 +61,8 @@ func (a snapshots) FindSnapshots(ctx context.Context, q api.SnapshotSearch) ([]a
 var maxListed = 150_000
 
 // listSnapshots describes the snapshots that pick returns for each disk, in the order of the disks' names.
-func (a snapshots) listSnapshots(ctx context.Context, state *meta.State, pick func(*meta.Disk) []*meta.Snapshot) ([]api.Snapshot, error) {
-	var all []*meta.Snapshot
+func (a snapshots) listSnapshots(ctx context.Context, state *meta.State, pick func(*disks.Disk) []*disks.Snapshot) ([]api.Snapshot, error) {
+	var all []*disks.Snapshot
 	for _, d := range state.Disks() {
 		if all = append(all, pick(d)...); len(all) > maxListed {
 			return nil, &api.Error{Kind: api.Invalid, Advice: "list the snapshots of one disk: `petal snapshot list DISK`",
@@ -81,9 +82,9 @@ func (a snapshots) Snapshot(ctx context.Context, disk, name string) (api.Snapsho
 	return api.Snapshot{}, apierr.NoSnapshot(disk, name)
 }
 
-func (a snapshots) describeSnapshots(ctx context.Context, state *meta.State, list ...*meta.Snapshot) []api.Snapshot {
+func (a snapshots) describeSnapshots(ctx context.Context, state *meta.State, list ...*disks.Snapshot) []api.Snapshot {
 	var only placement.Family
-	if len(list) > 0 && !slices.ContainsFunc(list, func(s *meta.Snapshot) bool { return s.Family != list[0].Family }) {
+	if len(list) > 0 && !slices.ContainsFunc(list, func(s *disks.Snapshot) bool { return s.Family != list[0].Family }) {
 		only = list[0].Family
 	}
 	out, tree := make([]api.Snapshot, len(list)), newTree(state, a.stored(ctx, only), len(list))
@@ -95,7 +96,7 @@ func (a snapshots) describeSnapshots(ctx context.Context, state *meta.State, lis
 	return out
 }
 
-func (a snapshots) describeSnapshot(t tree, d *meta.Disk, s *meta.Snapshot) api.Snapshot {
+func (a snapshots) describeSnapshot(t tree, d *disks.Disk, s *disks.Snapshot) api.Snapshot {
 	out := api.Snapshot{Disk: d.Name, Name: s.Name, Size: s.Size, Own: t.stored(s.Family, s.Epoch), Created: s.Created,
 		Labels: map[string]string{}, Cut: meta.UUID(s.Cut), Clones: clonesOf(t.state, s), Contents: transfer.ContentsID(s)}
 	f := t.state.Family(s.Family)
@@ -104,7 +105,7 @@ func (a snapshots) describeSnapshot(t tree, d *meta.Disk, s *meta.Snapshot) api.
 	// Cache the result for the child of s, which usually comes next in a list.
 	t.upTo[epoch{s.Family, s.Epoch}] = base{out.String(), on.bytes + out.Own}
 	if out.Deleting = s.Ending; s.IsSource() { // references can point only to a source
-		out.Referenced = t.referenced()[meta.Source{Disk: s.Disk, Snapshot: s.Name}]
+		out.Referenced = t.referenced()[disks.Source{Disk: s.Disk, Snapshot: s.Name}]
 	}
 	if !s.Arrived.IsZero() {
 		out.Arrived = &s.Arrived
@@ -125,24 +126,24 @@ func (a snapshots) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]a
 	if name == "" {
 		name = timestampName(state, "", n.Disks, time.Now())
 	}
-	var disks []cluster.CutDisk
+	var cuts []cluster.CutDisk
 	for _, d := range slices.Compact(slices.Sorted(slices.Values(n.Disks))) {
-		disks = append(disks, cluster.CutDisk{Disk: d, Snapshot: name})
+		cuts = append(cuts, cluster.CutDisk{Disk: d, Snapshot: name})
 	}
 	var labels []string
 	for key, value := range n.Labels {
-		if meta.IsAutomatic(key+"=") || key+"=" == meta.ReceivedLabel { // these labels control retention and incremental streams
+		if disks.IsAutomatic(key+"=") || key+"=" == disks.ReceivedLabel { // these labels control retention and incremental streams
 			return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("label %q: this key is reserved for petal", key), Advice: "choose another key"}
 		}
 		labels = append(labels, key+"="+value)
 	}
-	state, err := a.cutDisks(ctx, disks, labels)
+	state, err := a.cutDisks(ctx, cuts, labels)
 	if err != nil {
 		return nil, err
 	}
 	a.log.Info("snapshots created", "disks", n.Disks, "name", name)
-	var made []*meta.Snapshot
-	for _, x := range disks {
+	var made []*disks.Snapshot
+	for _, x := range cuts {
 		d := state.Disk(x.Disk)
 		if d == nil || state.Snapshot(d.ID, name) == nil {
 			return nil, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("disk %s was deleted or renamed while its snapshot was created", x.Disk),
@@ -158,7 +159,7 @@ func (a snapshots) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]a
 
 // fewSnapshots is the threshold for a warning: the administrator is warned when a disk has room for fewer
 // snapshots than this.
-const fewSnapshots = meta.MaxSnapshots / 16
+const fewSnapshots = disks.MaxSnapshots / 16
 
 // timestampName returns a default name for snapshots: the prefix, the time, and a number if one of the disks
 // already has a snapshot of that name.
@@ -228,7 +229,7 @@ func (a *core) withSnapshot(ctx context.Context, disk, purpose string, use func(
 }
 
 // checkNoExport refuses to delete a disk that `petal disk export` is reading.
-func checkNoExport(s *meta.State, d *meta.Disk) error {
+func checkNoExport(s *meta.State, d *disks.Disk) error {
 	for _, x := range s.Snapshots(d.ID) {
 		if _, temporary := x.Owner(); temporary && strings.HasPrefix(x.Name, forExport) {
 			return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q is being written to an image", d.Name),

@@ -14,6 +14,7 @@ import (
 	"petal/cluster"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/query"
 	"petal/placement"
 	"petal/target"
@@ -130,7 +131,7 @@ func describePortal(p target.PortalInfo, group uint16) api.Portal {
 func describeBrick(b cluster.BrickStatus) api.Brick {
 	out := api.Brick{Path: b.Path, State: "ok", Direct: b.Direct, Used: b.Used, Available: b.Available, Total: b.Total,
 		JournalUsed: b.JournalUsed, JournalCapacity: b.JournalCapacity, JournalDir: b.JournalDir, ChecksumErrors: b.ChecksumErrors,
-		Encrypted: b.Encrypted, Locked: errors.Is(b.Failed, meta.ErrDriveLocked), JournalFailed: b.JournalFailed}
+		Encrypted: b.Encrypted, Locked: errors.Is(b.Failed, layout.ErrDriveLocked), JournalFailed: b.JournalFailed}
 	if b.Failed != nil {
 		out.State, out.Error, out.Opening = "failed", b.Failed.Error(), errors.Is(b.Failed, cluster.ErrOpening)
 	}

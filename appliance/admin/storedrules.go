@@ -10,6 +10,8 @@ import (
 	"petal/appliance/apierr"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/exports"
 	"petal/cluster/phrase"
 )
 
@@ -18,7 +20,7 @@ import (
 
 // rulesToApply returns the stored access rules of a disk, without the groups that no longer exist. It returns nil if the
 // disk has none, or is in a target.
-func (a admission) rulesToApply(s *meta.State, d *meta.Disk) (*cluster.Guard, error) {
+func (a admission) rulesToApply(s *meta.State, d *disks.Disk) (*cluster.Guard, error) {
 	if len(s.Exports(d.ID)) > 0 || len(s.Guards(d.ID)) == 0 || d.Replica {
 		return nil, nil
 	}
@@ -42,7 +44,7 @@ func meantFor(s *meta.State, g *cluster.Guard, names []string) bool {
 
 // applyStoredRules prepares a target for a disk that has stored rules, and returns the mask for the disk's LUN. The
 // argument mask is the one that the request asks for.
-func (a admission) applyStoredRules(ctx context.Context, t *meta.Target, d *meta.Disk, mask []string) ([]string, error) {
+func (a admission) applyStoredRules(ctx context.Context, t *exports.Target, d *disks.Disk, mask []string) ([]string, error) {
 	s := a.node.State()
 	g, err := a.rulesToApply(s, d)
 	switch {
@@ -67,7 +69,7 @@ func (a admission) applyStoredRules(ctx context.Context, t *meta.Target, d *meta
 
 // applyLoginRules gives a target the accounts, subnets and portals of the rules g, unless it has its own rules of that kind.
 // These rules concern all its LUNs, so applyLoginRules refuses a target that lacks accounts or subnets and has disks.
-func (a admission) applyLoginRules(ctx context.Context, t *meta.Target, d *meta.Disk, g *cluster.Guard) error {
+func (a admission) applyLoginRules(ctx context.Context, t *exports.Target, d *disks.Disk, g *cluster.Guard) error {
 	s := a.node.State()
 	var lacks []string
 	var limits cluster.TargetLimits

@@ -12,6 +12,8 @@ import (
 	"petal/appliance/apierr"
 	"petal/appliance/export"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
 )
 
@@ -39,7 +41,7 @@ func (a targets) Target(_ context.Context, name string) (api.Target, error) {
 	return describeTarget(state, t, a.exports.SessionCounts()), nil
 }
 
-func describeTarget(state *meta.State, t *meta.Target, sessions map[string]int) api.Target {
+func describeTarget(state *meta.State, t *exports.Target, sessions map[string]int) api.Target {
 	out := api.Target{Name: t.Name, LUNs: []api.LUN{}, Initiators: append([]string{}, t.ACL...), Sessions: sessions[t.Name], CHAP: describeCHAP(t.CHAP),
 		PortalGroups: t.PortalGroups, Version: t.Version()}
 	if len(t.PortalGroups) > 0 {
@@ -62,7 +64,7 @@ func describeTarget(state *meta.State, t *meta.Target, sessions map[string]int) 
 	return out
 }
 
-func describeCHAP(c meta.CHAP) api.CHAP { return api.CHAP{User: c.User, MutualUser: c.MutualUser} }
+func describeCHAP(c exports.CHAP) api.CHAP { return api.CHAP{User: c.User, MutualUser: c.MutualUser} }
 
 // afterChange publishes and logs a change of a target, and returns the target.
 func (a targets) afterChange(ctx context.Context, name, what string, err error) (api.Target, error) {
@@ -128,9 +130,9 @@ func (a targets) MapDisk(ctx context.Context, name string, m api.Mapping) (api.T
 			mask, err = a.admit.applyStoredRules(ctx, t, d, mask)
 		}
 		if err == nil {
-			err = a.admit.admitHostsToLUN(ctx, cmp.Or(a.node.State().Target(t.Name), t), meta.LUN{Disk: d.ID, Mask: mask})
+			err = a.admit.admitHostsToLUN(ctx, cmp.Or(a.node.State().Target(t.Name), t), exports.LUN{Disk: d.ID, Mask: mask})
 		}
-	} else if d != nil && slices.ContainsFunc(t.LUNs, func(l meta.LUN) bool { return l.Disk == d.ID && !slices.Equal(l.Mask, mask) }) {
+	} else if d != nil && slices.ContainsFunc(t.LUNs, func(l exports.LUN) bool { return l.Disk == d.ID && !slices.Equal(l.Mask, mask) }) {
 		mask = a.admit.asHosts(ctx, before, mask) // a repeated request finds the mask that the first one has set
 	}
 	if err == nil {
@@ -145,8 +147,8 @@ func (a targets) MapDisk(ctx context.Context, name string, m api.Mapping) (api.T
 }
 
 // usesLUN reports whether a target has the given LUN or, if lun is nil, any LUN for the disk.
-func usesLUN(t *meta.Target, d *meta.Disk, lun *uint16) bool {
-	return slices.ContainsFunc(t.LUNs, func(l meta.LUN) bool { return lun == nil && l.Disk == d.ID || lun != nil && l.Number == *lun })
+func usesLUN(t *exports.Target, d *disks.Disk, lun *uint16) bool {
+	return slices.ContainsFunc(t.LUNs, func(l exports.LUN) bool { return lun == nil && l.Disk == d.ID || lun != nil && l.Number == *lun })
 }
 
 func (a targets) UnmapLUN(ctx context.Context, name string, lun uint16, force bool) error {
@@ -175,7 +177,7 @@ func (a targets) SetACL(ctx context.Context, name string, initiators []string) (
 }
 
 // setACL replaces the access list of t. Unless version is empty, the target must still have that version.
-func (a *core) setACL(ctx context.Context, t *meta.Target, list []string, version string) error {
+func (a *core) setACL(ctx context.Context, t *exports.Target, list []string, version string) error {
 	next := *t
 	next.ACL = list
 	if err := a.admit.admitHosts(ctx, t, &next, nil); err != nil {
@@ -188,7 +190,7 @@ func (a *core) setACL(ctx context.Context, t *meta.Target, list []string, versio
 	return err
 }
 
-func findTarget(s *meta.State, name string) (*meta.Target, error) {
+func findTarget(s *meta.State, name string) (*exports.Target, error) {
 	if t := s.Target(targetName(name)); t != nil {
 		return t, nil
 	}
@@ -197,7 +199,7 @@ func findTarget(s *meta.State, name string) (*meta.Target, error) {
 
 func (a targets) RenameTarget(ctx context.Context, name string, r api.Rename) (api.Target, error) {
 	name, to := targetName(name), targetName(r.Name)
-	if err := meta.CheckISCSIName(to); err != nil {
+	if err := exports.CheckISCSIName(to); err != nil {
 		return api.Target{}, apierr.From(err)
 	}
 	_, inUse, err := a.checkTargetUnused(ctx, name, r.Force)
@@ -211,7 +213,7 @@ func (a targets) RenameTarget(ctx context.Context, name string, r api.Rename) (a
 	now, err := a.afterChange(ctx, to, "renamed from "+name, a.node.Targets.RenameTarget(ctx, t, to, inUse, r.Force))
 	state := a.node.State()
 	for _, l := range t.LUNs {
-		if err == nil && state.Mistaken(l.Disk, meta.Export{Target: to, LUN: l.Number}) {
+		if err == nil && state.Mistaken(l.Disk, exports.Export{Target: to, LUN: l.Number}) {
 			api.Warn(ctx, fmt.Sprintf("LUN %d of %s belonged to another disk that hosts may still be using: log such hosts out", l.Number, to))
 		}
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // ChangeCluster changes the settings that c names.
-func (a control) ChangeCluster(ctx context.Context, c api.ClusterChange) (_ api.Cluster, err error) {
+func (a controlService) ChangeCluster(ctx context.Context, c api.ClusterChange) (_ api.Cluster, err error) {
 	if c.TimeScale != 0 || c.Encrypted == nil {
 		err = a.setTimeScale(ctx, c.TimeScale)
 	}
@@ -26,7 +26,7 @@ func (a control) ChangeCluster(ctx context.Context, c api.ClusterChange) (_ api.
 }
 
 // setTimeScale begins a change of the time scale. The raft leader completes it.
-func (a control) setTimeScale(ctx context.Context, scale float64) error {
+func (a controlService) setTimeScale(ctx context.Context, scale float64) error {
 	if !(scale >= times.MinScale.Factor() && scale <= times.MaxScale.Factor()) {
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the time scale %v is out of range", scale),
 			Advice: fmt.Sprintf("use a number from %v to %v; the default is 1", times.MinScale, times.MaxScale)}

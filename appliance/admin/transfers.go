@@ -17,6 +17,9 @@ import (
 	"petal/appliance/transfer"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
 )
 
@@ -27,7 +30,7 @@ type transfers struct{ *core }
 // Send takes a temporary snapshot and sends that. Sending a temporary snapshot needs petal 0.3 on all nodes,
 // because older nodes would delete it too early.
 func (a transfers) Send(ctx context.Context, disk string, of api.Contents, to io.Writer) error {
-	if of == (api.Contents{}) && a.node.State().Supports(meta.TemporarySnapshots) {
+	if of == (api.Contents{}) && a.node.State().Supports(change.TemporarySnapshots) {
 		return a.withSnapshot(ctx, disk, forExport, func(snapshot string) error {
 			return transfer.Send(ctx, a.node, disk, api.Contents{Snapshot: snapshot}, 0, false, to, nil)
 		})
@@ -69,7 +72,7 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 	}
 	// Check the home and the classes before the data of an earlier attempt is deleted. The empty context
 	// discards the warnings, which would otherwise be repeated when the disk is created.
-	if err := a.api.disks.setLayout(context.Background(), &cluster.DiskSpec{}, nil,
+	if err := a.api.diskService.setLayout(context.Background(), &cluster.DiskSpec{}, nil,
 		api.NewDisk{Scheme: ask.Scheme, Class: ask.Class, SealedClass: ask.SealedClass, Home: ask.Home}); err != nil {
 		return api.Disk{}, err
 	}
@@ -113,7 +116,7 @@ func (a transfers) receiveFromSender(ctx context.Context, name, sender string, a
 		}
 	}
 	err := a.node.Submit(ctx, &metapb.NoteArrival{Disk: name, Snapshot: s.Header.Snapshot, Sender: sender,
-		Keep: uint32(cmp.Or(ask.Keep, meta.MaxKeep)), OtherRules: withOtherGuard(a.node, name, g) != nil})
+		Keep: uint32(cmp.Or(ask.Keep, disks.MaxKeep)), OtherRules: withOtherGuard(a.node, name, g) != nil})
 	if err != nil {
 		return api.Disk{}, apierr.From(err)
 	}
@@ -178,11 +181,11 @@ func guardOfStream(node *cluster.Node, h stream.Header, mayUseSource bool) (*clu
 // validAccess reports whether the access rules in a stream are valid. It makes the same checks as the
 // commands that set such rules for a target.
 func validAccess(x *stream.Access) bool {
-	if len(x.Initiators) > meta.MaxACL || len(x.Accounts) > meta.MaxUsers+1 || len(x.Subnets) > meta.MaxSubnets {
+	if len(x.Initiators) > exports.MaxACL || len(x.Accounts) > exports.MaxUsers+1 || len(x.Subnets) > exports.MaxSubnets {
 		return false
 	}
 	for _, names := range [][]string{x.Initiators, slices.DeleteFunc(slices.Collect(maps.Keys(x.Accounts)), func(who string) bool { return who == "" })} {
-		if normal, err := accessList(names); err != nil || !slices.Equal(normal, names) || slices.ContainsFunc(names, meta.IsGroupName) {
+		if normal, err := accessList(names); err != nil || !slices.Equal(normal, names) || slices.ContainsFunc(names, exports.IsGroupName) {
 			return false
 		}
 	}
@@ -214,7 +217,7 @@ func storeGuard(ctx context.Context, node *cluster.Node, disk string, g *cluster
 
 // withOtherGuard returns the named disk if it is unexported and its access rules differ from g. It returns nil
 // otherwise, and if g is nil.
-func withOtherGuard(node *cluster.Node, disk string, g *cluster.Guard) *meta.Disk {
+func withOtherGuard(node *cluster.Node, disk string, g *cluster.Guard) *disks.Disk {
 	s := node.State()
 	d := s.Disk(disk)
 	if g == nil || d == nil || len(s.Exports(d.ID)) > 0 {

@@ -12,6 +12,7 @@ import (
 	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 	"petal/placement"
@@ -38,8 +39,8 @@ func (a trash) Trash(ctx context.Context) (api.Trash, error) {
 
 // sizes returns the bytes of data that each entry holds. Data that several entries share counts for the one that is
 // removed last.
-func (a trash) sizes(ctx context.Context, s *meta.State) map[*meta.Disk]uint64 {
-	var removable, others []*meta.Disk
+func (a trash) sizes(ctx context.Context, s *meta.State) map[*disks.Disk]uint64 {
+	var removable, others []*disks.Disk
 	for _, d := range s.Trash() {
 		if s.Removable(d) {
 			removable = append(removable, d)
@@ -47,7 +48,7 @@ func (a trash) sizes(ctx context.Context, s *meta.State) map[*meta.Disk]uint64 {
 			others = append(others, d)
 		}
 	}
-	all, out := append(removable, others...), map[*meta.Disk]uint64{}
+	all, out := append(removable, others...), map[*disks.Disk]uint64{}
 	for i, size := range s.TrashSizes(all, a.stored(ctx, 0)) {
 		out[all[i]] = size
 	}
@@ -60,7 +61,7 @@ func (a trash) reclaimable(ctx context.Context, s *meta.State) map[placement.Cla
 }
 
 // reclaimableOf is reclaimable for entries of known sizes. It assumes that all data of a parity disk is sealed.
-func reclaimableOf(s *meta.State, sizes map[*meta.Disk]uint64) map[placement.Class]uint64 {
+func reclaimableOf(s *meta.State, sizes map[*disks.Disk]uint64) map[placement.Class]uint64 {
 	bytes := map[placement.Class]uint64{}
 	for d, size := range sizes {
 		g := gmapOf(s, d)
@@ -87,14 +88,14 @@ func (a trash) TrashEntries(ctx context.Context) ([]api.TrashEntry, error) {
 	sizes, states := a.sizes(ctx, s), health.NewDisks(s, a.hasQuorum())
 	for _, d := range s.Trash() {
 		out = append(out, api.TrashEntry{Name: d.Name, Disk: d.FormerName(), ID: meta.UUID(d.ID), Cause: string(d.Trash.Cause), Size: d.Size, Used: sizes[d],
-			Snapshots: len(slices.DeleteFunc(s.Snapshots(d.ID), (*meta.Snapshot).Internal)), Health: states.Of(d).State,
+			Snapshots: len(slices.DeleteFunc(s.Snapshots(d.ID), (*disks.Snapshot).Internal)), Health: states.Of(d).State,
 			Since: d.Trash.Since, Expires: expiryOf(s, d, now), Locked: s.HasLocks(d.ID), Deleting: d.Trash.Ending})
 	}
 	return out, nil
 }
 
 // expiryOf returns when an entry is expected to leave the trash.
-func expiryOf(s *meta.State, d *meta.Disk, now time.Time) time.Time {
+func expiryOf(s *meta.State, d *disks.Disk, now time.Time) time.Time {
 	return slices.MaxFunc([]time.Time{s.ExpectedEnd(d.Trash.Expires, now), s.LocksEnd(d.ID, now)}, time.Time.Compare)
 }
 
@@ -117,7 +118,7 @@ func (a trash) RestoreTrash(ctx context.Context, entry string, r api.Restore) (a
 
 func (a trash) EmptyTrash(ctx context.Context, entry string) (api.Emptied, error) {
 	s := a.node.State()
-	var entries []*meta.Disk
+	var entries []*disks.Disk
 	var locked []string
 	if entry == "" {
 		for _, d := range s.Trash() {
@@ -136,7 +137,7 @@ func (a trash) EmptyTrash(ctx context.Context, entry string) (api.Emptied, error
 	for _, d := range entries {
 		out.Deleted = append(out.Deleted, d.Name)
 	}
-	err := a.node.Submit(ctx, meta.EmptyTrash(metapb.EmptyTrash_REQUESTED, entries))
+	err := a.node.Submit(ctx, disks.EmptyTrash(metapb.EmptyTrash_REQUESTED, entries))
 	if err := a.commit(ctx, err, "trash emptied", "entries", len(entries)); err != nil {
 		return api.Emptied{}, err
 	}
@@ -149,10 +150,10 @@ func (a trash) EmptyTrash(ctx context.Context, entry string) (api.Emptied, error
 
 // keepBeforeShrink puts the present contents of a disk into the trash if the trash is on. It skips a shrink that
 // the cluster is going to refuse.
-func (a trash) keepBeforeShrink(ctx context.Context, d *meta.Disk, size uint64) error {
+func (a trash) keepBeforeShrink(ctx context.Context, d *disks.Disk, size uint64) error {
 	s := a.node.State()
 	replaced := s.CopyOf(d.ID) != nil && s.CopyOf(d.ID).Copy.Replaces
-	if s.TrashSettings().Keep == 0 || meta.CheckSize(size, d.BlockSize) != nil || d.Replica || d.Copy != nil || replaced {
+	if s.TrashSettings().Keep == 0 || disks.CheckSize(size, d.BlockSize) != nil || d.Replica || d.Copy != nil || replaced {
 		return nil
 	}
 	_, err := a.cutDisks(ctx, []cluster.CutDisk{{Disk: d.Name, BeforeShrink: true}}, nil)
@@ -162,17 +163,17 @@ func (a trash) keepBeforeShrink(ctx context.Context, d *meta.Disk, size uint64) 
 // warnTrashed reports to the caller what has gone into the trash for a disk since the given state.
 func (a trash) warnTrashed(ctx context.Context, before *meta.State, disk meta.ID) {
 	s := a.node.State()
-	s.DisksSince(before, func(then, d *meta.Disk) {
+	s.DisksSince(&before.Catalog, func(then, d *disks.Disk) {
 		if d == nil || d.Trash == nil || then != nil && then.Trash != nil || d.ID != disk && d.Trash.Of != disk {
 			return
 		}
 		what := "disk " + d.FormerName() + " is"
-		if d.Trash.Cause != meta.ByDeletion {
+		if d.Trash.Cause != disks.ByDeletion {
 			what = "the earlier contents of disk " + d.FormerName() + " are"
 		}
 		text := fmt.Sprintf("%s in the trash until %s (`petal trash restore %s`)", what, expiryOf(s, d, a.node.Now()).Format(time.RFC3339), d.Name)
 		if cluster.Fullest(s)[gmapOf(s, d).ID] > 0 && !s.HasLocks(d.ID) {
-			text += fmt.Sprintf("; space is short, and the trash gives way as soon as a brick is %d%% full", meta.TrashPercent)
+			text += fmt.Sprintf("; space is short, and the trash gives way as soon as a brick is %d%% full", disks.TrashPercent)
 		}
 		api.Warn(ctx, text)
 	})

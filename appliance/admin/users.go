@@ -14,6 +14,7 @@ import (
 	"petal/appliance/people"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
 )
 
@@ -24,7 +25,7 @@ const adviceDashboard = "set `listen` under [admin] in petal.toml, and run `syst
 
 func (a users) settings() cluster.Settings { return cluster.Settings{Trust: a.node.Trust} }
 
-func describeUser(u meta.User) api.User {
+func describeUser(u logins.User) api.User {
 	return api.User{Name: u.Name, Role: api.Role(u.Role), Created: u.Created, Changed: u.Changed}
 }
 
@@ -42,7 +43,7 @@ func (a users) ListUsers(context.Context) ([]api.User, error) {
 
 // prepare precedes a command that admits somebody. It returns the current state, at a time at which the caller was
 // still admitted. It also makes sure that a standalone node has a certificate for its dashboard.
-func (a users) prepare(ctx context.Context) (*meta.People, error) {
+func (a users) prepare(ctx context.Context) (*logins.People, error) {
 	if err := a.node.Sync(ctx); err != nil {
 		return nil, apierr.From(err)
 	}
@@ -58,7 +59,7 @@ func (a users) encryptedPassword(ctx context.Context, name, password string) ([]
 	if err != nil {
 		return nil, err
 	}
-	return a.settings().Encrypt(meta.PasswordOwner(name), hash), nil
+	return a.settings().Encrypt(logins.PasswordOwner(name), hash), nil
 }
 
 // AddUser adds a user. On return, all nodes accept the password.
@@ -117,7 +118,8 @@ func (a users) RemoveUser(ctx context.Context, name string) error {
 
 func (a users) warnOfNoAdmin(ctx context.Context) {
 	p := a.node.State().People()
-	if !slices.ContainsFunc(p.Users(), func(u meta.User) bool { return api.Role(u.Role) == api.Admin }) && (p.OpenID == nil || len(p.OpenID.AdminGroups) == 0) {
+	if !slices.ContainsFunc(p.Users(), func(u logins.User) bool { return api.Role(u.Role) == api.Admin }) &&
+		(p.OpenID == nil || len(p.OpenID.AdminGroups) == 0) {
 		api.Warn(ctx, "no user has the role admin; `petal user link` on a node prints a link that logs in as one")
 	}
 }
@@ -135,7 +137,7 @@ func (a users) CreateLoginLink(ctx context.Context) (api.LoginLink, error) {
 		return api.LoginLink{}, err
 	}
 	link, _ := a.node.State().People().Link(hash)
-	return api.LoginLink{URL: url, Expires: link.Created.Add(meta.LoginLinkLife)}, nil
+	return api.LoginLink{URL: url, Expires: link.Created.Add(logins.LoginLinkLife)}, nil
 }
 
 func (a users) OIDCProvider(ctx context.Context) (api.OIDCProvider, error) {
@@ -161,8 +163,8 @@ func (a users) SetOIDCProvider(ctx context.Context, c api.OIDCChange) (api.OIDCP
 	if err != nil {
 		return api.OIDCProvider{}, err
 	}
-	old := *cmp.Or(before.OpenID, &meta.OpenID{})
-	x, err := people.ChangedProvider(old, c, func(secret []byte) []byte { return a.settings().Encrypt(meta.OpenIDOwner, secret) })
+	old := *cmp.Or(before.OpenID, &logins.OpenID{})
+	x, err := people.ChangedProvider(old, c, func(secret []byte) []byte { return a.settings().Encrypt(logins.OpenIDOwner, secret) })
 	if err == nil && (x.Issuer != old.Issuer || !bytes.Equal(x.CA, old.CA)) {
 		err = people.CheckProvider(ctx, &x)
 		if e, ok := errors.AsType[*api.Error](err); ok {
@@ -175,7 +177,7 @@ func (a users) SetOIDCProvider(ctx context.Context, c api.OIDCChange) (api.OIDCP
 	if err != nil {
 		return api.OIDCProvider{}, err
 	}
-	groups := func(x meta.OpenID) []string { return slices.Concat(x.AdminGroups, x.OperatorGroups, x.ViewerGroups) }
+	groups := func(x logins.OpenID) []string { return slices.Concat(x.AdminGroups, x.OperatorGroups, x.ViewerGroups) }
 	if dropped := without(groups(old), groups(x)); len(dropped) > 0 {
 		api.Warn(ctx, "these groups no longer have a role: "+someNames(dropped))
 	}

@@ -11,6 +11,7 @@ import (
 	"petal/appliance/api"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/phrase"
 	"petal/cluster/volume"
 )
@@ -23,7 +24,7 @@ func From(err error) error {
 		return err
 	}
 	out := &api.Error{Kind: api.Internal, Message: err.Error(), Advice: phrase.HintOf(err)}
-	var kind meta.Kind
+	var kind change.Kind
 	switch {
 	case errors.As(err, &kind):
 		out.Kind = kindOf[kind]
@@ -48,10 +49,11 @@ func From(err error) error {
 	return out
 }
 
-var kindOf = map[meta.Kind]api.Kind{
-	meta.ErrExists: api.Exists, meta.ErrNotFound: api.NotFound, meta.ErrInvalid: api.Invalid, meta.ErrInUse: api.InUse, meta.ErrStale: api.Unavailable,
-	meta.ErrNoQuorum: api.Unavailable, meta.ErrSlow: api.Unavailable, meta.ErrNotYet: api.Unavailable, meta.ErrOld: api.Invalid,
-	meta.ErrQuota: api.NoSpace,
+var kindOf = map[change.Kind]api.Kind{
+	change.ErrExists: api.Exists, change.ErrNotFound: api.NotFound, change.ErrInvalid: api.Invalid, change.ErrInUse: api.InUse,
+	change.ErrStale:    api.Unavailable,
+	change.ErrNoQuorum: api.Unavailable, change.ErrSlow: api.Unavailable, change.ErrNotYet: api.Unavailable, change.ErrOld: api.Invalid,
+	change.ErrQuota: api.NoSpace,
 }
 
 func NotFound(what, name, list string) error {

@@ -15,7 +15,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/backup"
 	"petal/appliance/config"
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/phrase"
 )
 
@@ -143,7 +143,7 @@ func checkRestoreArgs(c *call) error {
 	case c.IsSet("image") == (c.NArg() == 3):
 		return c.misuse("it needs either the name of a new disk or --image", "give exactly one of them")
 	case !c.IsSet("image"):
-		return cmp.Or(asMisuse(c, meta.CheckDiskName(c.arg(2))), checkScheme(c))
+		return cmp.Or(asMisuse(c, disks.CheckDiskName(c.arg(2))), checkScheme(c))
 	case c.IsSet("scheme") || c.IsSet("home") || c.IsSet("class") || c.IsSet("sealed-class"):
 		return c.misuse("--scheme, --class, --sealed-class and --home do not apply to an image", "leave them out")
 	case image == "" || image == "-" || err == nil && !info.Mode().IsRegular():
@@ -230,7 +230,7 @@ func (r *restore) resumable(err error, name string) error {
 
 // snapshotOf returns the name of the snapshot that a backup of the chain becomes. The original names may repeat.
 func (r *restore) snapshotOf(b backup.Backup) string {
-	if b.ID == r.last.ID && meta.CheckSnapshotName(b.Snapshot) == nil {
+	if b.ID == r.last.ID && disks.CheckSnapshotName(b.Snapshot) == nil {
 		return b.Snapshot
 	}
 	return "backup-" + b.ShortID()

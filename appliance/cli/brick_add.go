@@ -16,7 +16,7 @@ import (
 	"petal/appliance/config"
 	"petal/appliance/offline"
 	"petal/appliance/setup"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 )
 
 var brickAddCommand = spec{
@@ -242,7 +242,7 @@ func checkNewBrick(ctx context.Context, node *api.Client, path string) error {
 	if err != nil {
 		return err
 	}
-	if u := upgradeOf(nodes); u != nil && !meta.SeveralBricks.In(st.Cluster.Release) {
+	if u := upgradeOf(nodes); u != nil && !change.SeveralBricks.In(st.Cluster.Release) {
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("a brick cannot be added until all nodes are upgraded: %v", u),
 			Advice: "`petal cluster status` shows the progress of the upgrade"}
 	}

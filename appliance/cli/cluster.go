@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"petal/appliance/api"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 )
 
 var clusterCommand = group("cluster", "create a cluster, show its state, and let nodes join",
@@ -193,7 +193,7 @@ type upgrade struct {
 	Left    []string `json:"left"`    // the nodes that run an older release
 	nodes   int
 	// restart means that the nodes in Left already run the new program, but still act as an older release
-	// because the upgrade skipped a version. They need another restart (see meta.ReleaseToAnnounce).
+	// because the upgrade skipped a version. They need another restart (see State.ReleaseToAnnounce).
 	restart bool
 }
 
@@ -224,7 +224,7 @@ func (u *upgrade) String() string {
 	if u.restart {
 		step = "restart the others once more, one at a time"
 	}
-	return fmt.Sprintf("%d of %d nodes run petal %s; %s: %s", u.nodes-len(u.Left), u.nodes, meta.Version(u.Release), step, strings.Join(u.Left, " "))
+	return fmt.Sprintf("%d of %d nodes run petal %s; %s: %s", u.nodes-len(u.Left), u.nodes, change.Version(u.Release), step, strings.Join(u.Left, " "))
 }
 
 // brickNodes lists the nodes with their bricks. It returns api.ErrOlder if the node is too old to report

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"petal/appliance/api"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/phrase"
 )
 
@@ -61,7 +61,7 @@ func showNodes(w io.Writer, nodes []api.Node) {
 	if upgradeOf(nodes) != nil {
 		headers = append(headers, ">release")
 		for i, n := range nodes {
-			rows[i] = append(rows[i], meta.Version(n.Release))
+			rows[i] = append(rows[i], change.Version(n.Release))
 		}
 	}
 	columns(w, headers, rows)

@@ -12,7 +12,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
-	"petal/cluster/meta"
+	"petal/cluster/meta/plans"
 	"petal/cluster/phrase"
 )
 
@@ -140,4 +140,4 @@ func formatSeconds(seconds uint64) string {
 	return phrase.Duration(time.Duration(seconds) * time.Second)
 }
 
-func retentionText(k api.Keep) string { return meta.Keep(k).String() }
+func retentionText(k api.Keep) string { return plans.Keep(k).String() }

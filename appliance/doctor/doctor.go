@@ -15,7 +15,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
-	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 )
 
 // code identifies a kind of finding. A released code never changes. Each has a row in docs/doctor.md.
@@ -108,7 +108,7 @@ type Machine struct {
 
 	// The remaining fields are known only to a running node.
 	Portals []api.Portal
-	Others  []*meta.Node             // the other members
+	Others  []*layout.Node           // the other members
 	Clocks  map[string]time.Duration // how far the clock of each other node is ahead of this one's
 }
 

@@ -10,7 +10,8 @@ import (
 
 	"petal/appliance/config"
 	"petal/appliance/export"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/peer"
 )
 
@@ -54,8 +55,8 @@ func onLoopback(addr string) bool {
 const openFirewall = "open the port on that machine with `ufw allow Petal` or `firewall-cmd --permanent --add-service=petal`, and check the route"
 
 // checkPath probes the network to another node.
-func (r *report) checkPath(ctx context.Context, other *meta.Node) {
-	if len(other.Addresses) == 0 || !meta.Checkups.In(other.Release) {
+func (r *report) checkPath(ctx context.Context, other *layout.Node) {
+	if len(other.Addresses) == 0 || !change.Checkups.In(other.Release) {
 		return
 	}
 	addr := other.Addresses[0]
@@ -84,7 +85,7 @@ func (r *report) judgePath(other string, p peer.Path) {
 
 // checkPortalsOf connects to the portals of another node, as a host would. It skips networks to which this machine has no
 // route, because the nodes need not be in the hosts' network.
-func (r *report) checkPortalsOf(ctx context.Context, other *meta.Node) {
+func (r *report) checkPortalsOf(ctx context.Context, other *layout.Node) {
 	for _, addr := range export.Addresses(other) {
 		if a, err := netip.ParseAddrPort(addr); err != nil || a.Addr().IsLoopback() || a.Addr().IsUnspecified() || !other.Down.IsZero() || other.Maintenance {
 			continue

@@ -6,6 +6,8 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/plans"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
@@ -53,7 +55,7 @@ func (r *report) checkTokens(s *meta.State, now time.Time) {
 }
 
 // StrongTokens returns a finding for each of the given replications, whose tokens can delete disks in the other cluster.
-func StrongTokens(s *meta.State, list []*meta.Replication) []api.Condition {
+func StrongTokens(s *meta.State, list []*plans.Replication) []api.Condition {
 	r := &report{subject: api.Subject{Kind: "cluster"}}
 	for _, x := range list {
 		d := s.DiskByID(x.Disks[0])
@@ -101,7 +103,7 @@ func (r *report) checkProtection(s *meta.State, now time.Time) {
 		if d.Replica || d.ReadOnly || d.Copy != nil || now.Sub(d.Created) < 24*time.Hour {
 			continue
 		}
-		if !slices.ContainsFunc(s.Snapshots(d.ID), func(x *meta.Snapshot) bool { return now.Sub(x.Created) < recent }) {
+		if !slices.ContainsFunc(s.Snapshots(d.ID), func(x *disks.Snapshot) bool { return now.Sub(x.Created) < recent }) {
 			withoutSnapshot = append(withoutSnapshot, d.Name)
 		}
 		if !replicated[d.ID] {

@@ -16,6 +16,10 @@ import (
 	"petal/cluster"
 	"petal/cluster/loop"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/exports"
+	"petal/cluster/meta/layout"
 	"petal/cluster/volume"
 	"petal/target"
 	"petal/target/lun"
@@ -33,7 +37,7 @@ type reservations struct{ *cluster.Reservations }
 
 func (r reservations) Store(ctx context.Context, value []byte, version uint64, revokes bool) error {
 	err := r.Reservations.Store(ctx, value, version, revokes)
-	if errors.Is(err, meta.ErrStale) {
+	if errors.Is(err, change.ErrStale) {
 		return lun.ErrStale
 	}
 	return err
@@ -47,8 +51,8 @@ type Exporter struct {
 	node   *cluster.Node
 	server *target.Server
 	log    *slog.Logger
-	own    []config.Portal    // the portals of this node
-	forget func([]*meta.Disk) // see Config.Forget
+	own    []config.Portal     // the portals of this node
+	forget func([]*disks.Disk) // see Config.Forget
 	copier *lun.Copier
 
 	changes   chan struct{} // signals a change of the cluster state or the lease; its capacity is one
@@ -79,14 +83,14 @@ type exportError struct {
 type unit struct {
 	*lun.Unit
 	volume *volume.Volume
-	disk   *meta.Disk
+	disk   *disks.Disk
 	resets atomic.Int64 // number of resets in progress that were requested at this node
 }
 
 type exportedTarget struct {
 	device *lun.Device
 	luns   map[uint16]meta.ID
-	target *meta.Target
+	target *exports.Target
 	served bool // the iSCSI server has the target
 }
 
@@ -100,7 +104,7 @@ type Config struct {
 	// Target configures the iSCSI server. New sets its Log, Current, Moving, Refused, Adopt and ProofWindow.
 	Target target.Config
 	// Forget is called with the disks that were deleted or renamed. It may be nil.
-	Forget func([]*meta.Disk)
+	Forget func([]*disks.Disk)
 }
 
 // New creates a node's iSCSI server and its Exporter. The server is empty until Start or Apply.
@@ -136,7 +140,7 @@ func (e *Exporter) Apply(state *meta.State) {
 	}
 	e.changed = nil
 	defer func() { e.settle(state.Index(), e.changed) }()
-	if member := state.Node(e.node.Self()); member == nil || member.Kind == meta.Witness {
+	if member := state.Node(e.node.Self()); member == nil || member.Kind == layout.Witness {
 		return // this node serves no disks
 	}
 	old, again := e.state, e.problems
@@ -156,9 +160,9 @@ func (e *Exporter) Apply(state *meta.State) {
 // applyChanges applies the differences between two states. It adds disks before the targets that export them,
 // and removes targets before their disks.
 func (e *Exporter) applyChanges(state, old *meta.State) {
-	var disks, gone, renamed []*meta.Disk
+	var present, gone, renamed []*disks.Disk
 	var again []meta.ID // disks whose targets must be applied again: their copy has completed, or their write protection has changed
-	state.DisksSince(old, func(then, now *meta.Disk) {
+	state.DisksSince(&old.Catalog, func(then, now *disks.Disk) {
 		if now == nil {
 			gone = append(gone, then)
 			return
@@ -169,14 +173,14 @@ func (e *Exporter) applyChanges(state, old *meta.State) {
 		if now.Copy != nil { // a copy is not served until it is complete
 			return
 		}
-		disks = append(disks, now)
+		present = append(present, now)
 		e.applyDisk(now)
 		if then != nil && (then.Copy != nil || then.ReadOnly != now.ReadOnly || then.Replica != now.Replica) {
 			again = append(again, now.ID)
 		}
 	})
 	targets := false
-	state.TargetsSince(old, func(then, now *meta.Target) {
+	state.TargetsSince(&old.Rules, func(then, now *exports.Target) {
 		if targets = true; now == nil {
 			e.removeTarget(then.Name)
 			return
@@ -194,7 +198,7 @@ func (e *Exporter) applyChanges(state, old *meta.State) {
 			delete(e.units, d.ID)
 		}
 	}
-	if targets || len(gone)+len(disks) > 0 {
+	if targets || len(gone)+len(present) > 0 {
 		e.names.Store(state)
 	}
 	if gone = append(gone, renamed...); e.forget != nil && len(gone) > 0 {
@@ -253,7 +257,7 @@ func (e *Exporter) setLeased(leased bool) {
 }
 
 // applyDisk creates the unit of a new disk, or notifies initiators of changes to an existing one.
-func (e *Exporter) applyDisk(d *meta.Disk) {
+func (e *Exporter) applyDisk(d *disks.Disk) {
 	u := e.units[d.ID]
 	if u == nil {
 		var err error
@@ -278,7 +282,7 @@ func (e *Exporter) applyDisk(d *meta.Disk) {
 	}
 }
 
-func (e *Exporter) newUnit(d *meta.Disk) (*unit, error) {
+func (e *Exporter) newUnit(d *disks.Disk) (*unit, error) {
 	volume, err := e.node.Volume(d.ID)
 	if err != nil {
 		return nil, err
@@ -312,7 +316,7 @@ func (e *Exporter) reset(u *unit, id meta.ID, hard bool, done func(error)) {
 	}()
 }
 
-func (e *Exporter) applyTarget(t *meta.Target) {
+func (e *Exporter) applyTarget(t *exports.Target) {
 	x := e.targets[t.Name]
 	if x == nil {
 		x = &exportedTarget{device: lun.NewDevice(t.Name), luns: map[uint16]meta.ID{}}
@@ -334,7 +338,7 @@ func (e *Exporter) applyTarget(t *meta.Target) {
 	}
 }
 
-func (e *Exporter) applyLUNs(x *exportedTarget, t *meta.Target) {
+func (e *Exporter) applyLUNs(x *exportedTarget, t *exports.Target) {
 	want := map[uint16]meta.ID{}
 	for _, l := range t.LUNs {
 		want[l.Number] = l.Disk
@@ -439,7 +443,7 @@ func (m mapper) Freeze(unit [16]byte, ranges []lun.Range, done func(string)) {
 }
 
 func (m mapper) Image(unit [16]byte, image string) lun.Disk {
-	if v := m.node.Snapshots().SourceVolume(meta.Source{Disk: unit, Snapshot: image}); v != nil {
+	if v := m.node.Snapshots().SourceVolume(disks.Source{Disk: unit, Snapshot: image}); v != nil {
 		return v
 	}
 	return nil
@@ -450,7 +454,7 @@ func (m mapper) Refer(to [16]byte, at lun.Range, from [16]byte, image string, of
 }
 
 func (m mapper) ReferFor(claim lun.Claim, to [16]byte, at lun.Range, from [16]byte, image string, off uint64, done func(bool, error)) {
-	m.node.Snapshots().ReferAsync(claim, to, cluster.Range(at), meta.Source{Disk: from, Snapshot: image}, off, done)
+	m.node.Snapshots().ReferAsync(claim, to, cluster.Range(at), disks.Source{Disk: from, Snapshot: image}, off, done)
 }
 
 // newCopier returns a node's manager for copy offload. The copy tokens that it creates are valid at all

@@ -4,6 +4,8 @@ import (
 	"maps"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/exports"
 )
 
 // actingHomes maps each gmap with a home to the target port group of the node that heads its links at present.
@@ -20,7 +22,7 @@ func actingHomesIn(s *meta.State) actingHomes {
 }
 
 // of returns the value of lun.Ports.Homes for a target.
-func (h actingHomes) of(s *meta.State, t *meta.Target) map[uint16]uint16 {
+func (h actingHomes) of(s *meta.State, t *exports.Target) map[uint16]uint16 {
 	out := map[uint16]uint16{}
 	for _, l := range t.LUNs {
 		if d := s.DiskByID(l.Disk); d != nil {
@@ -52,7 +54,7 @@ func followHomes(e *Exporter, old *meta.State) {
 		}
 		return
 	}
-	e.state.DisksSince(old, func(then, now *meta.Disk) {
+	e.state.DisksSince(&old.Catalog, func(then, now *disks.Disk) {
 		if then != nil && now != nil && then.Family != now.Family {
 			for _, at := range e.state.Exports(now.ID) {
 				updatePorts(e, e.targets[at.Target])

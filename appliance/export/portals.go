@@ -11,6 +11,7 @@ import (
 
 	"petal/appliance/config"
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/placement"
 	"petal/target"
 	"petal/target/lun"
@@ -112,7 +113,7 @@ func nodePorts(s *meta.State, self placement.NodeID, own []config.Portal, leased
 		site = member.Site
 	}
 	for _, member := range s.Nodes() {
-		if member.Kind != meta.Data || member.ID > maxNodeID {
+		if member.Kind != layout.Data || member.ID > maxNodeID {
 			continue
 		}
 		g := lun.Group{ID: uint16(member.ID), Down: !member.Down.IsZero(), Hosts: s.HostsAt(member.Site), StepsBack: willStop(member) || s.Sidelined(member.ID)}
@@ -177,7 +178,7 @@ func (e *Exporter) ReplacePortals(now, next []config.Portal) error {
 }
 
 // Addresses returns the addresses of a node's portals. member may be nil.
-func Addresses(member *meta.Node) (out []string) {
+func Addresses(member *layout.Node) (out []string) {
 	if member == nil {
 		return nil
 	}

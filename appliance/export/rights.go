@@ -5,6 +5,8 @@ import (
 
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/exports"
+	"petal/cluster/meta/layout"
 	"petal/placement"
 	"petal/target"
 	"petal/target/lun"
@@ -30,7 +32,7 @@ func (e *Exporter) rights(x *exportedTarget) (target.Target, error) {
 }
 
 // masks returns the initiators that may see each masked LUN of a target.
-func masks(s *meta.State, t *meta.Target) lun.Masks {
+func masks(s *meta.State, t *exports.Target) lun.Masks {
 	out := lun.Masks{}
 	for _, l := range t.LUNs {
 		if len(l.Mask) > 0 {
@@ -41,7 +43,7 @@ func masks(s *meta.State, t *meta.Target) lun.Masks {
 }
 
 // offeredAt reports whether hosts can log in to a target at the portal group with the given tag.
-func offeredAt(t *meta.Target, tag uint16) bool {
+func offeredAt(t *exports.Target, tag uint16) bool {
 	return t.Offered(placement.NodeID(tag&maxNodeID), GroupOf(tag))
 }
 
@@ -63,11 +65,11 @@ func (x *exportedTarget) offered(all *lun.Ports) *lun.Ports {
 }
 
 // PortalsOf returns the addresses, at all nodes, at which a target is offered.
-func PortalsOf(s *meta.State, t *meta.Target) []string {
+func PortalsOf(s *meta.State, t *exports.Target) []string {
 	out := []string{}
 	for _, member := range s.Nodes() {
 		for _, p := range member.Portals {
-			if address, group, ok := parseAnnounced(p); ok && member.Kind == meta.Data && t.Offered(member.ID, group) {
+			if address, group, ok := parseAnnounced(p); ok && member.Kind == layout.Data && t.Offered(member.ID, group) {
 				out = append(out, address)
 			}
 		}

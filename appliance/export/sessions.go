@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/query"
 	"petal/placement"
 	"petal/target"
@@ -53,4 +53,6 @@ func (e *Exporter) moving() target.Moving {
 }
 
 // willStop reports whether an administrator has announced that a node will stop serving.
-func willStop(member *meta.Node) bool { return member.Maintenance || member.Draining || member.Leaving }
+func willStop(member *layout.Node) bool {
+	return member.Maintenance || member.Draining || member.Leaving
+}

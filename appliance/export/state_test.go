@@ -9,6 +9,7 @@ import (
 
 	"petal/cluster/consensus"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
 	"petal/journal/vfs"
@@ -34,7 +35,7 @@ func stateMachine(t *testing.T) func(...*metapb.Command) *meta.State {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { g.Close() })
-	if err := g.Bootstrap(&metapb.Init{ClusterId: append(make([]byte, 15), 1), NodeName: "n1", Release: meta.Release,
+	if err := g.Bootstrap(&metapb.Init{ClusterId: append(make([]byte, 15), 1), NodeName: "n1", Release: change.Release,
 		Addresses: []string{"h1:1"}}); err != nil {
 		t.Fatal(err)
 	}
@@ -50,11 +51,11 @@ func stateMachine(t *testing.T) func(...*metapb.Command) *meta.State {
 }
 
 func start(id uint32) *metapb.Command {
-	return meta.Command(&metapb.Start{Node: id, Release: meta.Release})
+	return meta.Command(&metapb.Start{Node: id, Release: change.Release})
 }
 
 func join(name string) *metapb.Command {
-	return meta.Command(&metapb.Join{Name: name, Release: meta.Release})
+	return meta.Command(&metapb.Join{Name: name, Release: change.Release})
 }
 
 func create(name string, id byte, scheme string) *metapb.Command {

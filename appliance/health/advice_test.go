@@ -9,7 +9,10 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/plans"
 	"petal/placement"
 )
 
@@ -56,10 +59,10 @@ func TestPrintedDeletionsWork(t *testing.T) {
 			s = agree(meta.Command(&metapb.Hold{Cut: cut.Cut, Disks: [][]byte{disk[:]}}), meta.Command(cut))
 		}
 		s = agree(meta.Command(&metapb.LockSnapshot{Disk: "one", Name: "locked", ForS: 3600}),
-			meta.Command((&meta.BackupStore{Name: "nas", URL: "s3://b", Recipients: []string{"age1"}, Secrets: []byte("x")}).Command(nil)),
+			meta.Command((&plans.BackupStore{Name: "nas", URL: "s3://b", Recipients: []string{"age1"}, Secrets: []byte("x")}).Command(nil)),
 			meta.Command(&metapb.BackupPlan{Id: plan[:], Store: "nas", EveryS: 3600, KeepS: 86400, Disks: [][]byte{disk[:]}}))
-		agree(meta.Command(s.BackupPlanByID(plan).Note(meta.Replicated{Sent: s.Snapshot(disk, "based").Cut}, meta.BackupResult{})))
-		s = agree(meta.Command(&metapb.BrickFailed{Node: 2, Incarnation: 1}), meta.Command(meta.AcceptLoss([]placement.Brick{{Server: 2}})))
+		agree(meta.Command(s.BackupPlanByID(plan).Note(plans.Replicated{Sent: s.Snapshot(disk, "based").Cut}, plans.BackupResult{})))
+		s = agree(meta.Command(&metapb.BrickFailed{Node: 2, Incarnation: 1}), meta.Command(layout.AcceptLoss([]placement.Brick{{Server: 2}})))
 		var fixes []api.Fix
 		for _, c := range Problems(s, Facts{Self: 1, Cluster: working, Lost: Lost(s)}) {
 			fixes = union(fixes, c.Fixes)
@@ -89,7 +92,7 @@ func TestLastWritesAreNotCalledLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		agree := agreeing(t)
 		s := agree(start(1), create("one", 1, "stripe"))
-		note := meta.Note(meta.JournalLoss, meta.AboutNode(1), "test")
+		note := change.Note(change.JournalLoss, change.AboutNode(1), "test")
 		note.GetNote().Lost, note.GetNote().LastWrites = []*metapb.SeenLink{{Gmap: s.Links()[0].GMap}}, true
 		status := func(s *meta.State) string {
 			return fmt.Sprint(Problems(s, Facts{Self: 1, Cluster: working}), NewDisks(s, true).Of(s.Disk("one")).Conditions)
@@ -99,7 +102,7 @@ func TestLastWritesAreNotCalledLost(t *testing.T) {
 			!strings.Contains(text, "may lack the last writes") || !strings.Contains(text, "fsck") {
 			t.Errorf("after the loss of a journal: %s", text)
 		}
-		note = meta.Note(meta.JournalLoss, meta.AboutNode(1), "test")
+		note = change.Note(change.JournalLoss, change.AboutNode(1), "test")
 		note.GetNote().Lost = []*metapb.SeenLink{{Gmap: s.Links()[0].GMap}}
 		if text := status(agree(note)); !strings.Contains(text, "permanently lost") {
 			t.Errorf("after a larger loss: %s", text)

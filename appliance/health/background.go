@@ -9,6 +9,9 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/plans"
 	"petal/cluster/phrase"
 )
 
@@ -54,7 +57,7 @@ func (c *checker) checkJobs() {
 	s := c.s
 	for _, t := range s.AllTroubles() {
 		_, recorded := declared[Code(t.Kind)] // a Recorder created this trouble from a condition that another check already reports
-		ofReplication := t.Kind == meta.ScheduleTrouble && strings.HasPrefix(t.Subject, meta.ReplicationSchedule+"/")
+		ofReplication := t.Kind == meta.ScheduleTrouble && strings.HasPrefix(t.Subject, plans.ReplicationSchedule+"/")
 		if !recorded && !ofReplication {
 			c.found = append(c.found, troubleCondition(s, t))
 		}
@@ -66,15 +69,15 @@ func (c *checker) checkJobs() {
 	}
 	// The cluster state cannot hold troubles while any node runs petal 0.2. The next two checks therefore
 	// detect blocked merges and waiting copies directly.
-	waits := func(f *meta.Family) bool { return slices.ContainsFunc(s.Merges(f), s.MergeAwaitsSpace) }
-	if !s.Supports(meta.MovingMerges) && slices.ContainsFunc(s.Families(), waits) {
+	waits := func(f *disks.Family) bool { return slices.ContainsFunc(s.Merges(f), s.MergeAwaitsSpace) }
+	if !s.Supports(change.MovingMerges) && slices.ContainsFunc(s.Families(), waits) {
 		c.add(mergeFailing, wholeCluster,
 			"the space of deleted snapshots is not freed: a brick is nearly full, and freeing space there needs petal 0.3 on all nodes",
 			fix("finish the upgrade", ""))
 	}
 	for _, d := range s.Copies() {
 		if d.Copy.Waits != "" && s.Trouble("copy", fmt.Sprintf("%x", d.ID)) == nil {
-			c.add(copyWaiting, subjectOf(s, meta.AboutDisk(d)), fmt.Sprintf("the copy of disk %s is waiting: %s", s.DiskByID(d.Copy.Of).Name, d.Copy.Waits),
+			c.add(copyWaiting, subjectOf(s, disks.AboutDisk(d)), fmt.Sprintf("the copy of disk %s is waiting: %s", s.DiskByID(d.Copy.Of).Name, d.Copy.Waits),
 				fix("correct that problem; the copy then continues by itself", ""), fix("or cancel the copy", "petal disk delete "+d.Name))
 		}
 	}
@@ -83,16 +86,16 @@ func (c *checker) checkJobs() {
 // lateSchedule reports whether the newest snapshot of a schedule is too old, and returns the condition for
 // that case. A node that has just started never reports a schedule as late, because it is about to create the
 // missed snapshot.
-func lateSchedule(s *meta.State, x *meta.Schedule, started, now time.Time) (api.Condition, bool) {
+func lateSchedule(s *meta.State, x *plans.Schedule, started, now time.Time) (api.Condition, bool) {
 	name, last := s.ScheduleSubject(x), s.LastScheduled(x)
 	late := !last.IsZero() && isLate(last, now, x.Every) && now.Sub(started) > lateAfter
-	return scheduleLate.of(subjectOf(s, meta.AboutName("schedule", name)),
+	return scheduleLate.of(subjectOf(s, change.AboutName("schedule", name)),
 		fmt.Sprintf("schedule %s is late: its newest snapshot is from %s", name, localTime(last)),
 		look("look for other problems, and read the log of the node that runs the schedules (see `petal job list`)", "petal cluster status")), late
 }
 
 // ScheduleProblem describes what is wrong with a schedule. It returns "" if the schedule works.
-func ScheduleProblem(s *meta.State, x *meta.Schedule, started, now time.Time) string {
+func ScheduleProblem(s *meta.State, x *plans.Schedule, started, now time.Time) string {
 	if t := s.Trouble(meta.ScheduleTrouble, s.ScheduleSubject(x)); t != nil {
 		return troubleCondition(s, t).String()
 	}
@@ -105,7 +108,7 @@ func ScheduleProblem(s *meta.State, x *meta.Schedule, started, now time.Time) st
 func (c *checker) checkReplications() {
 	for _, x := range c.s.Replications() {
 		r := Replication(c.s, x, c.Now)
-		subject := subjectOf(c.s, meta.AboutDisk(c.s.DiskByID(x.Disks[0])))
+		subject := subjectOf(c.s, disks.AboutDisk(c.s.DiskByID(x.Disks[0])))
 		opening := fmt.Sprintf("%s %s not replicated to %s", phrase.Named("disk", r.Disks), phrase.Pick(len(r.Disks), "is", "are"), r.To[0])
 		switch {
 		case r.Failing != nil:
@@ -122,7 +125,7 @@ func (c *checker) checkReplications() {
 // include all of its disks. A schedule that includes only some of the disks never produces a snapshot that can be
 // sent. If all schedules of the disks are of that kind, the result is their longest interval, so that the
 // replication is eventually reported as late.
-func promisedInterval(s *meta.State, x *meta.Replication) time.Duration {
+func promisedInterval(s *meta.State, x *plans.Replication) time.Duration {
 	if x.Every > 0 {
 		return x.Every
 	}
@@ -142,7 +145,7 @@ func promisedInterval(s *meta.State, x *meta.Replication) time.Duration {
 }
 
 // ownScheduleTrouble returns the failure of the schedule that `replicate set --every` has created, or nil.
-func ownScheduleTrouble(s *meta.State, x *meta.Replication) *meta.Trouble {
+func ownScheduleTrouble(s *meta.State, x *plans.Replication) *meta.Trouble {
 	if own := x.Schedule(); own != nil {
 		return s.Trouble(meta.ScheduleTrouble, s.ScheduleSubject(own))
 	}
@@ -159,7 +162,7 @@ func Replications(s *meta.State, now time.Time) []api.Replication {
 }
 
 // Replication describes a replication, and whether it is late or failing.
-func Replication(s *meta.State, x *meta.Replication, now time.Time) api.Replication {
+func Replication(s *meta.State, x *plans.Replication, now time.Time) api.Replication {
 	out := api.Replication{Disks: DiskNames(s, x.Disks), Names: x.Names, To: x.To, Every: uint64(x.Every / time.Second),
 		Keep: x.Keep, Scheme: x.Scheme, Class: x.Class, SealedClass: x.SealedClass, Error: x.Failed, Hint: x.Advice, Failures: x.Failures}
 	if sent := SnapshotOfCut(s, x.Disks[0], x.Sent); sent != nil {
@@ -197,9 +200,9 @@ func DiskNames(s *meta.State, ids []meta.ID) (out []string) {
 
 // SnapshotOfCut returns the snapshot of a disk that belongs to the given cut, or nil. A cut is a set of
 // snapshots of several disks that were made at the same instant.
-func SnapshotOfCut(s *meta.State, disk, cut meta.ID) *meta.Snapshot {
+func SnapshotOfCut(s *meta.State, disk, cut meta.ID) *disks.Snapshot {
 	all := s.Snapshots(disk)
-	if at := slices.IndexFunc(all, func(x *meta.Snapshot) bool { return x.Cut == cut }); at >= 0 {
+	if at := slices.IndexFunc(all, func(x *disks.Snapshot) bool { return x.Cut == cut }); at >= 0 {
 		return all[at]
 	}
 	return nil

@@ -9,6 +9,8 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/plans"
 	"petal/cluster/phrase"
 )
 
@@ -16,16 +18,16 @@ import (
 const firstBackupTime = 24 * time.Hour
 
 // SortedBackupPlans returns all plans, sorted by the name of their first disk and then by their store.
-func SortedBackupPlans(s *meta.State) []*meta.BackupPlan {
+func SortedBackupPlans(s *meta.State) []*plans.BackupPlan {
 	all := s.BackupPlans()
-	slices.SortFunc(all, func(a, b *meta.BackupPlan) int {
+	slices.SortFunc(all, func(a, b *plans.BackupPlan) int {
 		return cmp.Or(cmp.Compare(s.DiskByID(a.Disks[0]).Name, s.DiskByID(b.Disks[0]).Name), cmp.Compare(a.Store, b.Store))
 	})
 	return all
 }
 
 // BackupPlan describes a plan, and whether it is late or failing. It does not fill in Percent.
-func BackupPlan(s *meta.State, x *meta.BackupPlan, now time.Time) api.BackupPlan {
+func BackupPlan(s *meta.State, x *plans.BackupPlan, now time.Time) api.BackupPlan {
 	out := api.BackupPlan{Replicas: s.PlanFollows(x), Error: x.Failed, Hint: x.Advice, Failures: x.Failures,
 		NewBackupPlan: api.NewBackupPlan{Disks: DiskNames(s, x.Disks), Store: x.Store, Every: uint64(x.Every / time.Second),
 			At: TimeOfDay(x.Schedule), Zone: x.Zone, Keep: uint64(x.KeepFor / time.Second), Lock: x.Lock}}
@@ -61,12 +63,12 @@ func BackupPlan(s *meta.State, x *meta.BackupPlan, now time.Time) api.BackupPlan
 
 // backupDamage returns the latest report of damaged backups since the plan's last snapshot was taken, or "". The report
 // thus remains while the damaged backups are replaced, and until one more backup is complete. sent may be nil.
-func backupDamage(s *meta.State, x *meta.BackupPlan, sent *meta.Snapshot) string {
+func backupDamage(s *meta.State, x *plans.BackupPlan, sent *disks.Snapshot) string {
 	for _, e := range slices.Backward(s.Events()) {
 		if sent != nil && e.Time.Before(sent.Created) {
 			break
 		}
-		if e.Code == meta.BackupChainBroken && e.ID == meta.UUID(x.ID) {
+		if e.Code == plans.BackupChainBroken && e.ID == meta.UUID(x.ID) {
 			return e.Text
 		}
 	}
@@ -74,7 +76,7 @@ func backupDamage(s *meta.State, x *meta.BackupPlan, sent *meta.Snapshot) string
 }
 
 // TimeOfDay returns the time of day of a schedule, such as "02:00", or "" if the schedule has the default.
-func TimeOfDay(x *meta.Schedule) string {
+func TimeOfDay(x *plans.Schedule) string {
 	if x.At == 0 && x.Zone == "" {
 		return ""
 	}
@@ -82,7 +84,7 @@ func TimeOfDay(x *meta.Schedule) string {
 }
 
 // planCommand returns the command that creates a plan with its present settings.
-func planCommand(s *meta.State, x *meta.BackupPlan) string {
+func planCommand(s *meta.State, x *plans.BackupPlan) string {
 	command := fmt.Sprintf("petal backup set %s --to %s --every %s --keep %s", strings.Join(DiskNames(s, x.Disks), ","), x.Store,
 		phrase.Duration(x.Every), phrase.Duration(x.KeepFor))
 	if at := TimeOfDay(x.Schedule); at != "" {

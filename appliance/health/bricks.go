@@ -6,6 +6,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
@@ -14,7 +15,7 @@ import (
 func brickFixes(s *meta.State, brick api.Subject) []api.Fix {
 	restart, node := reopenBrick(s, brick, "if the drive works again"), s.NodeByName(brick.Node)
 	path := phrase.ShellWord(brick.Name)
-	if node == nil || brick.Name == "" || !s.Supports(meta.EqualBricks) {
+	if node == nil || brick.Name == "" || !s.Supports(change.EqualBricks) {
 		command := "petal serve --accept-loss" // a node that runs petal 0.1 has only one brick, and does not report the brick's path
 		if brick.Name != "" {
 			command += "-of " + path

@@ -10,6 +10,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/drive"
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -21,7 +22,7 @@ func TestClassesInFixes(t *testing.T) {
 			return meta.Command(&metapb.SetBrickClass{Node: node, Class: class})
 		}
 		disk := create("fast", 1, "mirror")
-		disk.GetCreateDisk().Classes = meta.EncodeClasses(placement.OneClass("ssd"))
+		disk.GetCreateDisk().Classes = layout.EncodeClasses(placement.OneClass("ssd"))
 		agree := agreeing(t)
 		s := agree(start(1), join("n2"), start(2), join("n3"), start(3), class("n1", "ssd"), class("n2", "ssd"), class("n3", "hdd"), disk)
 		if why, class := DrainObstacle(s, s.Node(2), time.Now()); class != "ssd" ||
@@ -51,7 +52,7 @@ func TestFullClass(t *testing.T) {
 		agree(start(1), meta.Command(&metapb.OpenBrick{Node: 1, Incarnation: 1, Id: append(make([]byte, 15), 7), Path: "/slow"}),
 			meta.Command(&metapb.Confirm{Node: 1, Incarnation: 1, Brick: 1, Class: "hdd"}))
 		disk := create("slow", 1, "stripe")
-		disk.GetCreateDisk().Classes = meta.EncodeClasses(placement.OneClass("hdd"))
+		disk.GetCreateDisk().Classes = layout.EncodeClasses(placement.OneClass("hdd"))
 		s := agree(disk)
 		cut := &metapb.Cut{Cut: append(make([]byte, 15), 1), Disks: []*metapb.CutDisk{{Disk: s.Disk("slow").ID[:], Snapshot: "old"}},
 			Versions: []*metapb.GMapVersions{{Gmap: s.GMaps()[0].ID, Sum: s.Versions(s.GMaps()[0].ID)}}}

@@ -7,6 +7,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 )
 
 // Code identifies a kind of condition. Scripts and alert rules depend on it, so a released code never changes.
@@ -177,7 +178,7 @@ func lossyFix(description, command string) api.Fix {
 var wholeCluster = api.Subject{Kind: "cluster"}
 
 // subjectOf converts a subject of the cluster state to its form in the API.
-func subjectOf(s *meta.State, a meta.About) api.Subject {
+func subjectOf(s *meta.State, a change.About) api.Subject {
 	switch {
 	case a.Type != "" && a.Type != "node" && a.Node != 0:
 		return api.Subject{Kind: a.Type, ID: a.ID, Name: a.Name, Node: s.NameOf(a.Node)}

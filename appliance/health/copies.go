@@ -7,6 +7,8 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/placement"
 )
 
@@ -65,7 +67,7 @@ func (l *linkView) outages(nodes ...string) []string {
 // destinationsOf returns the nodes that could take over a copy or a place in a class, and the fix that provides another
 // such node. If a node of the class is down or all its bricks have failed, the fix repairs that node. Otherwise the
 // fix adds a drive to a node that has none of the class, or a new node.
-func destinationsOf(s *meta.State, class placement.Class) (destinations []*meta.Node, more api.Fix) {
+func destinationsOf(s *meta.State, class placement.Class) (destinations []*layout.Node, more api.Fix) {
 	because := ", because no other node can store the missing copies or shards" + s.InClass(class)
 	more = ofClass(s, class, newNode("add a node"+because))
 	for _, v := range slices.Backward(s.DataNodes()) {
@@ -74,13 +76,13 @@ func destinationsOf(s *meta.State, class placement.Class) (destinations []*meta.
 			more.Description += because
 		}
 	}
-	for _, v := range slices.Backward(meta.NodesWith(s.DataNodes(), class)) {
+	for _, v := range slices.Backward(layout.NodesWith(s.DataNodes(), class)) {
 		bricks := v.BricksIn(class)
 		switch {
 		case v.Draining:
 		case !v.Down.IsZero():
 			more = viewBrick(s, placement.Brick{Server: v.ID}).replaceFix()
-		case !slices.ContainsFunc(bricks, func(b meta.Brick) bool { return b.Failed.IsZero() }):
+		case !slices.ContainsFunc(bricks, func(b layout.Brick) bool { return b.Failed.IsZero() }):
 			fixes := brickFixes(s, brickSubject(s, v, bricks[0].Number))
 			more = fixes[len(fixes)-1]
 		case v.FullestIn(placement.OneClass(class)) <= 80:
@@ -183,13 +185,13 @@ func viewLinks(s *meta.State, gmap uint32) []linkView {
 			view.inSync, view.filling, view.blank, view.coming = l.InSync.Has(m), l.Filling.Has(m), l.Blank.Has(m), l.Coming.Has(m)
 			v.members = append(v.members, view.withSpaceOf(s, at))
 		}
-		if awaited := s.AwaitedBy(v.id); len(awaited) > 0 && s.Supports(meta.ExactLoss) {
+		if awaited := s.AwaitedBy(v.id); len(awaited) > 0 && s.Supports(change.ExactLoss) {
 			v.giveUp = acceptLoss(s, awaited)
 			if at := slices.IndexFunc(awaited, func(b placement.Brick) bool { return isLocked(s, b) }); at >= 0 {
 				v.giveUp = unlock(s.NameOf(awaited[at].Server))
 			}
 		}
-		v.spare = slices.ContainsFunc(destinations, func(h *meta.Node) bool { return !slices.Contains(l.Nodes, h.ID) })
+		v.spare = slices.ContainsFunc(destinations, func(h *layout.Node) bool { return !slices.Contains(l.Nodes, h.ID) })
 	}
 	return slices.DeleteFunc(views, func(v linkView) bool { return v.buckets == 0 })
 }

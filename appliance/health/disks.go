@@ -8,6 +8,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/placement"
 )
 
@@ -54,15 +55,15 @@ func NewDisks(s *meta.State, quorum bool) Disks {
 }
 
 // Of returns the health of a disk.
-func (j Disks) Of(d *meta.Disk) api.Health {
+func (j Disks) Of(d *disks.Disk) api.Health {
 	lost := j.lost()[d.ID]
 	a := j.fitted(j.placed(j.gmapOf(d.Family)), d).withLoss(j.s, d).withGaps(j.s, d, lost).withLostBlocks(d, lost)
-	return a.health(subjectOf(j.s, meta.AboutDisk(d)), j.quorum)
+	return a.health(subjectOf(j.s, disks.AboutDisk(d)), j.quorum)
 }
 
 // fitted converts the unserved shares of a placement to shares of one disk. They differ for a small disk, which uses only
 // some of the buckets. The result agrees with the sizes that `petal cluster accept-loss` shows.
-func (j Disks) fitted(a assessment, d *meta.Disk) assessment {
+func (j Disks) fitted(a assessment, d *disks.Disk) assessment {
 	if a.Served == 100 {
 		return a
 	}
@@ -84,11 +85,11 @@ func (j Disks) fitted(a assessment, d *meta.Disk) assessment {
 
 // Earlier returns the health of the snapshots that predate a change of the disk's scheme, with one entry per
 // placement.
-func (j Disks) Earlier(d *meta.Disk, snapshots []*meta.Snapshot) (out []api.Health) {
+func (j Disks) Earlier(d *disks.Disk, snapshots []*disks.Snapshot) (out []api.Health) {
 	gmaps := []uint32{j.gmapOf(d.Family)}
 	for _, x := range snapshots {
 		if gmap := j.gmapOf(x.Family); !slices.Contains(gmaps, gmap) {
-			gmaps, out = append(gmaps, gmap), append(out, j.placed(gmap).health(subjectOf(j.s, meta.AboutDisk(d)), j.quorum))
+			gmaps, out = append(gmaps, gmap), append(out, j.placed(gmap).health(subjectOf(j.s, disks.AboutDisk(d)), j.quorum))
 		}
 	}
 	return out
@@ -139,7 +140,7 @@ func assess(links []linkView) assessment {
 }
 
 // withLoss adds a finding to the assessment if the disk has permanently lost data.
-func (a assessment) withLoss(s *meta.State, d *meta.Disk) assessment {
+func (a assessment) withLoss(s *meta.State, d *disks.Disk) assessment {
 	if d.LostSince.IsZero() {
 		return a
 	}
@@ -166,10 +167,11 @@ func (a assessment) withLoss(s *meta.State, d *meta.Disk) assessment {
 }
 
 // lastWritesLost returns the condition of a disk whose only copy was on a brick that has lost records of its journal.
-func lastWritesLost(s *meta.State, d *meta.Disk) api.Condition {
-	return dataLost.of(subjectOf(s, meta.AboutDisk(d)), fmt.Sprintf("disk %q may lack the last writes before the loss of a journal, which was accepted at %s: "+
-		"only blocks that were written, moved or merged in the last minutes before that brick stopped can have their earlier contents",
-		d.Name, localTime(d.LostSince)),
+func lastWritesLost(s *meta.State, d *disks.Disk) api.Condition {
+	return dataLost.of(subjectOf(s, disks.AboutDisk(d)),
+		fmt.Sprintf("disk %q may lack the last writes before the loss of a journal, which was accepted at %s: "+
+			"only blocks that were written, moved or merged in the last minutes before that brick stopped can have their earlier contents",
+			d.Name, localTime(d.LostSince)),
 		look("find the blocks that were left half written, which the status then lists", "petal scrub now"),
 		api.Fix{Description: "on a host, check the file system (fsck, chkdsk) and the latest data of its applications, " +
 			"and restore what is missing; then clear this condition", Command: "petal disk set " + d.Name + " --clear-loss", Needs: api.NeedsBackup})
@@ -178,14 +180,14 @@ func lastWritesLost(s *meta.State, d *meta.Disk) api.Condition {
 // shareOf returns the share of a disk's blocks that the selected links hold, on a scale from 1 to
 // placement.Buckets. The result differs from the number of buckets in these links if the disk is too small to use
 // all buckets.
-func shareOf(s *meta.State, d *meta.Disk, selected func(position uint32) bool) int {
-	return shareOfBlocks(d, meta.BlocksIn(s.GMap(s.Family(d.Family).GMap), d.Family, d.Size, selected))
+func shareOf(s *meta.State, d *disks.Disk, selected func(position uint32) bool) int {
+	return shareOfBlocks(d, disks.BlocksIn(s.GMap(s.Family(d.Family).GMap), d.Family, d.Size, selected))
 }
 
 // shareOfBlocks converts a number of 4 KiB blocks of a disk to a scale from 1 to placement.Buckets.
-func shareOfBlocks(d *meta.Disk, blocks uint64) int {
-	blocks = min(blocks, meta.BlocksOf(d.Size))
-	return max(1, int(float64(blocks)/float64(meta.BlocksOf(d.Size))*placement.Buckets))
+func shareOfBlocks(d *disks.Disk, blocks uint64) int {
+	blocks = min(blocks, disks.BlocksOf(d.Size))
+	return max(1, int(float64(blocks)/float64(disks.BlocksOf(d.Size))*placement.Buckets))
 }
 
 // state returns api.Health.State for a node that has a quorum.

@@ -7,6 +7,8 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
@@ -31,14 +33,14 @@ func (c *checker) checkDrains() {
 			continue
 		}
 		if why, class := DrainObstacle(c.s, node, c.Now); why != "" {
-			c.add(drainBlocked, subjectOf(c.s, meta.AboutNode(node.ID)), fmt.Sprintf("the drain of %s cannot finish: %s", node.Name, why),
+			c.add(drainBlocked, subjectOf(c.s, change.AboutNode(node.ID)), fmt.Sprintf("the drain of %s cannot finish: %s", node.Name, why),
 				roomFor(c.s, node, ofClass(c.s, class, newNode(purpose))), fix("or stop the drain", "petal node drain "+node.Name+" --off"))
 		}
 	}
 }
 
 // checkMisplaced reports that a brick holds data of another class, which has nowhere to go.
-func (c *checker) checkMisplaced(node *meta.Node, b meta.Brick) {
+func (c *checker) checkMisplaced(node *layout.Node, b layout.Brick) {
 	if c.s.InClass(b.Class) == "" {
 		return
 	}
@@ -66,7 +68,7 @@ func ofClass(s *meta.State, class placement.Class, add api.Fix) api.Fix {
 
 // roomFor returns the fix for a node whose drain is blocked. If the node is up, the result is the fix that the
 // caller has passed. If the node is down, the result is the fix that replaces the node.
-func roomFor(s *meta.State, node *meta.Node, add api.Fix) api.Fix {
+func roomFor(s *meta.State, node *layout.Node, add api.Fix) api.Fix {
 	if node.Down.IsZero() {
 		return add
 	}
@@ -74,7 +76,7 @@ func roomFor(s *meta.State, node *meta.Node, add api.Fix) api.Fix {
 }
 
 // classesOn returns the classes in which the data on some bricks of a node belongs, sorted by name.
-func classesOn(s *meta.State, node *meta.Node, bricks ...uint32) (all []placement.Class) {
+func classesOn(s *meta.State, node *layout.Node, bricks ...uint32) (all []placement.Class) {
 	for _, brick := range bricks {
 		for _, id := range s.LinksOn(node.ID, brick) {
 			all = append(all, s.GMap(id.GMap).Classes.Copies)
@@ -87,7 +89,7 @@ func classesOn(s *meta.State, node *meta.Node, bricks ...uint32) (all []placemen
 	return slices.Compact(all)
 }
 
-func brickNumbers(node *meta.Node) (all []uint32) {
+func brickNumbers(node *layout.Node) (all []uint32) {
 	for _, b := range node.AllBricks() {
 		all = append(all, b.Number)
 	}
@@ -97,7 +99,7 @@ func brickNumbers(node *meta.Node) (all []uint32) {
 // BrickDrainObstacle returns why the data of a brick has nowhere to go, or "" if it can move. It also returns the class
 // that lacks bricks. An empty brick has an obstacle too if the node's other data of its class depends on it, or if it is
 // the node's only brick.
-func BrickDrainObstacle(s *meta.State, node *meta.Node, brick uint32, now time.Time) (why string, class placement.Class) {
+func BrickDrainObstacle(s *meta.State, node *layout.Node, brick uint32, now time.Time) (why string, class placement.Class) {
 	classes, all := classesOn(s, node, brick), brickNumbers(node)
 	if own := node.Brick(brick).Class; len(classes) == 0 && (len(all) == 1 || slices.Contains(classesOn(s, node, all...), own)) {
 		classes = append(classes, own)
@@ -111,8 +113,8 @@ func BrickDrainObstacle(s *meta.State, node *meta.Node, brick uint32, now time.T
 }
 
 // ClassObstacle is like BrickDrainObstacle, but considers only the brick's data of one class.
-func ClassObstacle(s *meta.State, node *meta.Node, brick uint32, class placement.Class, now time.Time) string {
-	takes := func(b meta.Brick) bool {
+func ClassObstacle(s *meta.State, node *layout.Node, brick uint32, class placement.Class, now time.Time) string {
+	takes := func(b layout.Brick) bool {
 		return b.Number != brick && node.Takes(&b) && !(s.Barred(b) && node.Brick(brick).Encrypted)
 	}
 	if slices.ContainsFunc(node.BricksIn(class), takes) {
@@ -122,17 +124,17 @@ func ClassObstacle(s *meta.State, node *meta.Node, brick uint32, class placement
 }
 
 // DestinationsWithout returns the nodes, other than the given one, that can accept its data of a class.
-func DestinationsWithout(s *meta.State, but *meta.Node, class placement.Class, now time.Time) []*meta.Node {
+func DestinationsWithout(s *meta.State, but *layout.Node, class placement.Class, now time.Time) []*layout.Node {
 	encrypted := needsEncrypted(s, but)
-	return slices.DeleteFunc(meta.NodesWith(s.Destinations(now), class),
-		func(v *meta.Node) bool { return v.ID == but.ID || encrypted && !s.CanEncrypt(v, class) })
+	return slices.DeleteFunc(layout.NodesWith(s.Destinations(now), class),
+		func(v *layout.Node) bool { return v.ID == but.ID || encrypted && !s.CanEncrypt(v, class) })
 }
 
 // DrainObstacle returns why the other nodes are too few to take a node's data, or "" if there are enough. It also returns
 // the class that lacks nodes.
-func DrainObstacle(s *meta.State, node *meta.Node, now time.Time) (why string, class placement.Class) {
+func DrainObstacle(s *meta.State, node *layout.Node, now time.Time) (why string, class placement.Class) {
 	classes := classesOn(s, node, brickNumbers(node)...)
-	if len(classes) == 0 && !slices.ContainsFunc(s.Destinations(now), func(v *meta.Node) bool { return v.ID != node.ID }) {
+	if len(classes) == 0 && !slices.ContainsFunc(s.Destinations(now), func(v *layout.Node) bool { return v.ID != node.ID }) {
 		return "no other node could take its data", s.DefaultClass()
 	}
 	for _, class := range classes {
@@ -155,7 +157,7 @@ func nodesNeeded(g *placement.GMap, class placement.Class) int {
 }
 
 // tooFewOthers is DrainObstacle for the node's data of one class.
-func tooFewOthers(s *meta.State, node *meta.Node, class placement.Class, now time.Time) string {
+func tooFewOthers(s *meta.State, node *layout.Node, class placement.Class, now time.Time) string {
 	destinations := DestinationsWithout(s, node, class, now)
 	var note string
 	if needsEncrypted(s, node) {

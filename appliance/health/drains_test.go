@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/control"
 	"petal/cluster/meta/metapb"
 )
 
@@ -29,7 +30,7 @@ func drainAndReplacement(t *testing.T) {
 	if p := problemsWith(s, drainBlocked); len(p) > 0 {
 		t.Errorf("with a fourth node: %q", p)
 	}
-	m := s.Moves(time.Now())[0]
+	m := control.Moves(s, time.Now())[0]
 	s = agree(meta.Command(&metapb.AddMember{Gmap: m.Link.GMap, Position: m.Link.Position, Ver: s.Link(m.Link).Ver, Node: uint32(m.To.Server)}))
 	for _, d := range s.Disks() {
 		if h := NewDisks(s, true).Of(d); h.State != "healthy" || len(h.Why) > 0 {
@@ -43,7 +44,7 @@ func drainAndReplacement(t *testing.T) {
 	if fix := strings.Join(h.Fix, "; "); !strings.Contains(fix, "is still down at "+replaced(s, s.Node(2)).Local().Format(time.DateTime)) {
 		t.Errorf("one is down: %q", fix)
 	}
-	if len(s.Moves(replaced(s, s.Node(2)))) <= len(s.Moves(time.Now())) {
+	if len(control.Moves(s, replaced(s, s.Node(2)))) <= len(control.Moves(s, time.Now())) {
 		t.Error("5 minutes later its copies are not to be made")
 	}
 }

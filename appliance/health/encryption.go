@@ -6,6 +6,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
@@ -65,7 +66,7 @@ func (c *checker) checkKeys() {
 }
 
 // needsEncrypted reports whether a node has data that may move only to encrypted bricks.
-func needsEncrypted(s *meta.State, node *meta.Node) bool {
+func needsEncrypted(s *meta.State, node *layout.Node) bool {
 	return s.RequiresEncryption() && node.Down.IsZero() &&
-		slices.ContainsFunc(node.AllBricks(), func(b meta.Brick) bool { return b.Encrypted && len(s.PartsOn(node.ID, b.Number)) > 0 })
+		slices.ContainsFunc(node.AllBricks(), func(b layout.Brick) bool { return b.Encrypted && len(s.PartsOn(node.ID, b.Number)) > 0 })
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 )
 
@@ -19,7 +20,7 @@ func lockedBrickIsNotReplaced(t *testing.T) {
 	s := agree(start(1), join("n2"), start(2), create("one", 1, "stripe"), create("two", 2, "mirror"),
 		meta.Command(&metapb.BrickSpace{Node: 2, Incarnation: 1, Path: "/b"}),
 		meta.Command(&metapb.BrickFailed{Node: 2, Incarnation: 1, Locked: true}))
-	own := Facts{Self: 2, Cluster: working, Bricks: []Brick{{Path: "/b", Failed: meta.ErrDriveLocked}}}
+	own := Facts{Self: 2, Cluster: working, Bricks: []Brick{{Path: "/b", Failed: layout.ErrDriveLocked}}}
 	for name, text := range map[string]string{
 		"the node itself":     fmt.Sprint(Problems(s, own), Members(s, own)),
 		"another node":        fmt.Sprint(Problems(s, Facts{Self: 1, Cluster: working}), Members(s, Facts{Self: 1})),

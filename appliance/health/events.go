@@ -8,6 +8,10 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/logins"
+	"petal/cluster/meta/plans"
 	"petal/placement"
 )
 
@@ -30,56 +34,56 @@ type alert struct {
 	topic     string // the first word of api.Event.Subject; empty if no event resolves the alert
 }
 
-var alerts = map[meta.EventCode]alert{
-	meta.NodeDown:            {raises, NodeDown, "down"},
-	meta.NodeUp:              {resolves, NodeDown, "down"},
-	meta.NodeRemoved:         {mayResolve, NodeDown, "down"},
-	meta.NodeLost:            {mayResolve, NodeDown, "down"},
-	meta.CutOffBegan:         {raises, nodeCutOff, "cut-off"},
-	meta.CutOffEnded:         {resolves, nodeCutOff, "cut-off"},
-	meta.BrickFailed:         {raises, BrickFailed, "brick"},
-	meta.NodeStarted:         {mayResolve, BrickFailed, "brick"},
-	meta.BrickResponds:       {mayResolve, BrickFailed, "brick"},
-	meta.BrickReplaced:       {mayResolve, BrickFailed, "brick"},
-	meta.BrickRemoved:        {mayResolve, BrickFailed, "brick"},
-	meta.SpaceLow:            {raises, brickFilling, "space"},
-	meta.SpaceRecovered:      {resolves, brickFilling, "space"},
-	meta.ReplicationFailed:   {raises, replicationFailing, "replication"},
-	meta.ReplicationResumed:  {resolves, replicationFailing, "replication"},
-	meta.ReplicationRemoved:  {mayResolve, replicationFailing, "replication"},
-	meta.BackupFailed:        {raises, backupFailing, "backup"},
-	meta.BackupResumed:       {resolves, backupFailing, "backup"},
-	meta.BackupPlanRemoved:   {mayResolve, backupFailing, "backup"},
-	meta.BackupChainBroken:   {raises, backupDamaged, ""},
-	meta.BackupWeakened:      {raises, backupWeakened, ""},
-	meta.AlarmRaised:         {raises, diskOverwritten, "overwritten"},
-	meta.AlarmCleared:        {resolves, diskOverwritten, "overwritten"},
-	meta.WeakeningRequested:  {raises, lockWeakening, "weakening"},
-	meta.WeakeningCanceled:   {resolves, lockWeakening, "weakening"},
-	meta.WeakeningApplied:    {resolves, lockWeakening, "weakening"},
-	meta.DiskUnprotected:     {raises, lockWeakening, ""},
-	meta.NodeStateLost:       {raises, nodeStateLost, ""},
-	meta.StartRefused:        {raises, nodeStartFailed, ""},
-	meta.TrashGaveWayEvent:   {raises, trashGaveWay, ""},
-	meta.TrashShortenedEvent: {raises, trashShortened, ""},
-	meta.DestinationChanged:  {raises, notifyChanged, ""},
-	meta.ClockJumped:         {raises, clockJumped, ""},
-	meta.BrickNotOpened:      {raises, BrickFailed, ""},
-	meta.EncryptionOff:       {raises, encryptionOff, ""},
-	meta.ScrubRepaired:       {raises, scrubRepaired, ""},
-	meta.ScrubRepairFailed:   {raises, scrubRepairFailed, ""},
-	meta.ScrubFoundDiffering: {raises, scrubCopiesDiffer, ""},
-	meta.ScrubFoundLoss:      {raises, scrubDataLost, ""},
-	meta.ScrubAwaitsCopy:     {raises, copyAwaited, ""},
-	meta.RangesLost:          {raises, rangesLost, ""},
-	meta.CopyLoss:            {raises, CopyDamaged, ""},
+var alerts = map[change.EventCode]alert{
+	change.NodeDown:            {raises, NodeDown, "down"},
+	change.NodeUp:              {resolves, NodeDown, "down"},
+	change.NodeRemoved:         {mayResolve, NodeDown, "down"},
+	change.NodeLost:            {mayResolve, NodeDown, "down"},
+	change.CutOffBegan:         {raises, nodeCutOff, "cut-off"},
+	change.CutOffEnded:         {resolves, nodeCutOff, "cut-off"},
+	change.BrickFailed:         {raises, BrickFailed, "brick"},
+	change.NodeStarted:         {mayResolve, BrickFailed, "brick"},
+	change.BrickResponds:       {mayResolve, BrickFailed, "brick"},
+	change.BrickReplaced:       {mayResolve, BrickFailed, "brick"},
+	change.BrickRemoved:        {mayResolve, BrickFailed, "brick"},
+	change.SpaceLow:            {raises, brickFilling, "space"},
+	change.SpaceRecovered:      {resolves, brickFilling, "space"},
+	change.ReplicationFailed:   {raises, replicationFailing, "replication"},
+	change.ReplicationResumed:  {resolves, replicationFailing, "replication"},
+	change.ReplicationRemoved:  {mayResolve, replicationFailing, "replication"},
+	change.BackupFailed:        {raises, backupFailing, "backup"},
+	change.BackupResumed:       {resolves, backupFailing, "backup"},
+	change.BackupPlanRemoved:   {mayResolve, backupFailing, "backup"},
+	plans.BackupChainBroken:    {raises, backupDamaged, ""},
+	change.BackupWeakened:      {raises, backupWeakened, ""},
+	disks.AlarmRaised:          {raises, diskOverwritten, "overwritten"},
+	disks.AlarmCleared:         {resolves, diskOverwritten, "overwritten"},
+	disks.WeakeningRequested:   {raises, lockWeakening, "weakening"},
+	disks.WeakeningCanceled:    {resolves, lockWeakening, "weakening"},
+	disks.WeakeningApplied:     {resolves, lockWeakening, "weakening"},
+	disks.DiskUnprotected:      {raises, lockWeakening, ""},
+	change.NodeStateLost:       {raises, nodeStateLost, ""},
+	change.StartRefused:        {raises, nodeStartFailed, ""},
+	disks.TrashGaveWayEvent:    {raises, trashGaveWay, ""},
+	disks.TrashShortenedEvent:  {raises, trashShortened, ""},
+	logins.DestinationChanged:  {raises, notifyChanged, ""},
+	change.ClockJumped:         {raises, clockJumped, ""},
+	change.BrickNotOpened:      {raises, BrickFailed, ""},
+	change.EncryptionOff:       {raises, encryptionOff, ""},
+	change.ScrubRepaired:       {raises, scrubRepaired, ""},
+	change.ScrubRepairFailed:   {raises, scrubRepairFailed, ""},
+	change.ScrubFoundDiffering: {raises, scrubCopiesDiffer, ""},
+	change.ScrubFoundLoss:      {raises, scrubDataLost, ""},
+	change.ScrubAwaitsCopy:     {raises, copyAwaited, ""},
+	change.RangesLost:          {raises, rangesLost, ""},
+	change.CopyLoss:            {raises, CopyDamaged, ""},
 
-	meta.ReplicaRetentionShortened: {raises, lockWeakening, ""},
+	plans.ReplicaRetentionShortened: {raises, lockWeakening, ""},
 }
 
 // alertOf returns the alert of an event, or the zero value if the event does not alert. An event alerts if it is
 // in the table alerts, if it reports lost data, or if it begins or ends a trouble.
-func alertOf(e *meta.Event) alert {
+func alertOf(e *change.Event) alert {
 	if a, ok := alerts[e.Code]; ok {
 		return a
 	}
@@ -139,16 +143,16 @@ type tracker struct {
 
 // newTracker returns a tracker for the moment before the oldest event in the log. It starts from the present
 // state of the nodes, and undoes the events from newest to oldest.
-func newTracker(s *meta.State, all []*meta.Event) *tracker {
+func newTracker(s *meta.State, all []*change.Event) *tracker {
 	t := &tracker{map[string]bool{}, map[string]string{}, map[placement.NodeID]bool{}, map[placement.NodeID]bool{}}
 	for _, node := range s.Nodes() {
 		t.maintained[node.ID], t.excused[node.ID] = node.Maintenance, !node.Down.IsZero()
 	}
 	for _, e := range slices.Backward(all) {
 		switch e.Code {
-		case meta.MaintenanceBegan, meta.MaintenanceEnded:
-			t.maintained[e.Node] = e.Code == meta.MaintenanceEnded
-		case meta.NodeDown:
+		case change.MaintenanceBegan, change.MaintenanceEnded:
+			t.maintained[e.Node] = e.Code == change.MaintenanceEnded
+		case change.NodeDown:
 			t.excused[e.Node] = false
 		}
 	}
@@ -159,12 +163,12 @@ func newTracker(s *meta.State, all []*meta.Event) *tracker {
 }
 
 // mark sets the fields of x that show whether e raises or resolves an alert.
-func (t *tracker) mark(e *meta.Event, x *api.Event) {
+func (t *tracker) mark(e *change.Event, x *api.Event) {
 	a := alertOf(e)
-	if e.Code == meta.MaintenanceBegan || e.Code == meta.MaintenanceEnded {
-		t.maintained[e.Node] = e.Code == meta.MaintenanceBegan
-		if e.Code == meta.MaintenanceEnded && t.excused[e.Node] {
-			a, t.excused[e.Node] = alerts[meta.NodeDown], false
+	if e.Code == change.MaintenanceBegan || e.Code == change.MaintenanceEnded {
+		t.maintained[e.Node] = e.Code == change.MaintenanceBegan
+		if e.Code == change.MaintenanceEnded && t.excused[e.Node] {
+			a, t.excused[e.Node] = alerts[change.NodeDown], false
 			x.Text += ", but the node does not answer"
 		}
 	}
@@ -194,7 +198,7 @@ func (t *tracker) mark(e *meta.Event, x *api.Event) {
 // alertSubject returns api.Event.Subject, such as "down 2", "space 3 /srv/disk2" or "replication data".
 // Topics that petal 0.2 knows keep that version's format, so that an alert raised before an upgrade can be
 // resolved after it.
-func alertSubject(topic string, about meta.About) string {
+func alertSubject(topic string, about change.About) string {
 	node := fmt.Sprint(uint32(about.Node))
 	switch {
 	case topic == "":

@@ -7,6 +7,8 @@ import (
 	"testing/synctest"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 )
 
@@ -60,15 +62,15 @@ func alertsOfCommands(t *testing.T) {
 	after("", note("refused", `the initiator "iqn.x node n1 could not start" was refused`))
 
 	// An alert of petal 0.2, which has no code, is resolved by an event that has one.
-	after("+down 1,-down 1", note("member", "node n1 does not answer"), meta.Note(meta.NodeUp, meta.AboutNode(1), "any words"))
-	after("", meta.Note(meta.LoginRefused, meta.AboutNode(1), "node n1 could not start")) // the code takes precedence
+	after("+down 1,-down 1", note("member", "node n1 does not answer"), change.Note(change.NodeUp, change.AboutNode(1), "any words"))
+	after("", change.Note(change.LoginRefused, change.AboutNode(1), "node n1 could not start")) // the code takes precedence
 
 	// A rename does not part a failure from its resolution.
-	disk := meta.AboutDisk(agree().Disk("d"))
-	after("+replication d", meta.Note(meta.ReplicationFailed, disk, "failed"))
+	disk := disks.AboutDisk(agree().Disk("d"))
+	after("+replication d", change.Note(change.ReplicationFailed, disk, "failed"))
 	disk.Name = "renamed"
-	after("-replication d", meta.Note(meta.ReplicationResumed, disk, "resumed"))
-	after("+replication renamed", meta.Note(meta.ReplicationFailed, disk, "failed again"))
+	after("-replication d", change.Note(change.ReplicationResumed, disk, "resumed"))
+	after("+replication renamed", change.Note(change.ReplicationFailed, disk, "failed again"))
 
 	// A job that this package does not know alerts too, and has a condition.
 	after("+polish 7", agree().RecordTrouble(meta.Trouble{Kind: "polish", Subject: "7", Text: "no wax", Advice: "buy some"}))
@@ -79,11 +81,11 @@ func alertsOfCommands(t *testing.T) {
 
 	// Events that have left the log still take effect.
 	after("+down 3", down(3), maintain(true))
-	for i := range meta.MaxEvents {
+	for i := range change.MaxEvents {
 		agree(note("disk", fmt.Sprint(i)))
 	}
 	after("-down 3", up(3), down(2))
-	for i := range meta.MaxEvents {
+	for i := range change.MaxEvents {
 		agree(note("disk", fmt.Sprint("later ", i)))
 	}
 	after("+down 2", maintain(false))

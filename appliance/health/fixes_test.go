@@ -10,6 +10,8 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -51,12 +53,12 @@ func fixesFitTheFailure(t *testing.T) {
 	}
 
 	// The node's refusal of an empty directory suggests a replacement without --accept-loss, which would be refused too.
-	refusal := &meta.Error{Kind: meta.ErrNotFound, Advice: "run `petal brick replace /b --drive DRIVE`"}
+	refusal := &change.Error{Kind: change.ErrNotFound, Advice: "run `petal brick replace /b --drive DRIVE`"}
 	text := fmt.Sprint(Problems(s, Facts{Self: holder, Cluster: working, Bricks: []Brick{{Path: "/b", Failed: refusal}}}))
 	if strings.Contains(text, "DRIVE`") || !strings.Contains(text, "DRIVE --accept-loss`") || !strings.Contains(text, "mount the drive") {
 		t.Errorf("the fixes for the brick with the only copy: %s", text)
 	}
-	s = agree(meta.Command(meta.AcceptLoss([]placement.Brick{{Server: holder}})))
+	s = agree(meta.Command(layout.AcceptLoss([]placement.Brick{{Server: holder}})))
 	expect("one", `100% of disk "one" was lost`, "systemctl restart")
 	expect("three", "`petal brick replace /b --drive DRIVE`", "add a node")
 }
@@ -155,6 +157,6 @@ func TestLostJournalBesideLostNode(t *testing.T) {
 			}
 		}
 		advises(agree(meta.Command(&metapb.BrickFailed{Node: 1, Incarnation: 1})), "petal cluster accept-loss n1`", "--accept-loss-of")
-		advises(agree(meta.Command(meta.AcceptLoss([]placement.Brick{{Server: 1}}))), "--accept-loss-of /b", "cluster accept-loss")
+		advises(agree(meta.Command(layout.AcceptLoss([]placement.Brick{{Server: 1}}))), "--accept-loss-of /b", "cluster accept-loss")
 	})
 }

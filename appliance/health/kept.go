@@ -5,6 +5,8 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
@@ -34,7 +36,7 @@ func (c *checker) checkKept() {
 // unchecked returns a condition for each brick whose kept copies wait for a scrub.
 func unchecked(s *meta.State) (out []api.Condition) {
 	wanted := s.KeptBricks(s.Wanted())
-	for _, at := range s.KeptBricks(slices.DeleteFunc(s.Kept(), func(k meta.KeptCopy) bool { return k.Checked || !s.KeptReadable(k) })) {
+	for _, at := range s.KeptBricks(slices.DeleteFunc(s.Kept(), func(k layout.KeptCopy) bool { return k.Checked || !s.KeptReadable(k) })) {
 		if node := s.Node(at.Server); !slices.Contains(wanted, at) {
 			out = append(out, copyKept.of(brickSubject(s, node, at.Number), brickName(node, at.Number)+" keeps its older copies until a scrub "+
 				"has verified the current ones, and receives no new copies of that data until then",
@@ -45,7 +47,7 @@ func unchecked(s *meta.State) (out []api.Condition) {
 }
 
 // linksOn returns the links of those copies that are on a brick.
-func linksOn(s *meta.State, copies []meta.KeptCopy, brick placement.Brick) (links []placement.LinkID) {
+func linksOn(s *meta.State, copies []layout.KeptCopy, brick placement.Brick) (links []placement.LinkID) {
 	for _, k := range copies {
 		if at, _ := s.KeptAt(k); at == brick {
 			links = append(links, k.Link)
@@ -55,15 +57,15 @@ func linksOn(s *meta.State, copies []meta.KeptCopy, brick placement.Brick) (link
 }
 
 // useOlderData returns the fix that lets hosts read what is left in place of a disk's lost blocks.
-func useOlderData(s *meta.State, d *meta.Disk) api.Fix {
+func useOlderData(s *meta.State, d *disks.Disk) api.Fix {
 	command, needed := "petal disk set "+d.Name+" --clear-loss", s.NeededBy(d)
 	who := phrase.And(s.BrickNames(s.KeptBricks(needed)))
 	switch {
 	case len(needed) == 0:
 		return lossyFix("or let hosts read zeros or older data there, without an error", command)
-	case slices.ContainsFunc(needed, func(k meta.KeptCopy) bool { return !s.KeptReadable(k) }):
+	case slices.ContainsFunc(needed, func(k layout.KeptCopy) bool { return !s.KeptReadable(k) }):
 		return fix("or bring "+who+" back into service, to use the older copy there", "")
-	case slices.ContainsFunc(needed, func(k meta.KeptCopy) bool { return k.Salvaging(d.ID) }):
+	case slices.ContainsFunc(needed, func(k layout.KeptCopy) bool { return k.Salvaging(d.ID) }):
 		return fix("wait: the lost blocks of disk "+d.Name+" are being filled from the older copy on "+who, "")
 	case d.Replica:
 		return fix("or take the replica over, and then clear its loss to use the older copy on "+who, "")

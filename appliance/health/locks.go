@@ -7,19 +7,22 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/plans"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
 
 // idleAfter is how old the newest snapshot of a disk may be before its automatic lock is reported as idle.
-const idleAfter = 2 * meta.RewriteWindow
+const idleAfter = 2 * plans.RewriteWindow
 
 // checkLocks reports alarms, pending weakenings, automatic locks without snapshots, and locked space on full bricks.
 func checkLocks(c *checker) {
 	s := c.s
 	for _, x := range s.AutoLocks() {
 		d := s.DiskByID(x.Disk)
-		subject := subjectOf(s, meta.AboutDisk(d))
+		subject := subjectOf(s, disks.AboutDisk(d))
 		restore := "" // the other commands do not find a disk in the trash
 		if d.Trash != nil {
 			restore = "petal trash restore " + d.Name + " && "
@@ -41,7 +44,7 @@ func checkLocks(c *checker) {
 		}
 	}
 	for _, x := range s.PendingSchedules() {
-		c.add(lockWeakening, subjectOf(s, meta.AboutName("schedule", x.Name)),
+		c.add(lockWeakening, subjectOf(s, change.AboutName("schedule", x.Name)),
 			fmt.Sprintf("%s will %s at %s", s.PendingSubject(x), s.PendingWeakening(x), localTime(s.ExpectedEnd(x.Due, c.Now))),
 			whoAsked, look("to cancel the change, set the schedule again with its present settings", "petal snapshot schedule list"))
 	}
@@ -51,7 +54,7 @@ func checkLocks(c *checker) {
 var whoAsked = look("if nobody has planned this, see which token has requested it, and remove that token", "petal events")
 
 // IdleAutoLock reports whether the automatic lock of a disk lacks a recent snapshot, and returns the condition for that case.
-func IdleAutoLock(s *meta.State, d *meta.Disk, now time.Time) (api.Condition, bool) {
+func IdleAutoLock(s *meta.State, d *disks.Disk, now time.Time) (api.Condition, bool) {
 	held := s.AutoLockHeld(d.ID)
 	if d.Trash != nil || len(held) > 0 && now.Sub(held[len(held)-1].Created) <= idleAfter {
 		return api.Condition{}, false
@@ -60,7 +63,7 @@ func IdleAutoLock(s *meta.State, d *meta.Disk, now time.Time) (api.Condition, bo
 	if d.Replica {
 		next = look("check the replication in the other cluster", "petal replicate list")
 	}
-	return autoLockIdle.of(subjectOf(s, meta.AboutDisk(d)),
+	return autoLockIdle.of(subjectOf(s, disks.AboutDisk(d)),
 		"disk "+d.Name+" has no snapshot from the last two days that its automatic lock could protect", next), true
 }
 
@@ -80,7 +83,7 @@ func checkLockedSpace(c *checker) {
 	if len(filling) == 0 {
 		return
 	}
-	locked := slices.DeleteFunc(c.s.AllLockedSnapshots(), func(x *meta.Snapshot) bool { return !filling[c.s.Family(x.Family).GMap] })
+	locked := slices.DeleteFunc(c.s.AllLockedSnapshots(), func(x *disks.Snapshot) bool { return !filling[c.s.Family(x.Family).GMap] })
 	if len(locked) == 0 {
 		return
 	}
@@ -99,7 +102,7 @@ func checkLockedSpace(c *checker) {
 
 // KeptBytes returns the size of one copy of all data on which some snapshots depend. The function "stored" returns the
 // size of an epoch.
-func KeptBytes(s *meta.State, snapshots []*meta.Snapshot, stored func(placement.Family, placement.Epoch) uint64) (bytes uint64) {
+func KeptBytes(s *meta.State, snapshots []*disks.Snapshot, stored func(placement.Family, placement.Epoch) uint64) (bytes uint64) {
 	type key struct {
 		family placement.Family
 		epoch  placement.Epoch

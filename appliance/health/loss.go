@@ -7,6 +7,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
@@ -109,7 +110,7 @@ func overwrite(command string) api.Fix {
 
 // withGaps adds a finding to the assessment if the disk has lost all data of one or more links. The last argument
 // is the number of all lost blocks of the disk, including those outside its gaps, or 0 if that number is not final.
-func (a assessment) withGaps(s *meta.State, d *meta.Disk, blocks uint64) assessment {
+func (a assessment) withGaps(s *meta.State, d *disks.Disk, blocks uint64) assessment {
 	if d.Gaps == nil {
 		return a
 	}

@@ -6,6 +6,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
@@ -26,7 +27,7 @@ func finalLosses(s *meta.State) func() map[meta.ID]uint64 {
 // withLostBlocks adds a finding to the assessment if the disk has lost individual blocks. That happens, for
 // example, if the disk is a copy of another disk that had lost these blocks. A disk with gaps gets no such
 // finding, because the finding about its gaps already covers the blocks.
-func (a assessment) withLostBlocks(d *meta.Disk, blocks uint64) assessment {
+func (a assessment) withLostBlocks(d *disks.Disk, blocks uint64) assessment {
 	if blocks == 0 || d.Gaps != nil {
 		return a
 	}
@@ -38,6 +39,6 @@ func (a assessment) withLostBlocks(d *meta.Disk, blocks uint64) assessment {
 	return a
 }
 
-func lostMessage(d *meta.Disk, blocks uint64) string {
+func lostMessage(d *disks.Disk, blocks uint64) string {
 	return fmt.Sprintf("was lost (%s): hosts get an I/O error when they read these blocks", phrase.Size(min(d.Size, blocks*placement.BlockSize)))
 }

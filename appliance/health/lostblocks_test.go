@@ -8,6 +8,8 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -36,8 +38,8 @@ func lostShareIncludesAllBlocks(t *testing.T) {
 	agree := agreeing(t)
 	s := agree(start(1), join("n2"), start(2), create("d", 1, "stripe"))
 	d, link := s.Disk("d"), s.LinksOf(1)[0]
-	s = agree(meta.Command(&metapb.BrickFailed{Node: 2, Incarnation: s.Node(2).Incarnation}), meta.Command(meta.AcceptLoss([]placement.Brick{{Server: 2}})))
+	s = agree(meta.Command(&metapb.BrickFailed{Node: 2, Incarnation: s.Node(2).Incarnation}), meta.Command(layout.AcceptLoss([]placement.Brick{{Server: 2}})))
 	s = agree(meta.Command(&metapb.LostBlocks{Gmap: link.GMap, Position: link.Position, Ver: s.Link(link).Ver,
-		Parts: []*metapb.LostPart{{Disk: d.ID[:], Cut: make([]byte, len(d.ID)), Blocks: meta.BlocksOf(d.Size) / 4}}}))
+		Parts: []*metapb.LostPart{{Disk: d.ID[:], Cut: make([]byte, len(d.ID)), Blocks: disks.BlocksOf(d.Size) / 4}}}))
 	wantWords(t, NewDisks(s, true).Of(s.Disk("d")).Why, `75% of disk "d" was lost (192 MiB)`)
 }

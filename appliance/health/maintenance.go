@@ -5,6 +5,8 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/phrase"
 )
 
@@ -12,7 +14,7 @@ import (
 // do therefore counts such nodes as off.
 
 // OfMaintenance describes what happens while a node is off, together with all nodes that are in maintenance.
-func OfMaintenance(s *meta.State, node *meta.Node) api.Maintenance {
+func OfMaintenance(s *meta.State, node *layout.Node) api.Maintenance {
 	m := api.Maintenance{Node: node.Name, On: node.Maintenance, Stops: []string{},
 		Needed: stopsWithout(viewVotes(s), node.Name) || stopsWithout(viewVotesOf(s, s.Conf().Outgoing), node.Name)}
 	for _, v := range s.Nodes() {
@@ -36,7 +38,7 @@ func OfMaintenance(s *meta.State, node *meta.Node) api.Maintenance {
 }
 
 // stillRunning returns the condition of a node that is in maintenance and up.
-func stillRunning(s *meta.State, node *meta.Node) api.Condition {
+func stillRunning(s *meta.State, node *layout.Node) api.Condition {
 	m := OfMaintenance(s, node)
 	message, off := "node "+node.Name+" is in maintenance, and is running", "; while "+m.WhoIsOff()+", "
 	if m.Needed {
@@ -44,6 +46,6 @@ func stillRunning(s *meta.State, node *meta.Node) api.Condition {
 	} else if len(m.Stops) > 0 {
 		message += off + "hosts cannot use " + phrase.Named("disk", m.Stops)
 	}
-	return NodeInMaintenance.of(subjectOf(s, meta.AboutNode(node.ID)), message,
+	return NodeInMaintenance.of(subjectOf(s, change.AboutNode(node.ID)), message,
 		fix("when the work is done, end the maintenance", "petal node maintenance "+node.Name+" off"))
 }

@@ -8,6 +8,8 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/phrase"
 	"petal/cluster/times"
 	"petal/placement"
@@ -22,13 +24,13 @@ func Members(s *meta.State, f Facts) (out []api.Condition) {
 		case node.Leaving || node.Incarnation == 0:
 		case !node.Down.IsZero():
 			c := viewBrick(s, placement.Brick{Server: node.ID}).outage(false, false)
-			if node.Draining && len(s.PartsOf(node.ID)) == 0 && !slices.ContainsFunc(s.Wanted(), func(k meta.KeptCopy) bool { return k.Node == node.ID }) {
+			if node.Draining && len(s.PartsOf(node.ID)) == 0 && !slices.ContainsFunc(s.Wanted(), func(k layout.KeptCopy) bool { return k.Node == node.ID }) {
 				c.Fixes = slices.Insert(c.Fixes, 1, fix(node.Name+" is drained and holds no data; if it will not return, remove it",
 					"petal node remove "+phrase.ShellWord(node.Name)))
 			}
 			out = append(out, c)
 		case slices.Contains(f.Silent, node.ID):
-			out = append(out, NodeSilent.of(subjectOf(s, meta.AboutNode(node.ID)),
+			out = append(out, NodeSilent.of(subjectOf(s, change.AboutNode(node.ID)),
 				fmt.Sprintf("%s gets no answer from %s; if the other nodes get none either, "+
 					"the cluster will continue without that node", s.NameOf(f.Self), node.Name),
 				startNode(node.Name)))
@@ -103,14 +105,14 @@ func (m memberView) withSpaceOf(s *meta.State, b placement.Brick) memberView {
 // viewBrick returns a view in which the fields about the node and the brick are set.
 func viewBrick(s *meta.State, b placement.Brick) memberView {
 	node := s.Node(b.Server)
-	view := memberView{name: s.NameOf(b.Server), node: subjectOf(s, meta.AboutNode(b.Server)), lost: node == nil}
+	view := memberView{name: s.NameOf(b.Server), node: subjectOf(s, change.AboutNode(b.Server)), lost: node == nil}
 	if view.lost {
 		return view
 	}
 	view.maintenance = node.Maintenance
 	view.down, view.failed, view.locked = node.Down, node.Brick(b.Number).Failed, isLocked(s, b)
 	if !node.Down.IsZero() {
-		view.replace = meta.ReplaceCommand(node)
+		view.replace = layout.ReplaceCommand(node)
 	}
 	if !node.Down.IsZero() && !node.Maintenance {
 		view.replaced = replaced(s, node)
@@ -122,7 +124,7 @@ func viewBrick(s *meta.State, b placement.Brick) memberView {
 }
 
 // replaced returns when other nodes will get the copies of a node that is down.
-func replaced(s *meta.State, node *meta.Node) time.Time {
+func replaced(s *meta.State, node *layout.Node) time.Time {
 	return node.Down.Add(times.Default().Replace * time.Duration(cmp.Or(s.TimesPermille(), 1000)) / 1000)
 }
 
@@ -166,12 +168,12 @@ func restartNode(name, when string) api.Fix {
 	return fixOn(name, when+", restart "+name, "systemctl restart petal")
 }
 
-func brickSubject(s *meta.State, node *meta.Node, number uint32) api.Subject {
-	return subjectOf(s, meta.AboutBrick(node.ID, number, node.Brick(number).Path))
+func brickSubject(s *meta.State, node *layout.Node, number uint32) api.Subject {
+	return subjectOf(s, change.AboutBrick(node.ID, number, node.Brick(number).Path))
 }
 
 // brickName names a brick in a sentence. The path is left out if the node has only one brick.
-func brickName(node *meta.Node, number uint32) string {
+func brickName(node *layout.Node, number uint32) string {
 	if len(node.AllBricks()) == 1 {
 		return "the brick of " + node.Name
 	}

@@ -9,6 +9,9 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
@@ -111,7 +114,7 @@ type checker struct {
 }
 
 func newChecker(s *meta.State, f Facts) *checker {
-	c := &checker{s: s, Facts: f, self: subjectOf(s, meta.AboutNode(f.Self))}
+	c := &checker{s: s, Facts: f, self: subjectOf(s, change.AboutNode(f.Self))}
 	if s.Node(f.Self) == nil && f.Name != "" {
 		c.self.Name = f.Name
 	}
@@ -164,7 +167,7 @@ func (c *checker) checkExports() {
 			restartNode(c.self.Name, "after you have restored a file of the node"))
 	}
 	for _, name := range c.Unoffered {
-		c.add(targetNotOffered, subjectOf(c.s, meta.AboutName("target", name)), fmt.Sprintf("no portal offers target %q, so no host can reach it", name),
+		c.add(targetNotOffered, subjectOf(c.s, change.AboutName("target", name)), fmt.Sprintf("no portal offers target %q, so no host can reach it", name),
 			look("see which nodes and portal groups are selected for the target, and select others", "petal target offer "+name),
 			fix("or offer it at all portals", "petal target offer "+name+" --nodes all --portal-groups all"))
 	}
@@ -214,13 +217,13 @@ func (c *checker) checkBricks() {
 				b.Number = known.Number
 			}
 		}
-		subject := subjectOf(c.s, meta.AboutBrick(c.Self, b.Number, b.Path))
-		if errors.Is(b.Failed, meta.ErrDriveLocked) {
+		subject := subjectOf(c.s, change.AboutBrick(c.Self, b.Number, b.Path))
+		if errors.Is(b.Failed, layout.ErrDriveLocked) {
 			c.found = append(c.found, lockedBrick(subject))
 		} else if b.Failed != nil {
 			fixes := brickFixes(c.s, subject)
 			hint := phrase.HintOf(b.Failed)
-			if errors.Is(b.Failed, meta.ErrNotFound) { // the refusal's own hint has a command that omits --accept-loss; brickFixes has the right one
+			if errors.Is(b.Failed, change.ErrNotFound) { // the refusal's own hint has a command that omits --accept-loss; brickFixes has the right one
 				hint = "mount the drive that holds the data, or correct the path in the configuration"
 			}
 			if hint != "" && !onlyJournalFailed(c.s, placement.Brick{Server: c.Self, Number: b.Number}) { // for a journal, brickFixes says it all
@@ -298,7 +301,7 @@ func (c *checker) checkScrub() {
 		where := phrase.Size(bytes)
 		if i := slices.IndexFunc(c.Scrub.Findings, func(f api.Finding) bool { return f.Kind == kind }); i >= 0 {
 			where += fmt.Sprintf(", first in %s at LBA %d", c.Scrub.Findings[i].Disk, c.Scrub.Findings[i].LBA)
-			if disk, _, _ := strings.Cut(c.Scrub.Findings[i].Disk, "@"); meta.IsEntryName(disk) && removable(c.s, disk) {
+			if disk, _, _ := strings.Cut(c.Scrub.Findings[i].Disk, "@"); disks.IsEntryName(disk) && removable(c.s, disk) {
 				fixes = append(fixes, lossyFix(disk+" is in the trash, where no host reads it; if nobody needs it, delete it", "petal trash empty "+disk))
 			}
 		}
@@ -335,7 +338,7 @@ func (c *checker) checkConfig() {
 	}
 	for _, n := range c.Notified {
 		if n.Error != "" {
-			c.add(notifyFailing, subjectOf(c.s, meta.AboutName("receiver", n.Receiver)), "notifications by "+n.Receiver+" are not delivered: "+n.Error,
+			c.add(notifyFailing, subjectOf(c.s, change.AboutName("receiver", n.Receiver)), "notifications by "+n.Receiver+" are not delivered: "+n.Error,
 				fix("the nodes retry by themselves; you can also send a test message now", "petal notify test"))
 		}
 	}

@@ -7,6 +7,8 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -41,7 +43,7 @@ func (r *Recorder) Commands(s *meta.State, self placement.NodeID, st api.Status,
 	if !st.Cluster.Quorum || !st.Cluster.Lease { // the status may be out of date
 		return nil
 	}
-	up := slices.DeleteFunc(s.DataNodes(), func(n *meta.Node) bool { return !n.Down.IsZero() })
+	up := slices.DeleteFunc(s.DataNodes(), func(n *layout.Node) bool { return !n.Down.IsZero() })
 	first := len(up) > 0 && up[0].ID == self
 	count := map[string]int{}
 	for _, t := range s.AllTroubles() {
@@ -55,7 +57,8 @@ func (r *Recorder) Commands(s *meta.State, self placement.NodeID, st api.Status,
 			continue
 		}
 		count[c.Code]++
-		t := meta.Trouble{Kind: c.Code, Subject: key.subject, Text: c.Message, About: meta.About{Type: c.Subject.Kind, ID: c.Subject.ID, Name: c.Subject.Name}}
+		t := meta.Trouble{Kind: c.Code, Subject: key.subject, Text: c.Message,
+			About: change.About{Type: c.Subject.Kind, ID: c.Subject.ID, Name: c.Subject.Name}}
 		if a == recordedByNode {
 			t.About.Node, t.Text = self, "node "+st.Node+": "+t.Text
 		}

@@ -6,7 +6,8 @@ import (
 	"time"
 
 	"petal/appliance/api"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/placement"
 )
 
@@ -29,8 +30,8 @@ func recorder(t *testing.T) {
 			t.Errorf("events %q, want %q", got, want)
 		}
 	}
-	disk := subjectOf(s, meta.AboutDisk(s.Disk("d")))
-	late, own := replicationLate.of(disk, "late"), reloadRefused.of(subjectOf(s, meta.AboutNode(2)), "refused")
+	disk := subjectOf(s, disks.AboutDisk(s.Disk("d")))
+	late, own := replicationLate.of(disk, "late"), reloadRefused.of(subjectOf(s, change.AboutNode(2)), "refused")
 
 	round(2, working, "", late, own)
 	round(2, working, "ATTENTION: reload-refused n2", late, own) // only the first node records the other one

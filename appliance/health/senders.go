@@ -3,7 +3,7 @@ package health
 import (
 	"fmt"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/phrase"
 )
 
@@ -17,7 +17,7 @@ func checkSenders(c *checker) {
 		if _, ok := c.s.SenderOf(d); !ok {
 			continue
 		}
-		subject := subjectOf(c.s, meta.AboutDisk(d))
+		subject := subjectOf(c.s, disks.AboutDisk(d))
 		remove := look("if nobody intended this, stop the replication and all deletions", "petal access remove "+d.Sender)
 		if early := c.s.ReleasedEarly(d); len(early) >= manyReleased {
 			c.add(replicaExpiring, subject, fmt.Sprintf("token %s has released %s of replica %s much faster than they had arrived; the first expires at %s",

@@ -6,6 +6,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
@@ -26,7 +27,7 @@ type placeView struct {
 }
 
 // viewShards describes the places of a link. The last argument lists the nodes that could take over a place.
-func viewShards(s *meta.State, id placement.LinkID, destinations []*meta.Node) (v shardsView) {
+func viewShards(s *meta.State, id placement.LinkID, destinations []*layout.Node) (v shardsView) {
 	x := s.Shards(id)
 	if x == nil {
 		return v
@@ -44,8 +45,8 @@ func viewShards(s *meta.State, id placement.LinkID, destinations []*meta.Node) (
 		}
 		v.places = append(v.places, view)
 	}
-	v.spare = slices.ContainsFunc(destinations, func(h *meta.Node) bool {
-		return !slices.ContainsFunc(x.Places, func(p meta.ShardPlace) bool { return p.At.Server == h.ID || p.To.Server == h.ID })
+	v.spare = slices.ContainsFunc(destinations, func(h *layout.Node) bool {
+		return !slices.ContainsFunc(x.Places, func(p layout.ShardPlace) bool { return p.At.Server == h.ID || p.To.Server == h.ID })
 	})
 	return v
 }

@@ -8,6 +8,10 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
+	"petal/cluster/meta/plans"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
@@ -17,10 +21,10 @@ import (
 // scheme, and snapshots that have lost data.
 
 // OfSnapshot returns the value of api.Snapshot.Health.
-func (j Disks) OfSnapshot(x *meta.Snapshot) string {
+func (j Disks) OfSnapshot(x *disks.Snapshot) string {
 	a := j.placed(j.gmapOf(x.Family))
 	switch {
-	case x.Loss != meta.Loss{} || slices.ContainsFunc(a.findings, func(f finding) bool { return Code(f.Code) == diskPartLost }):
+	case x.Loss != disks.Loss{} || slices.ContainsFunc(a.findings, func(f finding) bool { return Code(f.Code) == diskPartLost }):
 		return api.SnapshotLost
 	case !j.quorum:
 		return api.DiskUnknown
@@ -29,12 +33,12 @@ func (j Disks) OfSnapshot(x *meta.Snapshot) string {
 }
 
 // snapshotSet is a list of snapshots, sorted by disk.
-type snapshotSet []*meta.Snapshot
+type snapshotSet []*disks.Snapshot
 
 // separateSnapshots returns the snapshots whose health can differ from that of their disks. It omits
 // snapshots that have lost whole links, because checkGaps reports those.
 func separateSnapshots(j Disks) snapshotSet {
-	return slices.DeleteFunc(j.s.Unconverted(), func(x *meta.Snapshot) bool {
+	return slices.DeleteFunc(j.s.Unconverted(), func(x *disks.Snapshot) bool {
 		d := j.s.DiskByID(x.Disk)
 		return x.Gaps != nil || j.gmapOf(x.Family) == j.gmapOf(d.Family) && (x.LostSince.IsZero() || !d.LostSince.IsZero())
 	})
@@ -73,7 +77,7 @@ func (all snapshotSet) conversions(s *meta.State) (fixes []api.Fix) {
 	for _, x := range all {
 		d := s.DiskByID(x.Disk)
 		switch scheme := s.GMap(s.Family(d.Family).GMap).Scheme; {
-		case !s.Supports(meta.Conversions) || !x.Convertible() || d.Replica || !d.LostSince.IsZero():
+		case !s.Supports(change.Conversions) || !x.Convertible() || d.Replica || !d.LostSince.IsZero():
 		case x.Locked() && scheme.Copies() < s.GMap(s.Family(x.Family).GMap).Scheme.Copies(): // the lock forbids less redundancy
 		case s.CopyOf(d.ID) != nil:
 			fixes = union(fixes, []api.Fix{fix("wait until the copy of disk "+d.Name+" is complete", "")})
@@ -92,17 +96,17 @@ const mostNamed = 20
 // at present. The argument begins the description.
 func (all snapshotSet) deletion(s *meta.State, why string) (fixes []api.Fix) {
 	var free, needed, locked, copied snapshotSet
-	var pins meta.Pins
+	var pins plans.Pins
 	for i, x := range all {
 		if i == 0 || x.Disk != all[i-1].Disk {
 			pins = s.Pins(x.Disk)
 		}
 		switch {
-		case pins.Has(x, meta.PinLock):
+		case pins.Has(x, plans.PinLock):
 			locked = append(locked, x)
-		case pins.Has(x, meta.PinCopy|meta.PinWaitingCopy):
+		case pins.Has(x, plans.PinCopy|plans.PinWaitingCopy):
 			copied = append(copied, x)
-		case pins.Has(x, meta.PinReplication|meta.PinBackup):
+		case pins.Has(x, plans.PinReplication|plans.PinBackup):
 			needed = append(needed, x)
 		default:
 			free = append(free, x)
@@ -127,10 +131,10 @@ func (all snapshotSet) deletion(s *meta.State, why string) (fixes []api.Fix) {
 // forcedDeletion returns the fix that deletes snapshots on which replications or backups depend, together with those.
 func (all snapshotSet) forcedDeletion(s *meta.State, why string) api.Fix {
 	var commands []string
-	var ended []*meta.Replication
-	var stopped []*meta.BackupPlan
+	var ended []*plans.Replication
+	var stopped []*plans.BackupPlan
 	for _, x := range all {
-		for _, pin := range s.Pins(x.Disk).On(x, meta.PinReplication|meta.PinBackup) {
+		for _, pin := range s.Pins(x.Disk).On(x, plans.PinReplication|plans.PinBackup) {
 			switch {
 			case pin.Replication != nil && !slices.Contains(ended, pin.Replication):
 				ended, commands = append(ended, pin.Replication), append(commands, pin.Release)
@@ -175,15 +179,15 @@ func (c *checker) checkSnapshots() {
 			continue
 		}
 		if why, fixes := all.obstacle(j, node, c.Now); why != "" {
-			c.add(drainBlocked, subjectOf(c.s, meta.AboutNode(node.ID)), fmt.Sprintf("the drain of %s cannot finish: %s", node.Name, why), fixes...)
+			c.add(drainBlocked, subjectOf(c.s, change.AboutNode(node.ID)), fmt.Sprintf("the drain of %s cannot finish: %s", node.Name, why), fixes...)
 		}
 	}
 }
 
 // condition returns one condition for the whole set. All snapshots in the set must belong to the disk d and have
 // the given state of health.
-func (all snapshotSet) condition(j Disks, d *meta.Disk, state string) api.Condition {
-	subject, which := subjectOf(j.s, meta.AboutDisk(d)), phrase.Named("snapshot", all.names(j.s))
+func (all snapshotSet) condition(j Disks, d *disks.Disk, state string) api.Condition {
+	subject, which := subjectOf(j.s, disks.AboutDisk(d)), phrase.Named("snapshot", all.names(j.s))
 	why, fixes := all.causes(j)
 	because := ", from before the disk's change of scheme, " + phrase.Pick(len(all), "is ", "are ") + state + ": " + strings.Join(why, "; ")
 	switch {
@@ -191,9 +195,9 @@ func (all snapshotSet) condition(j Disks, d *meta.Disk, state string) api.Condit
 		return snapshotDegraded.of(subject, which+because, union(fixes, all.conversions(j.s))...)
 	case state == api.DiskUnavailable:
 		return snapshotUnavailable.of(subject, which+because, append(fixes, all.deletion(j.s, ifUnneeded)...)...)
-	case slices.ContainsFunc(all, func(x *meta.Snapshot) bool { return x.LostSince.IsZero() }):
+	case slices.ContainsFunc(all, func(x *disks.Snapshot) bool { return x.LostSince.IsZero() }):
 		return snapshotLost.of(subject, which+because, append(fixes, all.deletion(j.s, ifUnneeded)...)...)
-	case !slices.ContainsFunc(all, func(x *meta.Snapshot) bool { return !x.LastWrites }):
+	case !slices.ContainsFunc(all, func(x *disks.Snapshot) bool { return !x.LastWrites }):
 		return snapshotLost.of(subject, which+" may lack the last writes before the loss of a journal; to check that, clone "+
 			phrase.Pick(len(all), "it", "them")+" and check the file system of the clone", all.deletion(j.s, ifUnneeded)...)
 	}
@@ -203,12 +207,12 @@ func (all snapshotSet) condition(j Disks, d *meta.Disk, state string) api.Condit
 
 // SnapshotObstacle returns why the drain of a node is blocked by snapshots that predate a change of scheme,
 // and the possible fixes. The reason is "" if no such snapshot blocks the drain.
-func SnapshotObstacle(s *meta.State, node *meta.Node, now time.Time) (why string, fixes []api.Fix) {
+func SnapshotObstacle(s *meta.State, node *layout.Node, now time.Time) (why string, fixes []api.Fix) {
 	j := NewDisks(s, true)
 	return separateSnapshots(j).obstacle(j, node, now)
 }
 
-func (all snapshotSet) obstacle(j Disks, node *meta.Node, now time.Time) (why string, fixes []api.Fix) {
+func (all snapshotSet) obstacle(j Disks, node *layout.Node, now time.Time) (why string, fixes []api.Fix) {
 	if len(all) == 0 {
 		return "", nil
 	}

@@ -14,6 +14,8 @@ import (
 	"petal/appliance/api"
 	"petal/cluster/consensus"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
 	"petal/journal/vfs"
@@ -43,7 +45,7 @@ func agreeing(t *testing.T) func(...*metapb.Command) *meta.State {
 	}
 	t.Cleanup(func() { g.Close() })
 	if err := g.Bootstrap(&metapb.Init{ClusterId: append(make([]byte, 15), 1), NodeName: "n1",
-		Release: meta.Release, Addresses: []string{"h1:1"}}); err != nil {
+		Release: change.Release, Addresses: []string{"h1:1"}}); err != nil {
 		t.Fatal(err)
 	}
 	var s *meta.State
@@ -59,11 +61,11 @@ func agreeing(t *testing.T) func(...*metapb.Command) *meta.State {
 }
 
 func start(id uint32) *metapb.Command {
-	return meta.Command(&metapb.Start{Node: id, Release: meta.Release})
+	return meta.Command(&metapb.Start{Node: id, Release: change.Release})
 }
 
 func join(name string) *metapb.Command {
-	return meta.Command(&metapb.Join{Name: name, Release: meta.Release})
+	return meta.Command(&metapb.Join{Name: name, Release: change.Release})
 }
 
 func create(name string, id byte, scheme string) *metapb.Command {
@@ -110,7 +112,7 @@ func healthOfAState(t *testing.T) {
 	says(s, well, "quorum-at-risk", "only n1 is a voter: its loss would stop the whole cluster")
 	says(s, api.Cluster{}, "no-lease no-quorum", "`petal config peers ADDRESSES && systemctl restart petal`")
 	says(s, api.Cluster{CutOff: []string{"n2", "n3"}}, "no-lease no-quorum node-cut-off", "n1 (h1:1)")
-	changing := s.ApplyConf(s.Term(), s.Index()+1, meta.Conf{Voters: []placement.NodeID{1, 2, 3}, Outgoing: []placement.NodeID{1}}, nil)
+	changing := s.ApplyConf(s.Term(), s.Index()+1, layout.Conf{Voters: []placement.NodeID{1, 2, 3}, Outgoing: []placement.NodeID{1}}, nil)
 	if needed := NeededVoters(changing); !slices.Equal(needed, []string{"n1"}) {
 		t.Errorf("while the only voter is joined by two others, the needed nodes are %v", needed)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 )
 
 // checkTrash reports the entries of the trash that cannot be restored whole. The other conditions of disks and snapshots
@@ -15,12 +16,12 @@ func checkTrash(c *checker) {
 		return
 	}
 	j := NewDisks(c.s, true)
-	damaged := func(x *meta.Snapshot) bool {
+	damaged := func(x *disks.Snapshot) bool {
 		state := j.OfSnapshot(x)
 		return state == api.SnapshotLost || state == api.DiskUnavailable
 	}
 	for _, d := range c.s.Trash() {
-		if d.Trash.Ending || !damaged(&meta.Snapshot{Family: d.Family, Loss: d.Loss}) && !slices.ContainsFunc(c.s.Snapshots(d.ID), damaged) {
+		if d.Trash.Ending || !damaged(&disks.Snapshot{Family: d.Family, Loss: d.Loss}) && !slices.ContainsFunc(c.s.Snapshots(d.ID), damaged) {
 			continue
 		}
 		fixes := []api.Fix{look("if you need the data, bring back the nodes and drives that are out of service, or restore the entry to see what is lost",
@@ -28,7 +29,7 @@ func checkTrash(c *checker) {
 		if c.s.Removable(d) {
 			fixes = append(fixes, lossyFix("if nobody needs it, delete the entry", "petal trash empty "+d.Name))
 		}
-		c.add(trashDamaged, subjectOf(c.s, meta.AboutDisk(d)),
+		c.add(trashDamaged, subjectOf(c.s, disks.AboutDisk(d)),
 			fmt.Sprintf("a part of %s in the trash is lost or unavailable: hosts are not affected, but it cannot be restored whole", d.Name), fixes...)
 	}
 }

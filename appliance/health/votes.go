@@ -9,6 +9,8 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
@@ -107,7 +109,7 @@ func (c *checker) quorumFixes() (fixes []api.Fix) {
 	replaceable := true
 	for _, node := range c.s.Nodes() {
 		silent := slices.Contains(c.Silent, node.ID)
-		replaceable = replaceable && (silent || meta.Replacements.In(node.Release))
+		replaceable = replaceable && (silent || change.Replacements.In(node.Release))
 		switch {
 		case silent:
 			fixes, lost = append(fixes, startNode(node.Name)), append(lost, node.Name)
@@ -169,7 +171,7 @@ func voteRisk(votes []voteView, replace time.Duration, spare bool) []api.Conditi
 // spareVoters reports whether there are nodes that are up and have no vote.
 func spareVoters(s *meta.State) bool {
 	conf := s.Conf()
-	return slices.ContainsFunc(s.Nodes(), func(v *meta.Node) bool {
+	return slices.ContainsFunc(s.Nodes(), func(v *layout.Node) bool {
 		return !conf.Voter(v.ID) && v.Down.IsZero() && v.Incarnation > 0 && !v.Leaving
 	})
 }

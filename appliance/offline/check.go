@@ -14,6 +14,7 @@ import (
 	"petal/appliance/config"
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/phrase"
 	"petal/cluster/slab"
 	"petal/journal/vfs"
@@ -103,7 +104,7 @@ func (n *DiskNames) Update(s *meta.State) {
 func (n *DiskNames) Flush(s *meta.State) {
 	changed := n.written == nil
 	if !changed {
-		s.DisksSince(n.written, func(then, now *meta.Disk) {
+		s.DisksSince(&n.written.Catalog, func(then, now *disks.Disk) {
 			changed = changed || then == nil || now == nil || then.Name != now.Name || then.Family != now.Family
 		})
 	}

@@ -12,6 +12,8 @@ import (
 	"petal/cluster"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 	"petal/placement"
@@ -60,7 +62,7 @@ func (w *simWorld) Run(node string, words ...string) Result {
 		err = w.changeBricks(m, line)
 	case line.Is("petal brick remove"): // the real command also takes the brick out of petal.toml
 		r := w.petal(m, words)
-		if m.running() && !slices.ContainsFunc(m.Node().State().Node(m.Node().Self()).AllBricks(), func(b meta.Brick) bool { return b.Path == words[4] }) {
+		if m.running() && !slices.ContainsFunc(m.Node().State().Node(m.Node().Self()).AllBricks(), func(b layout.Brick) bool { return b.Path == words[4] }) {
 			m.paths = slices.DeleteFunc(slices.Clone(m.paths), func(p string) bool { return p == words[4] })
 			m.Node().AddBricksIn(w.brickOptions(m.paths), m.BrickEnv)
 		}
@@ -122,7 +124,7 @@ func (w *simWorld) createDisk(m *simMachine, line Line) error {
 		if err := cmp.Or(errCopies, errShards); err != nil {
 			return err
 		}
-		classes = meta.EncodeClasses(placement.Classes{Copies: copies, Shards: shards})
+		classes = layout.EncodeClasses(placement.Classes{Copies: copies, Shards: shards})
 	}
 	cmd := meta.Command(&metapb.CreateDisk{Id: id[:], Name: name, Size: size, BlockSize: BlockSize, Scheme: line.Flag("--scheme"),
 		Links: 16, Home: home, Classes: classes, AutoLun: true, Target: "iqn.2026-11.petal:" + name})
@@ -139,7 +141,7 @@ func (w *simWorld) setup(m *simMachine, line Line) error {
 	w.setClass(line, m.mounted()...)
 	opt.Bricks, opt.AcceptLoss = w.brickOptions(m.mounted()), line.Has("--accept-loss")
 	env := m.Env(opt)
-	request := cluster.JoinRequest{Name: m.name, Addresses: []string{m.address}, Release: meta.Release, Times: 1000}
+	request := cluster.JoinRequest{Name: m.name, Addresses: []string{m.address}, Release: change.Release, Times: 1000}
 	if name := line.Flag("--replace"); name != "" {
 		var err error
 		if request.Replace, err = cluster.PlanReplacement(opt, env, member.Node().State().ClusterID(), name); err != nil {

@@ -26,6 +26,8 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
 )
 
@@ -34,8 +36,8 @@ type Node interface {
 	State() *meta.State
 	Sync(context.Context) error
 	Submit(context.Context, proto.Message) error
-	Encrypt(owner meta.SettingOwner, value []byte) []byte
-	Decrypt(owner meta.SettingOwner, encrypted []byte) ([]byte, error)
+	Encrypt(owner logins.SettingOwner, value []byte) []byte
+	Decrypt(owner logins.SettingOwner, encrypted []byte) ([]byte, error)
 }
 
 // Gate admits people, and holds their logins on one node. It is safe for concurrent use. Its errors are of the
@@ -50,7 +52,7 @@ type Gate struct {
 }
 
 // login returns the caller that a login stands for in the given state, or false if the login has ended.
-type login func(*meta.People) (api.Caller, bool)
+type login func(*logins.People) (api.Caller, bool)
 
 // Logins that petal cannot check again end after a fixed time, which is measured by the monotonic clock.
 const (
@@ -101,8 +103,8 @@ func (g *Gate) Known(hash [32]byte) (api.Caller, error) {
 // UserPrefix begins the api.Caller.Name of a person who has logged in with a password. The user's name follows.
 const UserPrefix = "user "
 
-func userLogin(then meta.User) login {
-	return func(p *meta.People) (api.Caller, bool) {
+func userLogin(then logins.User) login {
+	return func(p *logins.People) (api.Caller, bool) {
 		u, found := p.User(then.Name)
 		return api.Caller{Name: UserPrefix + u.Name, Role: api.Role(u.Role)}, found && u.Stamp == then.Stamp
 	}
@@ -118,7 +120,7 @@ func (g *Gate) LogIn(ctx context.Context, from netip.Addr, name, password string
 }
 
 // checkPassword gives the same answer, after the same work, for an unknown name and for a wrong password.
-func (g *Gate) checkPassword(ctx context.Context, from netip.Addr, name, password string) (meta.User, error) {
+func (g *Gate) checkPassword(ctx context.Context, from netip.Addr, name, password string) (logins.User, error) {
 	u, found := g.node.State().People().User(name)
 	who := "an unknown user" // the name is not logged, because people sometimes type their password there
 	if found {
@@ -129,7 +131,7 @@ func (g *Gate) checkPassword(ctx context.Context, from netip.Addr, name, passwor
 		g.refused(from, "login of "+who+": "+err.Error())
 		return u, err
 	}
-	stored, unreadable := g.node.Decrypt(meta.PasswordOwner(name), u.Password)
+	stored, unreadable := g.node.Decrypt(logins.PasswordOwner(name), u.Password)
 	matches, err := parseHash(stored).matches(ctx, password)
 	switch {
 	case matches:
@@ -160,8 +162,8 @@ func (g *Gate) ChangePassword(ctx context.Context, from netip.Addr, name, curren
 	if err != nil {
 		return "", err
 	}
-	cmd := &metapb.ChangeUser{Name: name, Stamp: uint64(u.Stamp), EncryptedPassword: g.node.Encrypt(meta.PasswordOwner(name), hash)}
-	if err := g.node.Submit(meta.WithCaller(ctx, fmt.Sprintf("%s%s from %s", UserPrefix, name, from)), cmd); err != nil {
+	cmd := &metapb.ChangeUser{Name: name, Stamp: uint64(u.Stamp), EncryptedPassword: g.node.Encrypt(logins.PasswordOwner(name), hash)}
+	if err := g.node.Submit(change.WithCaller(ctx, fmt.Sprintf("%s%s from %s", UserPrefix, name, from)), cmd); err != nil {
 		return "", apierr.From(err)
 	}
 	return g.LogIn(ctx, from, name, next)
@@ -213,14 +215,14 @@ func (g *Gate) UseLink(ctx context.Context, from netip.Addr, link string) (token
 		return "", &api.Error{Kind: api.Unauthorized, Advice: advice + "; if this link is new, correct the clocks of the nodes",
 			Message: fmt.Sprintf("this link has expired: it was created at %s, and this node's clock shows %s", clock(l.Created), clock(now))}
 	}
-	err = g.node.Submit(meta.WithCaller(ctx, LinkCaller+" from "+from.String()), &metapb.UseLoginLink{Hash: hash[:]})
-	if errors.Is(err, meta.ErrNoQuorum) {
+	err = g.node.Submit(change.WithCaller(ctx, LinkCaller+" from "+from.String()), &metapb.UseLoginLink{Hash: hash[:]})
+	if errors.Is(err, change.ErrNoQuorum) {
 		return "", errLinkNeedsQuorum
 	} else if err != nil {
 		return "", apierr.From(err)
 	}
 	began, revocations := time.Now(), before.Revocations
-	return g.admit(func(p *meta.People) (api.Caller, bool) {
+	return g.admit(func(p *logins.People) (api.Caller, bool) {
 		return api.Caller{Name: LinkCaller, Role: api.Admin}, p.Revocations == revocations && time.Since(began) < linkLoginLife
 	}), nil
 }

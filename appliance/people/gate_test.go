@@ -17,6 +17,8 @@ import (
 	"petal/appliance/api"
 	"petal/cluster/consensus"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
 	"petal/journal/vfs"
@@ -49,7 +51,7 @@ func newNode(t *testing.T) *testNode {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { g.Close() })
-	if err := g.Bootstrap(&metapb.Init{ClusterId: append(make([]byte, 15), 1), NodeName: "n1", Release: meta.Release}); err != nil {
+	if err := g.Bootstrap(&metapb.Init{ClusterId: append(make([]byte, 15), 1), NodeName: "n1", Release: change.Release}); err != nil {
 		t.Fatal(err)
 	}
 	n := &testNode{t: t, group: g}
@@ -63,7 +65,7 @@ func (n *testNode) State() *meta.State { return n.group.State() }
 
 func (n *testNode) Sync(context.Context) error {
 	if n.cut {
-		return meta.ErrNoQuorum
+		return change.ErrNoQuorum
 	}
 	return nil
 }
@@ -75,11 +77,11 @@ func (n *testNode) Submit(ctx context.Context, msg proto.Message) (err error) {
 	return err
 }
 
-func (n *testNode) Encrypt(owner meta.SettingOwner, b []byte) []byte {
+func (n *testNode) Encrypt(owner logins.SettingOwner, b []byte) []byte {
 	return n.cipher.Encrypt(string(owner), b)
 }
 
-func (n *testNode) Decrypt(owner meta.SettingOwner, b []byte) ([]byte, error) {
+func (n *testNode) Decrypt(owner logins.SettingOwner, b []byte) ([]byte, error) {
 	return n.cipher.Decrypt(string(owner), b)
 }
 
@@ -104,7 +106,7 @@ func (n *testNode) addUser(name string) {
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	n.do(&metapb.AddUser{Name: name, Role: "admin", EncryptedPassword: n.Encrypt(meta.PasswordOwner(name), hash)})
+	n.do(&metapb.AddUser{Name: name, Role: "admin", EncryptedPassword: n.Encrypt(logins.PasswordOwner(name), hash)})
 }
 
 // is checks who the holder of a token is: "NAME, ROLE", or the error.
@@ -266,7 +268,7 @@ func TestLinks(t *testing.T) {
 		token := use(link+"\n", "")
 		n.is(token, "login link, admin")
 		use(link, "has been used")
-		time.Sleep(meta.LoginLinkLife)
+		time.Sleep(logins.LoginLinkLife)
 		use(late, "this node's clock shows")
 		time.Sleep(linkLoginLife)
 		n.is(token, ended)

@@ -20,7 +20,7 @@ import (
 	"golang.org/x/oauth2"
 
 	"petal/appliance/api"
-	"petal/cluster/meta"
+	"petal/cluster/meta/logins"
 	"petal/cluster/phrase"
 )
 
@@ -29,7 +29,7 @@ import (
 type Attempt string
 
 // derive returns a value for one purpose. The values depend on the provider, so that the code of one provider is never sent to its successor.
-func (a Attempt) derive(purpose string, x *meta.OpenID) string {
+func (a Attempt) derive(purpose string, x *logins.OpenID) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %s", purpose, x.Stamp, a))
 	return base64.RawURLEncoding.EncodeToString(sum[:])
 }
@@ -92,7 +92,7 @@ func offers(provider *oidc.Provider, list, value string) bool {
 	return slices.Contains(textsOf(lists[list]), value)
 }
 
-func scopesOf(x *meta.OpenID, provider *oidc.Provider) []string {
+func scopesOf(x *logins.OpenID, provider *oidc.Provider) []string {
 	scopes := x.Scopes
 	if len(scopes) == 0 {
 		if scopes = []string{"profile", "email"}; offers(provider, "scopes_supported", "groups") {
@@ -104,7 +104,7 @@ func scopesOf(x *meta.OpenID, provider *oidc.Provider) []string {
 
 // authStyleOf returns how the client identifies itself. If the provider offers both ways, the library tries both,
 // because a provider may allow only one of them for this client.
-func authStyleOf(x *meta.OpenID, provider *oidc.Provider) oauth2.AuthStyle {
+func authStyleOf(x *logins.OpenID, provider *oidc.Provider) oauth2.AuthStyle {
 	switch {
 	case len(x.Secret) == 0:
 		return oauth2.AuthStyleInParams
@@ -131,7 +131,7 @@ func (g *Gate) FinishOIDC(ctx context.Context, from netip.Addr, host string, a A
 	err = g.withFlow(ctx, from, host, func(ctx context.Context, f *flow) error {
 		x := f.settings
 		if len(x.Secret) > 0 {
-			secret, err := g.node.Decrypt(meta.OpenIDOwner, x.Secret)
+			secret, err := g.node.Decrypt(logins.OpenIDOwner, x.Secret)
 			if err != nil {
 				return &api.Error{Kind: api.Internal, Message: err.Error(), Advice: "set the client secret again with `petal oidc set`"}
 			}
@@ -145,7 +145,7 @@ func (g *Gate) FinishOIDC(ctx context.Context, from netip.Addr, host string, a A
 			return who.withoutRole(x)
 		}
 		began := time.Now()
-		subject, token = who.subject, g.admit(func(p *meta.People) (api.Caller, bool) {
+		subject, token = who.subject, g.admit(func(p *logins.People) (api.Caller, bool) {
 			if p.OpenID == nil || p.OpenID.Stamp != x.Stamp || time.Since(began) >= providerLoginLife {
 				return api.Caller{}, false
 			}
@@ -262,7 +262,7 @@ func textsOf(value any) (out []string) {
 	return out
 }
 
-func (p person) withoutRole(x *meta.OpenID) error {
+func (p person) withoutRole(x *logins.OpenID) error {
 	e := &api.Error{Kind: api.Forbidden, Message: "the provider knows you as " + p.name + ", but you have no role in petal: ",
 		Advice: "an admin can give one of your groups a role with `petal oidc set`"}
 	switch {

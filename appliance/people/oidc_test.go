@@ -9,7 +9,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/people/providertest"
-	"petal/cluster/meta"
+	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
 )
 
@@ -24,12 +24,12 @@ func withProvider(t *testing.T) (*testNode, *providertest.Provider) {
 	return n, p
 }
 
-func (n *testNode) changedProvider(c api.OIDCChange) (meta.OpenID, error) {
-	var old meta.OpenID
+func (n *testNode) changedProvider(c api.OIDCChange) (logins.OpenID, error) {
+	var old logins.OpenID
 	if x := n.State().People().OpenID; x != nil {
 		old = *x
 	}
-	return ChangedProvider(old, c, func(secret []byte) []byte { return n.Encrypt(meta.OpenIDOwner, secret) })
+	return ChangedProvider(old, c, func(secret []byte) []byte { return n.Encrypt(logins.OpenIDOwner, secret) })
 }
 
 func (n *testNode) setProvider(c api.OIDCChange) {

@@ -20,7 +20,7 @@ import (
 	"github.com/coreos/go-oidc/v3/oidc"
 
 	"petal/appliance/api"
-	"petal/cluster/meta"
+	"petal/cluster/meta/logins"
 	"petal/cluster/phrase"
 )
 
@@ -44,7 +44,7 @@ func invalid(message, advice string) error {
 
 // ChangedProvider applies a change to the settings of a provider, and checks the result. It keeps the stored client
 // secret only for the same issuer and CA, so that nobody can have it sent elsewhere.
-func ChangedProvider(old meta.OpenID, c api.OIDCChange, encrypt func(secret []byte) []byte) (meta.OpenID, error) {
+func ChangedProvider(old logins.OpenID, c api.OIDCChange, encrypt func(secret []byte) []byte) (logins.OpenID, error) {
 	x := old
 	x.Issuer = cmp.Or(strings.TrimSuffix(strings.TrimSpace(c.Issuer), "/.well-known/openid-configuration"), old.Issuer)
 	x.ClientID, x.GroupsClaim = cmp.Or(strings.TrimSpace(c.ClientID), old.ClientID), cmp.Or(strings.TrimSpace(c.GroupsClaim), old.GroupsClaim, "groups")
@@ -95,7 +95,7 @@ func changedList(old []string, change *[]string) (out []string) {
 
 // CheckProvider checks that this node reaches the provider. If the provider's own name for itself differs from x.Issuer
 // only by a final slash, CheckProvider corrects x.Issuer.
-func CheckProvider(ctx context.Context, x *meta.OpenID) error {
+func CheckProvider(ctx context.Context, x *logins.OpenID) error {
 	c, ctx, done := newConnection(ctx, x)
 	defer done()
 	_, err := oidc.NewProvider(ctx, x.Issuer)
@@ -109,7 +109,7 @@ func CheckProvider(ctx context.Context, x *meta.OpenID) error {
 // connection carries the requests of one step to a provider. It remembers how they went, because the errors of the
 // library quote response bodies, which must not reach a visitor.
 type connection struct {
-	settings  *meta.OpenID
+	settings  *logins.OpenID
 	transport *http.Transport
 	last      atomic.Pointer[exchange]
 }
@@ -122,7 +122,7 @@ type exchange struct {
 }
 
 // newConnection returns a context whose OpenID requests use the connection. The caller must call done.
-func newConnection(ctx context.Context, x *meta.OpenID) (c *connection, _ context.Context, done func()) {
+func newConnection(ctx context.Context, x *logins.OpenID) (c *connection, _ context.Context, done func()) {
 	secure := &tls.Config{}
 	if len(x.CA) > 0 {
 		secure.RootCAs = x509.NewCertPool()
@@ -212,7 +212,7 @@ func (c *connection) explainToken(err error) error {
 }
 
 // roleOf returns the highest role that the settings give to any of the groups, or "".
-func roleOf(x *meta.OpenID, groups []string) api.Role {
+func roleOf(x *logins.OpenID, groups []string) api.Role {
 	member := func(name string) bool { return slices.Contains(groups, name) }
 	switch {
 	case slices.ContainsFunc(x.AdminGroups, member):

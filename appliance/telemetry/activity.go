@@ -17,6 +17,7 @@ import (
 	"petal/appliance/export"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/query"
 	"petal/placement"
 	"petal/target"
@@ -79,7 +80,7 @@ func (m *Monitor) ownSessions() sessionsReport {
 // reachableAt converts a listening address into one that clients can connect to. It replaces a wildcard host with the
 // host of one of the given node's cluster or portal addresses. If that node is nil or has only wildcard addresses,
 // reachableAt uses the machine's host name.
-func reachableAt(listen string, member *meta.Node) string {
+func reachableAt(listen string, member *layout.Node) string {
 	specific := func(host string) bool { return host != "" && !net.ParseIP(host).IsUnspecified() }
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil || specific(host) {

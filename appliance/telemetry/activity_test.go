@@ -17,6 +17,7 @@ import (
 	"petal/appliance/api"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/query"
 )
 
@@ -191,7 +192,7 @@ func FuzzReports(f *testing.F) {
 }
 
 func TestReachableAt(t *testing.T) {
-	member := &meta.Node{Addresses: []string{"0.0.0.0:3259", "[2001:db8::1]:3259"}}
+	member := &layout.Node{Addresses: []string{"0.0.0.0:3259", "[2001:db8::1]:3259"}}
 	for listen, want := range map[string]string{"": "", "127.0.0.1:9": "127.0.0.1:9", "name:9": "name:9",
 		":9": "[2001:db8::1]:9", "0.0.0.0:9": "[2001:db8::1]:9", "[::]:9": "[2001:db8::1]:9"} {
 		if got := reachableAt(listen, member); got != want {

@@ -13,6 +13,8 @@ import (
 	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/control"
+	"petal/cluster/meta/disks"
 	"petal/placement"
 )
 
@@ -129,7 +131,7 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descNodes, float64(st.Cluster.Nodes-st.Cluster.Up), "down")
 	state := c.Node.State()
 	c.collectNodes(gauge, st, state)
-	gauge(descMoves, float64(len(state.Moves(time.Now()))))
+	gauge(descMoves, float64(len(control.Moves(state, time.Now()))))
 	for _, x := range state.BackupPlans() {
 		b := health.BackupPlan(state, x, time.Now())
 		for _, disk := range b.Disks {
@@ -269,7 +271,7 @@ func (c nodeCollector) collectLimits(ch chan<- prometheus.Metric) {
 		if p == nil { // this node does not serve the disk
 			continue
 		}
-		if held, waited := p.Stats(); held > 0 || waited > 0 || d.Limits != (meta.Limits{}) {
+		if held, waited := p.Stats(); held > 0 || waited > 0 || d.Limits != (disks.Limits{}) {
 			ch <- prometheus.MustNewConstMetric(descHeld, prometheus.GaugeValue, float64(held), d.Name)
 			ch <- prometheus.MustNewConstMetric(descHeldFor, prometheus.CounterValue, waited.Seconds(), d.Name)
 		}

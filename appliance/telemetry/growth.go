@@ -14,7 +14,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/history"
 	"petal/cluster"
-	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 )
 
 // growthFile, in the node's directory, is where petal 0.2 stored the samples. They are now a part of the node's history,
@@ -151,7 +151,7 @@ func (g *growthLog) describe(bricks []cluster.BrickStatus, now time.Time) (out [
 
 // restore loads the samples of the bricks of a node, which may be nil, from its history. The month supplies those that are
 // older than an hour. It also takes over the samples in growthFile, and deletes that file once they are too old to be used.
-func (g *growthLog) restore(dir string, store *history.Store, self *meta.Node, now time.Time) {
+func (g *growthLog) restore(dir string, store *history.Store, self *layout.Node, now time.Time) {
 	samples, path := map[uint32]useHistory{}, filepath.Join(dir, growthFile)
 	if f, err := os.Open(path); err == nil {
 		samples = readGrowthFile(f)

@@ -12,7 +12,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/appliance/history"
-	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/phrase"
 	"petal/cluster/query"
 )
@@ -70,7 +70,7 @@ func (m *Monitor) History(ctx context.Context, q api.HistoryQuery) (api.History,
 		}
 		question.Key = diskKey(d.ID)
 	case q.Node != "":
-		if members = slices.DeleteFunc(slices.Clone(state.Nodes()), func(v *meta.Node) bool { return v.Name != q.Node }); len(members) == 0 {
+		if members = slices.DeleteFunc(slices.Clone(state.Nodes()), func(v *layout.Node) bool { return v.Name != q.Node }); len(members) == 0 {
 			return api.History{}, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("there is no node %q", q.Node),
 				Advice: "`petal node list` shows the nodes"}
 		}
@@ -102,7 +102,7 @@ type intervalSum struct {
 //
 // It divides the sum of the counts by the longest time that a node has recorded. Adding each node's own rate would
 // count a host twice if it moved from a node that stopped to another one.
-func mergeHistory(answers map[string]historyAnswer, members []*meta.Node, step time.Duration, key history.Key, withPromised bool) []api.HistoryPoint {
+func mergeHistory(answers map[string]historyAnswer, members []*layout.Node, step time.Duration, key history.Key, withPromised bool) []api.HistoryPoint {
 	sums := map[int64]*intervalSum{}
 	for name, a := range answers {
 		for _, x := range a.Intervals {

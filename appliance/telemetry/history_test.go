@@ -18,6 +18,8 @@ import (
 	"petal/appliance/history"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/placement"
 )
 
@@ -27,12 +29,12 @@ func openStore(dir string) *history.Store {
 
 // TestLoadOfRenamedDisk checks that each command is counted once, also if its disk is renamed before the next sample.
 func TestLoadOfRenamedDisk(t *testing.T) {
-	d := &meta.Disk{ID: meta.ID{1}, Name: "old", Size: 100}
+	d := &disks.Disk{ID: meta.ID{1}, Name: "old", Size: 100}
 	before, after, gone := &lunMetrics{id: d.ID}, &lunMetrics{id: d.ID}, &lunMetrics{id: meta.ID{2}}
 	m := &Metrics{disks: map[string]map[string]*lunMetrics{"old": {"h": before}, "new": {"h": after}, "deleted": {"h": gone}}}
 	sample := func() map[history.Key]history.Values {
-		values := spaceOf([]*meta.Disk{d, {Size: 7, Trash: &meta.TrashEntry{}}}, []cluster.BrickStatus{{Used: 5, Total: 9}, {Number: 1, Failed: syscall.EIO}},
-			func(*meta.Disk) uint64 { return 3 })
+		values := spaceOf([]*disks.Disk{d, {Size: 7, Trash: &disks.TrashEntry{}}}, []cluster.BrickStatus{{Used: 5, Total: 9}, {Number: 1, Failed: syscall.EIO}},
+			func(*disks.Disk) uint64 { return 3 })
 		m.addLoad(values)
 		return values
 	}
@@ -41,7 +43,7 @@ func TestLoadOfRenamedDisk(t *testing.T) {
 	for _, l := range []*lunMetrics{before, after, gone} {
 		l.ops[opRead].count(time.Second, 512, l == gone)
 	}
-	m.Forget([]*meta.Disk{d})
+	m.Forget([]*disks.Disk{d})
 	want := map[history.Key]history.Values{nodeKey: {Read: history.Flow{Commands: 3, Bytes: 1536, Seconds: 3}, Errors: 1, Used: 5, Size: 9},
 		diskKey(d.ID): {Read: history.Flow{Commands: 2, Bytes: 1024, Seconds: 2}, Used: 3, Size: 100}, diskKey(meta.ID{}): {Used: 3, Size: 7},
 		promisedKey: {Size: 100}, brickKey(0): {Used: 5, Size: 9}}
@@ -59,7 +61,7 @@ func TestMergeHistory(t *testing.T) {
 	}
 	answers := map[string]historyAnswer{"n1": {Intervals: []history.Interval{interval(60, 15, 1500, 10)}},
 		"n2": {Intervals: []history.Interval{interval(60, 60, 4500, 20), interval(180, 30, 3000, 20)}}}
-	members := []*meta.Node{{Name: "n1"}, {Name: "n2"}, {Name: "new", Joined: time.Unix(200, 0)}}
+	members := []*layout.Node{{Name: "n1"}, {Name: "n2"}, {Name: "new", Joined: time.Unix(200, 0)}}
 	read := api.MeanFlow{IOPS: 100, Latency: 0.25}
 	want := []api.HistoryPoint{{Time: time.Unix(60, 0), Seconds: 60, Read: read, Space: &api.HistorySpace{Used: 30, Total: 100, Promised: 60}},
 		{Time: time.Unix(180, 0), Seconds: 30, Read: read, Space: &api.HistorySpace{Used: 20, Total: 50, Promised: 30}, Missing: []string{"n1", "new"}}}
@@ -104,22 +106,22 @@ func TestForecastAfterRestart(t *testing.T) {
 
 func TestProvision(t *testing.T) {
 	mirror, _ := placement.ParseScheme("mirror")
-	disks := []*meta.Disk{{Name: "m", Size: 1000}, {Name: "p", Size: 400}, {Size: 1, Trash: &meta.TrashEntry{}},
-		{Size: 1, Copy: &meta.DiskCopy{Replaces: true}}}
-	scheme := func(d *meta.Disk) placement.Scheme {
+	all := []*disks.Disk{{Name: "m", Size: 1000}, {Name: "p", Size: 400}, {Size: 1, Trash: &disks.TrashEntry{}},
+		{Size: 1, Copy: &disks.DiskCopy{Replaces: true}}}
+	scheme := func(d *disks.Disk) placement.Scheme {
 		return map[string]placement.Scheme{"m": mirror, "p": placement.Parity(4, 2)}[d.Name]
 	}
 	brick := func(path string, available uint64) api.BrickSpace {
 		return api.BrickSpace{Path: path, Used: 100 - available, Available: available, Total: 100, Growth: 1, Watched: 600}
 	}
-	got := provisionOf(disks, scheme, []*meta.Node{{Name: "n1"}, {Name: "n2"}, {Name: "n3", Draining: true}},
+	got := provisionOf(all, scheme, []*layout.Node{{Name: "n1"}, {Name: "n2"}, {Name: "n3", Draining: true}},
 		map[string][]api.BrickSpace{"n1": {brick("/a", 90)}, "n2": {brick("/b", 60)}, "n3": {brick("/c", 10)}}, time.Unix(0, 0))
 	want := api.Provision{Promised: 1400, Needed: 2600, Used: 140, Available: 160, Total: 300, Growth: 3, Watched: 600,
 		FullAt: new(time.Unix(60, 0)), FullNode: "n2", FullBrick: "/b"}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
 	}
-	if got := promised([]*meta.Disk{{Size: 1 << 63}, {Size: 1 << 63}}); got != math.MaxUint64 {
+	if got := promised([]*disks.Disk{{Size: 1 << 63}, {Size: 1 << 63}}); got != math.MaxUint64 {
 		t.Errorf("huge disks: %d", got)
 	}
 }
@@ -139,10 +141,10 @@ func BenchmarkHistory(b *testing.B) {
 	for _, n := range []int{1000, 10000} {
 		b.Run(fmt.Sprint(n, " disks"), func(b *testing.B) {
 			dir, now, m := b.TempDir(), time.Now(), &Metrics{disks: map[string]map[string]*lunMetrics{}}
-			var disks []*meta.Disk
+			var all []*disks.Disk
 			for i := range n {
-				d := &meta.Disk{ID: meta.ID{byte(i), byte(i >> 8)}, Name: fmt.Sprint(i), Size: 1 << 40}
-				disks, m.disks[d.Name] = append(disks, d), map[string]*lunMetrics{"a": {id: d.ID}, "b": {id: d.ID}}
+				d := &disks.Disk{ID: meta.ID{byte(i), byte(i >> 8)}, Name: fmt.Sprint(i), Size: 1 << 40}
+				all, m.disks[d.Name] = append(all, d), map[string]*lunMetrics{"a": {id: d.ID}, "b": {id: d.ID}}
 			}
 			store := openStore(dir)
 			step := func(at time.Time) {
@@ -150,7 +152,7 @@ func BenchmarkHistory(b *testing.B) {
 					l.ops[opRead].count(time.Millisecond, 4096, false)
 					l.ops[opWrite].count(time.Millisecond, 4096, false)
 				}
-				values := spaceOf(disks, []cluster.BrickStatus{{Total: 1 << 50}}, func(*meta.Disk) uint64 { return 1 << 30 })
+				values := spaceOf(all, []cluster.BrickStatus{{Total: 1 << 50}}, func(*disks.Disk) uint64 { return 1 << 30 })
 				m.addLoad(values)
 				store.Add(at, sampleEvery, values)
 				if err := store.Save(false); err != nil {
@@ -188,7 +190,7 @@ func BenchmarkHistory(b *testing.B) {
 			})
 			b.ReportMetric(float64(bytes)/1e6, "MB")
 			asked := time.Now()
-			year, err := store.Read(history.Year, now, diskKey(disks[0].ID))
+			year, err := store.Read(history.Year, now, diskKey(all[0].ID))
 			if b.ReportMetric(time.Since(asked).Seconds()*1000, "ms/query"); err != nil || len(year) != history.Year.Intervals {
 				b.Errorf("%d intervals, %v", len(year), err)
 			}
@@ -196,8 +198,8 @@ func BenchmarkHistory(b *testing.B) {
 	}
 }
 
-func nodeWithBrick(id meta.ID) *meta.Node {
-	v := &meta.Node{}
-	v.SetBrick(meta.Brick{ID: id})
+func nodeWithBrick(id meta.ID) *layout.Node {
+	v := &layout.Node{}
+	v.SetBrick(layout.Brick{ID: id})
 	return v
 }

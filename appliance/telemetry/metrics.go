@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/target"
 	"petal/target/scsi"
 )
@@ -185,7 +186,7 @@ func (m *Metrics) allSeries() (out []*lunMetrics) {
 }
 
 // Forget removes the series of disks that were deleted or renamed.
-func (m *Metrics) Forget(gone []*meta.Disk) {
+func (m *Metrics) Forget(gone []*disks.Disk) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, d := range gone {

@@ -7,7 +7,8 @@ import (
 	"time"
 
 	"petal/appliance/api"
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/query"
 	"petal/placement"
 )
@@ -22,8 +23,8 @@ func (m *Monitor) Provision(ctx context.Context) (all api.Provision, byClass map
 	state, now := m.Node.State(), time.Now()
 	nodes := state.DataNodes()
 	bricks, silent := gather(ctx, m.Node, &query.Bricks, nodes, query.None{}, m.ownBricks)
-	gmap := func(d *meta.Disk) *placement.GMap { return state.GMap(state.Family(d.Family).GMap) }
-	scheme := func(d *meta.Disk) placement.Scheme { return gmap(d).Scheme }
+	gmap := func(d *disks.Disk) *placement.GMap { return state.GMap(state.Family(d.Family).GMap) }
+	scheme := func(d *disks.Disk) placement.Scheme { return gmap(d).Scheme }
 	all, byClass = provisionOf(state.Disks(), scheme, nodes, bricks, now), map[string]*api.Provision{}
 	all.Silent = silent
 	for _, class := range state.Classes() {
@@ -31,7 +32,7 @@ func (m *Monitor) Provision(ctx context.Context) (all api.Provision, byClass map
 		for _, v := range nodes {
 			own[v.Name] = slices.DeleteFunc(slices.Clone(bricks[v.Name]), func(b api.BrickSpace) bool { return v.Brick(b.Number).Class != class })
 		}
-		disks := slices.DeleteFunc(state.Disks(), func(d *meta.Disk) bool { return gmap(d).Classes.Shards != class })
+		disks := slices.DeleteFunc(state.Disks(), func(d *disks.Disk) bool { return gmap(d).Classes.Shards != class })
 		p := provisionOf(disks, scheme, nodes, own, now)
 		p.Silent, byClass[class.String()] = silent, &p
 	}
@@ -39,7 +40,7 @@ func (m *Monitor) Provision(ctx context.Context) (all api.Provision, byClass map
 }
 
 // provisionOf compares some disks with some bricks, which are listed by the name of their node.
-func provisionOf(disks []*meta.Disk, scheme func(*meta.Disk) placement.Scheme, nodes []*meta.Node, bricks map[string][]api.BrickSpace,
+func provisionOf(disks []*disks.Disk, scheme func(*disks.Disk) placement.Scheme, nodes []*layout.Node, bricks map[string][]api.BrickSpace,
 	now time.Time) api.Provision {
 	p := api.Provision{Promised: promised(disks)}
 	for _, d := range disks {
@@ -68,11 +69,11 @@ func provisionOf(disks []*meta.Disk, scheme func(*meta.Disk) placement.Scheme, n
 }
 
 // isPromise reports whether a disk is one that a host may fill, now or after a takeover.
-func isPromise(d *meta.Disk) bool {
-	return d.Trash == nil && !meta.IsPart(d.Name) && (d.Copy == nil || !d.Copy.Replaces)
+func isPromise(d *disks.Disk) bool {
+	return d.Trash == nil && !disks.IsPart(d.Name) && (d.Copy == nil || !d.Copy.Replaces)
 }
 
-func promised(disks []*meta.Disk) (bytes uint64) {
+func promised(disks []*disks.Disk) (bytes uint64) {
 	for _, d := range disks {
 		if isPromise(d) {
 			bytes = addCapped(bytes, d.Size)

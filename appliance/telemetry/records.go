@@ -17,7 +17,7 @@ import (
 	"petal/appliance/history"
 	"petal/cluster"
 	"petal/cluster/job"
-	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/phrase"
 	"petal/cluster/query"
 	"petal/placement"
@@ -131,13 +131,13 @@ func answer[Q, A any](m *Monitor, question *jsonQuestion, own func(Q) A) {
 }
 
 // gather returns the answers of the given members by name, and the sorted names of those that sent no valid answer.
-func gather[Q, A any](ctx context.Context, n *cluster.Node, question *jsonQuestion, members []*meta.Node, argument Q,
+func gather[Q, A any](ctx context.Context, n *cluster.Node, question *jsonQuestion, members []*layout.Node, argument Q,
 	own func(Q) A) (answers map[string]A, silent []string) {
 	others := make(chan map[placement.NodeID][]byte, 1)
 	text, _ := json.Marshal(argument) // if it fails, no node answers
 	go func() { others <- question.AskAll(ctx, n.Queries(), text) }()
 	answers = map[string]A{}
-	if i := slices.IndexFunc(members, func(v *meta.Node) bool { return v.ID == n.Self() }); i >= 0 {
+	if i := slices.IndexFunc(members, func(v *layout.Node) bool { return v.ID == n.Self() }); i >= 0 {
 		answers[members[i].Name] = own(argument)
 	}
 	texts := <-others

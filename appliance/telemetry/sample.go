@@ -10,6 +10,7 @@ import (
 	"petal/appliance/history"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 )
 
 // These are the keys of the series in a node's history. They are part of the stored format.
@@ -50,7 +51,7 @@ func (m *Monitor) sample(minAge time.Duration) {
 	}
 	bricks := m.Node.Status().Bricks
 	m.growth.sample(bricks, now)
-	values := spaceOf(m.Node.State().AllDisks(), bricks, func(d *meta.Disk) uint64 { return m.Node.Stored(d.Family, 0) })
+	values := spaceOf(m.Node.State().AllDisks(), bricks, func(d *disks.Disk) uint64 { return m.Node.Stored(d.Family, 0) })
 	m.Metrics.addLoad(values)
 	r.store.Add(now, now.Sub(r.sampled), values)
 	r.sampled = now
@@ -58,7 +59,7 @@ func (m *Monitor) sample(minAge time.Duration) {
 
 // spaceOf returns a sample without any load. It has an entry for the disks in the trash too, so that a restored disk
 // has its whole history.
-func spaceOf(disks []*meta.Disk, bricks []cluster.BrickStatus, stored func(*meta.Disk) uint64) map[history.Key]history.Values {
+func spaceOf(disks []*disks.Disk, bricks []cluster.BrickStatus, stored func(*disks.Disk) uint64) map[history.Key]history.Values {
 	values := make(map[history.Key]history.Values, len(disks)+len(bricks)+2)
 	var node history.Values
 	for _, b := range bricks {

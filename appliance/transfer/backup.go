@@ -17,6 +17,9 @@ import (
 	"petal/cluster"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/plans"
 	"petal/cluster/phrase"
 )
 
@@ -24,7 +27,7 @@ import (
 const BackupJob = "backup"
 
 // BackupSubject returns the subject of a plan's job items.
-func BackupSubject(x *meta.BackupPlan) string { return meta.UUID(x.ID) }
+func BackupSubject(x *plans.BackupPlan) string { return meta.UUID(x.ID) }
 
 // backuper carries out the backup plans. It reads what to send from the cluster state, and package backup finds out
 // from the store what has arrived, so any node can continue its work.
@@ -59,14 +62,14 @@ func BackupJobs(node *cluster.Node, log *slog.Logger, load func(context.Context)
 
 // backupItem returns an item for a plan. The plans of one store share a lane, so that they also share the store's
 // bandwidth limit. A change of the settings interrupts the item, and the next attempt resumes with the new ones.
-func backupItem(s *meta.State, x *meta.BackupPlan, work string) job.Item {
+func backupItem(s *meta.State, x *plans.BackupPlan, work string) job.Item {
 	return job.Item{Subject: BackupSubject(x), Lane: "backup/" + x.Store, Key: backupSettings(s, x),
 		Name: fmt.Sprintf("%s of %s in store %s", work, phrase.Named("disk", health.DiskNames(s, x.Disks)), x.Store)}
 }
 
 // backupSettings returns the settings of a plan and its store as a comparable value. Each change of a store encrypts
 // its secrets again, so they stand for all its settings.
-func backupSettings(s *meta.State, x *meta.BackupPlan) string {
+func backupSettings(s *meta.State, x *plans.BackupPlan) string {
 	return fmt.Sprintf("%x %d %d %t %x", x.Disks, x.Every, x.KeepFor, x.Lock, s.BackupStoreNamed(x.Store).Secrets)
 }
 
@@ -86,7 +89,7 @@ func (b *backuper) writeItems() (items []job.Item) {
 
 // dueCut returns the snapshots that a plan should back up next, or nil. These are the newest that were created for the
 // plan. If the disks are replicas, they are the newest that have arrived, but only one cut in each interval.
-func dueCut(s *meta.State, x *meta.BackupPlan) (cut []*meta.Snapshot) {
+func dueCut(s *meta.State, x *plans.BackupPlan) (cut []*disks.Snapshot) {
 	if s.PlanFollows(x) {
 		cut = LatestCut(s, x.Disks)
 		if sent := cutsOf(s, x.Disks, x.Sent); cut != nil && sent != nil && cut[0].Created.Truncate(x.Every).Equal(sent[0].Created.Truncate(x.Every)) {
@@ -108,20 +111,20 @@ func (b *backuper) write(t *job.Task, plan meta.ID) error {
 	if x == nil {
 		return job.ErrInterrupted
 	}
-	var result meta.BackupResult
+	var result plans.BackupResult
 	work := shipment{progress: x.Replicated, latest: dueCut(s, x), begun: cutsOf(s, x.Disks, x.Sending)}
 	if kind := errorKind(t.LastError()); work.latest != nil && (kind == api.Internal || kind == api.Invalid) {
 		work.begun = nil // the snapshot may be unreadable, and hosts may since have overwritten the damaged blocks
 	}
-	work.record = func(now meta.Replicated) error { return b.node.Submit(ctx, x.Note(now, result)) }
-	work.send = func(cut []*meta.Snapshot) (err error) {
+	work.record = func(now plans.Replicated) error { return b.node.Submit(ctx, x.Note(now, result)) }
+	work.send = func(cut []*disks.Snapshot) (err error) {
 		attrs := []any{"disks", health.DiskNames(s, x.Disks), "snapshot", cut[0].Name, "store", x.Store}
 		if result, err = b.writeCut(t, s, x, cut); err == nil {
 			b.log.Info("backed up", append(attrs, "bytes", result.Bytes, "full", result.Full)...)
 			if result.Loss != "" {
 				b.log.Warn("the backup lacks data", append(attrs, "loss", result.Loss)...)
 			}
-			if !b.node.State().Supports(meta.TravellingLoss) {
+			if !b.node.State().Supports(change.TravellingLoss) {
 				result.Loss = ""
 			}
 		} else if ctx.Err() == nil {
@@ -133,7 +136,7 @@ func (b *backuper) write(t *job.Task, plan meta.ID) error {
 }
 
 // writeCut backs up the snapshots of a cut, one after the other. Those that an earlier attempt has completed cost nothing.
-func (b *backuper) writeCut(t *job.Task, s *meta.State, x *meta.BackupPlan, cut []*meta.Snapshot) (result meta.BackupResult, err error) {
+func (b *backuper) writeCut(t *job.Task, s *meta.State, x *plans.BackupPlan, cut []*disks.Snapshot) (result plans.BackupResult, err error) {
 	ctx := t.Context()
 	w, err := openWriter(b.node, s, x)
 	if err != nil {
@@ -165,11 +168,11 @@ func (b *backuper) writeCut(t *job.Task, s *meta.State, x *meta.BackupPlan, cut 
 }
 
 // source presents a snapshot to package backup. The function reading is called before each read of the snapshot.
-func (b *backuper) source(ctx context.Context, x *meta.BackupPlan, snapshot *meta.Snapshot, reading func(offset uint64)) backup.Source {
+func (b *backuper) source(ctx context.Context, x *plans.BackupPlan, snapshot *disks.Snapshot, reading func(offset uint64)) backup.Source {
 	send := func(ctx context.Context, since string, from uint64, to io.Writer) error {
 		base := backupBase(b.node.State(), x, snapshot, since)
 		if base == nil && since != "" {
-			return apierr.From(fmt.Errorf("the base of snapshot %s: %w", snapshot.Name, meta.ErrStale))
+			return apierr.From(fmt.Errorf("the base of snapshot %s: %w", snapshot.Name, change.ErrStale))
 		}
 		return sendSince(ctx, b.node, snapshot, base, from, false, to, reading)
 	}
@@ -181,7 +184,7 @@ func (b *backuper) source(ctx context.Context, x *meta.BackupPlan, snapshot *met
 		}
 		text := fmt.Sprintf("the backup of %s@%s has found damage in store %s: %s", d.Name, snapshot.Name, x.Store, problem)
 		b.log.Warn(text)
-		_, err := b.node.Propose(ctx, meta.Note(meta.BackupChainBroken, s.AboutPlan(plan), text))
+		_, err := b.node.Propose(ctx, change.Note(plans.BackupChainBroken, s.AboutPlan(plan), text))
 		return err
 	}
 	s := b.node.State()
@@ -196,7 +199,7 @@ func (b *backuper) source(ctx context.Context, x *meta.BackupPlan, snapshot *met
 
 // backupBase returns the ancestor of a snapshot that has the given contents. It returns nil if there is none, or if a
 // full backup has been requested since.
-func backupBase(s *meta.State, x *meta.BackupPlan, of *meta.Snapshot, contents string) *meta.Snapshot {
+func backupBase(s *meta.State, x *plans.BackupPlan, of *disks.Snapshot, contents string) *disks.Snapshot {
 	if of = health.SnapshotOfCut(s, of.Disk, of.Cut); of == nil { // a conversion or a merge may have moved it
 		return nil
 	}
@@ -229,13 +232,13 @@ func (b *backuper) pruneItems() (items []job.Item) {
 	return items
 }
 
-func (b *backuper) mayPrune(s *meta.State, x *meta.BackupPlan) bool {
+func (b *backuper) mayPrune(s *meta.State, x *plans.BackupPlan) bool {
 	return x.Sent != (meta.ID{}) && s.Passed(x.ExpiryPaused, b.node.Now())
 }
 
 // keptCuts returns the moments whose backups must stay for all disks of a plan: the last one that is complete, and
 // the last ones from before a disk has lost data.
-func keptCuts(ctx context.Context, w *backup.Writer, x *meta.BackupPlan) ([]string, error) {
+func keptCuts(ctx context.Context, w *backup.Writer, x *plans.BackupPlan) ([]string, error) {
 	cuts := []string{meta.UUID(x.Sent)}
 	if x.Last.Loss == "" || len(x.Disks) == 1 {
 		return cuts, nil
@@ -282,7 +285,7 @@ func (b *backuper) prune(ctx context.Context, plan meta.ID) error {
 
 // Expiring counts the backups that a store has of the given disks, and returns those that are older than the plan x
 // keeps them. The plan need not exist yet, but its store must.
-func Expiring(ctx context.Context, node *cluster.Node, s *meta.State, x *meta.BackupPlan, disks []meta.ID) (stored int, expired []backup.Backup, _ error) {
+func Expiring(ctx context.Context, node *cluster.Node, s *meta.State, x *plans.BackupPlan, disks []meta.ID) (stored int, expired []backup.Backup, _ error) {
 	w, err := openWriter(node, s, x)
 	if err != nil {
 		return 0, nil, err
@@ -299,7 +302,7 @@ func Expiring(ctx context.Context, node *cluster.Node, s *meta.State, x *meta.Ba
 }
 
 // openWriter returns the writer of a plan's backups. The caller must close its store.
-func openWriter(node *cluster.Node, s *meta.State, x *meta.BackupPlan) (*backup.Writer, error) {
+func openWriter(node *cluster.Node, s *meta.State, x *plans.BackupPlan) (*backup.Writer, error) {
 	to := s.BackupStoreNamed(x.Store)
 	secrets, err := SecretsOf(node, to)
 	if err != nil {

@@ -15,7 +15,9 @@ import (
 	"petal/cluster"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/plans"
 )
 
 func must[T any](x T, err error) T {
@@ -37,10 +39,10 @@ func TestRetentionOfPlan(t *testing.T) {
 		}
 	}
 	_, recipient, _ := backup.NewKey()
-	store := &meta.BackupStore{Name: "s", URL: t.TempDir(), Recipients: []string{recipient}}
+	store := &plans.BackupStore{Name: "s", URL: t.TempDir(), Recipients: []string{recipient}}
 	ok(PrepareStore(ctx, node, store, NewStoreSecrets(), true))
 	ok(node.Submit(ctx, store.Command(nil)))
-	plan := &meta.BackupPlan{ID: meta.ID{1}, Schedule: &meta.Schedule{Every: day}, Store: "s", KeepFor: time.Hour}
+	plan := &plans.BackupPlan{ID: meta.ID{1}, Schedule: &plans.Schedule{Every: day}, Store: "s", KeepFor: time.Hour}
 	for _, name := range []string{"data", "log"} {
 		plan.Disks = append(plan.Disks, must(node.CreateDisk(ctx, cluster.DiskSpec{Name: name, Size: 1 << 20, BlockSize: 512})).ID)
 	}
@@ -80,7 +82,7 @@ func TestRetentionOfPlan(t *testing.T) {
 		}
 	}
 	set(metapb.ExpiryRule_PAUSE_EXPIRY)
-	ok(node.Submit(ctx, plan.Note(meta.Replicated{Sent: meta.ID{4}}, meta.BackupResult{Loss: "some"})))
+	ok(node.Submit(ctx, plan.Note(plans.Replicated{Sent: meta.ID{4}}, plans.BackupResult{Loss: "some"})))
 	want(true, "12341234")
 	if stored, expired, err := Expiring(ctx, node, node.State(), plan, plan.Disks[:1]); stored != 4 || len(expired) != 4 {
 		t.Errorf("of %d backups, %d are expected to expire: %v", stored, len(expired), err)
@@ -114,7 +116,7 @@ func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
 // TestSendAfterSwap checks that a snapshot which was chosen earlier is sent even if another disk has taken its disk's name.
 func TestSendAfterSwap(t *testing.T) {
 	ctx, node := t.Context(), loneNode(t)
-	create := func() *meta.Snapshot {
+	create := func() *disks.Snapshot {
 		d := must(node.CreateDisk(ctx, cluster.DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 512}))
 		return must(node.Snapshots().Take(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: "s"}}, nil)).Snapshot(d.ID, "s")
 	}

@@ -12,6 +12,7 @@ import (
 	"petal/appliance/stream"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/plans"
 )
 
 // TestLocksOfLastBackup checks that a plan extends the locks of a backup that no newer one has replaced, and does so
@@ -29,12 +30,12 @@ func TestLocksOfLastBackup(t *testing.T) {
 	ok(err)
 	_, recipient, err := backup.NewKey()
 	ok(err)
-	store := &meta.BackupStore{Name: "far", URL: "s3://" + s3test.Bucket, Endpoint: server.Endpoint, Recipients: []string{recipient}}
+	store := &plans.BackupStore{Name: "far", URL: "s3://" + s3test.Bucket, Endpoint: server.Endpoint, Recipients: []string{recipient}}
 	secrets := NewStoreSecrets()
 	secrets.AccessKey, secrets.SecretKey = s3test.AccessKey, s3test.SecretKey
 	ok(PrepareStore(ctx, node, store, secrets, true))
 	ok(node.Submit(ctx, store.Command(nil)))
-	plan := &meta.BackupPlan{ID: meta.ID{1}, Schedule: &meta.Schedule{Disks: []meta.ID{d.ID}, Every: day}, Store: "far", KeepFor: 10 * day, Lock: true}
+	plan := &plans.BackupPlan{ID: meta.ID{1}, Schedule: &plans.Schedule{Disks: []meta.ID{d.ID}, Every: day}, Store: "far", KeepFor: 10 * day, Lock: true}
 	ok(node.Submit(ctx, plan.Command()))
 
 	w, err := openWriter(node, node.State(), plan)

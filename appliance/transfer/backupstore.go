@@ -16,11 +16,11 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/backup"
 	"petal/cluster"
-	"petal/cluster/meta"
+	"petal/cluster/meta/plans"
 	"petal/cluster/query"
 )
 
-// StoreSecrets is the content of meta.BackupStore.Secrets. It is stored as JSON.
+// StoreSecrets is the content of plans.BackupStore.Secrets. It is stored as JSON.
 type StoreSecrets struct {
 	AccessKey string `json:"access_key,omitempty"`
 	SecretKey string `json:"secret_key,omitempty"`
@@ -35,7 +35,7 @@ func NewStoreSecrets() StoreSecrets {
 }
 
 // SecretsOf decrypts the secrets of a store.
-func SecretsOf(node *cluster.Node, x *meta.BackupStore) (out StoreSecrets, err error) {
+func SecretsOf(node *cluster.Node, x *plans.BackupStore) (out StoreSecrets, err error) {
 	text, err := cluster.StoreSecrets(node.Trust, x)
 	if err != nil || json.Unmarshal(text, &out) != nil {
 		return out, &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("this node cannot decrypt the secrets of backup store %q", x.Name),
@@ -44,13 +44,13 @@ func SecretsOf(node *cluster.Node, x *meta.BackupStore) (out StoreSecrets, err e
 	return out, nil
 }
 
-func storeConfig(x *meta.BackupStore, secrets StoreSecrets) backup.Config {
+func storeConfig(x *plans.BackupStore, secrets StoreSecrets) backup.Config {
 	return backup.Config{URL: x.URL, Endpoint: x.Endpoint, Region: x.Region, CA: x.CA, Limit: x.Limit,
 		Credentials: backup.Credentials{AccessKey: secrets.AccessKey, SecretKey: secrets.SecretKey}}
 }
 
 // directoryOf returns the directory of a store, or "" if the store is a bucket.
-func directoryOf(x *meta.BackupStore) string {
+func directoryOf(x *plans.BackupStore) string {
 	if !(backup.Config{URL: x.URL}).IsDirectory() {
 		return ""
 	}
@@ -60,7 +60,7 @@ func directoryOf(x *meta.BackupStore) string {
 // PrepareStore checks that a store can receive backups, and fills in x.Secrets, x.Origin and x.Locks. It marks the
 // directory of a new store. It never marks that of an existing store again, because a share that is not mounted would
 // then pass for an empty store.
-func PrepareStore(ctx context.Context, node *cluster.Node, x *meta.BackupStore, secrets StoreSecrets, isNew bool) error {
+func PrepareStore(ctx context.Context, node *cluster.Node, x *plans.BackupStore, secrets StoreSecrets, isNew bool) error {
 	if err := backup.CheckRecipients(x.Recipients); err != nil {
 		return err
 	}
@@ -193,7 +193,7 @@ func sandboxAdvice(dir string) string {
 
 // explainDirectory replaces the error of a backup if the store is a directory that this node sees as read-only. That
 // happens after a restart if the share was mounted while the systemd service ran, and its unit does not name the share.
-func explainDirectory(x *meta.BackupStore, err error) error {
+func explainDirectory(x *plans.BackupStore, err error) error {
 	const writable = 2 // W_OK
 	if dir := directoryOf(x); dir != "" && syscall.Access(dir, writable) == syscall.EROFS {
 		return &api.Error{Kind: api.Unavailable, Message: dir + " is read-only", Advice: "check that the share is mounted; " + sandboxAdvice(dir)}
@@ -202,7 +202,7 @@ func explainDirectory(x *meta.BackupStore, err error) error {
 }
 
 // SharesFileSystem reports whether a store is a directory on the same file system as one of the given paths.
-func SharesFileSystem(x *meta.BackupStore, paths ...string) bool {
+func SharesFileSystem(x *plans.BackupStore, paths ...string) bool {
 	var store, other syscall.Stat_t
 	if dir := directoryOf(x); dir == "" || syscall.Stat(dir, &store) != nil {
 		return false

@@ -14,6 +14,7 @@ import (
 	"petal/appliance/stream"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/volume"
 	"petal/placement"
 )
@@ -24,9 +25,9 @@ const queriesAhead = 64
 // contents selects the data of a disk or a snapshot, or only the changes since an earlier snapshot.
 type contents struct {
 	node     *cluster.Node
-	disk     *meta.Disk
-	snapshot *meta.Snapshot // nil for the live disk
-	since    *meta.Snapshot // nil for all data
+	disk     *disks.Disk
+	snapshot *disks.Snapshot // nil for the live disk
+	since    *disks.Snapshot // nil for all data
 	volume   *volume.Volume
 
 	// cleared holds the links whose loss has been cleared since the base. All their blocks count as changed.
@@ -43,7 +44,7 @@ func openContents(node *cluster.Node, disk string, of api.Contents) (*contents, 
 }
 
 // contentsOf is openContents for a disk of the given state, in which it also looks up the snapshots.
-func contentsOf(node *cluster.Node, state *meta.State, d *meta.Disk, of api.Contents) (*contents, error) {
+func contentsOf(node *cluster.Node, state *meta.State, d *disks.Disk, of api.Contents) (*contents, error) {
 	c := &contents{node: node, disk: d}
 	if c.snapshot = state.Snapshot(d.ID, of.Snapshot); c.snapshot == nil && of.Snapshot != "" {
 		return nil, apierr.NoSnapshot(d.Name, of.Snapshot)

@@ -7,6 +7,8 @@ import (
 	"petal/appliance/apierr"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -14,20 +16,20 @@ import (
 // LatestCut returns the latest set of snapshots that were taken of all the disks at the same moment, or nil.
 // The result has the same order as disks. It ignores snapshots from which a disk no longer descends because
 // of a rollback.
-func LatestCut(s *meta.State, disks []meta.ID) []*meta.Snapshot {
-	var cut []*meta.Snapshot
-	for _, first := range history(s, disks[0]) {
+func LatestCut(s *meta.State, ids []meta.ID) []*disks.Snapshot {
+	var cut []*disks.Snapshot
+	for _, first := range history(s, ids[0]) {
 		if first.Internal() {
 			continue
 		}
 		cut = append(cut[:0], first)
-		for _, id := range disks[1:] {
+		for _, id := range ids[1:] {
 			past := history(s, id)
-			if at := slices.IndexFunc(past, func(x *meta.Snapshot) bool { return x.Cut == first.Cut }); at >= 0 {
+			if at := slices.IndexFunc(past, func(x *disks.Snapshot) bool { return x.Cut == first.Cut }); at >= 0 {
 				cut = append(cut, past[at])
 			}
 		}
-		if len(cut) == len(disks) {
+		if len(cut) == len(ids) {
 			return cut
 		}
 	}
@@ -35,7 +37,7 @@ func LatestCut(s *meta.State, disks []meta.ID) []*meta.Snapshot {
 }
 
 // history returns the snapshots from which a disk descends, the latest first.
-func history(s *meta.State, disk meta.ID) []*meta.Snapshot {
+func history(s *meta.State, disk meta.ID) []*disks.Snapshot {
 	if d := s.DiskByID(disk); d != nil {
 		return snapshotsUpTo(s, disk, d.Family, d.Epoch)
 	}
@@ -43,29 +45,29 @@ func history(s *meta.State, disk meta.ID) []*meta.Snapshot {
 }
 
 // snapshotsUpTo returns the snapshots of a disk from which an epoch descends, the latest first.
-func snapshotsUpTo(s *meta.State, disk meta.ID, family placement.Family, epoch placement.Epoch) []*meta.Snapshot {
+func snapshotsUpTo(s *meta.State, disk meta.ID, family placement.Family, epoch placement.Epoch) []*disks.Snapshot {
 	line := s.Family(family).Lineage(epoch)
-	all := slices.DeleteFunc(s.Snapshots(disk), func(x *meta.Snapshot) bool { return x.Family != family || !slices.Contains(line, x.Epoch) })
+	all := slices.DeleteFunc(s.Snapshots(disk), func(x *disks.Snapshot) bool { return x.Family != family || !slices.Contains(line, x.Epoch) })
 	slices.Reverse(all)
 	return all
 }
 
 // AwaitsExport reports whether a disk was taken over from another cluster but is not exported yet.
-func AwaitsExport(s *meta.State, d *meta.Disk) bool {
+func AwaitsExport(s *meta.State, d *disks.Disk) bool {
 	past := history(s, d.ID)
 	return !d.Replica && len(s.Exports(d.ID)) == 0 && len(past) > 0 && isReceived(past[0])
 }
 
 // isReceived reports whether a snapshot was created from a stream.
-func isReceived(x *meta.Snapshot) bool { return ContentsID(x) != meta.UUID(x.AsDisk().ID) }
+func isReceived(x *disks.Snapshot) bool { return ContentsID(x) != meta.UUID(x.AsDisk().ID) }
 
 // The source of a replica may delete a snapshot and use its name again. When the new snapshot arrives, the
 // replica renames its older one. Each name then means the same contents in both clusters, and nothing is
 // lost.
 
 // mayRename reports whether a disk renames its snapshot when it receives another one with the same name.
-func mayRename(s *meta.State, d *meta.Disk) bool {
-	return d.Replica && s.Supports(meta.SnapshotRenames)
+func mayRename(s *meta.State, d *disks.Disk) bool {
+	return d.Replica && s.Supports(change.SnapshotRenames)
 }
 
 // freeSnapshotName renames a replica's snapshot if it has the same name as the arriving snapshot but

@@ -13,6 +13,8 @@ import (
 	"petal/appliance/health"
 	"petal/appliance/stream"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
 	"petal/placement"
@@ -22,7 +24,7 @@ import (
 // from being sent. The receiver makes the marked blocks unreadable too.
 
 // loss returns the record of lost data that the selected snapshot or disk has in a state.
-func (c *contents) loss(s *meta.State) *meta.Loss {
+func (c *contents) loss(s *meta.State) *disks.Loss {
 	if c.snapshot != nil {
 		return &cmp.Or(health.SnapshotOfCut(s, c.disk.ID, c.snapshot.Cut), c.snapshot).Loss
 	}
@@ -31,7 +33,7 @@ func (c *contents) loss(s *meta.State) *meta.Loss {
 
 // mayBeUnreadable reports whether the cluster knows of unreadable blocks in a snapshot. It also counts those of the
 // snapshot's disk, because the heads list a new snapshot only after a moment, and only a limited number of them.
-func mayBeUnreadable(s *meta.State, x *meta.Snapshot) bool {
+func mayBeUnreadable(s *meta.State, x *disks.Snapshot) bool {
 	listed := func(p *metapb.LostPart) bool {
 		return meta.ID(p.Disk) == x.Disk && (meta.ID(p.Cut) == x.Cut || meta.ID(p.Cut) == meta.ID{})
 	}
@@ -142,11 +144,11 @@ func (c *contents) sendsAsLost(bad *volume.MediumError) bool {
 		return c.since == nil || !x.Gaps.In(link.Position).Covers(chunk)
 	}
 	last := s.Scrubbed(link)
-	listed := slices.ContainsFunc(last.Findings, func(f meta.Finding) bool {
-		return f.Kind == meta.FoundLost && f.Family == x.Family && f.Chunk == chunk
+	listed := slices.ContainsFunc(last.Findings, func(f layout.Finding) bool {
+		return f.Kind == layout.FoundLost && f.Family == x.Family && f.Chunk == chunk
 	})
 	lasting := !bad.Drive || time.Since(last.Ended).Abs() >= c.node.Times().Current().Replace
-	return lasting && last.Awaited == 0 && (listed || last.Lost > 0 && len(last.Findings) == meta.MaxFindings)
+	return lasting && last.Awaited == 0 && (listed || last.Lost > 0 && len(last.Findings) == layout.MaxFindings)
 }
 
 // errCannotLose refuses a stream with lost blocks if some node of this cluster is too old to mark blocks as

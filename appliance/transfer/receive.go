@@ -16,6 +16,8 @@ import (
 	"petal/appliance/stream"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/placement"
 )
 
@@ -32,11 +34,11 @@ type Receiver struct {
 	// WithSnapshot calls use with a temporary snapshot of a disk.
 	WithSnapshot func(ctx context.Context, disk, purpose string, use func(snapshot string) error) error
 	// CheckUnused fails if a host is logged in to the disk.
-	CheckUnused func(context.Context, *meta.Disk) (lostHosts bool, err error)
+	CheckUnused func(context.Context, *disks.Disk) (lostHosts bool, err error)
 	// Layout returns the scheme and the classes of a new disk, given the requested ones. The placement is nil.
 	Layout func(ctx context.Context, from *placement.GMap, scheme, class, sealedClass string) (string, placement.Classes, error)
 	// Home returns the home that a request selects for the disk d, which is nil if the disk is new.
-	Home       func(s *meta.State, d *meta.Disk, class placement.Class, requested string) (placement.NodeID, error)
+	Home       func(s *meta.State, d *disks.Disk, class placement.Class, requested string) (placement.NodeID, error)
 	DeleteDisk func(ctx context.Context, name string, o api.DeleteDisk) error
 }
 
@@ -49,7 +51,7 @@ type receiving struct {
 	name string // name of the requested disk
 	part string // name of the part
 	h    stream.Header
-	base *meta.Snapshot // nil for a full stream
+	base *disks.Snapshot // nil for a full stream
 	ask  api.Receive
 
 	guard  *cluster.Guard // access rules of the source, or nil
@@ -82,7 +84,7 @@ func (r *Receiver) Receive(ctx context.Context, name, sender string, ask api.Rec
 	if in.alreadyReceived() && r.Node.State().Disk(in.part) == nil {
 		return in.rollBackReplica(ctx)
 	}
-	if !in.h.LostSince().IsZero() && !r.Node.State().Supports(meta.TravellingLoss) {
+	if !in.h.LostSince().IsZero() && !r.Node.State().Supports(change.TravellingLoss) {
 		return errCannotMark
 	}
 	if err := in.checkDisk(ctx); err != nil {
@@ -110,8 +112,8 @@ func partsOf(disk string) string {
 	return fmt.Sprintf("%s.part-%x", disk[:min(len(disk), 40)], id[:2])
 }
 
-func isPartOf(d *meta.Disk, disk string) bool {
-	return meta.IsPart(d.Name) && strings.HasPrefix(d.Name, partsOf(disk))
+func isPartOf(d *disks.Disk, disk string) bool {
+	return disks.IsPart(d.Name) && strings.HasPrefix(d.Name, partsOf(disk))
 }
 
 // DropParts deletes the parts of a disk that earlier attempts have left, except the part named by the last
@@ -139,7 +141,7 @@ func badStream(err error) error {
 
 func checkHeader(h stream.Header) error {
 	if h.Snapshot != "" {
-		if err := meta.CheckSnapshotName(h.Snapshot); err != nil {
+		if err := disks.CheckSnapshotName(h.Snapshot); err != nil {
 			return apierr.From(err)
 		}
 	}
@@ -167,13 +169,13 @@ func (in *receiving) alreadyReceived() bool {
 func (in *receiving) checkReplica() error {
 	switch d := in.Node.State().Disk(in.name); {
 	case d != nil && in.sender != "" && !d.SentBy(in.sender):
-		return apierr.From(meta.RefuseTaken(in.name))
+		return apierr.From(disks.RefuseTaken(in.name))
 	case d == nil || d.Replica == in.ask.Replica:
 		return nil
 	case d.Replica:
-		return apierr.From(meta.RefuseReplica(d))
+		return apierr.From(disks.RefuseReplica(d))
 	}
-	return apierr.From(meta.RefuseTaken(in.name))
+	return apierr.From(disks.RefuseTaken(in.name))
 }
 
 // checkParts refuses the stream of a sender if somebody else has begun a transfer to the same name, because receiving
@@ -210,7 +212,7 @@ func (in *receiving) checkDisk(ctx context.Context) error {
 			Message: fmt.Sprintf("disk %q: not found, and the stream contains only the changes since %s", in.name, in.h.Since),
 			Advice:  "receive that snapshot first"}
 	}
-	if err := state.CheckCut(d, in.h.Snapshot, ""); err != nil && !(errors.Is(err, meta.ErrExists) && mayRename(state, d)) {
+	if err := state.CheckCut(d, in.h.Snapshot, ""); err != nil && !(errors.Is(err, change.ErrExists) && mayRename(state, d)) {
 		return apierr.From(err)
 	}
 	if in.base = in.findBase(state, d); in.base == nil {
@@ -224,7 +226,7 @@ func (in *receiving) checkDisk(ctx context.Context) error {
 	return in.checkUnchanged(ctx, d)
 }
 
-func (in *receiving) findBase(state *meta.State, d *meta.Disk) *meta.Snapshot {
+func (in *receiving) findBase(state *meta.State, d *disks.Disk) *disks.Snapshot {
 	for _, x := range state.Snapshots(d.ID) {
 		if ContentsID(x) == in.h.SinceID {
 			return x
@@ -233,13 +235,13 @@ func (in *receiving) findBase(state *meta.State, d *meta.Disk) *meta.Snapshot {
 	return nil
 }
 
-func (in *receiving) createdFromPart(state *meta.State, d *meta.Disk) bool {
+func (in *receiving) createdFromPart(state *meta.State, d *disks.Disk) bool {
 	part := state.Disk(in.part)
 	return part != nil && part.Family == d.Family
 }
 
 // checkUnchanged refuses a disk that has changed since the base snapshot, or that hosts are using.
-func (in *receiving) checkUnchanged(ctx context.Context, d *meta.Disk) error {
+func (in *receiving) checkUnchanged(ctx context.Context, d *disks.Disk) error {
 	c, err := openContents(in.Node, in.name, api.Contents{Since: in.base.Name})
 	if err != nil {
 		return err
@@ -315,12 +317,12 @@ func (in *receiving) finish(ctx context.Context) error {
 }
 
 // reportLoss records an event if the part brings a loss that the base did not have.
-func (in *receiving) reportLoss(ctx context.Context, d, part *meta.Disk) error {
+func (in *receiving) reportLoss(ctx context.Context, d, part *disks.Disk) error {
 	if part.LostSince.IsZero() || in.base != nil && !in.base.LostSince.IsZero() {
 		return nil
 	}
 	text := fmt.Sprintf("disk %s has received a snapshot that had lost data: hosts read zeros or older data there, without an error", d.Name)
-	_, err := in.Node.Propose(ctx, meta.Note(meta.LossReceived, meta.AboutDisk(d), text))
+	_, err := in.Node.Propose(ctx, change.Note(disks.LossReceived, disks.AboutDisk(d), text))
 	return apierr.From(err)
 }
 

@@ -18,6 +18,8 @@ import (
 	"petal/appliance/stream"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/volume"
 	"petal/placement"
 )
@@ -62,7 +64,7 @@ func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 	if resumed {
 		earlier = &contents{node: in.Node, disk: part, since: in.base, volume: v}
 	}
-	lossy, err := writeStream(ctx, v, s, earlier, in.Node.State().Supports(meta.MovingMerges))
+	lossy, err := writeStream(ctx, v, s, earlier, in.Node.State().Supports(change.MovingMerges))
 	switch {
 	case errors.Is(err, errPartChanged):
 		return cmp.Or(in.DropParts(ctx, in.name, ""), err)
@@ -81,11 +83,11 @@ func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 			whole.Created = in.h.Created
 		}
 	}
-	labels := []string{meta.ReceivedLabel + in.h.ID}
+	labels := []string{disks.ReceivedLabel + in.h.ID}
 	if lossy || in.h.Loss != nil && *in.h.Loss != (stream.Loss{}) {
 		labels = append(labels, lossLabel)
 	}
-	if in.h.Loss != nil && in.Node.State().Supports(meta.TravellingLoss) {
+	if in.h.Loss != nil && in.Node.State().Supports(change.TravellingLoss) {
 		whole.SourceLost = &in.h.Loss.Since
 	}
 	_, err = in.Cut(ctx, []cluster.CutDisk{whole}, labels)
@@ -100,13 +102,13 @@ func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 //   - The part has lost data since its creation, and so has a gap. A gap is listed as if it held data, so the
 //     stream would resume at too high an offset.
 //   - The part would become a replica in another class than the sender now requests. A replica cannot change its class.
-func (in *receiving) mustStartOver(part *meta.Disk) bool {
+func (in *receiving) mustStartOver(part *disks.Disk) bool {
 	return part != nil && (part.Sender != in.sender || in.base != nil && part.Family != in.base.Family || part.Gaps.Hide(part.FirstEpoch) ||
 		in.hasOtherClass(part))
 }
 
 // hasOtherClass reports whether the part of a new replica is outside the requested classes.
-func (in *receiving) hasOtherClass(part *meta.Disk) bool {
+func (in *receiving) hasOtherClass(part *disks.Disk) bool {
 	s := in.Node.State()
 	family := s.Family(part.Family)
 	if !in.ask.Replica || family == nil || s.Disk(in.name) != nil {
@@ -158,7 +160,7 @@ func (r *Receiver) Reached(ctx context.Context, disk, sender string, of api.Reac
 }
 
 // reached returns the offset below which a part is certainly complete, even after a crash.
-func (in *receiving) reached(ctx context.Context, part *meta.Disk) (uint64, error) {
+func (in *receiving) reached(ctx context.Context, part *disks.Disk) (uint64, error) {
 	v, err := in.Node.Volume(part.ID)
 	if err != nil {
 		return 0, err
@@ -308,7 +310,7 @@ func writeExtent(v *volume.Volume, x stream.Extent) error {
 func (in *receiving) isImport() bool { return in.h.Snapshot == "" && in.h.From == 0 }
 
 // openPart finds or creates the part. The second result is true if the part holds data of an earlier attempt.
-func (in *receiving) openPart(ctx context.Context) (part *meta.Disk, resumed bool, err error) {
+func (in *receiving) openPart(ctx context.Context) (part *disks.Disk, resumed bool, err error) {
 	reached := uint64(0)
 	if part = in.Node.State().Disk(in.part); part != nil && !in.isImport() {
 		if reached, err = in.reached(ctx, part); err != nil {
@@ -351,7 +353,7 @@ func (in *receiving) openPart(ctx context.Context) (part *meta.Disk, resumed boo
 // cloneEarlierPart creates the part as a clone of an earlier attempt's part, which must have the same size,
 // block size, scheme, classes and home. It returns nil if there is no such part or cloning fails; the import then
 // starts from the beginning.
-func (in *receiving) cloneEarlierPart(ctx context.Context, scheme string, classes placement.Classes) (part *meta.Disk) {
+func (in *receiving) cloneEarlierPart(ctx context.Context, scheme string, classes placement.Classes) (part *disks.Disk) {
 	s := in.Node.State()
 	scheme = cmp.Or(scheme, s.DefaultScheme())
 	for _, d := range s.Disks() {
@@ -359,7 +361,7 @@ func (in *receiving) cloneEarlierPart(ctx context.Context, scheme string, classe
 			continue
 		}
 		g := s.GMap(s.Family(d.Family).GMap)
-		if d.Size != in.h.Size || d.BlockSize != in.h.BlockSize || g.Scheme.String() != scheme || g.Classes != classes || d.Loss != (meta.Loss{}) {
+		if d.Size != in.h.Size || d.BlockSize != in.h.BlockSize || g.Scheme.String() != scheme || g.Classes != classes || d.Loss != (disks.Loss{}) {
 			continue
 		}
 		if home, err := in.Home(s, d, classes.Copies, in.ask.Home); err != nil || home != s.HomeOf(d) {

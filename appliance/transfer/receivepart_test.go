@@ -10,7 +10,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/stream"
 	"petal/cluster"
-	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/placement"
 )
 
@@ -63,7 +63,7 @@ func TestPartWithGapStartsOver(t *testing.T) {
 	}
 	node.Close(ctx)
 	node = loneNodeIn(t, dir, "a")
-	if err := node.Submit(ctx, meta.AcceptLoss(node.State().AwaitedBricks())); err != nil || node.State().Disk(part).Gaps == nil {
+	if err := node.Submit(ctx, layout.AcceptLoss(node.State().AwaitedBricks())); err != nil || node.State().Disk(part).Gaps == nil {
 		t.Fatalf("the part has no gap: %v", err)
 	}
 	if at, err := (&Receiver{Node: node}).Reached(ctx, "data", "", api.Reached{ID: "1"}); err != nil || at.Offset != 0 {

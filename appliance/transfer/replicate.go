@@ -17,6 +17,9 @@ import (
 	"petal/cluster"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/plans"
 	"petal/cluster/phrase"
 )
 
@@ -31,7 +34,7 @@ type replicator struct {
 }
 
 // ReplicationJob returns the job that sends snapshots to other clusters. The job stores its failures in the
-// meta.Replication, where nodes of petal 0.2 also find them. The job runner must therefore not report them a
+// plans.Replication, where nodes of petal 0.2 also find them. The job runner must therefore not report them a
 // second time.
 func ReplicationJob(node *cluster.Node, log *slog.Logger) job.Job {
 	return job.Job{Name: "replication", Items: replicator{node, log}.items, Every: time.Second,
@@ -57,18 +60,18 @@ func (r replicator) items() (items []job.Item) {
 }
 
 // settingsOf returns the settings of a replication as a comparable value.
-func settingsOf(x *meta.Replication) string {
+func settingsOf(x *plans.Replication) string {
 	return fmt.Sprintf("%x %q %q %x %d %q %q %q", x.Disks, x.Names, x.To, x.Token, x.Keep, x.Scheme, x.Class, x.SealedClass)
 }
 
 // requestOf returns the options with which a replication sends its streams.
-func requestOf(x *meta.Replication) api.Receive {
+func requestOf(x *plans.Replication) api.Receive {
 	return api.Receive{Replica: true, Scheme: x.Scheme, Class: x.Class, SealedClass: x.SealedClass, Keep: x.Keep}
 }
 
 // unsentCut returns the latest snapshots that were taken of all of a replication's disks at the same moment.
 // It returns nil if they have already been sent.
-func unsentCut(s *meta.State, x *meta.Replication) []*meta.Snapshot {
+func unsentCut(s *meta.State, x *plans.Replication) []*disks.Snapshot {
 	if cut := LatestCut(s, x.Disks); cut != nil && cut[0].Cut != x.Sent {
 		return cut
 	}
@@ -83,7 +86,7 @@ func canResume(err error) bool {
 }
 
 // run sends one cut, and records the outcome in the cluster state.
-func (r replicator) run(t *job.Task, listed *meta.Replication) error {
+func (r replicator) run(t *job.Task, listed *plans.Replication) error {
 	ctx, state := t.Context(), r.node.State()
 	x := state.Replication(listed.Disks[0])
 	if x == nil || settingsOf(x) != settingsOf(listed) {
@@ -93,8 +96,8 @@ func (r replicator) run(t *job.Task, listed *meta.Replication) error {
 	if work.latest != nil && canResume(t.LastError()) {
 		work.begun = cutsOf(state, x.Disks, x.Sending)
 	}
-	work.record = func(now meta.Replicated) error { return r.node.Submit(ctx, x.Note(now)) }
-	work.send = func(cut []*meta.Snapshot) error {
+	work.record = func(now plans.Replicated) error { return r.node.Submit(ctx, x.Note(now)) }
+	work.send = func(cut []*disks.Snapshot) error {
 		err := r.send(t, x, cut)
 		if err == nil {
 			r.log.Info("replicated", "disks", x.Names, "snapshot", cut[0].Name, "to", x.To)
@@ -108,14 +111,14 @@ func (r replicator) run(t *job.Task, listed *meta.Replication) error {
 
 // send sends all snapshots of a cut, and then deletes the surplus snapshots of the replicas. With a token that has the
 // role replica, the other cluster deletes them instead.
-func (r replicator) send(t *job.Task, x *meta.Replication, cut []*meta.Snapshot) error {
+func (r replicator) send(t *job.Task, x *plans.Replication, cut []*disks.Snapshot) error {
 	ctx := t.Context()
 	remote, status, err := connect(ctx, r.node, x)
 	if err != nil {
 		return err
 	}
 	for i, snapshot := range cut {
-		if !snapshot.LostSince.IsZero() && !meta.TravellingLoss.In(status.Cluster.Release) {
+		if !snapshot.LostSince.IsZero() && !change.TravellingLoss.In(status.Cluster.Release) {
 			return errCannotMark
 		}
 		progress := progressOf(t, cut, i)
@@ -139,7 +142,7 @@ func (r replicator) send(t *job.Task, x *meta.Replication, cut []*meta.Snapshot)
 }
 
 // connect returns a client for the first node of the other cluster that answers, and that node's status.
-func connect(ctx context.Context, node *cluster.Node, x *meta.Replication) (*api.Client, api.Status, error) {
+func connect(ctx context.Context, node *cluster.Node, x *plans.Replication) (*api.Client, api.Status, error) {
 	token, err := node.ReplicationToken(x)
 	if err != nil {
 		return nil, api.Status{}, apierr.From(err)
@@ -168,7 +171,7 @@ func onlyAdds(s api.Status) bool { return s.Access != nil && s.Access.Role == ap
 
 // WithStrongTokens returns the replications whose tokens can delete disks in the other cluster. It asks the other
 // clusters, and leaves out those that do not answer within a few seconds.
-func WithStrongTokens(ctx context.Context, node *cluster.Node) []*meta.Replication {
+func WithStrongTokens(ctx context.Context, node *cluster.Node) []*plans.Replication {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	list := node.State().Replications()
@@ -181,19 +184,19 @@ func WithStrongTokens(ctx context.Context, node *cluster.Node) []*meta.Replicati
 		})
 	}
 	all.Wait()
-	return slices.DeleteFunc(list, func(x *meta.Replication) bool { return x == nil })
+	return slices.DeleteFunc(list, func(x *plans.Replication) bool { return x == nil })
 }
 
 // sendSnapshot updates a replica to snapshot x. It sends the changes since the latest common snapshot, or all
 // data if the replica does not exist.
-func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x *meta.Snapshot, name string, exists bool, ask api.Receive,
+func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x *disks.Snapshot, name string, exists bool, ask api.Receive,
 	progress func(uint64)) (err error) {
 	state := node.State()
 	d := state.DiskByID(x.Disk)
 	if d == nil {
 		return apierr.NoDisk(name)
 	}
-	var base *meta.Snapshot
+	var base *disks.Snapshot
 	since := ""
 	var has []api.Snapshot
 	if exists {
@@ -230,7 +233,7 @@ func findReplica(ctx context.Context, remote *api.Client, status api.Status, nam
 	case err != nil:
 		return nil, err
 	case !d.Replica:
-		err := meta.RefuseTaken(name)
+		err := disks.RefuseTaken(name)
 		return nil, &api.Error{Kind: api.InUse, Message: "the other cluster: " + err.Error(), Advice: phrase.HintOf(err)}
 	}
 	return &d, nil
@@ -241,7 +244,7 @@ func checkClasses(ctx context.Context, remote *api.Client, status api.Status, na
 	if ask.Class+ask.SealedClass == "" {
 		return nil
 	}
-	if !meta.DriveClasses.In(status.Cluster.Release) { // it would ignore the request
+	if !change.DriveClasses.In(status.Cluster.Release) { // it would ignore the request
 		return &api.Error{Kind: api.Invalid, Message: "the other cluster has nodes older than petal 0.3, so it cannot put a replica into a class",
 			Advice: "upgrade all its nodes, or repeat `petal replicate set` without --class and --sealed-class"}
 	}
@@ -253,7 +256,7 @@ func checkClasses(ctx context.Context, remote *api.Client, status api.Status, na
 	return err
 }
 
-func hasContents(list []api.Snapshot, x *meta.Snapshot) bool {
+func hasContents(list []api.Snapshot, x *disks.Snapshot) bool {
 	id := ContentsID(x)
 	return slices.ContainsFunc(list, func(s api.Snapshot) bool { return s.Contents == id })
 }
@@ -261,12 +264,12 @@ func hasContents(list []api.Snapshot, x *meta.Snapshot) bool {
 // cannotFollow reports whether a replica is unable to receive x, given that it has no snapshot on which x is based.
 // The first argument lists the replica's snapshots. Even without such a base, the replica can receive x in two cases:
 // if it already has x, or if it has no snapshots because its first stream was interrupted in the last step.
-func cannotFollow(has []api.Snapshot, x *meta.Snapshot) bool {
+func cannotFollow(has []api.Snapshot, x *disks.Snapshot) bool {
 	return len(has) > 0 && !hasContents(has, x)
 }
 
 // baseOf returns the latest ancestor of x that is in list, or nil.
-func baseOf(s *meta.State, x *meta.Snapshot, list []api.Snapshot) *meta.Snapshot {
+func baseOf(s *meta.State, x *disks.Snapshot, list []api.Snapshot) *disks.Snapshot {
 	for _, base := range snapshotsUpTo(s, x.Disk, x.Family, x.Epoch) {
 		if base != x && hasContents(list, base) {
 			return base
@@ -343,7 +346,7 @@ func pruneReplica(ctx context.Context, remote *api.Client, name string, keep int
 
 // HeldSnapshots returns the most snapshots that one of the existing replicas of x holds, apart from those that
 // are locked or released. A lower x.Keep would delete some of them. x need not be set up yet.
-func HeldSnapshots(ctx context.Context, x *meta.Replication, token string) (most int, _ error) {
+func HeldSnapshots(ctx context.Context, x *plans.Replication, token string) (most int, _ error) {
 	remote, _, err := connectTo(ctx, x.To, token)
 	if remote == nil {
 		return 0, err
@@ -363,12 +366,12 @@ func HeldSnapshots(ctx context.Context, x *meta.Replication, token string) (most
 
 // CheckReplication checks that the other cluster is reachable and would accept the replicas. It warns of replicas that
 // exist in other classes than the requested ones.
-func CheckReplication(ctx context.Context, node *cluster.Node, x *meta.Replication) error {
+func CheckReplication(ctx context.Context, node *cluster.Node, x *plans.Replication) error {
 	remote, status, err := connect(ctx, node, x)
 	if err != nil {
 		return err
 	}
-	if !meta.Guards.In(status.Cluster.Release) {
+	if !change.Guards.In(status.Cluster.Release) {
 		api.Warn(ctx, "the other cluster has nodes older than petal 0.3, so its replicas do not get the access rules of these disks: "+
 			"upgrade the other cluster, or set the access rules by hand after a takeover")
 	} else if !onlyAdds(status) {
@@ -398,7 +401,7 @@ func errorKind(err error) api.Kind {
 
 // explainUsedName gives a clearer error if the other cluster runs petal 0.2 and has refused a snapshot
 // because the replica already has one of that name. It returns other errors unchanged.
-func explainUsedName(err error, has []api.Snapshot, x *meta.Snapshot) error {
+func explainUsedName(err error, has []api.Snapshot, x *disks.Snapshot) error {
 	if errorKind(err) == api.Exists {
 		for _, old := range has {
 			if old.Name == x.Name && old.Contents != ContentsID(x) {

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"petal/appliance/api"
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 )
 
 // TestClassNeedsNewReceiver checks that a cluster of petal 0.2, which would ignore a class, gets no replica that names one.
@@ -20,7 +20,7 @@ func TestClassNeedsNewReceiver(t *testing.T) {
 // TestCannotFollow checks that a replica without snapshots can receive a full stream again, and that one with
 // only unrelated snapshots is not overwritten.
 func TestCannotFollow(t *testing.T) {
-	x := &meta.Snapshot{Name: "one"}
+	x := &disks.Snapshot{Name: "one"}
 	same, other := api.Snapshot{Contents: ContentsID(x)}, api.Snapshot{Contents: "another"}
 	if cannotFollow(nil, x) || cannotFollow([]api.Snapshot{other, same}, x) || !cannotFollow([]api.Snapshot{other}, x) {
 		t.Error("a replica is refused that could follow, or the other way round")

@@ -9,6 +9,9 @@ import (
 	"petal/cluster"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/plans"
 )
 
 // RetentionJob returns the job that deletes the surplus snapshots of replicas whose senders have the role replica.
@@ -26,8 +29,8 @@ func RetentionJob(node *cluster.Node) job.Job {
 	return job.Job{Name: "replica-retention", Items: items, Every: 2 * time.Second, Pause: 5 * time.Second, MaxPause: 10 * time.Minute, ReportAfter: time.Hour}
 }
 
-// surplus is meta.Surplus, for any disk.
-func surplus(s *meta.State, d *meta.Disk, now time.Time) []*meta.Snapshot {
+// surplus is State.Surplus, for any disk.
+func surplus(s *meta.State, d *disks.Disk, now time.Time) []*disks.Snapshot {
 	if d == nil || d.Trash != nil || d.Sender == "" || s.CopyOf(d.ID) != nil {
 		return nil
 	}
@@ -36,13 +39,13 @@ func surplus(s *meta.State, d *meta.Disk, now time.Time) []*meta.Snapshot {
 
 // neededBy returns a function that reports whether a snapshot of a replica holds its current contents, is its last whole
 // one, or is needed by a lock, a replication or a backup.
-func neededBy(s *meta.State, d *meta.Disk) func(*meta.Snapshot) bool {
+func neededBy(s *meta.State, d *disks.Disk) func(*disks.Snapshot) bool {
 	current, pins := s.Family(d.Family).Epoch(d.Epoch).Parent, s.Pins(d.ID)
-	received := slices.DeleteFunc(s.Snapshots(d.ID), func(x *meta.Snapshot) bool { return !isReceived(x) })
-	whole := lastWhole(received, func(x *meta.Snapshot) bool { return !slices.Contains(x.Labels, lossLabel) })
-	return func(x *meta.Snapshot) bool {
+	received := slices.DeleteFunc(s.Snapshots(d.ID), func(x *disks.Snapshot) bool { return !isReceived(x) })
+	whole := lastWhole(received, func(x *disks.Snapshot) bool { return !slices.Contains(x.Labels, lossLabel) })
+	return func(x *disks.Snapshot) bool {
 		return x.Family == d.Family && x.Epoch == current || whole >= 0 && x == received[whole] ||
-			pins.Has(x, meta.AnyPin&^(meta.PinCopy|meta.PinWaitingCopy))
+			pins.Has(x, plans.AnyPin&^(plans.PinCopy|plans.PinWaitingCopy))
 	}
 }
 
@@ -56,7 +59,7 @@ func deleteSurplus(t *job.Task, node *cluster.Node, disk meta.ID) error {
 		if len(list) == 0 {
 			return nil
 		}
-		if err := node.Snapshots().Delete(t.Context(), d.Name, list[0].Name); errors.Is(err, meta.ErrNotFound) {
+		if err := node.Snapshots().Delete(t.Context(), d.Name, list[0].Name); errors.Is(err, change.ErrNotFound) {
 			return job.ErrInterrupted
 		} else if err != nil {
 			return err

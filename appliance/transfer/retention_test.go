@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"petal/cluster"
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 )
 
 // TestReplicaKeepsLastWhole checks that the last whole snapshot is needed for as long as later ones have lost data.
@@ -15,7 +15,7 @@ func TestReplicaKeepsLastWhole(t *testing.T) {
 	for _, step := range []struct{ name, needed string }{
 		{"a", "a"}, {"b", "b"}, {"lost1", "b lost1"}, {"lost2", "b lost2"}, {"c", "b c"},
 	} {
-		labels := []string{meta.ReceivedLabel + step.name}
+		labels := []string{disks.ReceivedLabel + step.name}
 		if strings.HasPrefix(step.name, "lost") {
 			labels = append(labels, lossLabel)
 		}

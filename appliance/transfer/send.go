@@ -18,6 +18,8 @@ import (
 	"petal/cluster"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/volume"
 )
 
@@ -25,9 +27,9 @@ import (
 const framesAhead = 4
 
 // ContentsID returns an identifier of a snapshot's contents that is the same in every cluster.
-func ContentsID(x *meta.Snapshot) string {
+func ContentsID(x *disks.Snapshot) string {
 	for _, l := range x.Labels {
-		if id, ok := strings.CutPrefix(l, meta.ReceivedLabel); ok {
+		if id, ok := strings.CutPrefix(l, disks.ReceivedLabel); ok {
 			return id
 		}
 	}
@@ -47,14 +49,14 @@ func Send(ctx context.Context, node *cluster.Node, disk string, of api.Contents,
 
 // sendSince is Send for snapshots that the caller has chosen in an earlier state. It finds them by their cuts,
 // because their names, and that of the disk, may mean others by now. base is nil for a full stream.
-func sendSince(ctx context.Context, node *cluster.Node, x, base *meta.Snapshot, from uint64, secrets bool, to io.Writer, progress func(uint64)) error {
+func sendSince(ctx context.Context, node *cluster.Node, x, base *disks.Snapshot, from uint64, secrets bool, to io.Writer, progress func(uint64)) error {
 	s := node.State()
 	d, now, since := s.DiskByID(x.Disk), health.SnapshotOfCut(s, x.Disk, x.Cut), base
 	if base != nil {
 		since = health.SnapshotOfCut(s, x.Disk, base.Cut)
 	}
 	if d == nil || now == nil || base != nil && since == nil {
-		return apierr.From(fmt.Errorf("snapshot %s or its base: %w", x.Name, meta.ErrStale))
+		return apierr.From(fmt.Errorf("snapshot %s or its base: %w", x.Name, change.ErrStale))
 	}
 	of := api.Contents{Snapshot: now.Name}
 	if since != nil {
@@ -237,7 +239,7 @@ func retry(ctx context.Context, timeout time.Duration, do func() error) error {
 
 // accessOf returns the access rules of a disk for the header of a stream, or nil if it has none. If the disk requires
 // CHAP but the argument secrets is false, the rules admit nobody (Closed).
-func accessOf(node *cluster.Node, d *meta.Disk, secrets bool) *stream.Access {
+func accessOf(node *cluster.Node, d *disks.Disk, secrets bool) *stream.Access {
 	s := node.State()
 	g, _, err := node.Targets.GuardOf(s, d)
 	switch g = g.Portable(s); {

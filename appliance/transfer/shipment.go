@@ -7,17 +7,19 @@ import (
 	"petal/appliance/health"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/plans"
 	"petal/cluster/phrase"
 )
 
 // shipment is one attempt of a replication or a backup plan to send a cut out of the cluster.
 type shipment struct {
-	progress meta.Replicated
-	begun    []*meta.Snapshot // the cut progress.Sending; nil if there is none, or if it should be given up
-	latest   []*meta.Snapshot // the cut to send otherwise
+	progress plans.Replicated
+	begun    []*disks.Snapshot // the cut progress.Sending; nil if there is none, or if it should be given up
+	latest   []*disks.Snapshot // the cut to send otherwise
 
-	send   func(cut []*meta.Snapshot) error
-	record func(meta.Replicated) error // stores the progress in the cluster state
+	send   func(cut []*disks.Snapshot) error
+	record func(plans.Replicated) error // stores the progress in the cluster state
 }
 
 // attempt sends a cut and records the outcome. It records the cut before it sends any data. The snapshots can then not
@@ -41,7 +43,7 @@ func (x shipment) attempt(t *job.Task) error {
 	case t.Context().Err() != nil:
 		return job.ErrInterrupted // another node continues
 	case err == nil:
-		now = meta.Replicated{Sent: cut[0].Cut, SentAt: time.Now()}
+		now = plans.Replicated{Sent: cut[0].Cut, SentAt: time.Now()}
 	default:
 		now.Failed, now.Advice, now.Failures = err.Error(), phrase.HintOf(err), now.Failures+1
 		if now.Since.IsZero() {
@@ -52,7 +54,7 @@ func (x shipment) attempt(t *job.Task) error {
 }
 
 // cutsOf returns the snapshots of disks that belong to a cut, or nil if a disk has none.
-func cutsOf(s *meta.State, disks []meta.ID, cut meta.ID) (out []*meta.Snapshot) {
+func cutsOf(s *meta.State, disks []meta.ID, cut meta.ID) (out []*disks.Snapshot) {
 	for _, id := range disks {
 		x := health.SnapshotOfCut(s, id, cut)
 		if x == nil {
@@ -65,6 +67,6 @@ func cutsOf(s *meta.State, disks []meta.ID, cut meta.ID) (out []*meta.Snapshot) 
 
 // progressOf returns a function that records how far an attempt has read the snapshot cut[i]. Each disk counts as an
 // equal share of the progress.
-func progressOf(t *job.Task, cut []*meta.Snapshot, i int) func(offset uint64) {
+func progressOf(t *job.Task, cut []*disks.Snapshot, i int) func(offset uint64) {
 	return func(offset uint64) { t.Progress(uint64(i)*cut[i].Size+offset, uint64(len(cut))*cut[i].Size) }
 }

@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/query"
 	"petal/cluster/replica"
@@ -52,7 +53,7 @@ type Barrier struct {
 	completing atomic.Bool // a CompleteBarrier is being proposed
 
 	mu      sync.Mutex
-	answers []meta.Answer
+	answers []disks.Answer
 	have    map[replica.LinkVer]placement.Members // the contents of answers, indexed by link and version
 }
 
@@ -87,7 +88,7 @@ func (r *Raiser) Raise(s *meta.State, disks []meta.ID, timeout time.Duration, do
 	r.Queries.Start(&b.request)
 }
 
-func keyOf(d *meta.Disk) placement.Key { return placement.Key{Family: d.Family, Node: d.FirstEpoch} }
+func keyOf(d *disks.Disk) placement.Key { return placement.Key{Family: d.Family, Node: d.FirstEpoch} }
 
 func (b *Barrier) missing() []placement.NodeID {
 	s := b.raiser.State()
@@ -131,7 +132,7 @@ func (b *Barrier) accept(from placement.NodeID, body []byte) bool {
 	for _, l := range links {
 		info := s.LinkInfo(l.Link)
 		for on := info.On(from) &^ b.have[l]; on != 0; on = on.Without(on.First()) {
-			b.answers = append(b.answers, meta.Answer{Link: l.Link, Ver: l.Ver, Member: on.First()})
+			b.answers = append(b.answers, disks.Answer{Link: l.Link, Ver: l.Ver, Member: on.First()})
 		}
 		b.have[l] |= info.On(from)
 	}

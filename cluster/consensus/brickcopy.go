@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -50,5 +51,5 @@ func (g *Group) refuseIfRestored() error {
 	if !slices.Equal(g.view.Conf().Voters, []placement.NodeID{g.cfg.Self}) || g.view.Conf().Joint() {
 		return nil // the other voters have the missing entries
 	}
-	return meta.OlderThanBricks(fmt.Sprintf("its log in %s/raft ends with entry %d, but a brick has recorded entry %d", g.cfg.Dir, last, witnessed))
+	return layout.OlderThanBricks(fmt.Sprintf("its log in %s/raft ends with entry %d, but a brick has recorded entry %d", g.cfg.Dir, last, witnessed))
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 )
 
@@ -17,7 +18,7 @@ func threeNodes(t *testing.T) *world {
 	return w
 }
 
-func lastEventOf(s *meta.State) *meta.Event { return s.Events()[len(s.Events())-1] }
+func lastEventOf(s *meta.State) *change.Event { return s.Events()[len(s.Events())-1] }
 
 // TestEventsNameTheCaller checks that all nodes store the caller with the events of its command, and with no
 // others.

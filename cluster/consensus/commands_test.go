@@ -6,12 +6,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
 
 func start(node int) *metapb.Command {
-	return meta.Command(&metapb.Start{Node: uint32(node), Release: meta.Release})
+	return meta.Command(&metapb.Start{Node: uint32(node), Release: change.Release})
 }
 
 func diskOf(name string, id byte, scheme string) *metapb.Command {
@@ -21,7 +22,7 @@ func diskOf(name string, id byte, scheme string) *metapb.Command {
 }
 
 func join(name string, hash []byte) *metapb.Command {
-	return &metapb.Command{UnixMs: 1000, Kind: &metapb.Command_Join{Join: &metapb.Join{Name: name, Release: meta.Release, TokenHash: hash}}}
+	return &metapb.Command{UnixMs: 1000, Kind: &metapb.Command_Join{Join: &metapb.Join{Name: name, Release: change.Release, TokenHash: hash}}}
 }
 
 func leave(name string) *metapb.Command {

@@ -8,6 +8,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/control"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -33,9 +35,9 @@ func (g *Group) receiveComplaint(from placement.NodeID, m *metapb.Complaint) {
 	if !g.leads() || int(m.From) >= len(nodes) || int(m.About) >= len(nodes) || nodes[m.From] != from || nodes[m.About] == 0 {
 		return
 	}
-	c := meta.Complaint{Link: link, Ver: m.Ver, From: placement.Member(m.From), About: placement.Member(m.About), By: from, On: nodes[m.About], At: g.now()}
+	c := control.Complaint{Link: link, Ver: m.Ver, From: placement.Member(m.From), About: placement.Member(m.About), By: from, On: nodes[m.About], At: g.now()}
 	l := &g.leader
-	l.complaints = slices.DeleteFunc(l.complaints, func(o meta.Complaint) bool { return o.Link == c.Link && o.From == c.From && o.About == c.About })
+	l.complaints = slices.DeleteFunc(l.complaints, func(o control.Complaint) bool { return o.Link == c.Link && o.From == c.From && o.About == c.About })
 	if len(l.complaints) < maxComplaints {
 		l.complaints = append(l.complaints, c)
 	}
@@ -53,7 +55,7 @@ func (g *Group) tickLeader() {
 			delete(l.rounds, n)
 		}
 	}
-	l.complaints = slices.DeleteFunc(l.complaints, func(c meta.Complaint) bool { return now-c.At > g.cfg.Times.Complain*3/2 })
+	l.complaints = slices.DeleteFunc(l.complaints, func(c control.Complaint) bool { return now-c.At > g.cfg.Times.Complain*3/2 })
 	if l.busy || g.view.Term() != l.term {
 		return // the controller's last command, or an earlier leader's, has not been applied yet
 	}
@@ -84,7 +86,7 @@ func (g *Group) proposeConf(cc *raftpb.ConfChangeV2) {
 	g.raft(func() error { return g.rn.ProposeConfChange(cc) })
 }
 
-// endHold returns the command that releases the oldest meta.Hold if that hold has lasted too long, and nil
+// endHold returns the command that releases the oldest disks.Hold if that hold has lasted too long, and nil
 // otherwise. A hold must be short, because hosts' writes wait for it.
 func (g *Group) endHold() *metapb.Command {
 	holds, l := g.view.Holds(), &g.leader
@@ -119,9 +121,9 @@ func (g *Group) proposeForController(cmd *metapb.Command) {
 	})
 }
 
-func (g *Group) situation() meta.Situation {
+func (g *Group) situation() control.Situation {
 	l := &g.leader
-	return meta.Situation{
+	return control.Situation{
 		State: g.view, Now: g.now(), Uptime: g.now() - g.begun, UnixMs: g.unixMs(), CommandTimeout: g.cfg.Times.Command,
 		Complaints: l.complaints, Live: g.live, LeaseExpired: g.leaseExpired, Missed: g.missed,
 		StableSince: g.stableSince, Held: func(id placement.NodeID) uint64 { return l.held[id] },
@@ -172,7 +174,7 @@ type Status struct {
 	Term         uint64
 	Applied      uint64 // index of the last applied entry
 	Quorum       bool   // this node has heard from a leader within the election timeout
-	Conf         meta.Conf
+	Conf         layout.Conf
 	Leases       []LeaseStatus // only on the leader, ordered by node
 	Err          error
 	Writing      time.Duration // age of the oldest log write in flight; 0 if there is none

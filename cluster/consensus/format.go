@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -47,7 +48,7 @@ func (u upgrades) logged(s *meta.State, entries []*raftpb.Entry) {
 			}
 		case *metapb.Command_Leave:
 			if v := s.NodeByName(k.Leave.Name); v != nil {
-				u.raise(v.ID, meta.Release)
+				u.raise(v.ID, change.Release)
 			}
 		}
 	}
@@ -58,11 +59,11 @@ func (u upgrades) raise(id placement.NodeID, release uint32) { u[id] = max(u[id]
 // formatWith returns the format number that the state file must have before the given entries may be written
 // to the log. s is the state that precedes the entries.
 func (g *Group) formatWith(s *meta.State, entries []*raftpb.Entry) uint32 {
-	if g.wal.format >= meta.Release || s.Index() == 0 { // at index 0 there is no file yet
+	if g.wal.format >= change.Release || s.Index() == 0 { // at index 0 there is no file yet
 		return g.wal.format
 	}
 	g.wal.upgrades.logged(s, entries)
-	low := uint32(meta.Release)
+	low := uint32(change.Release)
 	for _, v := range s.Nodes() {
 		if !v.Leaving {
 			low = min(low, max(v.Release, g.wal.upgrades[v.ID]))

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/journal/vfs"
 )
@@ -49,7 +50,7 @@ func FuzzReceive(f *testing.F) {
 			t.Fatal(err)
 		}
 		id := meta.ID{1}
-		if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "n1", Release: meta.Release}); err != nil {
+		if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "n1", Release: change.Release}); err != nil {
 			t.Fatal(err)
 		}
 		for g.Step() {
@@ -71,7 +72,7 @@ func FuzzStateFile(f *testing.F) {
 	w.must(1, diskOf("b", 2, "mirror3"))
 	disk := vfs.NewMemory(64 << 20)
 	disk.MkdirAll("meta")
-	if err := writeStateFile(disk, "meta", w.state(), meta.Release); err != nil {
+	if err := writeStateFile(disk, "meta", w.state(), change.Release); err != nil {
 		f.Fatal(err)
 	}
 	file, _ := disk.Open("meta/snapshot", 0)

@@ -4,6 +4,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -38,21 +39,21 @@ func isAnswer(t raftpb.MessageType) bool {
 }
 
 // certifyDead checks a proposal that replaces a node. The node must have no lease and must not take part in
-// raft; if so, certifyDead records that in the command. Otherwise the error is meta.ErrNotYet, so that the
+// raft; if so, certifyDead records that in the command. Otherwise the error is change.ErrNotYet, so that the
 // caller retries, because a node that has just died still appears to be up.
 func certifyDead(g *Group, p *metapb.Proposal) error {
 	c := p.Command.GetReplaceNode()
 	c.Dead, c.DeadIncarnation = 0, 0
 	node := g.view.NodeToReplace(c)
 	if g.view.Term() != g.leader.term {
-		return refuse(meta.ErrNoQuorum, "", "the cluster has just elected a leader, and does not know yet which nodes are up", "try again")
+		return refuse(change.ErrNoQuorum, "", "the cluster has just elected a leader, and does not know yet which nodes are up", "try again")
 	}
 	if node == nil {
 		return nil // applying the command refuses it
 	}
 	last, heard := g.heard[node.ID]
 	if node.ID == g.cfg.Self || !g.leaseExpired(node.ID) || heard && g.now()-last < g.cfg.Times.Election {
-		return refuse(meta.ErrNotYet, "", "node "+node.Name+" is up, and only a dead node can be replaced",
+		return refuse(change.ErrNotYet, "", "node "+node.Name+" is up, and only a dead node can be replaced",
 			"check the name; if you want to move "+node.Name+" to this machine, stop it first (`systemctl stop petal`); "+
 				"if you want to add this machine as a new node, leave out --replace")
 	}

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -15,7 +16,7 @@ import (
 func (w *world) replaceThird() {
 	w.crash(3)
 	w.run(2 * w.times.Guard)
-	cmd := meta.Command(&metapb.ReplaceNode{Name: "n3", Machine: &metapb.Join{Name: "n3", Release: meta.Release, Addresses: []string{"new:1"}}})
+	cmd := meta.Command(&metapb.ReplaceNode{Name: "n3", Machine: &metapb.Join{Name: "n3", Release: change.Release, Addresses: []string{"new:1"}}})
 	w.hosts[1].group.ProposeAsync(cmd, func(_ *meta.State, err error) {
 		if err != nil {
 			w.t.Fatal(err)

@@ -15,6 +15,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
 	"petal/journal"
@@ -37,7 +39,7 @@ type Config struct {
 	FS   vfs.FS
 	Dir  string // holds the log and the state file; nothing else may use it
 	Self placement.NodeID
-	// Generation is the meta.Node.Generation of this machine.
+	// Generation is the layout.Node.Generation of this machine.
 	Generation uint64
 	Clock      times.Clock
 	Times      times.Times // the group scales them as the cluster state requires
@@ -68,12 +70,12 @@ type Config struct {
 	OnLive func(nodes []placement.NodeID, betterConnected bool)
 	// OnReservation is called for every new value of a disk's reservations, in order, before the watchers see
 	// the value. It is needed because the watchers may skip intermediate states.
-	OnReservation func(disk meta.ID, r meta.Reservation)
+	OnReservation func(disk meta.ID, r disks.Reservation)
 	// OnFail is called once if the group fails permanently, because its log has failed or other nodes have
 	// sent something inconsistent.
 	OnFail func(error)
 	// Witnessed returns the highest index of the cluster state that this node's bricks have seen. Open
-	// returns meta.ErrOld if this node is the only voter and its log ends before that index.
+	// returns change.ErrOld if this node is the only voter and its log ends before that index.
 	Witnessed func(cluster meta.ID) uint64
 	Log       *slog.Logger
 
@@ -174,7 +176,7 @@ func (g *Group) Bootstrap(c *metapb.Init) error {
 	case g.failed != nil:
 		return g.failed
 	case g.view.ClusterID() != (meta.ID{}) || g.view.Index() != 0:
-		return refuse(meta.ErrExists, "cluster", "this node already belongs to a cluster", "")
+		return refuse(change.ErrExists, "cluster", "this node already belongs to a cluster", "")
 	case g.cfg.Self != 1:
 		return fmt.Errorf("consensus: node %d cannot create a cluster", g.cfg.Self)
 	}
@@ -203,12 +205,12 @@ func (g *Group) Watch(f func(*meta.State)) {
 
 // Propose commits a command and returns the state immediately after it. On return, this node's watchers have
 // seen that state or a newer one. Any member may propose. The caller must not change cmd afterwards. The
-// command's events name the requester in ctx (see meta.WithCaller).
+// command's events name the requester in ctx (see change.WithCaller).
 //
-// A *meta.Error means that the command was refused and changed nothing. The exception is meta.ErrNoQuorum,
+// A *change.Error means that the command was refused and changed nothing. The exception is change.ErrNoQuorum,
 // which is returned after at most Times.Lease: the command may still take effect.
 func (g *Group) Propose(ctx context.Context, cmd *metapb.Command) (*meta.State, error) {
-	if caller := meta.CallerOf(ctx); caller != "" {
+	if caller := change.CallerOf(ctx); caller != "" {
 		cmd.Caller = caller
 	}
 	return await(ctx, func(done func(*meta.State, error)) { g.ProposeAsync(cmd, done) })
@@ -405,8 +407,8 @@ func (g *Group) receive(from placement.NodeID, m *metapb.Message) {
 	}
 }
 
-func refuse(k meta.Kind, thing, why, advice string) error {
-	return &meta.Error{Kind: k, Thing: thing, Why: why, Advice: advice}
+func refuse(k change.Kind, thing, why, advice string) error {
+	return &change.Error{Kind: k, Thing: thing, Why: why, Advice: advice}
 }
 
 func linkID(gmap, position uint32) placement.LinkID {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 	"petal/journal/vfs"
@@ -137,7 +139,7 @@ func TestFarBehindFollower(t *testing.T) {
 	for i := range 3 {
 		s := w.must(other, disk(fmt.Sprintf("d%d", i), byte(i+1)))
 		d = s.Disk(fmt.Sprintf("d%d", i)).ID
-		big := make([]byte, meta.MaxReservation)
+		big := make([]byte, disks.MaxReservation)
 		w.must(other, meta.Command(&metapb.SwapReservation{Disk: d[:], Value: big}))
 	}
 	for i := range 300 {
@@ -212,7 +214,7 @@ func TestLostDirectory(t *testing.T) {
 			w.must(id, disk("b", 2))
 			w.run(time.Second)
 			w.sameState()
-			if !slices.ContainsFunc(w.state().Events(), func(e *meta.Event) bool { return strings.Contains(e.Text, "was lost or set back") }) {
+			if !slices.ContainsFunc(w.state().Events(), func(e *change.Event) bool { return strings.Contains(e.Text, "was lost or set back") }) {
 				t.Error("no event reports the loss")
 			}
 			// The cluster now survives the loss of another node.
@@ -233,7 +235,7 @@ func TestLostDirectoryOfOlderLeader(t *testing.T) {
 	h := w.open(id)
 	w.mute = func(from placement.NodeID, m *metapb.Message) bool { return from == id && m.GetForgot() != nil }
 	w.until(time.Minute, "the group fails", func() bool { return h.group.Err() != nil })
-	if err := h.group.Err(); !errors.Is(err, meta.ErrOld) || !strings.Contains(phrase.HintOf(err), "upgrade") {
+	if err := h.group.Err(); !errors.Is(err, change.ErrOld) || !strings.Contains(phrase.HintOf(err), "upgrade") {
 		t.Fatal(err)
 	}
 }
@@ -255,8 +257,8 @@ func TestNoQuorum(t *testing.T) {
 				g.ProposeAsync(disk("x", 200), f)
 			}
 			w.until(w.times.Lease+2*w.times.Tick, "an answer", func() bool { return done })
-			var e *meta.Error
-			if !errors.As(err, &e) || e.Kind != meta.ErrNoQuorum || !strings.Contains(e.Error(), fmt.Sprintf("n%d", id)) || e.Hint() == "" {
+			var e *change.Error
+			if !errors.As(err, &e) || e.Kind != change.ErrNoQuorum || !strings.Contains(e.Error(), fmt.Sprintf("n%d", id)) || e.Hint() == "" {
 				t.Fatalf("%s at node %d: %v", what, id, err)
 			}
 			if took := w.now - began; took >= w.times.Lease {
@@ -420,8 +422,8 @@ func TestLateReference(t *testing.T) {
 	w := newWorld(t, 1)
 	w.bootstrap()
 	g := w.hosts[1].group
-	for leases, want := range map[int64]error{0: meta.ErrNotFound, -2: meta.ErrStale, 2: meta.ErrStale} { // this cluster has no such disk
-		c := meta.Command(&metapb.AddReference{Disk: make([]byte, 16), Reference: (&meta.Reference{End: 1}).Encode()})
+	for leases, want := range map[int64]error{0: change.ErrNotFound, -2: change.ErrStale, 2: change.ErrStale} { // this cluster has no such disk
+		c := meta.Command(&metapb.AddReference{Disk: make([]byte, 16), Reference: (&disks.Reference{End: 1}).Encode()})
 		c.UnixMs = g.unixMs() + leases*g.cfg.Times.Lease.Milliseconds()
 		if _, err := w.propose(1, c); !errors.Is(err, want) {
 			t.Errorf("made %d leases from now: %v, want %v", leases, err, want)

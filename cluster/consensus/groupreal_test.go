@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
 	"petal/journal/vfs"
@@ -208,7 +209,7 @@ func TestLargeStateIsEncodedAside(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer g.Close()
-		if err := g.Bootstrap(&metapb.Init{ClusterId: []byte{15: 1}, NodeName: "n1", Release: meta.Release}); err != nil {
+		if err := g.Bootstrap(&metapb.Init{ClusterId: []byte{15: 1}, NodeName: "n1", Release: change.Release}); err != nil {
 			t.Fatal(err)
 		}
 		for _, wantReady := range []bool{false, true, false} {
@@ -230,7 +231,7 @@ func groupsForReal(t *testing.T) {
 		leased: make(chan placement.NodeID, 100), clock: bubbleClock{time.Now().Add(-time.Hour)}}
 	g := r.open(1)
 	id := meta.ID{1}
-	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "n1", Release: meta.Release}); err != nil {
+	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "n1", Release: change.Release}); err != nil {
 		t.Fatal(err)
 	}
 	for n := placement.NodeID(2); n <= 3; n++ {

@@ -8,6 +8,8 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/control"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -30,10 +32,10 @@ type leadership struct {
 	round      uint64
 	blocks     []block
 	blocked    map[placement.NodeID]uint64 // incremented whenever a block of the node begins or ends
-	complaints []meta.Complaint
+	complaints []control.Complaint
 	since      map[placement.LinkID]versionSeen
 	processes  map[placement.NodeID]versionSeen // the incarnation of each node, and when this leader first saw it
-	controller meta.Controller
+	controller control.Controller
 	busy       bool          // a command of the controller is in flight
 	confNext   time.Duration // earliest time for the next change of raft's members
 
@@ -75,7 +77,7 @@ func (g *Group) roleChanged() {
 	term := st.HardState.GetTerm()
 	switch leads := st.RaftState == raft.StateLeader; {
 	case leads && (!g.leader.leading || g.leader.term != term):
-		g.leader = leadership{leading: true, term: term, elected: g.now(), controller: meta.Controller{Clock: g.now},
+		g.leader = leadership{leading: true, term: term, elected: g.now(), controller: control.Controller{Clock: g.now},
 			granted: map[placement.NodeID]time.Duration{}, process: map[placement.NodeID]uint64{}, ended: map[placement.NodeID]uint64{},
 			unreached: map[placement.NodeID][]uint32{}, held: map[placement.NodeID]uint64{}, rounds: map[uint64]*round{}, round: g.leader.round,
 			length:  map[placement.NodeID]time.Duration{},
@@ -278,7 +280,7 @@ func (g *Group) checkProposal(p *metapb.Proposal) (changed bool, err error) {
 	switch k := p.Command.Kind.(type) {
 	case *metapb.Command_Reconfigure, *metapb.Command_Fence:
 		if placement.NodeID(p.Origin) != g.cfg.Self || p.Session != g.wal.session {
-			return false, refuse(meta.ErrInvalid, "command", "only the leader may propose it", "")
+			return false, refuse(change.ErrInvalid, "command", "only the leader may propose it", "")
 		}
 		if r := p.Command.GetReconfigure(); r != nil {
 			g.block(p, g.excludedNodes(r))
@@ -291,7 +293,7 @@ func (g *Group) checkProposal(p *metapb.Proposal) (changed bool, err error) {
 	case *metapb.Command_AddReference: // refuse an old request, which the host may have abandoned (as in R13)
 		age := g.unixMs() - p.Command.UnixMs
 		if max(age, -age) > g.cfg.Times.Lease.Milliseconds() || g.scale.tooOld(time.Duration(age)*time.Millisecond, g.now()) {
-			return false, refuse(meta.ErrStale, "offloaded copy", "the request took too long, or the nodes' clocks differ", "")
+			return false, refuse(change.ErrStale, "offloaded copy", "the request took too long, or the nodes' clocks differ", "")
 		}
 	case *metapb.Command_ReplaceNode:
 		return true, certifyDead(g, p)
@@ -320,7 +322,7 @@ func (g *Group) dropUnleased(c *metapb.Rejoined) (*metapb.Rejoined, error) {
 		return l.Has(c.Member) && !g.live(l.Nodes[c.Member])
 	})
 	if len(all) == 0 {
-		return nil, refuse(meta.ErrNotYet, "link "+linkID(c.Gmap, c.Position).String(),
+		return nil, refuse(change.ErrNotYet, "link "+linkID(c.Gmap, c.Position).String(),
 			"the copy cannot return to service yet, because its node has no lease", "")
 	}
 	all[0].More = all[1:]

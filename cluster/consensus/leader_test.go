@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -82,7 +83,7 @@ func TestRejoinNeedsALease(t *testing.T) {
 	w.until(5*time.Second, "the node is excluded", func() bool { return w.state().Link(l).InSync == 1 })
 	w.open(victim) // this process requests no lease
 	ver := w.state().Link(l).Ver
-	if _, err := w.propose(other, rejoined(l, ver, 1)); !errors.Is(err, meta.ErrNotYet) {
+	if _, err := w.propose(other, rejoined(l, ver, 1)); !errors.Is(err, change.ErrNotYet) {
 		t.Errorf("without a lease: %v", err)
 	}
 	w.begin(victim)
@@ -100,7 +101,7 @@ func TestAloneOnASlowDisk(t *testing.T) {
 	w.hosts[1].slow = time.Minute
 	w.run(10 * time.Millisecond) // lets a write in flight complete
 	_, err := w.propose(1, disk("a", 1))
-	if !errors.Is(err, meta.ErrNoQuorum) || !errors.Is(err, meta.ErrSlow) || strings.Contains(err.Error(), "voters") {
+	if !errors.Is(err, change.ErrNoQuorum) || !errors.Is(err, change.ErrSlow) || strings.Contains(err.Error(), "voters") {
 		t.Error(err)
 	}
 	if s := w.hosts[1].group.Status(); s.Writing < time.Second {

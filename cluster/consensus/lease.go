@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
 	"petal/placement"
@@ -100,7 +101,7 @@ func (g *Group) reportClockJump(by time.Duration) {
 		return
 	}
 	l.jumped = g.now()
-	g.proposeEvent(meta.ClockJumped,
+	g.proposeEvent(change.ClockJumped,
 		fmt.Sprintf("a clock of node %s jumped by %v: the node stops serving disks for a moment; check which program sets the time on that node",
 			g.view.NameOf(g.cfg.Self), by.Round(time.Millisecond)))
 }

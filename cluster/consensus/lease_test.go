@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -333,12 +334,12 @@ func TestOnlyTheLeaderReconfigures(t *testing.T) {
 	s := w.state()
 	l := s.Links()[0]
 	other := w.leader()%3 + 1
-	if _, err := w.propose(other, reconfigure(s, l, 1, 0)); !errors.Is(err, meta.ErrInvalid) {
+	if _, err := w.propose(other, reconfigure(s, l, 1, 0)); !errors.Is(err, change.ErrInvalid) {
 		t.Errorf("a follower takes a member out: %v", err)
 	}
 	d := s.Disk("a")
 	all := []uint32{1, 2, 3}
-	if _, err := w.propose(other, meta.Command(&metapb.CompleteBarrier{Disk: d.ID[:], Vver: d.VVer, Over: all})); !errors.Is(err, meta.ErrNotYet) {
+	if _, err := w.propose(other, meta.Command(&metapb.CompleteBarrier{Disk: d.ID[:], Vver: d.VVer, Over: all})); !errors.Is(err, change.ErrNotYet) {
 		t.Errorf("a barrier is complete without answers: %v", err)
 	}
 	force := &metapb.ForceLink{Gmap: l.GMap, Position: l.Position, Member: 1, AcceptLoss: true, Over: all}
@@ -346,7 +347,7 @@ func TestOnlyTheLeaderReconfigures(t *testing.T) {
 	w.crash(victim)
 	w.until(5*time.Second, "the node is excluded", func() bool { return w.state().Link(l).InSync == 1 })
 	other = w.leader()
-	if _, err := w.propose(other, meta.Command(force)); !errors.Is(err, meta.ErrInUse) {
+	if _, err := w.propose(other, meta.Command(force)); !errors.Is(err, change.ErrInUse) {
 		t.Errorf("a link is forced while its only good member lives: %v", err)
 	}
 	// The other member dies too, so the third node can force the link.

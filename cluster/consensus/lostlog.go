@@ -6,7 +6,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -46,7 +46,7 @@ func (g *Group) logShorterThanKnown(leader placement.NodeID, had uint64) {
 	case now-f.since > lostLogTimeout*g.cfg.Times.Lease:
 		why := fmt.Sprintf("it ends at change %d, but once reached change %d; "+
 			"the node's directory was lost or restored from an older backup", g.lastIndex(), had)
-		g.fail(refuse(meta.ErrOld, fmt.Sprintf("the cluster state on node %d", g.cfg.Self), why,
+		g.fail(refuse(change.ErrOld, fmt.Sprintf("the cluster state on node %d", g.cfg.Self), why,
 			"the other nodes run a version of petal that cannot repair this: upgrade them, then start this node again"))
 	case f.asked == 0 || now-f.asked >= g.cfg.Times.Election:
 		f.asked = now
@@ -70,7 +70,7 @@ func (g *Group) receiveForgot(from placement.NodeID, m *metapb.Forgot) {
 	if pr, ok := g.rn.Status().Progress[uint64(from)]; !ok || pr.Match <= m.Last {
 		return // the node has been added again already
 	}
-	g.proposeEvent(meta.NodeStateLost,
+	g.proposeEvent(change.NodeStateLost,
 		fmt.Sprintf("the directory of node %s was lost or set back: it is receiving the cluster state from the other nodes", g.view.NameOf(from)))
 	g.proposeConf(jointly([]*raftpb.ConfChangeSingle{confChange(raftpb.ConfChangeRemoveNode, from)}))
 }

@@ -12,6 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -41,7 +43,7 @@ func (g *Group) ProposeAsync(cmd *metapb.Command, done func(*meta.State, error))
 }
 
 func (g *Group) propose(cmd *metapb.Command, done func(*meta.State, error)) {
-	if cmd.Caller != "" && !g.view.Supports(meta.Callers) {
+	if cmd.Caller != "" && !g.view.Supports(change.Callers) {
 		cmd.Caller = ""
 	}
 	g.view.AskToKeep(cmd)
@@ -69,8 +71,8 @@ func (g *Group) answerTimeout() time.Duration {
 }
 
 // proposeEvent proposes an event. If the proposal fails, the event appears only in this node's log.
-func (g *Group) proposeEvent(code meta.EventCode, text string) {
-	cmd := meta.Note(code, meta.AboutNode(g.cfg.Self), text)
+func (g *Group) proposeEvent(code change.EventCode, text string) {
+	cmd := change.Note(code, change.AboutNode(g.cfg.Self), text)
 	g.propose(cmd, func(_ *meta.State, err error) {
 		if err != nil {
 			g.cfg.Log.Info("cannot record an event", "event", text, "error", err)
@@ -83,23 +85,23 @@ func (g *Group) proposable(cmd *metapb.Command) error {
 	case g.failed != nil:
 		return g.failed
 	case g.view.ClusterID() == (meta.ID{}):
-		return refuse(meta.ErrNotYet, "", "this node has not received the cluster state yet",
+		return refuse(change.ErrNotYet, "", "this node has not received the cluster state yet",
 			"check that a majority of the nodes are up and that this node can reach them (see its log), then try again")
 	case len(g.proposals.waiting) >= meta.MaxProposals:
-		return refuse(meta.ErrInUse, "",
+		return refuse(change.ErrInUse, "",
 			fmt.Sprintf("the node is busy: %d other changes are waiting for the cluster to confirm them", len(g.proposals.waiting)), "try again")
 	case proto.Size(cmd) > maxCommand:
 		why := fmt.Sprintf("it is too large (%d bytes; the limit is %d)", proto.Size(cmd), maxCommand)
-		return refuse(meta.ErrInvalid, "command", why, "use shorter names or lists")
+		return refuse(change.ErrInvalid, "command", why, "use shorter names or lists")
 	}
 	if _, err := proto.Marshal(cmd); err != nil {
-		return refuse(meta.ErrInvalid, "command", err.Error(), "use text in UTF-8")
+		return refuse(change.ErrInvalid, "command", err.Error(), "use text in UTF-8")
 	}
 	return g.view.CheckRelease(cmd) // check here, because a leader of an older release would not notice the new fields
 }
 
 // maxCommand is the maximum size of a command in bytes. It must fit into a message and a log record.
-const maxCommand = meta.MaxReservation + 64<<10
+const maxCommand = disks.MaxReservation + 64<<10
 
 func (g *Group) marshal(p *proposal) []byte {
 	b, err := proto.Marshal(&metapb.Proposal{
@@ -130,7 +132,7 @@ func (g *Group) trySend(p *proposal) {
 func (g *Group) offer(data []byte) error {
 	var m metapb.Proposal
 	if err := proto.Unmarshal(data, &m); err != nil || m.Command == nil {
-		return refuse(meta.ErrInvalid, "proposal", "it is malformed", "")
+		return refuse(change.ErrInvalid, "proposal", "it is malformed", "")
 	}
 	changed, err := g.checkProposal(&m)
 	if err != nil {
@@ -156,7 +158,7 @@ func (g *Group) receivePropose(from placement.NodeID, m *metapb.Propose) {
 	if proto.Unmarshal(m.Proposal, &p) != nil || placement.NodeID(p.Origin) != from || !g.isLeader() || g.view.Node(from) == nil {
 		return // among other cases, this drops the proposals of a node that has been removed
 	}
-	if e, ok := errors.AsType[*meta.Error](g.offer(m.Proposal)); ok {
+	if e, ok := errors.AsType[*change.Error](g.offer(m.Proposal)); ok {
 		g.send(from, &metapb.Message{Kind: &metapb.Message_Refused{Refused: &metapb.Refused{Session: p.Session, Number: p.Number,
 			Kind: string(e.Kind), Thing: e.Thing, Why: e.Why, Advice: e.Advice}}})
 	}
@@ -164,7 +166,7 @@ func (g *Group) receivePropose(from placement.NodeID, m *metapb.Propose) {
 
 func (g *Group) receiveRefused(m *metapb.Refused) {
 	if m.Session == g.wal.session {
-		g.answer(m.Number, nil, &meta.Error{Kind: meta.Kind(m.Kind), Thing: m.Thing, Why: m.Why, Advice: m.Advice})
+		g.answer(m.Number, nil, &change.Error{Kind: change.Kind(m.Kind), Thing: m.Thing, Why: m.Why, Advice: m.Advice})
 	}
 }
 
@@ -177,7 +179,7 @@ func (g *Group) answer(number uint64, s *meta.State, err error) {
 	g.proposals.waiting = slices.Delete(g.proposals.waiting, i, i+1)
 	switch {
 	case errors.Is(err, meta.ErrDuplicate): // the proposal took effect in entries that this node received only as a snapshot
-		s, err = nil, refuse(meta.ErrNoQuorum, "command", "this node lost contact with the cluster, and does not know whether the command took effect",
+		s, err = nil, refuse(change.ErrNoQuorum, "command", "this node lost contact with the cluster, and does not know whether the command took effect",
 			"check whether the change has been made")
 	case err != nil:
 		s = nil
@@ -221,7 +223,7 @@ func (g *Group) failProposals(err error) {
 // noQuorum returns an error that explains why nothing can be committed.
 func (g *Group) noQuorum() error {
 	if took := g.writeAge(); took > 0 && g.leaderID() == g.cfg.Self && len(g.view.Conf().Voters) == 1 {
-		return refuse(meta.ErrSlow, "node "+g.view.NameOf(g.cfg.Self),
+		return refuse(change.ErrSlow, "node "+g.view.NameOf(g.cfg.Self),
 			fmt.Sprintf("saving a change of the cluster state has already taken %v", took.Round(time.Millisecond)),
 			"check the kernel log and the load on the drive that holds the node's directory; the command may still take effect")
 	}
@@ -237,7 +239,7 @@ func (g *Group) noQuorum() error {
 		names = append(names, g.view.NameOf(id))
 	}
 	why = fmt.Sprintf("%s; a majority of the voters (%s) must be up and connected", why, strings.Join(names, ", "))
-	return refuse(meta.ErrNoQuorum, "node "+g.view.NameOf(g.cfg.Self), why,
+	return refuse(change.ErrNoQuorum, "node "+g.view.NameOf(g.cfg.Self), why,
 		"run `petal cluster status` on that node; the command may still take effect")
 }
 

@@ -247,7 +247,7 @@ func (g *Group) applyEntries(entries []*raftpb.Entry) {
 // reportReservations calls OnReservation for each reservation that has changed since before.
 func (g *Group) reportReservations(before *meta.State) {
 	if f, s := g.cfg.OnReservation, g.view; f != nil {
-		s.ReservationsSince(before, func(disk meta.ID) { g.later(func() { f(disk, s.Reservation(disk)) }) })
+		s.ReservationsSince(&before.Catalog, func(disk meta.ID) { g.later(func() { f(disk, s.Reservation(disk)) }) })
 	}
 }
 

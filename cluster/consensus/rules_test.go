@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 )
 
@@ -163,7 +164,7 @@ func TestNobodyIsLetInWithoutALease(t *testing.T) {
 			}
 			all[0].More = nil
 		}
-		if _, err := g.checkProposal(&metapb.Proposal{Command: meta.Command(dead[0])}); !errors.Is(err, meta.ErrNotYet) {
+		if _, err := g.checkProposal(&metapb.Proposal{Command: meta.Command(dead[0])}); !errors.Is(err, change.ErrNotYet) {
 			t.Errorf("only one without a lease: %v", err)
 		}
 	})
@@ -189,7 +190,7 @@ func TestClockJump(t *testing.T) {
 		t.Errorf("version %d, before %d", ver(), before)
 	}
 	w.until(time.Second, "an event reports the jump", func() bool {
-		return slices.ContainsFunc(h.applied.Events(), func(e *meta.Event) bool {
+		return slices.ContainsFunc(h.applied.Events(), func(e *change.Event) bool {
 			return e.Kind == "clock" && e.Node == 2 && strings.Contains(e.Text, "jumped by 800ms")
 		})
 	})

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
 )
@@ -13,7 +14,7 @@ import (
 func scaledWorld(t *testing.T, seed uint64) *world {
 	w := clusterWorld(t, seed, 3)
 	h := w.hosts[1]
-	h.incarnation = w.must(1, meta.Command(&metapb.Start{Node: 1, Release: meta.Release, TimesPermille: 1000})).Node(1).Incarnation
+	h.incarnation = w.must(1, meta.Command(&metapb.Start{Node: 1, Release: change.Release, TimesPermille: 1000})).Node(1).Incarnation
 	w.crash(1)
 	w.open(1)
 	w.restarted()

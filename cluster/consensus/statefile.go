@@ -10,6 +10,7 @@ import (
 	"path"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/journal/vfs"
 )
 
@@ -118,8 +119,8 @@ func parseStateFile(buf []byte) (*meta.State, error) {
 		return nil, fmt.Errorf("%w: this is not a state file", meta.ErrCorrupt)
 	}
 	switch v := binary.LittleEndian.Uint32(buf[8:]); {
-	case v > meta.Release:
-		return nil, fmt.Errorf("%w: it needs petal %s, but this node runs petal %s", meta.ErrNewer, meta.Version(v), meta.Version(meta.Release))
+	case v > change.Release:
+		return nil, fmt.Errorf("%w: it needs petal %s, but this node runs petal %s", meta.ErrNewer, change.Version(v), change.Version(change.Release))
 	case v < stateFileFormat:
 		return nil, fmt.Errorf("%w: unknown file format %d", meta.ErrCorrupt, v)
 	}

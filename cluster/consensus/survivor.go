@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/placement"
 )
 
@@ -52,7 +53,7 @@ func (v *Survivor) Consider(copied *meta.State) bool {
 }
 
 // Salvage returns what Recover would do about data that the state does not describe.
-func (v *Survivor) Salvage(r meta.Recovery) (meta.Salvage, error) {
+func (v *Survivor) Salvage(r meta.Recovery) (disks.Salvage, error) {
 	_, salvage, err := v.state.Recover(v.g.cfg.Self, v.g.view, r)
 	return salvage, err
 }

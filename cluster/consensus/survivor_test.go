@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
@@ -54,7 +55,7 @@ func TestRecoverMajorityLost(t *testing.T) {
 	before := w.must(1, disk("a", 1))
 	w.run(time.Second)
 	w.lose(1, 2, 3)
-	if _, err := w.propose(4, disk("b", 2)); !errors.Is(err, meta.ErrNoQuorum) {
+	if _, err := w.propose(4, disk("b", 2)); !errors.Is(err, change.ErrNoQuorum) {
 		t.Fatalf("without a majority: %v", err)
 	}
 	s := w.recoverFrom(4, 5)
@@ -81,7 +82,7 @@ func TestRecoverMajorityLost(t *testing.T) {
 	w.must(5, disk("b", 2))
 	w.run(time.Second)
 	w.sameState()
-	if !slices.ContainsFunc(w.state().Events(), func(e *meta.Event) bool {
+	if !slices.ContainsFunc(w.state().Events(), func(e *change.Event) bool {
 		return e.Kind == "loss" && strings.Contains(e.Text, "n1, n2, n3")
 	}) {
 		t.Error("no event reports the recovery")
@@ -133,7 +134,7 @@ func TestRecoverFromTheOlder(t *testing.T) {
 	w.begin(4)
 	w.isolate(4, false)
 	w.until(30*time.Second, "the node with the newer state fails", func() bool { return w.hosts[5].group.Err() != nil })
-	if err := w.hosts[5].group.Err(); !errors.Is(err, meta.ErrOld) || !strings.Contains(phrase.HintOf(err), "petal cluster recover") {
+	if err := w.hosts[5].group.Err(); !errors.Is(err, change.ErrOld) || !strings.Contains(phrase.HintOf(err), "petal cluster recover") {
 		t.Error(err)
 	}
 }

@@ -7,16 +7,16 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/placement"
 )
 
 // electorate chooses the voters.
 type electorate struct {
 	state interface { // *meta.State
-		Conf() meta.Conf
-		Node(placement.NodeID) *meta.Node
-		Nodes() []*meta.Node
+		Conf() layout.Conf
+		Node(placement.NodeID) *layout.Node
+		Nodes() []*layout.Node
 	}
 	self placement.NodeID // the leader
 	// live reports whether a node has a lease, and ready reports whether its log is nearly complete. silent
@@ -153,7 +153,7 @@ func (e *electorate) leaving(id placement.NodeID) bool {
 }
 
 func (e *electorate) staying() int {
-	return len(slices.DeleteFunc(slices.Clone(e.state.Nodes()), func(v *meta.Node) bool { return v.Leaving }))
+	return len(slices.DeleteFunc(slices.Clone(e.state.Nodes()), func(v *layout.Node) bool { return v.Leaving }))
 }
 
 // candidates returns the learners that are live and have nearly the whole log.

@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/placement"
 )
 
@@ -56,7 +56,7 @@ func electorateOf(t *testing.T, now string) *electorate {
 	var down []placement.NodeID
 	for i, part := range strings.Split(now, "|") {
 		for _, word := range strings.Fields(part) {
-			v := &meta.Node{Site: "x", Incarnation: 1}
+			v := &layout.Node{Site: "x", Incarnation: 1}
 			word, site, ok := strings.Cut(word, "@")
 			if ok {
 				v.Site = site
@@ -64,7 +64,7 @@ func electorateOf(t *testing.T, now string) *electorate {
 			fmt.Sscanf(word, "%d", &v.ID)
 			v.Leaving = strings.Contains(word, "l")
 			if strings.Contains(word, "w") {
-				v.Kind = meta.Witness
+				v.Kind = layout.Witness
 			}
 			if strings.Contains(word, "d") {
 				down = append(down, v.ID)
@@ -112,14 +112,14 @@ func describe(cc *raftpb.ConfChangeV2) string {
 }
 
 type fakeMembers struct {
-	raft meta.Conf
-	all  []*meta.Node
+	raft layout.Conf
+	all  []*layout.Node
 }
 
-func (f *fakeMembers) Conf() meta.Conf { return f.raft }
+func (f *fakeMembers) Conf() layout.Conf { return f.raft }
 
-func (f *fakeMembers) Nodes() []*meta.Node { return f.all }
+func (f *fakeMembers) Nodes() []*layout.Node { return f.all }
 
-func (f *fakeMembers) Node(id placement.NodeID) *meta.Node {
-	return f.all[slices.IndexFunc(f.all, func(v *meta.Node) bool { return v.ID == id })]
+func (f *fakeMembers) Node(id placement.NodeID) *layout.Node {
+	return f.all[slices.IndexFunc(f.all, func(v *layout.Node) bool { return v.ID == id })]
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/journal"
 	"petal/placement"
@@ -306,13 +307,13 @@ func metadata(s *meta.State) *raftpb.SnapshotMetadata {
 	return &raftpb.SnapshotMetadata{Index: new(s.Index()), Term: new(s.Term()), ConfState: raftConf(s.Conf())}
 }
 
-func raftConf(c meta.Conf) *raftpb.ConfState {
+func raftConf(c layout.Conf) *raftpb.ConfState {
 	return &raftpb.ConfState{Voters: convert[uint64](c.Voters), Learners: convert[uint64](c.Learners),
 		VotersOutgoing: convert[uint64](c.Outgoing), LearnersNext: convert[uint64](c.LearnersNext), AutoLeave: new(c.AutoLeave)}
 }
 
-func confOfRaft(c *raftpb.ConfState) meta.Conf {
-	return meta.Conf{Voters: convert[placement.NodeID](c.GetVoters()), Learners: convert[placement.NodeID](c.GetLearners()),
+func confOfRaft(c *raftpb.ConfState) layout.Conf {
+	return layout.Conf{Voters: convert[placement.NodeID](c.GetVoters()), Learners: convert[placement.NodeID](c.GetLearners()),
 		Outgoing: convert[placement.NodeID](c.GetVotersOutgoing()), LearnersNext: convert[placement.NodeID](c.GetLearnersNext()), AutoLeave: c.GetAutoLeave()}
 }
 

@@ -13,6 +13,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
 	"petal/journal"
@@ -130,7 +132,7 @@ func live(disk vfs.FS, l *life, n int) error {
 	l.session = g.wal.session
 	id := meta.ID{7}
 	if g.State().ClusterID() == (meta.ID{}) {
-		if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "n1", Release: meta.Release}); err != nil {
+		if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "n1", Release: change.Release}); err != nil {
 			return err
 		}
 	}
@@ -284,7 +286,7 @@ func TestLeadersSnapshotWithoutMark(t *testing.T) {
 		last, _ := g.storage.LastIndex()
 		s, _, _ := g.State().ApplyEntry(g.State().Term()+10, uint64(int(last)+ahead), nil)
 		g.Close()
-		if err := writeStateFile(disk, "meta", s, meta.Release); err != nil {
+		if err := writeStateFile(disk, "meta", s, change.Release); err != nil {
 			t.Fatal(err)
 		}
 		for start := range 3 {
@@ -309,7 +311,7 @@ func TestTrimKeepsSession(t *testing.T) {
 	for g.Step() { // applies the log
 	}
 	s := g.State()
-	if err := writeStateFile(disk, "meta", s, meta.Release); err != nil {
+	if err := writeStateFile(disk, "meta", s, change.Release); err != nil {
 		t.Fatal(err)
 	}
 	g.enter(func() {
@@ -404,7 +406,7 @@ func TestLargestReservation(t *testing.T) {
 	}
 	defer g.Close()
 	id := meta.ID{7}
-	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "n1", Release: meta.Release}); err != nil {
+	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "n1", Release: change.Release}); err != nil {
 		t.Fatal(err)
 	}
 	for g.Step() {
@@ -415,7 +417,7 @@ func TestLargestReservation(t *testing.T) {
 	d := g.State().Disk("a").ID
 	for i := range uint64(40) {
 		err := proposeAlone(g, &metapb.Command{Kind: &metapb.Command_SwapReservation{
-			SwapReservation: &metapb.SwapReservation{Disk: d[:], Version: i, Value: make([]byte, meta.MaxReservation)}}})
+			SwapReservation: &metapb.SwapReservation{Disk: d[:], Version: i, Value: make([]byte, disks.MaxReservation)}}})
 		if err != nil {
 			t.Fatalf("%d: %v", i, err)
 		}

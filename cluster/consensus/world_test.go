@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 	"petal/cluster/times"
@@ -330,7 +331,7 @@ func (w *world) bootstrap() {
 	w.t.Helper()
 	h := w.open(1)
 	id := meta.ID{0xc1}
-	if err := h.group.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "n1", Addresses: []string{"h1:1"}, Release: meta.Release, Site: "s1"}); err != nil {
+	if err := h.group.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "n1", Addresses: []string{"h1:1"}, Release: change.Release, Site: "s1"}); err != nil {
 		w.t.Fatal(err)
 	}
 	h.applied = h.group.State()
@@ -340,7 +341,7 @@ func (w *world) bootstrap() {
 // begin gets an incarnation for a host's process and makes it request leases.
 func (w *world) begin(id placement.NodeID) {
 	w.t.Helper()
-	s := w.must(id, meta.Command(&metapb.Start{Node: uint32(id), Release: meta.Release}))
+	s := w.must(id, meta.Command(&metapb.Start{Node: uint32(id), Release: change.Release}))
 	h := w.hosts[id]
 	h.incarnation = s.Node(id).Incarnation
 	h.group.Serve(h.incarnation)
@@ -349,7 +350,7 @@ func (w *world) begin(id placement.NodeID) {
 // join adds a node and waits until it has the state.
 func (w *world) join(id placement.NodeID, kind metapb.NodeKind) {
 	w.t.Helper()
-	s := w.must(1, meta.Command(&metapb.Join{Name: fmt.Sprintf("n%d", id), Kind: kind, Release: meta.Release,
+	s := w.must(1, meta.Command(&metapb.Join{Name: fmt.Sprintf("n%d", id), Kind: kind, Release: change.Release,
 		Addresses: []string{fmt.Sprintf("h%d:1", id)}, Site: fmt.Sprintf("s%d", id%3)}))
 	if got := s.NodeByName(fmt.Sprintf("n%d", id)).ID; got != id {
 		w.t.Fatalf("the newcomer is node %d, want %d", got, id)
@@ -392,7 +393,7 @@ func TestThreeGroups(t *testing.T) {
 	})
 	// A refusal keeps its kind and advice, also on a follower.
 	_, err := w.propose(3, disk("d1", 9))
-	if !errors.Is(err, meta.ErrExists) || phrase.HintOf(err) == "" {
+	if !errors.Is(err, change.ErrExists) || phrase.HintOf(err) == "" {
 		t.Fatalf("a name taken, from a follower: %v", err)
 	}
 	w.until(5*time.Second, "all have leases", func() bool {
@@ -467,10 +468,10 @@ func groupForReal(t *testing.T) {
 		t.Fatal(err)
 	}
 	id := meta.ID{1}
-	if _, err := g.Propose(context.Background(), disk("a", 1)); !errors.Is(err, meta.ErrNotYet) {
+	if _, err := g.Propose(context.Background(), disk("a", 1)); !errors.Is(err, change.ErrNotYet) {
 		t.Fatalf("a command before there is a cluster: %v", err)
 	}
-	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "n1", Release: meta.Release}); err != nil {
+	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "n1", Release: change.Release}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := g.Propose(context.Background(), disk("a", 1)); err != nil {

@@ -7,7 +7,8 @@ import (
 	"time"
 
 	"petal/cluster/job"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/replica"
 	"petal/cluster/shard"
 	"petal/cluster/times"
@@ -27,7 +28,7 @@ func (w *work) situation() situation {
 	l := w.state.LinkInfo(w.ID)
 	_, up := w.Holders()
 	return situation{w.head.Ver, w.Shards.Ver, up, l.Degraded.IsZero() && l.InSync == l.Slots && l.Filling == 0,
-		w.state.Supports(meta.ShardLabels)}
+		w.state.Supports(change.ShardLabels)}
 }
 
 // lacking returns the holders that are up and known to lack shards, and the number of places that are up and
@@ -112,7 +113,7 @@ func (w *work) sealItem() job.Item {
 	maps.DeleteFunc(w.notes.families, func(f placement.Family, _ pass) bool { return w.state.FamilyGone(f) })
 	w.mu.Unlock()
 	freeze, seals := w.lastFreezes(), w.maySeal()
-	due := slices.ContainsFunc(w.families(), func(f *meta.Family) bool {
+	due := slices.ContainsFunc(w.families(), func(f *disks.Family) bool {
 		p := w.plan(f, freeze, seals)
 		return p.walks || p.frozen && seals
 	})
@@ -156,7 +157,7 @@ const (
 )
 
 // When a brick is more than urgentPercent full, its tiered links have a freeze every urgentLeases lease times, because
-// hosts can fill the rest of a fast class within minutes. The threshold is below meta.TrashPercent, so that sealing makes
+// hosts can fill the rest of a fast class within minutes. The threshold is below disks.TrashPercent, so that sealing makes
 // room before the trash has to. It is above crowdedPercent, because each freeze costs a pass over all data of the link.
 //
 // On a large disk, such passes would never end while the brick stays that full. A pass is therefore fruitless if it has
@@ -201,7 +202,7 @@ type version struct {
 // pass records the circumstances of the last pass over a family. A pass seals the family's data in one link,
 // if possible, and tallies it.
 type pass struct {
-	family *meta.Family
+	family *disks.Family
 	zeros  uint64
 	sealed bool          // sealing was possible during the pass
 	quiet  time.Duration // until this time, unmapping does not cause another pass
@@ -227,7 +228,7 @@ type plan struct {
 // plan returns the work that is due in a family. A pass is due in three cases: the family was written before
 // the latest freeze, its epochs have changed, or parts of it were unmapped. The argument x is the result
 // of lastFreezes, and seals is the result of maySeal.
-func (w *work) plan(f *meta.Family, x freezes, seals bool) plan {
+func (w *work) plan(f *disks.Family, x freezes, seals bool) plan {
 	at, wall := version{w.head.Ver, w.head.Changes(f.ID)}, w.c.Wall()
 	w.mu.Lock()
 	last, known := w.notes.families[f.ID]
@@ -250,7 +251,7 @@ func (w *work) plan(f *meta.Family, x freezes, seals bool) plan {
 }
 
 // keepFamily seals and tallies a family if that is due, and records the pass.
-func (w *work) keepFamily(f *meta.Family, x freezes, seals bool) (err error) {
+func (w *work) keepFamily(f *disks.Family, x freezes, seals bool) (err error) {
 	due, began := w.plan(f, x, seals), w.task.Now()
 	p := due.last
 	w.skipped, w.walked, w.stored = false, 0, 0

@@ -10,6 +10,7 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
 	"petal/cluster/shard"
@@ -58,8 +59,8 @@ type Keeper struct {
 
 	mu       sync.Mutex
 	links    map[placement.LinkID]*notes
-	state    *meta.State               // the state from which the field families was built
-	families map[uint32][]*meta.Family // by gmap
+	state    *meta.State                // the state from which the field families was built
+	families map[uint32][]*disks.Family // by gmap
 }
 
 // Stats counts a node's work since its start.
@@ -162,12 +163,12 @@ func (k *Keeper) forgetDeletedLinks() {
 }
 
 // families returns the families of the link that are not dropped, in ascending order.
-func (w *work) families() []*meta.Family {
+func (w *work) families() []*disks.Family {
 	k := w.Keeper
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.state != w.state {
-		k.state, k.families = w.state, map[uint32][]*meta.Family{}
+		k.state, k.families = w.state, map[uint32][]*disks.Family{}
 		for _, f := range w.state.Families() {
 			if !f.Dropped {
 				k.families[f.GMap] = append(k.families[f.GMap], f)

@@ -6,6 +6,8 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/shard"
 	"petal/cluster/wire"
@@ -28,7 +30,7 @@ func (g group) label(seal placement.Seal, k int) shard.Label {
 // sendLabels stores those labels of new stripes on a holder that belong to its shards.
 func sendLabels(w *work, h shard.Holder, f placement.Family, labels []shard.Label, done func(wire.Status)) {
 	some := slices.DeleteFunc(slices.Clone(labels), func(l shard.Label) bool { return !l.Seal.Shards(w.K, w.M).Has(h.Place) })
-	if len(some) == 0 || !w.state.Supports(meta.ShardLabels) {
+	if len(some) == 0 || !w.state.Supports(change.ShardLabels) {
 		done(wire.OK)
 		return
 	}
@@ -110,7 +112,7 @@ func sealedIn(stripes []named) sealedBlocks {
 // the blocks that are still read from the stripe of l. Narrowing is needed because a merge can replace the seals of a
 // stripe by those of another stripe that was sealed earlier but holds newer data. If both labels included a block,
 // restoreSeals would prefer the stripe that was sealed later, and would restore outdated data.
-func (s sealedBlocks) narrow(f *meta.Family, l, inUse shard.Label) shard.Label {
+func (s sealedBlocks) narrow(f *disks.Family, l, inUse shard.Label) shard.Label {
 	epoch, _ := f.HeirOf(l.Epoch)
 	for i, blocks := range s[placement.Key{Node: epoch, Chunk: l.First}] {
 		l.Blocks[i] &^= blocks &^ inUse.Blocks[i]
@@ -121,7 +123,7 @@ func (s sealedBlocks) narrow(f *meta.Family, l, inUse shard.Label) shard.Label {
 // restoreSeals restores the seals of the families that have orphaned stripes in the link, and records that in the
 // cluster state. It must succeed before a tally begins, because a tally deletes the stripes to which no seal refers.
 func restoreSeals(w *work) error {
-	families := slices.DeleteFunc(slices.Clone(w.families()), func(f *meta.Family) bool { return !f.Orphaned.Has(w.ID.Position) })
+	families := slices.DeleteFunc(slices.Clone(w.families()), func(f *disks.Family) bool { return !f.Orphaned.Has(w.ID.Position) })
 	if len(families) == 0 {
 		return nil
 	}
@@ -163,7 +165,7 @@ func collectLabels(w *work, f placement.Family, holders shard.Holders) (labels [
 
 // restoreRun reads the stripes of some labels, and seals each of their blocks that is readable and that the head does not hold yet.
 // The seals take their checksums from the shards.
-func restoreRun(w *work, f *meta.Family, labels []shard.Label) error {
+func restoreRun(w *work, f *disks.Family, labels []shard.Label) error {
 	watch := w.head.Watch(f.ID)
 	defer watch.Stop()
 	var stripes []*shard.Stripe
@@ -202,7 +204,7 @@ func restoreRun(w *work, f *meta.Family, labels []shard.Label) error {
 
 // vacantBlocks returns the chunks of a label in the epoch to which they belong at present. Seals.Mask has the label's blocks that
 // the head does not hold there. The result is empty if nothing reads the epoch.
-func vacantBlocks(w *work, f *meta.Family, l shard.Label) (g group, err error) {
+func vacantBlocks(w *work, f *disks.Family, l shard.Label) (g group, err error) {
 	epoch, ok := f.HeirOf(l.Epoch)
 	if !ok {
 		return nil, nil

@@ -9,6 +9,9 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/shard"
 	"petal/placement"
@@ -19,7 +22,7 @@ type surveyed struct{ index, commits uint64 }
 
 // lossItem returns the link's item for LossJob.
 func lossItem(w *work) job.Item {
-	if !w.state.Supports(meta.ExactLoss) || len(w.state.LostBlocks(w.ID))+len(markedFamilies(w))+len(lossyFamilies(w)) == 0 {
+	if !w.state.Supports(change.ExactLoss) || len(w.state.LostBlocks(w.ID))+len(markedFamilies(w))+len(lossyFamilies(w)) == 0 {
 		return job.Item{Idle: true}
 	}
 	now := surveyed{w.state.Index(), w.head.Commits()}
@@ -39,11 +42,11 @@ func markedFamilies(w *work) []placement.Family {
 }
 
 // lossyFamilies returns the families that may have a gap or lost seals, or in which the last scrub of the link found lost blocks.
-func lossyFamilies(w *work) (out []*meta.Family) {
+func lossyFamilies(w *work) (out []*disks.Family) {
 	found, marked := w.state.Scrubbed(w.ID).Findings, markedFamilies(w)
 	for _, f := range w.families() {
 		if len(f.GapBounds) > 0 || slices.Contains(marked, f.ID) ||
-			slices.ContainsFunc(found, func(x meta.Finding) bool { return x.Kind == meta.FoundLost && x.Family == f.ID }) {
+			slices.ContainsFunc(found, func(x layout.Finding) bool { return x.Kind == layout.FoundLost && x.Family == f.ID }) {
 			out = append(out, f)
 		}
 	}
@@ -70,7 +73,7 @@ func listLosses(w *work) error {
 		}
 	}
 	slices.SortStableFunc(c.Parts, func(a, b *metapb.LostPart) int { return slices.Compare(a.Cut, b.Cut) }) // disks come first
-	c.Parts = c.Parts[:min(len(c.Parts), meta.MaxLostParts)]
+	c.Parts = c.Parts[:min(len(c.Parts), disks.MaxLostParts)]
 	same := slices.EqualFunc(c.Parts, w.state.LostBlocks(w.ID), func(a, b *metapb.LostPart) bool { return proto.Equal(a, b) })
 	w.task.Postpone(max(w.c.Times.Current().Lease/2, 10*(w.task.Now()-began)))
 	if !same || !slices.Equal(c.Marked, w.state.MarkedFamilies(w.ID)) || c.Prune || len(c.Overwritten) > 0 {
@@ -87,35 +90,35 @@ func listLosses(w *work) error {
 
 // reader counts the blocks of one link that a disk or snapshot cannot read.
 type reader struct {
-	*meta.Disk         // the disk, or the snapshot as a disk
-	disk, cut  meta.ID // cut is zero for a disk
-	lineage    []placement.Epoch
-	gap        *meta.Gap // nil if the link is in no gap
-	next       func(placement.Chunk) placement.Chunk
+	*disks.Disk         // the disk, or the snapshot as a disk
+	disk, cut   meta.ID // cut is zero for a disk
+	lineage     []placement.Epoch
+	gap         *disks.Gap // nil if the link is in no gap
+	next        func(placement.Chunk) placement.Chunk
 
 	at      placement.Chunk // the first chunk that has not been counted yet
 	whole   uint64          // number of the link's blocks that lie in the gap
 	written uint64          // how many of those have been overwritten, and so can be read again
 	damaged uint64          // unreadable blocks outside the gap
-	runs    []meta.Run
+	runs    []disks.Run
 }
 
 // readersOf returns a reader for each disk and snapshot of a family whose lost blocks in the link must be counted. A
 // disk or snapshot gets no reader if the cluster state alone shows which of its blocks are lost. readersOf also reports
 // whether Family.GapBounds contains a value that no gap uses.
-func readersOf(w *work, f *meta.Family) (readers []*reader, unusedBound bool) {
+func readersOf(w *work, f *disks.Family) (readers []*reader, unusedBound bool) {
 	g, snapshots := w.state.GMap(w.ID.GMap), 0
 	next, bounds := g.Chunks(f.ID, w.ID.Position), slices.Clone(f.GapBounds)
 	damaged := slices.Contains(markedFamilies(w), f.ID) ||
-		slices.ContainsFunc(w.state.Scrubbed(w.ID).Findings, func(x meta.Finding) bool { return x.Family == f.ID })
-	add := func(as *meta.Disk, disk, cut meta.ID, listed bool) bool {
+		slices.ContainsFunc(w.state.Scrubbed(w.ID).Findings, func(x layout.Finding) bool { return x.Family == f.ID })
+	add := func(as *disks.Disk, disk, cut meta.ID, listed bool) bool {
 		bounds = slices.DeleteFunc(bounds, as.Gaps.HasBound)
 		r := &reader{Disk: as, disk: disk, cut: cut, gap: as.Gaps.In(w.ID.Position), next: next}
 		if !listed || !damaged && (r.gap == nil || cut != meta.ID{} && as.Epoch < r.gap.Below) {
 			return false
 		}
 		if r.lineage = f.Lineage(as.Epoch); r.gap != nil {
-			r.whole = meta.BlocksIn(g, f.ID, r.gap.End(as.Size), func(p uint32) bool { return p == w.ID.Position })
+			r.whole = disks.BlocksIn(g, f.ID, r.gap.End(as.Size), func(p uint32) bool { return p == w.ID.Position })
 		}
 		readers = append(readers, r)
 		return true
@@ -125,7 +128,7 @@ func readersOf(w *work, f *meta.Family) (readers []*reader, unusedBound bool) {
 			add(d, d.ID, meta.ID{}, true)
 		}
 		for _, x := range w.state.Snapshots(d.ID) {
-			if x.Family == f.ID && add(x.AsDisk(), d.ID, x.Cut, !x.Internal() && snapshots < meta.MaxLostParts) {
+			if x.Family == f.ID && add(x.AsDisk(), d.ID, x.Cut, !x.Internal() && snapshots < disks.MaxLostParts) {
 				snapshots++
 			}
 		}
@@ -141,7 +144,7 @@ func survey(w *work, f placement.Family, readers []*reader) (marked bool, _ erro
 	}
 	found := map[placement.Key]placement.Mask{}
 	for _, x := range w.state.Scrubbed(w.ID).Findings {
-		if x.Kind == meta.FoundLost {
+		if x.Kind == layout.FoundLost {
 			found[x.Key] |= x.Mask
 		}
 	}
@@ -209,21 +212,21 @@ func (r *reader) visit(layers []layer) {
 // are listed as lost.
 func (r *reader) skipTo(end placement.Chunk) {
 	const most = 1 << 16 // chunks; bounds the loop if the link has all buckets, because the gap is then one long run
-	for c, n := r.next(r.at), 0; c < end && r.gap.Covers(c) && len(r.runs) <= meta.MaxLostRuns && n < most; c, n = r.next(c+1), n+1 {
+	for c, n := r.next(r.at), 0; c < end && r.gap.Covers(c) && len(r.runs) <= disks.MaxLostRuns && n < most; c, n = r.next(c+1), n+1 {
 		r.list(c, placement.Full)
 	}
 }
 
 // blocksOf returns the blocks of a chunk that lie before the end of the disk.
 func (r *reader) blocksOf(c placement.Chunk) placement.Mask {
-	all := meta.BlocksOf(r.Size)
+	all := disks.BlocksOf(r.Size)
 	return placement.Mask(1<<min(all-min(all, uint64(c)*placement.BlocksPerChunk), placement.BlocksPerChunk) - 1)
 }
 
 // list adds lost blocks to the runs. It keeps one run more than is reported, so that the last reported run is complete.
 func (r *reader) list(c placement.Chunk, lost placement.Mask) {
 	for i := range (lost & r.blocksOf(c)).All() {
-		r.runs = meta.AppendRun(r.runs, meta.Run{First: uint64(c)*placement.BlocksPerChunk + uint64(i), Count: 1}, meta.MaxLostRuns+1)
+		r.runs = disks.AppendRun(r.runs, disks.Run{First: uint64(c)*placement.BlocksPerChunk + uint64(i), Count: 1}, disks.MaxLostRuns+1)
 	}
 }
 
@@ -237,7 +240,7 @@ func (r *reader) report(c *metapb.LostBlocks) {
 		return
 	}
 	p := &metapb.LostPart{Disk: r.disk[:], Cut: r.cut[:], Blocks: r.whole - r.written + r.damaged}
-	for _, run := range r.runs[:min(len(r.runs), meta.MaxLostRuns)] {
+	for _, run := range r.runs[:min(len(r.runs), disks.MaxLostRuns)] {
 		p.Runs = append(p.Runs, run.First, run.Count)
 	}
 	c.Parts = append(c.Parts, p)

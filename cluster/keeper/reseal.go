@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/placement"
 )
 
@@ -34,7 +34,7 @@ func weakStripes(w *work) []placement.Seal {
 
 // reseal seals the readable blocks of the weak stripes again, and requests a scrub that updates the findings. It
 // postpones the stripes that a merge is moving.
-func reseal(w *work, families []*meta.Family) error {
+func reseal(w *work, families []*disks.Family) error {
 	weak := weakStripes(w)
 	if len(weak) == 0 {
 		return nil

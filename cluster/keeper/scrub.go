@@ -10,6 +10,8 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
 	"petal/cluster/shard"
@@ -61,7 +63,7 @@ func (w *work) keptToCheck() [][]byte {
 // date.
 func lossesOutdated(s *meta.State, h replica.Head) bool {
 	for _, f := range s.Scrubbed(h.Link).Findings {
-		if f.Kind != meta.FoundLost {
+		if f.Kind != layout.FoundLost {
 			continue
 		}
 		if !isRead(s, f.Key) {
@@ -203,12 +205,12 @@ func (all *findings) add(kind metapb.ScrubFindingKind, k placement.Key, m placem
 }
 
 func (all findings) hasLoss() bool {
-	return slices.ContainsFunc(all, func(f *metapb.ScrubFinding) bool { return f.Kind == meta.FoundLost })
+	return slices.ContainsFunc(all, func(f *metapb.ScrubFinding) bool { return f.Kind == layout.FoundLost })
 }
 
 // addAwaited adds unreadable blocks that may have a good copy on a brick that is out of service.
 func (all *findings) addAwaited(k placement.Key, m placement.Mask, at ...placement.Brick) {
-	if all.add(meta.FoundLost, k, m, at...); m != 0 {
+	if all.add(layout.FoundLost, k, m, at...); m != 0 {
 		(*all)[len(*all)-1].Awaited = true
 	}
 }
@@ -278,7 +280,7 @@ func (x *scrub) watched(f placement.Family, look func() (findings, error)) (find
 	found, err := look()
 	return slices.DeleteFunc(found, func(one *metapb.ScrubFinding) bool {
 		k := placement.Key{Family: f, Node: placement.Epoch(one.Epoch), Chunk: placement.Chunk(one.Chunk)}
-		if one.Kind == meta.FoundLost && len(x.result.Findings) < findingsMax {
+		if one.Kind == layout.FoundLost && len(x.result.Findings) < findingsMax {
 			x.head.WatchLoss(k, placement.Mask(one.Mask))
 		}
 		one.Mask &^= uint32(watch.Written(k))
@@ -349,9 +351,9 @@ func (x *scrub) lookAtCopies(at []placement.Brick, run []wire.Mark) (left findin
 		}
 		switch absent, returning := x.outOfSync(); {
 		case !absent && !returning:
-			left.add(meta.FoundLost, m.Key, ^good, at...)
-		case !returning && x.state.Supports(meta.ExactLoss):
-			left.add(meta.FoundLost, m.Key, ^good&marked, at...)
+			left.add(layout.FoundLost, m.Key, ^good, at...)
+		case !returning && x.state.Supports(change.ExactLoss):
+			left.add(layout.FoundLost, m.Key, ^good&marked, at...)
 			left.addAwaited(m.Key, ^good&^marked, at...)
 		}
 		left.add(metapb.ScrubFindingKind_DIFFERS, m.Key, differ, at...)

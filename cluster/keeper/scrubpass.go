@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"petal/cluster/brick"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/shard"
 	"petal/cluster/wire"
 	"petal/placement"
@@ -18,7 +18,7 @@ import (
 // Links whose last scrubs began at slightly different times can therefore still share a pass.
 const earlyShare = 8
 
-func (x *scrub) hasPasses() bool { return x.state.Supports(meta.LongRuns) }
+func (x *scrub) hasPasses() bool { return x.state.Supports(change.LongRuns) }
 
 // chooseRound decides which passes the scrub accepts. An extra scrub, such as one that damage has caused, has a round of
 // its own, so that everything is read again.

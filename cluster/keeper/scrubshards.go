@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"petal/cluster/brick"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/shard"
 	"petal/cluster/wire"
@@ -157,9 +157,9 @@ type shortage struct {
 	awaited    placement.Mask     // other damaged rows, which can be repaired only when those places return
 }
 
-// shortageOf returns the shortage of a stripe. The result is empty until all nodes support meta.ExactLoss.
+// shortageOf returns the shortage of a stripe. The result is empty until all nodes support change.ExactLoss.
 func (x *scrub) shortageOf(s *shard.Stripe, found *checkedStripe) (out shortage) {
-	if !x.state.Supports(meta.ExactLoss) {
+	if !x.state.Supports(change.ExactLoss) {
 		return out
 	}
 	var bad [placement.BlocksPerChunk]int

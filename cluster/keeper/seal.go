@@ -8,6 +8,7 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/replica"
 	"petal/cluster/shard"
 	"petal/cluster/wire"
@@ -17,7 +18,7 @@ import (
 // seal seals those groups of a family that would take less space as stripes. It normally considers only the
 // epochs that take no more writes. If freeze is true, a freeze has occurred, and it considers all epochs.
 // Epochs that are being merged are always left out.
-func (w *work) seal(f *meta.Family, freeze bool) error {
+func (w *work) seal(f *disks.Family, freeze bool) error {
 	merging := mergingEpochs(w.state, f)
 	seals := func(e placement.Epoch) bool { return f.Has(e) && (freeze || f.Epoch(e).Frozen) && !merging[e] }
 	found := false
@@ -44,7 +45,7 @@ func (w *work) seal(f *meta.Family, freeze bool) error {
 }
 
 // mergingEpochs returns the epochs of a family whose blocks a merge is moving.
-func mergingEpochs(s *meta.State, f *meta.Family) map[placement.Epoch]bool {
+func mergingEpochs(s *meta.State, f *disks.Family) map[placement.Epoch]bool {
 	merging := map[placement.Epoch]bool{}
 	for _, x := range s.Merges(f) {
 		if !x.Stays {

@@ -8,6 +8,7 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/shard"
 	"petal/cluster/times"
@@ -214,7 +215,7 @@ func (t *tally) holder(f placement.Family, h shard.Holder, collects bool) error 
 			t.lack[n] |= h.Bit
 		}
 	}
-	labelled := !t.state.Supports(meta.ShardLabels)
+	labelled := !t.state.Supports(change.ShardLabels)
 	for after := t.Key(f, 0, h.Place); ; {
 		marks, err := t.list(h.Brick, after)
 		if err == nil && !labelled && len(marks)+len(t.named) > 0 { // an empty place needs no second call

@@ -1,31 +1,34 @@
-package meta
+package meta_test
 
 import (
 	"fmt"
 	"testing"
 
+	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/metapb"
 )
 
 // BenchmarkApply measures a command in a state with many disks.
 func BenchmarkApply(b *testing.B) {
-	s := (&State{}).clone()
-	first := initCmd()
-	first.GetInit().Release = Release
-	s, _ = apply(s, first)
+	s := &meta.State{}
+	first := InitCmd()
+	first.GetInit().Release = change.Release
+	s, _ = s.Apply(first)
 	for i := range 2000 {
-		c := createCmd(fmt.Sprintf("d%d", i), 0, "")
+		c := CreateCmd(fmt.Sprintf("d%d", i), 0, "")
 		c.GetCreateDisk().Id = append(make([]byte, 14), byte(i>>8), byte(i))
 		var err error
-		if s, err = apply(s, c); err != nil {
+		if s, err = s.Apply(c); err != nil {
 			b.Fatal(err)
 		}
 	}
 	id := s.Disk("d77").ID
-	c := Command(&metapb.BumpVVer{Disk: id[:]})
+	c := meta.Command(&metapb.BumpVVer{Disk: id[:]})
 	b.ReportAllocs()
 	for b.Loop() {
-		n, err := apply(s, c)
+		n, err := s.Apply(c)
 		if err != nil {
 			b.Fatal(err)
 		}

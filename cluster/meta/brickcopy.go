@@ -1,12 +1,14 @@
 package meta
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
-	"slices"
 
 	"google.golang.org/protobuf/proto"
 
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 )
 
@@ -68,21 +70,11 @@ func messageOfPart(part []byte) ([]byte, error) {
 	if len(part) < 4 {
 		return nil, fmt.Errorf("%w: a part of the brick's copy is too short (%d bytes)", ErrCorrupt, len(part))
 	}
-	if release := binary.LittleEndian.Uint32(part); release > Release {
-		return nil, fmt.Errorf("%w: it needs petal %s, but this node runs petal %s", ErrNewer, Version(release), Version(Release))
+	if release := binary.LittleEndian.Uint32(part); release > change.Release {
+		return nil, fmt.Errorf("%w: it needs petal %s, but this node runs petal %s", ErrNewer, change.Version(release), change.Version(change.Release))
 	}
 	return part[4:], nil
 }
-
-// OlderThanBricks returns the error with which a node refuses to start because its cluster state is older
-// than its bricks. The error has the kind ErrOld. The argument evidence describes how the mismatch was
-// detected.
-func OlderThanBricks(evidence string) error {
-	return refuse(ErrOld, "the cluster state in this node's directory", "it is older than the data on the bricks: "+evidence, adviceOlder)
-}
-
-const adviceOlder = "put back the newer directory if you have it. If other nodes still serve the disks, run `petal node join --token TOKEN --replace NAME`. " +
-	"Otherwise stop this node and run `petal cluster recover`, which restores the cluster state from the bricks"
 
 // CheckNotOlder compares s with the copy of the state that a brick holds. It returns an error of kind ErrOld if s lacks
 // a change that the copy has. Comparing log indexes is not enough: nodes that were restored from a backup keep electing
@@ -99,43 +91,10 @@ func (s *State) CheckNotOlder(copied *State) error {
 		}
 	}
 	if s.index < copied.index {
-		return OlderThanBricks(fmt.Sprintf("it ends at change %d, but a brick has recorded change %d", s.index, copied.index))
+		return layout.OlderThanBricks(fmt.Sprintf("it ends at change %d, but a brick has recorded change %d", s.index, copied.index))
 	}
-	if s.nextFamily < copied.nextFamily || slices.ContainsFunc(s.Families(), copied.hasLaterChange) {
-		return OlderThanBricks("disks or snapshots were created or deleted after it was saved")
-	}
-	for id, d := range s.disks.all() {
-		if known := copied.disks.get(id); known != nil && known.VVer > d.VVer {
-			return OlderThanBricks(diskThing(d.Name) + " was changed later")
-		}
-	}
-	for _, v := range s.Nodes() {
-		if known := copied.nodes[v.ID]; known != nil && known.Incarnation > v.Incarnation {
-			return OlderThanBricks("node " + v.Name + " was started later")
-		}
-	}
-	for id, known := range copied.links.all() {
-		if ver := s.Link(id).Ver; ver != 0 && known.Ver > ver {
-			return OlderThanBricks(linkThing(id) + " was changed later")
-		}
+	if missed := cmp.Or(s.MissedDiskChange(&copied.Catalog), s.MissedLayoutChange(&copied.Layout)); missed != "" {
+		return layout.OlderThanBricks(missed)
 	}
 	return nil
-}
-
-// hasLaterChange compares f, which is a family from another state, with the same family in s. It reports whether the
-// family in s has a change that f lacks.
-func (s *State) hasLaterChange(f *Family) bool {
-	known := s.families.get(f.ID)
-	switch {
-	case f.Dropped:
-		return false
-	case known == nil || known.Dropped:
-		return s.FamilyGone(f.ID)
-	}
-	for x := range f.Epochs() {
-		if !x.Dropped && x.ID < known.NextEpoch && !known.Keeps(x.ID) {
-			return true
-		}
-	}
-	return f.NextEpoch < known.NextEpoch
 }

@@ -1,506 +1,93 @@
 package meta
 
 import (
-	"cmp"
 	"fmt"
-	"math"
-	"slices"
-	"time"
 
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
 
-// Brick is petal's directory on one drive of a node. Each brick has its own journal and map.
-type Brick struct {
-	Number    uint32    // unique within the node, and not reused while links refer to it; 0 is the brick with which the node began
-	ID        ID        // zero until the brick has been created
-	Path      string    // its directory; empty if the node has not reported the path of its first brick
-	Confirmed uint64    // latest incarnation of the node that the brick has stored (R14)
-	Failed    time.Time // when the current process stopped serving it; zero if it has not failed
-	Full      int       // highest warning threshold, in percent, that its usage exceeds; 0 if none
-	Capacity  uint64    // in bytes, as last reported; 0 if unknown
-	Draining  bool      // its data is moving to other bricks, and it receives none
-	Encrypted bool      // all its drives were encrypted when it was last open
-	Locked    bool      // Failed is set because its drive has not been unlocked
-
-	JournalFailed bool // Failed is set because its journal on another device is missing or has failed; its own drive may be intact
-
-	Class           placement.Class
-	ConfiguredClass string // the name that the node last reported from its configuration; see applyConfiguredClass
-}
-
-const (
-	maxBricks      = 64        // per node
-	maxPath        = 4096      // bytes; the limit of Linux
-	maxBrickNumber = 1<<16 - 1 // the cache stores a brick's number in 16 bits
-)
-
-// AllBricks returns a node's bricks, sorted by number. A witness has none.
-func (v *Node) AllBricks() []Brick {
-	if v.Kind == Witness {
-		return nil
-	}
-	if v.NoFirst {
-		return slices.Clone(v.further())
-	}
-	return append([]Brick{v.firstBrick()}, v.further()...)
-}
-
-// firstBrick returns the entry of brick 0, whether or not the node has that brick.
-func (v *Node) firstBrick() Brick {
-	if len(v.bricks) == 0 {
-		return Brick{}
-	}
-	return v.bricks[0]
-}
-
-// further returns the bricks other than brick 0. The caller must not modify the slice.
-func (v *Node) further() []Brick { return v.bricks[min(1, len(v.bricks)):] }
-
-// Brick returns the brick with that number, the zero Brick if there is none.
-func (v *Node) Brick(number uint32) Brick {
-	if number == 0 && v.Kind != Witness {
-		return v.firstBrick()
-	}
-	for _, b := range v.further() {
-		if b.Number == number {
-			return b
-		}
-	}
-	return Brick{}
-}
-
-func (v *Node) has(brick uint32) bool {
-	return slices.ContainsFunc(v.AllBricks(), func(b Brick) bool { return b.Number == brick })
-}
-
-// Fullest returns the highest Brick.Full among the node's bricks.
-func (v *Node) Fullest() (percent int) {
-	for _, b := range v.AllBricks() {
-		percent = max(percent, b.Full)
-	}
-	return percent
-}
-
-// FullestIn is like Fullest, but considers only the bricks of the given classes.
-func (v *Node) FullestIn(c placement.Classes) (percent int) {
-	for _, b := range v.AllBricks() {
-		if c.Uses(b.Class) {
-			percent = max(percent, b.Full)
-		}
-	}
-	return percent
-}
-
-// Absent reports whether the node's latest process has not opened a brick, and so does not serve it. A
-// process may register the first brick as part of its Start command. Such a process cannot run without the
-// first brick, so Absent then always returns false for that brick.
-func (v *Node) Absent(brick uint32) bool {
-	return (brick != 0 || v.BricksFollow || v.NoFirst) && v.Brick(brick).Confirmed != v.Incarnation
-}
-
-// BrickWithID returns the brick that has the given ID, if the node has one.
-func (v *Node) BrickWithID(id ID) (Brick, bool) {
-	return v.findBrick(func(b Brick) bool { return b.ID == id && id != ID{} })
-}
-
-// BrickAt returns the node's brick that was last seen at a path, if there is one. Several bricks have the
-// same path if one was mounted in place of another. BrickAt then prefers the brick that is absent.
-func (v *Node) BrickAt(path string) (Brick, bool) {
-	if b, ok := v.findBrick(func(b Brick) bool { return b.Path == path && v.Absent(b.Number) }); ok {
-		return b, true
-	}
-	return v.findBrick(func(b Brick) bool { return b.Path == path })
-}
-
-func (v *Node) findBrick(match func(Brick) bool) (Brick, bool) {
-	all := v.AllBricks()
-	if at := slices.IndexFunc(all, match); at >= 0 {
-		return all[at], true
-	}
-	return Brick{}, false
-}
-
-// knownBrick is like Brick, but fails with ErrNotFound if there is no such brick.
-func (v *Node) knownBrick(number uint32) (Brick, error) {
-	if number == 0 && !v.NoFirst { // this includes a witness, because older releases accepted reports about its brick 0
-		return v.firstBrick(), nil
-	}
-	if !v.has(number) {
-		return Brick{}, refuse(ErrNotFound, fmt.Sprintf("brick %d of %s", number, nodeThing(v.ID)), "", "")
-	}
-	return v.Brick(number), nil
-}
-
-// SetBrick stores a changed brick, or adds one that has a new highest number. v must be a modifiable copy.
-func (v *Node) SetBrick(b Brick) {
-	if b.Number == 0 && b.ID != v.firstBrick().ID {
-		v.startIDs = []ID{b.ID}
-	}
-	v.bricks = append([]Brick{v.firstBrick()}, v.further()...)
-	if at := slices.IndexFunc(v.bricks, func(o Brick) bool { return o.Number == b.Number }); at >= 0 {
-		v.bricks[at] = b
-	} else {
-		v.bricks = append(v.bricks, b)
-	}
-}
-
-// setFirstBrick stores the entry of brick 0, with the ID that a Start command has listed. v must be a modifiable copy.
-func (v *Node) setFirstBrick(b Brick, ids []ID) {
-	b.ID = ID{}
-	if len(ids) > 0 {
-		b.ID = ids[0]
-	}
-	v.SetBrick(b)
-	v.startIDs = ids
-}
-
-// dropBrick removes a brick. v must be a modifiable copy.
-func (v *Node) dropBrick(number uint32) {
-	if number == 0 {
-		v.setFirstBrick(Brick{}, nil)
-		v.NoFirst = true
-		return
-	}
-	v.bricks = slices.DeleteFunc(slices.Clone(v.bricks), func(o Brick) bool { return o.Number == number })
-	v.numbered = max(v.numbered, number)
-}
-
-// newBrick returns a brick with the next unused number. The caller adds it to the node with SetBrick.
-func (v *Node) newBrick(path string) (Brick, error) {
-	b, last := Brick{Path: path}, v.numbered
-	for _, o := range v.further() {
-		last = max(last, o.Number)
-	}
-	const advice = "to use more drives, run a second node on the machine"
-	if last >= maxBrickNumber {
-		return b, refuse(ErrInvalid, brickThing(v, &b), fmt.Sprintf("the node has used up its %d brick numbers", last), advice)
-	}
-	if len(v.further()) >= maxBricks {
-		return b, refuse(ErrInvalid, brickThing(v, &b), fmt.Sprintf("the node has reached the limit of %d bricks", len(v.AllBricks())), advice)
-	}
-	b.Number = last + 1
-	return b, nil
-}
-
-// inEvent returns the name of a brick for the text of an event. It omits the path of the first brick wherever
-// older releases did, because all nodes must produce the same text. Those releases have no classes.
-func (v *Node) inEvent(b *Brick) string {
-	if b.Class != "" {
-		return fmt.Sprintf("brick %s (class %s)", b.Path, b.Class)
-	}
-	if b.Number == 0 && (!v.BricksFollow || len(v.further()) == 0) {
-		return "the brick"
-	}
-	return "brick " + b.Path
-}
-
-// LinksOn returns the links that have a member on a brick, sorted by gmap and position.
-func (s *State) LinksOn(id placement.NodeID, brick uint32) []placement.LinkID {
-	return slices.DeleteFunc(s.LinksOf(id), func(l placement.LinkID) bool {
-		_, on := s.MemberOn(l, placement.Brick{Server: id, Number: brick})
-		return !on
-	})
-}
-
-// BrickOf returns the number of the brick on which a node keeps its copy of a link. If the node has two
-// copies, BrickOf chooses the same one as MemberOf.
-func (s *State) BrickOf(l placement.LinkID, id placement.NodeID) uint32 {
-	m, _ := s.MemberOf(l, id)
-	return s.LinkInfo(l).Bricks[m]
-}
-
-// hasInitialMembers reports whether a link has the members that the ring assigns, all on their first bricks.
-func (s *State) hasInitialMembers(l *Link) bool {
-	return l.Bricks == [placement.MaxSlots]uint32{} && slices.Equal(l.Nodes, s.initialMembers(l.ID))
-}
-
-// onFailedBrick reports whether a member's brick failed so long ago that its data should be rebuilt elsewhere.
-func (n *State) onFailedBrick(l *Link, m placement.Member, now int64) bool {
-	node := n.nodes[l.Nodes[m]]
-	return node != nil && n.failedForLong(node.Brick(l.Bricks[m]).Failed, now)
-}
-
-// failedForLong reports whether a failure is at least goneAfter old, so that the cluster should stop waiting.
-// It also returns true if the time of the failure is at least goneAfter in the future, because a wrong clock
-// must have set it.
-func (n *State) failedForLong(failed time.Time, now int64) bool {
-	return !failed.IsZero() && time.UnixMilli(now).Sub(failed).Abs() >= n.goneAfter()
-}
-
-// openBrick registers a brick that the node's Start command did not include. The node does not serve the
-// brick until a Confirm command follows. An unknown brick gets a new number, unless it replaces a lost brick
-// at the same path; it then takes over that brick's number.
-func (n *State) openBrick(c *metapb.OpenBrick) error {
-	node, err := n.processForChange(c.Node, c.Incarnation)
+// openBrick registers a brick of a running node. If the brick was replaced or restored, disks may lose data.
+func (n edit) openBrick(c *metapb.OpenBrick) error {
+	x, err := n.layout().BeginOpenBrick(c, n.KeptBricks(n.Wanted()))
 	if err != nil {
 		return err
 	}
-	id, err := idOf(c.Id, "brick id")
-	if err != nil {
-		return err
-	}
-	if err := n.checkNotOlderThanBrick(node, c.Witnessed, c.Links); err != nil {
-		return err
-	}
-	thing := fmt.Sprintf("brick %s of node %s", c.Path, n.NameOf(node.ID))
-	switch {
-	case node.Kind == Witness:
-		return refuse(ErrInvalid, thing, "a witness holds no data", "")
-	case len(c.Path) > maxPath:
-		return refuse(ErrInvalid, "brick", fmt.Sprintf("its path is too long (%d bytes)", len(c.Path)), "")
-	case slices.Contains(node.startIDs, id) && !node.BricksFollow:
-		return refuse(ErrInUse, thing, "it is the node's first brick", "give each brick a separate directory")
-	}
-	b, known := node.BrickWithID(id)
-	past := asKnown
-	switch {
-	case !known:
-		if b, past, err = n.numberBrick(node, c, thing); err != nil {
+	if x.Past != layout.AsKnown {
+		if err := n.blankBrick(x.Node, x.Brick, x.Past, c.AcceptLoss); err != nil {
 			return err
 		}
-	case c.JournalLost && c.LastWrites:
-		past = lastWritesLost
-	case c.JournalLost:
-		past = journalLost
-	case c.Witnessed < b.Confirmed:
-		past = setBack
 	}
-	b.ID, b.Path, b.Failed, b.Locked, b.JournalFailed = id, c.Path, unixMs(0), false, false
-	node.SetBrick(b)
-	if past != asKnown {
-		if err := n.blankBrick(node, b.Number, past, c.AcceptLoss); err != nil {
-			return err
-		}
-		n.reopenLinks(node.ID, n.LinksOn(node.ID, b.Number), true)
-	}
-	n.recheckShards(n.PlacesOn(node.ID, b.Number))
-	n.nodes[node.ID] = node
-	return nil
-}
-
-// numberBrick assigns a number to a brick whose ID the state does not know, and returns the brick's entry.
-func (n *State) numberBrick(node *Node, c *metapb.OpenBrick, thing string) (b Brick, past brickHistory, err error) {
-	b, lost := node.findBrick(func(b Brick) bool { return b.Path == c.Path && node.Absent(b.Number) })
-	if !lost {
-		if b, err = node.newBrick(c.Path); err == nil {
-			n.event("brick.added", AboutNode(node.ID), "added brick %s to node %s", c.Path, n.NameOf(node.ID))
-		}
-		return b, asKnown, err
-	}
-	b.Confirmed, b.Draining = 0, false
-	switch {
-	case b.ID == ID{}: // replaceBrick has added the entry before the brick was created
-		return b, asKnown, nil
-	case len(n.PartsOn(node.ID, b.Number))+len(n.WantedOn(placement.Brick{Server: node.ID, Number: b.Number})) == 0:
-		return b, asKnown, nil
-	case !c.AcceptLoss:
-		return b, 0, refuse(ErrNotFound, thing, "the directory no longer contains the brick that held the node's data",
-			"mount the drive that holds the data, or correct the path in the configuration; if the drive is permanently lost, "+
-				"run `petal brick replace "+c.Path+" --drive DRIVE`")
-	}
-	return b, empty, nil
-}
-
-// confirmBrick lets a node serve a brick that openBrick has registered. The brick's links get new versions,
-// which invalidates any exclusion that the controller has proposed while the brick was absent.
-func (n *State) confirmBrick(node *Node, number uint32) error {
-	b, err := node.knownBrick(number)
-	if err != nil {
-		return err
-	}
-	b.Confirmed = node.Incarnation
-	node.SetBrick(b)
-	n.nodes[node.ID] = node
-	n.reopenLinks(node.ID, n.LinksOn(node.ID, number), false)
-	n.recheckShards(n.PlacesOn(node.ID, number))
-	return nil
-}
-
-// brickForNextLink chooses which of the node's bricks gets one more link of a placement. It chooses the brick with the
-// fewest links for its size. The argument "held" has the number of links on each brick, and brickForNextLink increments
-// the number for the chosen brick. It avoids barred bricks. The node must have a brick of the class.
-func (s *State) brickForNextLink(v *Node, class placement.Class, held map[placement.Brick]int) uint32 {
-	if len(v.further()) == 0 {
-		return 0
-	}
-	bricks := v.BricksIn(class)
-	if s.CanEncrypt(v, class) {
-		bricks = slices.DeleteFunc(bricks, func(b Brick) bool { return s.Barred(b) })
-	}
-	least, most := uint64(math.MaxUint64), uint64(0)
-	for _, b := range bricks {
-		least, most = min(least, b.Capacity), max(most, b.Capacity)
-	}
-	size := func(b Brick) int {
-		if similarCapacity(least, most) {
-			return 1
-		}
-		return int(b.Capacity>>30) + 1
-	}
-	where := func(b Brick) placement.Brick { return placement.Brick{Server: v.ID, Number: b.Number} }
-	best := slices.MinFunc(bricks, func(a, b Brick) int {
-		x, y := held[where(a)]+1, held[where(b)]+1
-		return cmp.Or(cmp.Compare(v.unsuitability(a), v.unsuitability(b)), cmp.Compare(x*size(b), y*size(a)), cmp.Compare(a.Number, b.Number))
-	})
-	held[where(best)]++
-	return best.Number
-}
-
-// similarCapacity reports whether two capacities should be treated as equal. They are if they differ by at
-// most a quarter, or if one is unknown. The tolerance is needed because capacities are inexact: if bricks
-// share a file system, each brick counts all the free space of that file system as its own.
-func similarCapacity(least, most uint64) bool { return least == 0 || most-most/4 <= least }
-
-// OffersSpace reports whether the brick counts as space for new data. A brick that has failed or is drained does not.
-func (b Brick) OffersSpace() bool { return b.Failed.IsZero() && !b.Draining }
-
-// Takes reports whether a brick of the node accepts new data.
-func (v *Node) Takes(b *Brick) bool { return v.takes() && v.unsuitability(*b) == 0 }
-
-// unsuitability rates a brick as a destination for new data; 0 is best.
-func (v *Node) unsuitability(b Brick) int {
-	switch {
-	case !b.OffersSpace() || v.Absent(b.Number):
-		return 2
-	case b.Full >= FullPercent, v.Maintenance && !v.Down.IsZero():
-		return 1
-	}
-	return 0
-}
-
-func (n *State) linksPerBrick(gmap uint32) map[placement.Brick]int {
-	out := map[placement.Brick]int{}
-	for _, id := range n.LinksIn(gmap) {
-		l := n.LinkInfo(id)
-		for m, node := range l.Members() {
-			out[placement.Brick{Server: node, Number: l.Bricks[m]}]++
-		}
-	}
-	return out
-}
-
-func (s *State) hasFurther() bool {
-	return slices.ContainsFunc(s.Nodes(), func(v *Node) bool { return len(v.further()) > 0 })
-}
-
-// assignLinksToBricks spreads the links of the new placement g over the bricks of its nodes. Each link begins with the
-// members that it has in the placement "members", which is g itself unless g is tiered.
-func (n *State) assignLinksToBricks(g, members *placement.GMap) {
-	if !n.hasFurther() && g == members {
-		return
-	}
-	held := map[placement.Brick]int{}
-	for _, id := range n.LinksIn(g.ID) {
-		l := n.LinkInfo(id)
-		l.Nodes = members.Members(id.Position)
-		for m, node := range l.Members() {
-			l.Bricks[m] = n.brickForNextLink(n.nodes[node], g.Classes.Copies, held)
-		}
-		if !n.hasInitialMembers(&l) {
-			n.links.set(id, &l)
-		}
-	}
-}
-
-// onAllBricks reports whether a placement has links on every usable brick that these nodes have in its class.
-func (n *State) onAllBricks(g *placement.GMap, nodes []*Node) bool {
-	if !n.hasFurther() {
-		return true
-	}
-	held := n.linksPerBrick(g.ID)
-	for _, v := range nodes {
-		for _, b := range v.BricksIn(g.Classes.Copies) {
-			if v.unsuitability(b) == 0 && !n.Barred(b) && held[placement.Brick{Server: v.ID, Number: b.Number}] == 0 {
-				return false
-			}
-		}
-	}
-	return true
-}
-
-func (b Brick) encode() *metapb.Brick {
-	return &metapb.Brick{Number: b.Number, Id: b.ID[:], Path: b.Path, Confirmed: b.Confirmed, FailedMs: toMs(b.Failed),
-		FullPercent: uint32(b.Full), Bytes: b.Capacity, Draining: b.Draining, Encrypted: b.Encrypted, Locked: b.Locked,
-		Class: string(b.Class), ConfiguredClass: b.ConfiguredClass, JournalFailed: b.JournalFailed}
-}
-
-func brickOf(p *metapb.Brick) (Brick, error) {
-	id, err := idOf(p.Id, "brick id")
-	return Brick{Number: p.Number, ID: id, Path: p.Path, Confirmed: p.Confirmed, Failed: unixMs(p.FailedMs),
-		Full: int(p.FullPercent), Capacity: p.Bytes, Draining: p.Draining, Encrypted: p.Encrypted, Locked: p.Locked,
-		Class: placement.Class(p.Class), ConfiguredClass: p.ConfiguredClass, JournalFailed: p.JournalFailed}, err
-}
-
-// absent reports whether a member's node is live but has not opened the member's brick.
-func (v *Situation) absent(l *Link, m placement.Member) bool {
-	node := v.State.nodes[l.Nodes[m]]
-	return node != nil && v.Live(node.ID) && node.Absent(l.Bricks[m])
-}
-
-func (n *State) drainBrick(c *metapb.DrainBrick) error {
-	node, b, err := n.brickForChange(c.Node, c.Brick)
-	if err != nil || b.Draining != c.Off {
-		return err
-	}
-	if len(node.AllBricks()) == 1 && !c.Off {
-		return refuse(ErrInvalid, brickThing(node, &b), "it is the node's only brick",
-			fmt.Sprintf("to move all data off the node, run `petal node drain %s`", node.Name))
-	}
-	b.Draining = !c.Off
-	node.SetBrick(b)
-	n.nodes[node.ID] = node
-	if c.Off {
-		n.event("brick.drain-stopped", AboutBrick(node.ID, b.Number, b.Path), "drain of %s stopped: it accepts data again", brickThing(node, &b))
-	} else {
-		n.event("brick.drain-started", AboutBrick(node.ID, b.Number, b.Path), "drain of %s started: its data is moving to other bricks", brickThing(node, &b))
-	}
+	n.layout().FinishOpenBrick(x)
 	return nil
 }
 
 // removeBrick removes a brick that holds no data, unless it is the node's only one.
-func (n *State) removeBrick(c *metapb.RemoveBrick) error {
-	node, b, err := n.brickForChange(c.Node, c.Brick)
+func (n edit) removeBrick(c *metapb.RemoveBrick) error {
+	node, b, err := n.BrickForChange(c.Node, c.Brick)
 	if err != nil {
 		return err
 	}
 	switch {
 	case len(node.AllBricks()) == 1:
-		return refuse(ErrInvalid, brickThing(node, &b), "it is the node's only brick", "`petal brick replace` puts another drive in its place")
+		return change.Refuse(change.ErrInvalid, layout.BrickThing(node, &b), "it is the node's only brick",
+			"`petal brick replace` puts another drive in its place")
 	case c.Brick == 0 && !c.MayBeFirst:
-		return refuse(ErrInvalid, brickThing(node, &b), "it is the node's first brick, which can be removed only after all nodes are upgraded",
+		return change.Refuse(change.ErrInvalid, layout.BrickThing(node, &b),
+			"it is the node's first brick, which can be removed only after all nodes are upgraded",
 			"`petal cluster status` shows how far the upgrade is")
 	}
 	if links := n.PartsOn(node.ID, c.Brick); len(links) > 0 {
-		return refuse(ErrInUse, brickThing(node, &b), fmt.Sprintf("it holds data of %s (%s)", n.disksText(links), phrase.Count(len(links), "link")),
+		return change.Refuse(change.ErrInUse, layout.BrickThing(node, &b), fmt.Sprintf("it holds data of %s (%s)", n.DisksOn(links),
+			phrase.Count(len(links), "link")),
 			fmt.Sprintf("`petal brick drain %s %d --wait` moves the data to other bricks; then remove the brick", node.Name, c.Brick))
 	}
 	if err := n.checkNotWanted(node, b); err != nil {
 		return err
 	}
-	node.dropBrick(c.Brick)
-	n.nodes[node.ID] = node
-	n.event(BrickRemoved, AboutBrick(node.ID, b.Number, b.Path), "removed %s", brickThing(node, &b))
+	n.layout().RemoveBrick(node, b)
 	return nil
 }
 
-// brickForChange returns modifiable copies of a node and one of its bricks.
-func (n *State) brickForChange(name string, number uint32) (*Node, Brick, error) {
-	node, err := n.namedNodeForChange(name)
-	if err != nil {
-		return nil, Brick{}, err
+// checkNotWanted refuses to remove a brick that may have the only good copy of some lost blocks.
+func (s *State) checkNotWanted(node *layout.Node, b layout.Brick) error {
+	links := s.WantedOn(placement.Brick{Server: node.ID, Number: b.Number})
+	if len(links) == 0 {
+		return nil
 	}
-	if !node.has(number) {
-		return nil, Brick{}, refuse(ErrNotFound, fmt.Sprintf("brick %d of node %s", number, name), "", "see `petal brick list`")
-	}
-	return node, node.Brick(number), nil
+	return change.Refuse(change.ErrInUse, layout.BrickThing(node, &b), "it keeps an older copy of lost data of "+s.DisksOn(links),
+		"`petal cluster status` shows how to use that copy; `petal cluster accept-loss "+node.Name+"` gives it up")
 }
 
-func brickThing(node *Node, b *Brick) string {
-	if b.Path == "" {
-		return fmt.Sprintf("brick %d of node %s", b.Number, node.Name)
+func (n edit) replaceBrick(c *metapb.ReplaceBrick) error {
+	node, old, err := n.BrickToReplace(c)
+	if err != nil {
+		return err
 	}
-	return fmt.Sprintf("brick %s of node %s", b.Path, node.Name)
+	from := placement.Brick{Server: node.ID, Number: old.Number}
+	if err := n.CheckReplaceable(from); err != nil && !c.AcceptLoss {
+		return err
+	}
+	next, err := layout.Successor(node, old.Number, c.Path)
+	if err == nil {
+		next.Class, err = n.Succeeds(node, old, next)
+	}
+	if err != nil {
+		return err
+	}
+	node.SetBrick(next)
+	n.passOnBrick(node, old.Number, next.Number)
+	n.Log(change.BrickReplaced, change.AboutBrick(node.ID, old.Number, old.Path), "replaced %s by an empty brick at %s",
+		layout.BrickThing(node, &old), next.Path)
+	return nil
+}
+
+// passOnBrick gives up the data of a brick, and removes the brick from its node, which must be a modifiable copy. Another brick of
+// the node takes over its slots and places.
+func (n edit) passOnBrick(node *layout.Node, old, next uint32) {
+	n.emptyBrick(placement.Brick{Server: node.ID, Number: old})
+	n.layout().PassOnBrick(node, old, next)
 }

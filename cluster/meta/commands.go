@@ -1,133 +1,61 @@
 package meta
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/exports"
+	"petal/cluster/meta/internal/command"
+	"petal/cluster/meta/internal/conv"
+	"petal/cluster/meta/layout"
+	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/plans"
 )
 
-// commands has one row for each field of the oneof metapb.Command.kind: the release that introduced the command,
-// and the function that applies it. The function's parameter type selects the command. A field that a later
-// release adds to a command is listed in releaseOfFields.
+// commands has one row for each field of the oneof metapb.Command.kind. A field that a later release adds to a command
+// is listed in releaseOfFields.
 var commands = commandTable(
-	row(1, (*State).init),
-	row(1, (*State).start),
-	row(1, (*State).createDisk),
-	row(1, (*State).updateDisk),
-	row(1, (*State).deleteDisk),
-	row(1, (*State).familyFreed),
-	row(1, (*State).createTarget),
-	row(1, (*State).deleteTarget),
-	row(1, (*State).mapLUN),
-	row(1, (*State).unmapLUN),
-	row(1, (*State).setACL),
-	row(1, (*State).setCHAP),
-	row(1, (*State).swapReservation),
-
-	row(2, (*State).join),
-	row(2, (*State).leave),
-	row(2, (*State).confirm),
-	row(2, (*State).updateNode),
-	row(2, (*State).brickFailed),
-	row(2, (*State).createToken),
-	row(2, (*State).deleteToken),
-	row(2, (*State).setCA),
-	row(2, (*State).note),
-	row(2, batched((*State).reopen)),
-	row(2, (*State).reconfigure),
-	row(2, (*State).fence),
-	row(2, batched((*State).fenceConfirm)),
-	row(2, batched((*State).rejoined)),
-	row(2, batched((*State).filled)),
-	row(2, (*State).forceLink),
-	row(2, (*State).bumpVVer),
-	row(2, (*State).completeBarrier),
-
-	row(3, (*State).brickSpace),
-	row(3, (*State).openBrick),
-	row(3, (*State).drainBrick),
-	row(3, (*State).removeBrick),
-	row(3, (*State).drain),
-	row(3, (*State).rebalance),
-	row(3, (*State).maintain),
-	row(3, batched((*State).addMember)),
-	row(3, batched((*State).dropMember)),
-	row(3, batched((*State).moveShards)),
-	row(3, (*State).shardsChecked),
-	row(3, (*State).freeze),
-	row(3, (*State).setScrub),
-	row(3, (*State).scrubbed),
-	row(3, (*State).createAccess),
-	row(3, (*State).removeAccess),
-	row(3, (*State).setDelivery),
-	row(3, (*State).hold),
-	row(3, (*State).releaseHold),
-	row(3, (*State).cut),
-	row(3, (*State).deleteSnapshot),
-	row(3, (*State).mergeEpoch),
-	row(3, (*State).addReference),
-	row(3, (*State).stepCopy),
-	row(3, (*State).setSchedule),
-	row(3, (*State).removeSchedule),
-	row(3, (*State).setReplication),
-	row(3, (*State).removeReplication),
-	row(3, (*State).noteReplicated),
-	row(3, (*State).changeGroup),
-	row(3, (*State).limitTarget),
-	row(3, (*State).maskLUN),
-	row(3, (*State).setCHAPUser),
-	row(3, (*State).renameTarget),
-	row(3, (*State).reencrypt),
-
-	row(4, (*State).addUser),
-	row(4, (*State).changeUser),
-	row(4, (*State).removeUser),
-	row(4, (*State).createLoginLink),
-	row(4, (*State).useLoginLink),
-	row(4, (*State).setOpenID),
-	row(4, (*State).setDestination),
-	row(4, (*State).dropDestination),
-	row(4, (*State).changeHost),
-	row(4, (*State).setTrash),
-	row(4, (*State).shortenTrash),
-	row(4, (*State).restoreTrash),
-	row(4, (*State).emptyTrash),
-	row(4, (*State).acceptLoss),
-	row(4, (*State).setLostBlocks),
-	row(4, (*State).sealsRestored),
-	row(4, (*State).setBackupStore),
-	row(4, (*State).removeBackupStore),
-	row(4, (*State).setBackupPlan),
-	row(4, (*State).removeBackupPlan),
-	row(4, (*State).noteBackup),
-	row(4, (*State).setTrouble),
-	row(4, (*State).setGuard),
-	row(4, (*State).setTimeScale),
-	row(4, (*State).advanceTimeScale),
-	row(4, (*State).changeAccess),
-	row(4, (*State).noteArrival),
-	row(4, (*State).advanceClock),
-	row(4, (*State).lockSnapshot),
-	row(4, (*State).setLockLimit),
-	row(4, (*State).setAutoLock),
-	row(4, (*State).recordRewrites),
-	row(4, (*State).replaceBrick),
-	row(4, (*State).brickResponds),
-	row(4, (*State).requireEncryption),
-	row(4, (*State).setBrickClass),
-	row(4, (*State).renameClass),
-	row(4, (*State).renameSnapshot),
-	row(4, (*State).replaceNode),
-	row(4, (*State).advanceConversion),
-
-	row(5, (*State).salvageDisk),
-	row(5, batched((*State).updateKept)),
+	command.Lift(logins.Commands(), edit.logins),
+	command.Lift(layout.Commands(), edit.layout),
+	command.Lift(disks.Commands(), edit.disks),
+	command.Lift(exports.Commands(), edit.exports),
+	command.Lift(plans.Commands(), edit.plans),
+	ownCommands,
 )
+
+// ownCommands lists the commands that no part can apply by itself.
+var ownCommands = []commandRow{
+	command.Since(1, edit.init),
+	command.Since(1, edit.start),
+	command.Since(1, edit.createDisk),
+	command.Since(1, edit.deleteDisk),
+
+	command.Since(2, edit.join),
+	command.Since(2, edit.leave),
+	command.Since(2, edit.setCA),
+	command.Since(2, edit.note),
+	command.Since(2, edit.reconfigure),
+	command.Since(2, edit.forceLink),
+
+	command.Since(3, edit.openBrick),
+	command.Since(3, edit.removeBrick),
+	command.Since(3, command.Batched(edit.dropMember)),
+	command.Since(3, edit.cut),
+	command.Since(3, edit.reencrypt),
+
+	command.Since(4, edit.restoreTrash),
+	command.Since(4, edit.emptyTrash),
+	command.Since(4, edit.acceptLoss),
+	command.Since(4, edit.setTrouble),
+	command.Since(4, edit.replaceBrick),
+	command.Since(4, edit.replaceNode),
+}
 
 // releaseOfFields returns the release that introduced the newest field which msg sets. It returns 0 if all fields
 // that msg sets are as old as the command itself. The command must not be accepted until all nodes run that
@@ -145,7 +73,7 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in3 = c.Rename != "" || c.Limits != nil || c.ByMap != nil
 		in4 = len(c.Labels)+len(c.RemoveLabels) > 0 || c.Sender != nil
 	case *metapb.Access:
-		in4 = hasLimits(c) || c.Role == ReplicaRole
+		in4 = logins.HasLimits(c) || c.Role == logins.ReplicaRole
 	case *metapb.Schedule:
 		in4, in5 = c.AtS != 0 || c.Zone != "" || c.LockS != 0, c.Charged || c.Shortens
 	case *metapb.LockSnapshot:
@@ -197,51 +125,23 @@ func releaseOfFields(msg proto.Message) uint32 {
 	return 0
 }
 
-type commandRow struct {
-	message protoreflect.MessageDescriptor
-	release uint32
-	apply   func(*State, proto.Message) error
-}
+type commandRow = command.Row[edit]
 
-func row[M proto.Message](release uint32, apply func(*State, M) error) commandRow {
-	var msg M
-	return commandRow{msg.ProtoReflect().Descriptor(), release, func(n *State, msg proto.Message) error { return apply(n, msg.(M)) }}
-}
-
-// batched wraps the apply function of a command whose field More holds further commands for other links. The
-// result applies each of the commands, and fails only if all of them are refused.
-func batched[M interface{ GetMore() []M }](apply func(*State, M) error) func(*State, M) error {
-	return func(n *State, first M) error {
-		err := apply(n, first)
-		for _, c := range first.GetMore() {
-			if apply(n, c) == nil {
-				err = nil
-			}
-		}
-		return err
-	}
-}
-
-func commandTable(rows ...commandRow) map[protoreflect.MessageDescriptor]commandRow {
+func commandTable(parts ...[]commandRow) map[protoreflect.MessageDescriptor]commandRow {
 	table := map[protoreflect.MessageDescriptor]commandRow{}
-	for _, r := range rows {
-		table[r.message] = r
+	for _, r := range slices.Concat(parts...) {
+		table[r.Message] = r
 	}
 	return table
 }
 
-var commandKinds = (*metapb.Command)(nil).ProtoReflect().Descriptor().Oneofs().ByName("kind")
-
 // Command wraps a message such as *metapb.CreateDisk for proposing. It panics if the message is not a command.
-func Command(msg proto.Message) *metapb.Command {
-	cmd, m, fields := &metapb.Command{}, msg.ProtoReflect(), commandKinds.Fields()
-	for i := range fields.Len() {
-		if field := fields.Get(i); field.Message() == m.Descriptor() {
-			cmd.ProtoReflect().Set(field, protoreflect.ValueOfMessage(m))
-			return cmd
-		}
-	}
-	panic(fmt.Sprintf("meta: %T is not a command", msg))
+func Command(msg proto.Message) *metapb.Command { return command.Wrap(msg) }
+
+// ReleaseOf returns the first release that accepts cmd, or 0 if this program does not know the command.
+func ReleaseOf(cmd *metapb.Command) uint32 {
+	_, r := unwrap(cmd)
+	return r.Release
 }
 
 // CommandBy is like Command, and also names the command's requester. Code that has a context uses WithCaller
@@ -256,48 +156,47 @@ func CommandBy(caller string, msg proto.Message) *metapb.Command {
 // newer than the command, the returned row has the release of that field. The message is nil if this program
 // does not know the command.
 func unwrap(cmd *metapb.Command) (proto.Message, commandRow) {
-	field := cmd.ProtoReflect().WhichOneof(commandKinds)
+	field := cmd.ProtoReflect().WhichOneof(command.Kinds)
 	if field == nil {
 		return nil, commandRow{}
 	}
 	msg, r := cmd.ProtoReflect().Get(field).Message().Interface(), commands[field.Message()]
-	r.release = max(r.release, releaseOfFields(msg))
+	r.Release = max(r.Release, releaseOfFields(msg))
 	if cmd.Keeps {
-		r.release = max(r.release, uint32(KeptCopies))
+		r.Release = max(r.Release, uint32(change.KeptCopies))
 	}
 	return msg, r
 }
 
-// apply returns the state after cmd, or s itself and the reason why the command is refused.
-// The result depends only on the arguments.
-func apply(s *State, cmd *metapb.Command) (*State, error) {
-	n := s.clone()
+// Apply returns the state after cmd, or s itself and the reason why the command is refused.
+// The result depends only on s and cmd, and s does not change.
+func (s *State) Apply(cmd *metapb.Command) (*State, error) {
+	n := s.edit(cmd)
 	if err := n.apply(cmd); err != nil {
 		return s, err
 	}
-	if err := checkLocks(s, n, unixMs(cmd.UnixMs)); err != nil {
+	if err := disks.CheckLocks(&s.Catalog, &n.Catalog, conv.Time(cmd.UnixMs)); err != nil {
 		return s, err
 	}
-	if err := checkQuotas(s, n, unixMs(cmd.UnixMs)); err != nil {
+	if err := checkQuotas(s, n.State, conv.Time(cmd.UnixMs)); err != nil {
 		return s, err
 	}
-	return n, nil
+	return n.State, nil
 }
 
-func (n *State) apply(cmd *metapb.Command) error {
-	if cmd.GetInit() == nil && n.clusterID == (ID{}) {
-		return refuse(ErrNotFound, "cluster", "it has not been initialized", "create a cluster with `petal cluster init`, or join one with `petal node join`")
+func (n edit) apply(cmd *metapb.Command) error {
+	if cmd.GetInit() == nil && n.ClusterID() == (ID{}) {
+		return change.Refuse(change.ErrNotFound, "cluster", "it has not been initialized",
+			"create a cluster with `petal cluster init`, or join one with `petal node join`")
 	}
 	msg, r := unwrap(cmd)
-	if err := n.checkRelease(r.release, cmd.GetReplaceNode().GetName()); err != nil {
+	if err := n.RequireRelease(r.Release, cmd.GetReplaceNode().GetName()); err != nil {
 		return err
 	}
 	if msg == nil {
 		// A command enters the log only if all members know it. So either the log is damaged, or this node
 		// was admitted by force.
-		return refuse(ErrInvalid, "command", "this version of petal does not know it", "upgrade this node")
+		return change.Refuse(change.ErrInvalid, "command", "this version of petal does not know it", "upgrade this node")
 	}
-	n.now, n.caller, n.keeps = cmd.UnixMs, cmd.Caller, cmd.Keeps
-	defer func() { n.now, n.caller, n.keeps = 0, "", false }()
-	return r.apply(n, msg)
+	return r.Apply(n, msg)
 }

@@ -8,14 +8,18 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/internal/conv"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
 
 // This file presents the state machine to package consensus. It provides the first state, the state after
-// each entry of the log, and the encoding of a state. Beyond this file, consensus uses Controller and
+// each entry of the log, and the encoding of a state. Beyond this file, consensus uses control.Controller and
 // State.Recover.
 
+// The errors of Unmarshal, DecodeCopy and ApplyEntry that are not refusals of a command.
 var (
 	ErrCorrupt   = errors.New("meta: the stored state is damaged")
 	ErrNewer     = errors.New("meta: the stored state was written by a newer release")
@@ -25,18 +29,19 @@ var (
 // FirstState returns the state after cmd, the Init command of a new cluster. It is entry 1 of term 1, and node 1
 // is the only voter.
 func FirstState(cmd *metapb.Command) (*State, error) {
-	s, err := apply(&State{}, cmd)
+	s, err := new(State).Apply(cmd)
 	if err != nil {
 		return nil, err
 	}
-	s.term, s.index, s.conf = 1, 1, Conf{Voters: []placement.NodeID{1}}
-	return s, nil
+	n := s.edit(cmd)
+	n.term, n.index = 1, 1
+	n.layout().SoleVoter(1)
+	return n.State, nil
 }
 
 // CheckRelease refuses a command that some member is too old to apply.
 func (s *State) CheckRelease(cmd *metapb.Command) error {
-	_, r := unwrap(cmd)
-	return s.checkRelease(r.release, cmd.GetReplaceNode().GetName())
+	return s.RequireRelease(ReleaseOf(cmd), cmd.GetReplaceNode().GetName())
 }
 
 // ApplyEntry returns the state after an entry of the log. The result depends only on s and the arguments. p
@@ -61,15 +66,16 @@ func (s *State) ApplyEntry(term, index uint64, data []byte) (n *State, p *metapb
 	}
 	// Refuse a proposal from a machine that has been replaced. The leader accepted the proposal before it knew of
 	// the replacement.
-	if v := s.nodes[placement.NodeID(p.Origin)]; v != nil && v.Evicting {
-		return keep(s), p, refuse(ErrStale, namedNodeThing(v.Name), "another machine has taken its place", "")
+	if v := s.Node(placement.NodeID(p.Origin)); v != nil && v.Evicting {
+		return keep(s), p, change.Refuse(change.ErrStale, layout.NamedNodeThing(v.Name), "another machine has taken its place", "")
 	}
-	n, err = apply(s, p.Command)
+	n, err = s.Apply(p.Command)
 	if err != nil {
-		n = s.clone()
-		n.recordRefusal(p.Command, err)
+		refused := s.edit(p.Command)
+		refused.recordRefusal(p.Command, err)
+		n = refused.State
 	}
-	if n.nodes[placement.NodeID(p.Origin)] != nil { // a removed node needs no session
+	if n.Node(placement.NodeID(p.Origin)) != nil { // a removed node needs no session
 		n.sessions[placement.NodeID(p.Origin)] = seen
 	}
 	n.term, n.index = term, index
@@ -79,41 +85,25 @@ func (s *State) ApplyEntry(term, index uint64, data []byte) (n *State, p *metapb
 // ApplyConf returns the state after an entry of the log that changes raft's members to conf. context is the
 // Context field of raft's change. It is empty, or holds the time of the proposal in Unix milliseconds,
 // little-endian.
-func (s *State) ApplyConf(term, index uint64, conf Conf, context []byte) *State {
-	n := s.clone()
-	n.now = n.confTime(context)
-	n.setConf(conf)
-	n.now, n.term, n.index = 0, term, index
-	return n
+func (s *State) ApplyConf(term, index uint64, conf layout.Conf, context []byte) *State {
+	n := s.edit(&metapb.Command{UnixMs: s.confTime(context)})
+	n.layout().SetConf(conf)
+	n.dropRemovedNodes()
+	n.term, n.index = term, index
+	return n.State
 }
 
 // confTime returns the time at which the leader proposed a membership change. A joint change takes two log entries,
 // and raft proposes the second one itself, without a context. For the second entry, confTime returns the time of
 // the latest event in the state. That time is close enough, because the second entry immediately follows the first.
-func (n *State) confTime(context []byte) int64 {
+func (s *State) confTime(context []byte) int64 {
 	switch {
 	case len(context) == 8:
 		return int64(binary.LittleEndian.Uint64(context))
-	case len(n.events) > 0:
-		return toMs(n.events[len(n.events)-1].Time)
+	case len(s.Events()) > 0:
+		return conv.Millis(s.Events()[len(s.Events())-1].Time)
 	}
 	return 0
-}
-
-// setConf stores raft's members, and deletes the leaving nodes that are not among them.
-func (n *State) setConf(c Conf) {
-	old := n.conf
-	n.conf = c
-	for _, v := range n.Nodes() {
-		switch {
-		case c.Voter(v.ID) && !old.Voter(v.ID):
-			n.event("voter.added", AboutNode(v.ID), "node %s became a voter", n.NameOf(v.ID))
-		case !c.Voter(v.ID) && old.Voter(v.ID):
-			n.event("voter.removed", AboutNode(v.ID), "node %s is no longer a voter", n.NameOf(v.ID))
-		}
-	}
-	n.dropRemovedNodes()
-	n.endEvictions()
 }
 
 // snapshotFormat is the value of Snapshot.format in all released versions.
@@ -183,6 +173,7 @@ func (s Session) Highest() uint64 {
 	return max(s.floor, 1) - 1
 }
 
+// Has reports whether the proposal with that number has been applied.
 func (s Session) Has(number uint64) bool {
 	_, in := slices.BinarySearch(s.numbers, number)
 	return in || number < s.floor

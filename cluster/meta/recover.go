@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
 
@@ -23,17 +25,10 @@ import (
 // no number is used twice. A node that has applied one of those entries refuses to follow the survivor
 // (CheckCanFollow), because the two histories cannot be merged.
 
-// The amounts by which the counters jump. Incarnations and link versions must fit in 32 bits in a brick's
-// superblock.
+// The amounts by which the position in the log jumps. The parts of the state have their own counters.
 const (
-	leapIndex       = 1 << 32
-	leapTerm        = 1 << 20
-	leapIncarnation = 1 << 20
-	leapVersion     = 1 << 20
-	leapFamily      = 1 << 16
-	leapEpoch       = 1 << 16
-	leapGMap        = 1 << 16
-	leapNode        = 16 // node numbers are scarce (maxNodes)
+	leapIndex = 1 << 32
+	leapTerm  = 1 << 20
 )
 
 // Recovered records the point in the log from which a survivor continued without the majority.
@@ -55,7 +50,7 @@ type Recovery struct {
 	Incarnation uint64
 	Versions    map[placement.LinkID]uint64
 	Index       uint64
-	Holdings    Holdings
+	Holdings    disks.Holdings
 	// Stale is set if the state is known to be older than the bricks. Doubtful lists the links whose data
 	// does not match the state, for example because they have moved to another brick.
 	Stale    bool
@@ -67,122 +62,56 @@ type Recovery struct {
 	Certificate, EncryptedKey []byte
 }
 
-// Majority reports whether these nodes form a quorum, in which case there is nothing to recover.
-func (s *State) Majority(nodes []placement.NodeID) bool {
-	most := func(voters []placement.NodeID) bool {
-		n := 0
-		for _, id := range voters {
-			if slices.Contains(nodes, id) {
-				n++
-			}
-		}
-		return n > len(voters)/2
-	}
-	return most(s.conf.Voters) && (!s.conf.Joint() || most(s.conf.Outgoing))
-}
-
 // Recover returns the state with which node self continues as the only voter. The second argument is the state in
 // that node's raft log. The receiver s is either the same state or a newer one from a brick.
-func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, Salvage, error) {
-	n := s.clone()
-	n.now = max(r.Now.UnixMilli(), 1)
+func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, disks.Salvage, error) {
+	n := s.edit(&metapb.Command{UnixMs: max(r.Now.UnixMilli(), 1)})
 	// Use the later of the two terms: nodes that were restored from a backup may have held elections that the
 	// bricks have not seen.
-	end := Recovered{Term: max(s.term, own.term), Index: max(s.index, own.index), Time: unixMs(n.now)}
+	end := Recovered{Term: max(s.term, own.term), Index: max(s.index, own.index), Time: n.Now()}
 	n.recovered = append(slices.Clone(s.recovered), end)
 	n.index, n.term = max(end.Index, r.Index)+leapIndex, end.Term+leapTerm
-	n.nextGMap += leapGMap
-	n.nextNode = min(n.nextNode+leapNode, max(n.nextNode, maxNodes))
-	n.conf = Conf{Voters: []placement.NodeID{self}}
+	n.layout().SoleVoter(self)
 	stays := func(id placement.NodeID) bool {
 		return id == self || slices.Contains(r.Keep, id) || slices.Contains(r.Replace, id)
 	}
 	lost := n.loseNodes(stays)
-	salvage, err := n.salvage(&r)
+	salvage, err := n.disks().Salvage(&disks.Evidence{Holdings: r.Holdings, Stale: r.Stale, Doubtful: r.Doubtful, NewID: r.NewID, Now: r.Now})
 	if err != nil {
 		return nil, salvage, err
 	}
-	n.leapFamilies()
+	n.disks().LeapFamilies()
 	if r.Certificate != nil {
-		n.caCert, n.caKey, n.trust = r.Certificate, r.EncryptedKey, trust{}
-		n.tokens, n.access = map[string]Token{}, table[string, Access, byText]{}
-		if n.Supports(Users) {
-			n.people.revoke()
+		n.layout().ResetAuthority(r.Certificate, r.EncryptedKey)
+		n.logins().RevokeAccess()
+		if n.Supports(change.Users) {
+			n.logins().RevokePeople()
 		}
-		n.event("access.authority-replaced", About{},
+		n.Log("access.authority-replaced", change.About{},
 			"the cluster has a new certificate authority, because the key of the old one is lost; create all tokens and users again")
 	}
-	for _, id := range n.Links() {
-		l := n.LinkInfo(id)
-		var left placement.Members
-		for m, node := range l.Members() {
-			if stays(node) {
-				left = left.With(m)
-			} else if s.nodes[node] != nil {
-				n.former[node] = s.NameOf(node)
-			}
-		}
-		if in := l.InSync & left; in&^l.Coming != 0 { // otherwise the link waits for ForceLink
-			l.InSync = in
-			l.Head = l.headOf()
-		}
-		l.Ver = max(l.Ver, r.Versions[id]) + leapVersion
-		n.newVersion(&l)
-		if x := n.shards.get(id); x != nil {
-			n.shards.set(id, &Shards{Ver: x.Ver + leapVersion, Places: x.Places})
-		}
-	}
-	for _, old := range n.Nodes() {
-		node := *old
-		if node.ID != self {
-			node.Incarnation += leapIncarnation
-		} else { // this node needs no jump, because its bricks have recorded its exact incarnation
-			node.Incarnation = max(node.Incarnation, r.Incarnation)
-		}
-		if node.Evicting = false; slices.Contains(r.Replace, node.ID) {
-			node.nextGeneration()
-			node.Release = max(node.Release, s.nodes[self].Release)
-			n.event("member.vacated", AboutNode(node.ID), "the machine of node %s is permanently lost; another machine can take its place", node.Name)
-		}
-		n.nodes[node.ID] = &node
-	}
-	n.dropAllFreed()
-	n.event("loss.recovered", AboutNode(self), "%s recovered the cluster from the state of node %s (change %d, term %d); %s",
-		strings.ToValidUTF8(r.Who[:min(len(r.Who), maxWho)], ""), n.NameOf(self), s.index, s.term, lost)
-	n.now = 0
-	return n, salvage, nil
-}
-
-// leapFamilies skips the family and epoch numbers that lost entries may have assigned. Any brick may hold
-// data under such a number, and a new disk would expose that data.
-func (n *State) leapFamilies() {
-	n.nextFamily += leapFamily
-	for _, f := range n.Families() {
-		f = f.clone()
-		f.NextEpoch += leapEpoch
-		n.setFamily(f)
-	}
+	n.layout().RecoverLinks(&s.Layout, stays, r.Versions)
+	n.layout().RecoverNodes(self, r.Incarnation, r.Replace)
+	n.disks().DropAllFreed()
+	n.Log("loss.recovered", change.AboutNode(self), "%s recovered the cluster from the state of node %s (change %d, term %d); %s",
+		change.UserText(r.Who), n.NameOf(self), s.index, s.term, lost)
+	return n.State, salvage, nil
 }
 
 // loseNodes removes all nodes for which the given function returns false, and returns a text that names them.
-func (n *State) loseNodes(stays func(placement.NodeID) bool) string {
+func (n edit) loseNodes(stays func(placement.NodeID) bool) string {
+	lost, sealed := n.layout().LoseNodes(stays)
 	var names []string
-	var sealed []placement.LinkID
-	for _, v := range n.Nodes() {
-		if stays(v.ID) {
-			continue
-		}
-		delete(n.nodes, v.ID)
+	for _, v := range lost {
 		delete(n.sessions, v.ID)
-		names, sealed = append(names, v.Name), unionOf(sealed, n.vacatePlaces(v.ID))
-		n.event(NodeLost, AboutNode(v.ID), "node %s is permanently lost and is no longer a member", v.Name)
+		names = append(names, v.Name)
 	}
 	n.loseSealed(sealed)
-	n.passOnHomes()
+	n.layout().PassOnHomes()
 	if len(names) == 0 {
 		return "no node is lost"
 	}
-	return "permanently lost: " + someOf(names)
+	return "permanently lost: " + change.SomeOf(names)
 }
 
 // CheckCanFollow returns an error if a node with the state s has applied entries that the survivor never had.
@@ -198,7 +127,7 @@ func (s *State) CheckCanFollow(survivor *State) error {
 }
 
 func conflictError(r Recovered, s *State) error {
-	return refuse(ErrOld, "the state that the cluster was recovered from",
+	return change.Refuse(change.ErrOld, "the state that the cluster was recovered from",
 		fmt.Sprintf("it ends at change %d (term %d), but this node has a newer state that ends at change %d (term %d); "+
 			"the newer changes would be lost", r.Index, r.Term, s.index, s.term),
 		"if nothing has been written since the recovery, stop the other nodes and run `petal cluster recover` here; "+

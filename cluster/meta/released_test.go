@@ -1,4 +1,4 @@
-package meta
+package meta_test
 
 import (
 	"bytes"
@@ -14,6 +14,10 @@ import (
 	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
 
+	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	. "petal/cluster/meta/internal/metatest"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -53,7 +57,7 @@ func TestReleased(t *testing.T) {
 			part, text = text[size:][:n], text[size:][n:]
 			return part
 		}
-		s, applied := &State{}, 0
+		s, applied := &meta.State{}, 0
 		for ; len(text) > 0; applied++ {
 			cmd, then := &metapb.Command{}, &metapb.State{}
 			if err := proto.Unmarshal(next(), cmd); err != nil {
@@ -75,19 +79,19 @@ func TestReleased(t *testing.T) {
 	}
 }
 
-func appliedReleased(s *State, cmd *metapb.Command) *State {
+func appliedReleased(s *meta.State, cmd *metapb.Command) *meta.State {
 	if cmd.Kind == nil {
-		s = (&State{}).clone()
-		s.conf = Conf{Voters: []placement.NodeID{1}}
+		s = &meta.State{}
+		SetConf(s, layout.Conf{Voters: []placement.NodeID{1}})
 		return s
 	}
-	s, _ = apply(s, cmd) // unchanged if it is refused
+	s, _ = s.Apply(cmd) // unchanged if it is refused
 	return s
 }
 
 // withoutEvents returns a state without its events, whose wording may change.
-func withoutEvents(s *State) *metapb.State {
-	p := s.encode()
+func withoutEvents(s *meta.State) *metapb.State {
+	p := Encode(s)
 	p.Events, p.NextEvent = nil, 0
 	return p
 }
@@ -108,32 +112,32 @@ func writeReleased(t *testing.T, name string) {
 	}
 	for seed := range 20 {
 		rapid.Custom(func(t *rapid.T) int {
-			d := drawn{t}
-			var s *State
+			d := Drawn{T: t}
+			var s *meta.State
 			step := func(c *metapb.Command) {
 				s = appliedReleased(s, c)
 				put(c)
 				put(withoutEvents(s))
 			}
-			first := initCmd()
-			first.GetInit().Release = Release
-			for _, c := range []*metapb.Command{{}, first, join("n2", nil), join("n3", nil), start(2), diskOf("d0", 1, "mirror"),
-				diskOf("d1", 2, "mirror3")}[:d.n(2, 7, "beginning")] {
+			first := InitCmd()
+			first.GetInit().Release = change.Release
+			for _, c := range []*metapb.Command{{}, first, JoinCmd("n2", nil), JoinCmd("n3", nil), StartCmd(2), DiskOf("d0", 1, "mirror"),
+				DiskOf("d1", 2, "mirror3")}[:d.N(2, 7, "beginning")] {
 				step(c)
 			}
 			for accepted := 0; accepted < 100; {
-				c := d.command(s)
-				switch d.n(0, 4, "kind") {
+				c := d.Command(s)
+				switch d.N(0, 4, "kind") {
 				case 0:
-					c = d.rareCommand()
+					c = d.RareCommand()
 				case 1, 2:
-					c = d.diskCommand(s)
+					c = d.DiskCommand(s)
 				}
-				_, err := apply(s, c)
+				_, err := s.Apply(c)
 				if err == nil {
 					accepted++
 				}
-				if err == nil || d.n(0, 9, "refused") == 0 {
+				if err == nil || d.N(0, 9, "refused") == 0 {
 					step(c)
 				}
 			}
@@ -146,24 +150,4 @@ func writeReleased(t *testing.T, name string) {
 	if err := os.WriteFile(name, file.Bytes(), 0o644); err != nil {
 		t.Fatal(err)
 	}
-}
-
-// rareCommand draws one of those that command never draws.
-func (d drawn) rareCommand() *metapb.Command {
-	server := uint32(d.n(1, 4, "server"))
-	names := []string{"iqn.2026-11.petal.test:one", "iqn.2026-11.petal.test:two"}
-	chap := &metapb.Chap{User: "host", EncryptedSecret: d.hash()}
-	switch d.n(0, 7, "kind") {
-	case 0, 1:
-		return Command(&metapb.SetAcl{Target: d.target(), Acl: names[:d.n(0, 2, "names")]})
-	case 2, 3:
-		return Command(&metapb.SetChap{Target: []string{"", d.target()}[d.n(0, 1, "of")], Chap: chap})
-	case 4:
-		return Command(&metapb.UpdateNode{Node: server, Addresses: []string{"h9"}, Portals: []string{"p9"}})
-	case 5:
-		return Command(&metapb.BrickFailed{Node: server, Incarnation: uint64(d.n(0, 4, "incarnation")), Why: "x"})
-	case 6:
-		return Command(&metapb.BumpVVer{Disk: d.id()})
-	}
-	return Command(&metapb.DeleteToken{Hash: d.hash()})
 }

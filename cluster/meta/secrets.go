@@ -23,6 +23,7 @@ func NewCipher(key [32]byte) (*Cipher, error) {
 	return &Cipher{aead}, err
 }
 
+// Encrypt returns the encryption of a secret for the named owner. Each call gives a different result.
 func (s *Cipher) Encrypt(owner string, secret []byte) []byte {
 	return s.aead.Seal(nil, nil, secret, []byte(owner))
 }
@@ -30,6 +31,7 @@ func (s *Cipher) Encrypt(owner string, secret []byte) []byte {
 // ErrDecrypt means that a secret was encrypted with another key or for another owner, or is damaged.
 var ErrDecrypt = errors.New("a stored secret cannot be decrypted with this node's key")
 
+// Decrypt is the inverse of Encrypt. Its only error is ErrDecrypt.
 func (s *Cipher) Decrypt(owner string, sealed []byte) ([]byte, error) {
 	out, err := s.aead.Open(nil, nil, sealed, []byte(owner))
 	if err != nil {
@@ -40,16 +42,25 @@ func (s *Cipher) Decrypt(owner string, sealed []byte) ([]byte, error) {
 
 // reencrypt replaces secrets with their encryption under the current key. Each part that stores secrets has one
 // function that visits them, both to list and to replace them.
-func (n *State) reencrypt(c *metapb.Reencrypt) error {
+func (n edit) reencrypt(c *metapb.Reencrypt) error {
 	var chap []*metapb.Reencrypted
 	for _, r := range c.Secrets {
 		if !r.Token {
 			chap = append(chap, r)
 		} else if len(r.Now) > 0 {
-			n.reencryptCredential(r)
-			n.reencryptSetting(r)
+			n.plans().ReencryptCredential(r)
+			n.logins().ReencryptSetting(r)
 		}
 	}
-	n.reencryptCHAP(chap)
+	n.exports().ReencryptCHAP(chap)
 	return nil
+}
+
+// setCA stores or replaces the certificate authority. A replacement can revoke all credentials.
+func (n edit) setCA(c *metapb.SetCA) error {
+	if c.Revoke && len(c.Replaces) > 0 {
+		n.logins().RevokeAccess()
+		n.logins().RevokePeople()
+	}
+	return n.layout().SetCA(c)
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/internal/conv"
 	"petal/cluster/meta/metapb"
 )
 
@@ -13,11 +15,11 @@ import (
 // event with the code KIND.began is logged when the trouble begins, and an event with the code KIND.ended when it
 // ends.
 type Trouble struct {
-	Kind    string // the name of a job or the code of a condition
-	Subject string // distinguishes troubles of one kind; must not change when something is renamed
-	About   About  // optional; the default is the type "job" with Subject as its ID
-	Text    string // describes the failure
-	Advice  string // what to do; may be empty
+	Kind    string       // the name of a job or the code of a condition
+	Subject string       // distinguishes troubles of one kind; must not change when something is renamed
+	About   change.About // optional; the default is the type "job" with Subject as its ID
+	Text    string       // describes the failure
+	Advice  string       // what to do; may be empty
 	Since   time.Time
 }
 
@@ -36,11 +38,11 @@ func troubleKey(kind, subject string) string { return kind + " " + subject }
 
 // Trouble returns the trouble of that kind and subject, or nil.
 func (s *State) Trouble(kind, subject string) *Trouble {
-	return s.troubles.get(troubleKey(kind, subject))
+	return s.troubles.Get(troubleKey(kind, subject))
 }
 
 // AllTroubles returns all troubles, ordered by kind and subject.
-func (s *State) AllTroubles() []*Trouble { return s.troubles.values() }
+func (s *State) AllTroubles() []*Trouble { return s.troubles.Values() }
 
 // Troubles returns the troubles of one kind, ordered by subject.
 func (s *State) Troubles(kind string) []*Trouble {
@@ -51,8 +53,8 @@ func (s *State) Troubles(kind string) []*Trouble {
 // has that text, or if some node is too old for the command.
 func (s *State) RecordTrouble(t Trouble) *metapb.Command {
 	old := s.Trouble(t.Kind, t.Subject)
-	t.Text, t.Advice = truncate(t.Text), truncate(t.Advice)
-	if !s.Supports(Troubles) || old != nil && old.Text == t.Text && old.Advice == t.Advice {
+	t.Text, t.Advice = change.Truncate(t.Text), change.Truncate(t.Advice)
+	if !s.Supports(change.Troubles) || old != nil && old.Text == t.Text && old.Advice == t.Advice {
 		return nil
 	}
 	return Command(t.encode())
@@ -64,42 +66,42 @@ func (s *State) EndTrouble(kind, subject, text string) *metapb.Command {
 	if s.Trouble(kind, subject) == nil {
 		return nil
 	}
-	return Command(&metapb.Trouble{Kind: kind, Subject: subject, Text: truncate(text), Over: true})
+	return Command(&metapb.Trouble{Kind: kind, Subject: subject, Text: change.Truncate(text), Over: true})
 }
 
 // setTrouble is idempotent: only the first report and the first end of a trouble cause events.
-func (n *State) setTrouble(c *metapb.Trouble) error {
+func (n edit) setTrouble(c *metapb.Trouble) error {
 	key := troubleKey(c.Kind, c.Subject)
-	old, x := n.troubles.get(key), troubleOf(c, n.now)
+	old, x := n.troubles.Get(key), troubleOf(c, n.UnixMs)
 	switch {
-	case c.Kind == "" || len(c.Kind) > maxEventKind || len(c.Subject) > maxTroubleSubject || c.Text == "":
-		return refuse(ErrInvalid, "report of a failure", "its kind, subject or text is missing or too long", "")
+	case c.Kind == "" || len(c.Kind) > change.MaxEventKind || len(c.Subject) > maxTroubleSubject || c.Text == "":
+		return change.Refuse(change.ErrInvalid, "report of a failure", "its kind, subject or text is missing or too long", "")
 	case c.Over && old == nil:
 	case c.Over:
-		n.troubles.remove(key)
-		n.event(EventCode(c.Kind+".ended"), old.About, "%s", x.Text)
+		n.troubles.Remove(key)
+		n.Log(change.EventCode(c.Kind+".ended"), old.About, "%s", x.Text)
 	case old != nil:
 		x.Since = old.Since
-		n.troubles.set(key, x)
-	case n.troubles.len() >= maxTroubles:
-		return refuse(ErrInUse, "reports of failures", fmt.Sprintf("the limit of %d is reached", maxTroubles), "")
+		n.troubles.Set(key, x)
+	case n.troubles.Len() >= maxTroubles:
+		return change.Refuse(change.ErrInUse, "reports of failures", fmt.Sprintf("the limit of %d is reached", maxTroubles), "")
 	default:
-		n.troubles.set(key, x)
-		n.event(EventCode(c.Kind+".began"), x.About, "%s", strings.TrimSuffix(x.Text+"; "+x.Advice, "; "))
+		n.troubles.Set(key, x)
+		n.Log(change.EventCode(c.Kind+".began"), x.About, "%s", strings.TrimSuffix(x.Text+"; "+x.Advice, "; "))
 	}
 	return nil
 }
 
 func (t *Trouble) encode() *metapb.Trouble {
-	return &metapb.Trouble{Kind: t.Kind, Subject: t.Subject, Node: uint32(t.About.Node), About: t.About.encode(),
-		Text: t.Text, Advice: t.Advice, SinceMs: toMs(t.Since)}
+	return &metapb.Trouble{Kind: t.Kind, Subject: t.Subject, Node: uint32(t.About.Node), About: t.About.Encode(),
+		Text: t.Text, Advice: t.Advice, SinceMs: conv.Millis(t.Since)}
 }
 
 func troubleOf(p *metapb.Trouble, sinceMs int64) *Trouble {
-	t := &Trouble{Kind: p.Kind, Subject: p.Subject, About: aboutOf(p.Node, p.About),
-		Text: truncate(p.Text), Advice: truncate(p.Advice), Since: unixMs(sinceMs)}
-	if t.About == (About{}) {
-		t.About = AboutName("job", t.Subject)
+	t := &Trouble{Kind: p.Kind, Subject: p.Subject, About: change.DecodeAbout(p.Node, p.About),
+		Text: change.Truncate(p.Text), Advice: change.Truncate(p.Advice), Since: conv.Time(sinceMs)}
+	if t.About == (change.About{}) {
+		t.About = change.AboutName("job", t.Subject)
 	}
 	return t
 }

@@ -131,7 +131,7 @@ func Alive(ctx context.Context, own *pki.Identity, node pki.Name, addr string) b
 	return own == nil || tls.Client(raw, own.ClientConfig(protocolPeer, node)).HandshakeContext(ctx) == nil
 }
 
-// releaseCertainRefusal is the first meta.Release (petal 0.2) that sends unknownNode on a raft connection
+// releaseCertainRefusal is the first change.Release (petal 0.2) that sends unknownNode on a raft connection
 // only to nodes that were definitely removed. Petal 0.1 also sends it while shutting down.
 const releaseCertainRefusal = 3
 

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/wire"
 )
 
@@ -80,7 +80,7 @@ func decodeSpace(b []byte) (NodeSpace, bool) {
 }
 
 // MaxSessionTargets is the number of targets that fit into an answer to Sessions, even with the longest names.
-const MaxSessionTargets = wire.MaxBody / (1 + meta.MaxTargetName + 4)
+const MaxSessionTargets = wire.MaxBody / (1 + change.MaxTargetName + 4)
 
 // encodeSessions encodes the targets in the order of their names: length of the name u8, name, sessions u32.
 func encodeSessions(count map[string]int) (b []byte, ok bool) {
@@ -88,7 +88,7 @@ func encodeSessions(count map[string]int) (b []byte, ok bool) {
 		return nil, false
 	}
 	for _, name := range slices.Sorted(maps.Keys(count)) {
-		if len(name) == 0 || len(name) > meta.MaxTargetName || count[name] <= 0 {
+		if len(name) == 0 || len(name) > change.MaxTargetName || count[name] <= 0 {
 			continue // no target has such a name
 		}
 		b = append(append(b, byte(len(name))), name...)
@@ -101,7 +101,7 @@ func decodeSessions(b []byte) (map[string]int, bool) {
 	out, last := map[string]int{}, ""
 	for len(b) > 0 {
 		n := int(b[0])
-		if n == 0 || n > meta.MaxTargetName || len(b) < 1+n+4 || len(out) == MaxSessionTargets {
+		if n == 0 || n > change.MaxTargetName || len(b) < 1+n+4 || len(out) == MaxSessionTargets {
 			return nil, false
 		}
 		name, count := string(b[1:1+n]), le.Uint32(b[1+n:])

@@ -6,7 +6,7 @@
 // Asking needs neither a lease nor a majority. Questions are repeated until they are answered, so a handler
 // may see one several times.
 //
-// To add a question, declare it with an unused code and a meta.Feature of the current release, register its
+// To add a question, declare it with an unused code and a change.Feature of the current release, register its
 // handler in Node.openQueries, and add a line to TestEncodings. Existing encodings must not change, because
 // nodes of different versions run together during an upgrade.
 package query
@@ -20,7 +20,8 @@ import (
 	"time"
 
 	"petal/cluster/job"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/times"
 	"petal/cluster/wire"
 	"petal/placement"
@@ -30,7 +31,7 @@ import (
 type Question[Q, A any] struct {
 	kind    wire.Kind
 	code    uint8
-	feature meta.Feature // nodes without it are not asked
+	feature change.Feature // nodes without it are not asked
 	timeout func(times.Times) time.Duration
 	// inContact selects the nodes that AskAll and AskEach ask. If it is true, they ask all nodes with which
 	// this node is in contact, including witnesses. Otherwise they ask the nodes that may have iSCSI
@@ -41,7 +42,7 @@ type Question[Q, A any] struct {
 }
 
 // Supported reports whether a node runs a release that answers the question.
-func (q *Question[Q, A]) Supported(node *meta.Node) bool { return q.feature.In(node.Release) }
+func (q *Question[Q, A]) Supported(node *layout.Node) bool { return q.feature.In(node.Release) }
 
 // Reply is the return address of a question. Repetitions of one question have equal Replies.
 type Reply[A any] struct {
@@ -86,7 +87,7 @@ func (q *Question[Q, A]) AskEach(ctx context.Context, s *Service, argument Q, ea
 		for _, node := range s.cfg.State().Nodes() {
 			// A node that is down has no sessions. It is asked once anyway, because it may have come back
 			// before the cluster state has recorded that.
-			ask := node.Kind != meta.Witness && (node.Down.IsZero() || !repeated)
+			ask := node.Kind != layout.Witness && (node.Down.IsZero() || !repeated)
 			if q.inContact {
 				ask = node.Down.IsZero() && !s.cfg.Silent(node.ID)
 			}

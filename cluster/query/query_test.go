@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/qos"
 	"petal/cluster/times"
 	"petal/cluster/wire"
@@ -110,7 +111,7 @@ func TestLengths(t *testing.T) {
 	}
 	most := map[string]int{}
 	for i := range MaxSessionTargets {
-		most[fmt.Sprintf("%0*d", meta.MaxTargetName, i)] = 1 << 31
+		most[fmt.Sprintf("%0*d", change.MaxTargetName, i)] = 1 << 31
 	}
 	b, _ := encodeSessions(most)
 	if got, _ := decodeSessions(b); !maps.Equal(got, most) || len(b) > wire.MaxBody {

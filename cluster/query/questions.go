@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/qos"
 	"petal/cluster/times"
 	"petal/cluster/wire"
@@ -30,104 +31,104 @@ var (
 		argument: extensible[None](), answer: codec[map[string]int]{encodeSessions, decodeSessions}}
 
 	// Served is answered once the node's iSCSI target has applied the cluster state with the given index.
-	Served = Question[uint64, None]{kind: wire.Ask, code: 1, feature: meta.Questions, timeout: twoLeases,
+	Served = Question[uint64, None]{kind: wire.Ask, code: 1, feature: change.Questions, timeout: twoLeases,
 		argument: fixed[uint64](), answer: extensible[None]()}
 
 	// Logins asks which initiators are logged in to the named target.
-	Logins = Question[string, []string]{kind: wire.Ask, code: 2, feature: meta.Questions, timeout: twoLeases,
+	Logins = Question[string, []string]{kind: wire.Ask, code: 2, feature: change.Questions, timeout: twoLeases,
 		argument: raw[string](), answer: codec[[]string]{encodeNames, decodeNames}}
 
 	// Copying asks how much a node has yet to copy.
-	Copying = Question[None, CopyProgress]{kind: wire.Ask, code: 3, feature: meta.Questions, timeout: twoLeases,
+	Copying = Question[None, CopyProgress]{kind: wire.Ask, code: 3, feature: change.Questions, timeout: twoLeases,
 		argument: extensible[None](), answer: extensible[CopyProgress]()}
 
 	// ClassSpace asks for the space on a node's bricks of the named class. The answer has no figures about copying.
-	ClassSpace = Question[string, CopyProgress]{kind: wire.Ask, code: 200, feature: meta.DriveClasses, timeout: twoLeases,
+	ClassSpace = Question[string, CopyProgress]{kind: wire.Ask, code: 200, feature: change.DriveClasses, timeout: twoLeases,
 		argument: raw[string](), answer: extensible[CopyProgress]()}
 
 	// DriveSpeeds asks how long a node's drives take for a request. The answer is a list in JSON.
-	DriveSpeeds = Question[None, []byte]{kind: wire.Ask, code: 201, feature: meta.DriveClasses, inContact: true, timeout: twoLeases,
+	DriveSpeeds = Question[None, []byte]{kind: wire.Ask, code: 201, feature: change.DriveClasses, inContact: true, timeout: twoLeases,
 		argument: extensible[None](), answer: raw[[]byte]()}
 
 	// ParitySpace asks how much data of a family with parity a node holds. The argument 0 asks about all such
 	// families.
-	ParitySpace = Question[placement.Family, []FamilyUsage]{kind: wire.Ask, code: 4, feature: meta.Questions, timeout: twoLeases,
+	ParitySpace = Question[placement.Family, []FamilyUsage]{kind: wire.Ask, code: 4, feature: change.Questions, timeout: twoLeases,
 		argument: fixed[placement.Family](), answer: list[FamilyUsage]()}
 
 	// HomeUsage asks a node for the size of a family of which it is the acting home, and for the sizes of the family's
 	// epochs. The argument 0 asks about all such families.
-	HomeUsage = Question[placement.Family, []EpochUsage]{kind: wire.Ask, code: 151, feature: meta.DiskHomes, inContact: true, timeout: twoLeases,
+	HomeUsage = Question[placement.Family, []EpochUsage]{kind: wire.Ask, code: 151, feature: change.DiskHomes, inContact: true, timeout: twoLeases,
 		argument: fixed[placement.Family](), answer: list[EpochUsage]()}
 
 	// Sealed asks a node for the number of links in which it has sealed a family since a freeze.
-	Sealed = Question[Freeze, uint32]{kind: wire.Ask, code: 5, feature: meta.Questions, timeout: twoLeases,
+	Sealed = Question[Freeze, uint32]{kind: wire.Ask, code: 5, feature: change.Questions, timeout: twoLeases,
 		argument: fixed[Freeze](), answer: extensible[uint32]()}
 
 	// Space asks how much of a family a node holds, and how full its bricks are.
-	Space = Question[placement.Family, NodeSpace]{kind: wire.Ask, code: 9, feature: meta.Questions, timeout: twoLeases,
+	Space = Question[placement.Family, NodeSpace]{kind: wire.Ask, code: 9, feature: change.Questions, timeout: twoLeases,
 		argument: fixed[placement.Family](), answer: codec[NodeSpace]{encodeSpace, decodeSpace}}
 
 	// Budget charges the I/O budget of a disk at the node that keeps it, and asks how long to wait. A
 	// repetition would charge the budget twice, so the timeout is chosen to expire before the question is
 	// repeated.
-	Budget = Question[Charge, time.Duration]{kind: wire.Ask, code: 16, feature: meta.Questions,
+	Budget = Question[Charge, time.Duration]{kind: wire.Ask, code: 16, feature: change.Questions,
 		timeout:  func(t times.Times) time.Duration { return t.Renewal / 2 },
 		argument: fixed[Charge](), answer: fixed[time.Duration]()}
 
 	// Report asks for the load or the sessions of a node, for display. The caller defines both encodings.
 	// An answer has at most MaxReport bytes.
-	Report = Question[[]byte, []byte]{kind: wire.Ask, code: 180, feature: meta.Questions, inContact: true,
+	Report = Question[[]byte, []byte]{kind: wire.Ask, code: 180, feature: change.Questions, inContact: true,
 		timeout:  func(t times.Times) time.Duration { return t.Lease / 4 },
 		argument: raw[[]byte](), answer: raw[[]byte]()}
 
 	// Jobs asks for the background jobs of a node, for display. The answer is a list of api.Job in JSON.
-	Jobs = Question[None, []byte]{kind: wire.Ask, code: 181, feature: meta.JobLists, inContact: true,
+	Jobs = Question[None, []byte]{kind: wire.Ask, code: 181, feature: change.JobLists, inContact: true,
 		timeout:  func(t times.Times) time.Duration { return t.Lease / 2 },
 		argument: extensible[None](), answer: raw[[]byte]()}
 
 	// History asks for a node's past load and space, Audit for its audit records, and Bricks for the space and growth of
 	// its bricks. Their arguments and answers are JSON, as package telemetry defines it. The first two read files.
-	History = Question[[]byte, []byte]{kind: wire.Ask, code: 182, feature: meta.Records, inContact: true, timeout: readingFiles,
+	History = Question[[]byte, []byte]{kind: wire.Ask, code: 182, feature: change.Records, inContact: true, timeout: readingFiles,
 		argument: raw[[]byte](), answer: raw[[]byte]()}
-	Audit = Question[[]byte, []byte]{kind: wire.Ask, code: 183, feature: meta.Records, inContact: true, timeout: readingFiles,
+	Audit = Question[[]byte, []byte]{kind: wire.Ask, code: 183, feature: change.Records, inContact: true, timeout: readingFiles,
 		argument: raw[[]byte](), answer: raw[[]byte]()}
-	Bricks = Question[[]byte, []byte]{kind: wire.Ask, code: 184, feature: meta.Records, inContact: true, timeout: twoLeases,
+	Bricks = Question[[]byte, []byte]{kind: wire.Ask, code: 184, feature: change.Records, inContact: true, timeout: twoLeases,
 		argument: raw[[]byte](), answer: raw[[]byte]()}
 
 	// Conditions asks a node for the conditions that only it can detect. The answer is a list of
 	// api.Condition in JSON.
-	Conditions = Question[None, []byte]{kind: wire.Ask, code: 135, feature: meta.JobLists, inContact: true,
+	Conditions = Question[None, []byte]{kind: wire.Ask, code: 135, feature: change.JobLists, inContact: true,
 		timeout:  func(t times.Times) time.Duration { return t.Lease / 2 },
 		argument: extensible[None](), answer: raw[[]byte]()}
 
 	// Attempts asks for the latest logins at a node, for display. The answer is a list of api.LoginAttempt in JSON.
-	Attempts = Question[None, []byte]{kind: wire.Ask, code: 145, feature: meta.Hosts, inContact: true,
+	Attempts = Question[None, []byte]{kind: wire.Ask, code: 145, feature: change.Hosts, inContact: true,
 		timeout:  func(t times.Times) time.Duration { return t.Lease / 2 },
 		argument: extensible[None](), answer: raw[[]byte]()}
 
 	// DrivesLag asks whether a drive that the node uses has recently taken seconds for a write.
-	DrivesLag = Question[None, bool]{kind: wire.Ask, code: 105, feature: meta.SlowDrives, inContact: true,
+	DrivesLag = Question[None, bool]{kind: wire.Ask, code: 105, feature: change.SlowDrives, inContact: true,
 		timeout:  func(t times.Times) time.Duration { return t.Lease / 2 },
 		argument: extensible[None](), answer: fixed[bool]()}
 
 	// Checkup makes a node examine its machine, which takes up to 4 s. The answer is a list of api.Condition in JSON.
-	Checkup = Question[None, []byte]{kind: wire.Ask, code: 140, feature: meta.Checkups, inContact: true,
+	Checkup = Question[None, []byte]{kind: wire.Ask, code: 140, feature: change.Checkups, inContact: true,
 		timeout:  func(t times.Times) time.Duration { return ClockTimeout(t) + 5*time.Second },
 		argument: extensible[None](), answer: raw[[]byte]()}
 
 	// Directory asks a node whether it sees a file that the asking node has just created in the directory of a backup
 	// store, and can write beside it. The argument is the file's path. The answer is empty, or an api.Error in JSON.
-	Directory = Question[string, []byte]{kind: wire.Ask, code: 143, feature: meta.Backups, inContact: true,
+	Directory = Question[string, []byte]{kind: wire.Ask, code: 143, feature: change.Backups, inContact: true,
 		timeout:  func(times.Times) time.Duration { return 10 * time.Second },
 		argument: raw[string](), answer: raw[[]byte]()}
 
 	// Clock asks for the wall clock, in Unix milliseconds.
-	Clock = Question[None, int64]{kind: wire.Ask, code: 190, feature: meta.Questions, inContact: true, timeout: ClockTimeout,
+	Clock = Question[None, int64]{kind: wire.Ask, code: 190, feature: change.Questions, inContact: true, timeout: ClockTimeout,
 		argument: extensible[None](), answer: fixed[int64]()}
 
 	// Target carries the messages with which the iSCSI targets move sessions away from a node that stops.
 	// The targets define both encodings.
-	Target = Question[[]byte, []byte]{kind: wire.Ask, code: 220, feature: meta.Questions,
+	Target = Question[[]byte, []byte]{kind: wire.Ask, code: 220, feature: change.Questions,
 		timeout:  func(t times.Times) time.Duration { return t.Barrier },
 		argument: raw[[]byte](), answer: raw[[]byte]()}
 )

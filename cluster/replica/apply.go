@@ -10,6 +10,8 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/link"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/placement"
 )
 
@@ -30,7 +32,7 @@ func viewOf(st *meta.State, old *view, self placement.NodeID) *view {
 		v.gmaps[g.ID] = g
 	}
 	v.links, v.version = old.links, old.version
-	if old.state == nil || !maps.Equal(v.gmaps, old.gmaps) || st.LinksChanged(old.state) {
+	if old.state == nil || !maps.Equal(v.gmaps, old.gmaps) || st.LinksChanged(&old.state.Layout) {
 		v.links, v.version = nil, func(id placement.LinkID) uint64 {
 			if st.GMapGone(id.GMap) {
 				return math.MaxUint64
@@ -54,11 +56,11 @@ func viewOf(st *meta.State, old *view, self placement.NodeID) *view {
 // change to a disk or a snapshot is also a change to its family.
 func (v *view) updateFamilies(before *meta.State) {
 	changed := map[placement.Family]bool{}
-	v.state.FamiliesSince(before, func(then, now *meta.Family) { changed[cmp.Or(now, then).ID] = true })
-	v.state.DisksSince(before, func(then, now *meta.Disk) {
+	v.state.FamiliesSince(&before.Catalog, func(then, now *disks.Family) { changed[cmp.Or(now, then).ID] = true })
+	v.state.DisksSince(&before.Catalog, func(then, now *disks.Disk) {
 		changed[cmp.Or(then, now).Family], changed[cmp.Or(now, then).Family] = true, true
 	})
-	v.state.SnapshotsSince(before, func(then, now *meta.Snapshot) {
+	v.state.SnapshotsSince(&before.Catalog, func(then, now *disks.Snapshot) {
 		changed[cmp.Or(then, now).Family], changed[cmp.Or(now, then).Family] = true, true
 	})
 	var own [len(v.parts)]bool
@@ -89,7 +91,7 @@ func (v *view) describe(family placement.Family, first placement.Epoch, old *dis
 	if disk == nil {
 		return nil
 	}
-	d := &diskView{vver: disk.VVer, held: disk.Held, readsHeld: disk.ReadsHeld, lowPriority: disk.Copy != nil || meta.IsPart(disk.Name),
+	d := &diskView{vver: disk.VVer, held: disk.Held, readsHeld: disk.ReadsHeld, lowPriority: disk.Copy != nil || disks.IsPart(disk.Name),
 		family: v.family(family), gmap: v.gmaps[f.GMap], routes: v.routes[f.GMap], gaps: disk.Gaps, size: disk.Size}
 	if old != nil && old.lineage[0] == disk.Epoch {
 		d.lineage = old.lineage
@@ -97,7 +99,7 @@ func (v *view) describe(family placement.Family, first placement.Epoch, old *dis
 		d.lineage = f.Lineage(disk.Epoch)
 	}
 	d.layers, d.own = layersOf(f, d.lineage), slices.Index(d.lineage, first)+1
-	if merge != (meta.Merge{}) {
+	if merge != (disks.Merge{}) {
 		d.into, d.merges, d.lowPriority = merge.Into, merge.Moves(), merge.Itself()
 	}
 	if merge.Stays {
@@ -108,7 +110,7 @@ func (v *view) describe(family placement.Family, first placement.Epoch, old *dis
 	return d
 }
 
-func linkOf(i *meta.Link, m placement.Member) linkView {
+func linkOf(i *layout.Link, m placement.Member) linkView {
 	return linkView{id: i.ID, nodes: i.Nodes, self: m, brick: i.Bricks[m], config: i.Config, filling: i.Filling, fenced: i.Fenced.Has(m)}
 }
 

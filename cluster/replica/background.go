@@ -3,6 +3,8 @@ package replica
 import (
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -80,7 +82,7 @@ func (t *task) childChanged() bool { return t.watch.written[t.childKey()]&t.op.m
 
 // mergesInto reports whether a merge may be moving blocks into the key's epoch.
 func (v *view) mergesInto(k placement.Key) bool {
-	if !meta.MovingMerges.In(v.release) || v.state == nil {
+	if !change.MovingMerges.In(v.release) || v.state == nil {
 		return false
 	}
 	f := v.state.Family(k.Family)
@@ -107,7 +109,7 @@ func (st *store) nearlyFull(s *meta.State) bool {
 	if len(s.DataNodes()) > 1 {
 		total = Shared(total)
 	}
-	return used*100 >= total*meta.FullPercent
+	return used*100 >= total*layout.FullPercent
 }
 
 // leavesSpaceToHosts reports whether backfill must pause because this member is new to the link and its brick

@@ -6,7 +6,7 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/cache"
 	"petal/cluster/link"
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/shard"
 	"petal/cluster/wire"
 	"petal/placement"
@@ -35,7 +35,7 @@ type blockReader struct {
 	toAsk      placement.Members // members that have not been asked yet
 	unanswered bool              // a member that was asked has not answered
 	fetched    shard.Blocks      // blocks from other members and from shards; DriveFailed is set if a drive has failed to read others
-	reference  *meta.Reference   // the chunk's reference, or nil
+	reference  *disks.Reference  // the chunk's reference, or nil
 	inGap      bool              // the chunk lies in a gap, so blocks that no epoch of rd.Lineage holds are lost
 	failed     *placement.Seals  // seals whose shards the previous attempt could not read
 }

@@ -7,7 +7,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/link"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -50,7 +50,7 @@ const (
 func (l *linkMember) holdRejoin(from placement.Member, msg *link.Msg) bool {
 	c := l.m.Config()
 	if msg.Kind != link.MsgRejoin || msg.Ver != l.ver || !msg.First || !msg.Last || l.closed || l.m.State() != link.Open || !l.m.Head() ||
-		!c.Blank.Has(from) || l.m.Joining() || !meta.EarlyMarks.In(l.s.view.Load().release) {
+		!c.Blank.Has(from) || l.m.Joining() || !change.EarlyMarks.In(l.s.view.Load().release) {
 		return false
 	}
 	x := l.earlyMarks

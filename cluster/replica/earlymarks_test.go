@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"petal/cluster/link"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -107,7 +107,7 @@ func TestEarlyMarksOneLinkAtATime(t *testing.T) {
 // the sync point.
 func TestEarlyMarksAndOldRelease(t *testing.T) {
 	w := newWorldOf(t, 7, 3, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
-	w.release = uint32(meta.EarlyMarks) - 1
+	w.release = uint32(change.EarlyMarks) - 1
 	w.apply()
 	w.opened()
 	w.run(10 * time.Millisecond)

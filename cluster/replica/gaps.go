@@ -8,7 +8,7 @@ import (
 	"petal/placement"
 )
 
-// A gap (meta.Gap) is the part of a disk in links that have lost data. In a gap, a read searches only the
+// A gap (disks.Gap) is the part of a disk in links that have lost data. In a gap, a read searches only the
 // epochs that were created after the loss. A block that none of them holds is lost
 // (docs/internals/protocol.md, Giving up data).
 

@@ -6,25 +6,26 @@ import (
 
 	"petal/cluster/cache"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/wire"
 	"petal/placement"
 )
 
-// A chunk with a reference (meta.Reference) is read from the reference's epoch and younger epochs. Blocks
+// A chunk with a reference (disks.Reference) is read from the reference's epoch and younger epochs. Blocks
 // that none of them has are read from the source snapshot (docs/internals/protocol.md, References).
 
 // ReadSource fills buf with the bytes of a source at off, and calls done once, from any goroutine. The
 // cluster state s contains the source. ReadSource must not block.
-type ReadSource func(s *meta.State, from meta.Source, off uint64, buf []byte, done func(error))
+type ReadSource func(s *meta.State, from disks.Source, off uint64, buf []byte, done func(error))
 
 // layer holds the references of one epoch of a disk's lineage.
 type layer struct {
 	epochs int // number of epochs at the start of the lineage that a read searches before these references
-	meta.References
+	disks.References
 }
 
 // layersOf returns the references along a lineage, youngest first.
-func layersOf(f *meta.Family, lineage []placement.Epoch) (all []layer) {
+func layersOf(f *disks.Family, lineage []placement.Epoch) (all []layer) {
 	for x := range f.Referring() {
 		if i := slices.Index(lineage, x.ID); i >= 0 {
 			all = append(all, layer{i + 1, x.References})
@@ -36,7 +37,7 @@ func layersOf(f *meta.Family, lineage []placement.Epoch) (all []layer) {
 
 // referenceAt returns a chunk's youngest reference, and the epochs that a read searches before it follows
 // that reference. If the chunk has no reference, referenceAt returns nil and the whole lineage.
-func (d *diskView) referenceAt(c placement.Chunk) (*meta.Reference, []placement.Epoch) {
+func (d *diskView) referenceAt(c placement.Chunk) (*disks.Reference, []placement.Epoch) {
 	for _, l := range d.layers {
 		if rest := l.From(c); len(rest) > 0 && rest[0].At <= c {
 			return &rest[0], d.lineage[:l.epochs]

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"petal/cluster/brick"
-	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -41,8 +41,8 @@ func (t *task) replaceLost() {
 // error, unless the last scrub has failed to read them too.
 func (t *task) lostBlocks() (placement.Mask, error) {
 	op, lost := t.op, t.op.Bad
-	if found := t.s.view.Load().state.Scrubbed(t.l.id).Findings; op.Cause == DriveError && len(found) < meta.MaxFindings &&
-		!slices.ContainsFunc(found, func(f meta.Finding) bool { return f.Family == op.Key.Family && f.Chunk == op.Key.Chunk }) {
+	if found := t.s.view.Load().state.Scrubbed(t.l.id).Findings; op.Cause == DriveError && len(found) < layout.MaxFindings &&
+		!slices.ContainsFunc(found, func(f layout.Finding) bool { return f.Family == op.Key.Family && f.Chunk == op.Key.Chunk }) {
 		return 0, nil
 	}
 	above, inGap := t.d.gapAt(op.Key.Family, op.Key.Chunk)

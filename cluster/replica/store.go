@@ -26,7 +26,7 @@ type store struct {
 	arrivals arrivals
 
 	leaving map[placement.LinkID]bool // links whose data is being discarded; guarded by Server.mu
-	kept    map[placement.LinkID]bool // links without a member whose data stays (see meta.KeptCopy); guarded by Server.mu
+	kept    map[placement.LinkID]bool // links without a member whose data stays (see layout.KeptCopy); guarded by Server.mu
 	empty   map[placement.LinkID]bool // links that were discarded and not written since; guarded by Server.mu
 
 	inDoubt map[placement.LinkID][]*brick.Record // records found by recovery, until the link's member takes them; guarded by Server.mu

@@ -9,7 +9,7 @@ import (
 	"petal/cluster/blocklock"
 	"petal/cluster/brick"
 	"petal/cluster/link"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/slab"
 	"petal/cluster/wire"
 	"petal/placement"
@@ -188,7 +188,7 @@ func (t *task) submit(kind brick.Kind, buf *slab.Buf) {
 	op, r := t.op, t.rec
 	t.buf = buf
 	r.Kind, r.Buf, r.Key, r.Mask, r.Link, r.Bucket, r.Op = kind, buf, op.Key, op.mask(), t.l.id, t.bucket, op.ID
-	r.Key.Node, r.Merge = t.d.target(), t.d.merges && meta.MovingMerges.In(t.s.view.Load().release)
+	r.Key.Node, r.Merge = t.d.target(), t.d.merges && change.MovingMerges.In(t.s.view.Load().release)
 	r.Ahead = aheadOnBrick(t)
 	if kind == brick.Write && t.d.lowPriority {
 		if full := t.l.nearlyFull(); full != 0 && !t.hasSpace() {

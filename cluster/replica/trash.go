@@ -2,6 +2,7 @@ package replica
 
 import (
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -15,7 +16,7 @@ func noteEmptiedTrash(s *Server, old, now *meta.State) {
 	if old == nil {
 		return
 	}
-	now.DisksSince(old, func(then, now *meta.Disk) {
+	now.DisksSince(&old.Catalog, func(then, now *disks.Disk) {
 		if now == nil && then.Trash != nil {
 			s.meter.trashFreedBy.Store(int64(s.now() + s.c.Times.Current().Barrier))
 		}

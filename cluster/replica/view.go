@@ -8,6 +8,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/placement"
 )
 
@@ -54,12 +55,12 @@ func (f *familyView) behind() bool { return f.seen.Load() >= uint32(f.next) }
 
 // followedBy returns the view for "now", the new version of a family. The argument "then" is the previous
 // version, and f is its view. Both are nil for a new family.
-func (f *familyView) followedBy(then, now *meta.Family) *familyView {
+func (f *familyView) followedBy(then, now *disks.Family) *familyView {
 	if f == nil {
 		return &familyView{gmap: now.GMap, next: now.NextEpoch, seen: new(atomic.Uint32), disks: new(sync.Map)}
 	}
 	next := &familyView{gmap: now.GMap, next: now.NextEpoch, seen: f.seen, disks: f.disks}
-	now.EpochsSince(then, func(was, is *meta.Epoch) {
+	now.EpochsSince(then, func(was, is *disks.Epoch) {
 		// Start a new cache if an epoch has a new parent, which changes lineages. Also do so if an epoch was
 		// removed, because its entry would otherwise stay in the cache forever.
 		if was != nil && (is == nil || is.Parent != was.Parent) && next.disks == f.disks {
@@ -86,7 +87,7 @@ type diskView struct {
 	readsHeld   bool              // reads wait too
 	lineage     []placement.Epoch // the current epoch and its ancestors, newest first
 	layers      []layer           // the references along the lineage, youngest first
-	gaps        *meta.Gaps
+	gaps        *disks.Gaps
 	own         int             // number of epochs in lineage that only this disk has written to
 	into        placement.Epoch // epoch that receives the writes of a merge; 0 for other disks
 	merges      bool            // the target is a merge that removes the child epoch

@@ -11,7 +11,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/cache"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/slab"
 	"petal/cluster/times"
 	"petal/cluster/wire"
@@ -314,7 +314,7 @@ func newWorld(t testing.TB, seed uint64, n int, scheme placement.Scheme) *world 
 // newWorldOf is newWorld with a given placement.
 func newWorldOf(t testing.TB, seed uint64, n int, g *placement.GMap, members func(position uint32) []placement.NodeID) *world {
 	w := &world{
-		release: uint32(meta.EarlyMarks),
+		release: uint32(change.EarlyMarks),
 		t:       t, rng: rand.New(rand.NewPCG(seed, 1)), index: 1, auto: true, partitioned: map[[2]placement.NodeID]bool{}, sent: map[wire.Kind]int{},
 		lanes: map[[3]uint32]time.Duration{}, epoch: map[[2]placement.NodeID]int{}, up: map[[2]placement.NodeID]bool{}, now: time.Hour,
 		bricks: map[placement.LinkID][placement.MaxSlots]uint32{}, fences: map[placement.LinkID]fenced{},

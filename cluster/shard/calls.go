@@ -7,6 +7,8 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -37,8 +39,8 @@ const ListMax = 1024
 // has a different cluster state.
 type Link struct {
 	ID     placement.LinkID
-	K, M   int          // 0 for a mirrored link
-	Shards *meta.Shards // nil for a mirrored link
+	K, M   int            // 0 for a mirrored link
+	Shards *layout.Shards // nil for a mirrored link
 
 	s     *Service
 	state *meta.State
@@ -56,7 +58,7 @@ func (s *Service) Link(state *meta.State, id placement.LinkID) Link {
 // MaxRun returns the maximum number of chunks that ReadRun, Put and Gather accept. A run of more than brick.RunChunks is
 // long. A holder refuses a long run with NotReady if it is busy or serves hosts, and the caller must then use short ones.
 func (l Link) MaxRun() int {
-	if l.state.Supports(meta.LongRuns) {
+	if l.state.Supports(change.LongRuns) {
 		return brick.LongRunChunks
 	}
 	return brick.RunChunks

@@ -65,7 +65,7 @@ type membership struct {
 // Round identifies one scrub of a link. Everything that a brick has read for a round was read after that scrub was
 // requested and after the previous one ended.
 type Round struct {
-	Asked   uint64 // meta.Scrub.Asked; a pass also serves lower values
+	Asked   uint64 // layout.Scrub.Asked; a pass also serves lower values
 	AfterMs int64  // distinguishes the scrubs with the same Asked
 }
 

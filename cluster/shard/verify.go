@@ -26,7 +26,7 @@ type Verified struct {
 }
 
 // Verify asks a brick for the next step of the pass that includes this link (pass.go). The key selects the family, and
-// for a family of shards also the place. It needs meta.LongRuns.
+// for a family of shards also the place. It needs change.LongRuns.
 func (l Link) Verify(at placement.Brick, key placement.Key, step VerifyStep, done func(Verified, wire.Status)) {
 	c := &call{done: func(st wire.Status, body []byte) {
 		var v Verified

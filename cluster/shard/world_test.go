@@ -13,6 +13,7 @@ import (
 	"petal/cluster/cache"
 	"petal/cluster/consensus"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/slab"
 	"petal/cluster/times"
@@ -70,16 +71,16 @@ func (w *world) agree() *meta.State {
 		Transport: nobody{}, Rand: rand.New(rand.NewPCG(1, 1)), Manual: true})
 	w.must(err)
 	defer g.Close()
-	w.must(g.Bootstrap(&metapb.Init{ClusterId: []byte{15: 1}, NodeName: "n1", Release: meta.Release}))
+	w.must(g.Bootstrap(&metapb.Init{ClusterId: []byte{15: 1}, NodeName: "n1", Release: change.Release}))
 	propose := func(c *metapb.Command) {
 		for g.ProposeAsync(c, func(_ *meta.State, err error) { w.must(err) }); g.Step(); {
 		}
 	}
 	for i, name := range []string{"n1", "n2", "n3"} {
 		if i > 0 {
-			propose(&metapb.Command{Kind: &metapb.Command_Join{Join: &metapb.Join{Name: name, Release: meta.Release}}})
+			propose(&metapb.Command{Kind: &metapb.Command_Join{Join: &metapb.Join{Name: name, Release: change.Release}}})
 		}
-		propose(&metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Node: uint32(i + 1), Release: meta.Release}}})
+		propose(&metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Node: uint32(i + 1), Release: change.Release}}})
 	}
 	propose(&metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: &metapb.CreateDisk{Id: []byte{15: 1}, Name: "data",
 		Size: 1 << 30, BlockSize: 512, Scheme: "parity:2+1", Links: 8}}})

@@ -8,6 +8,9 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/control"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/replica"
 	"petal/cluster/slab"
 	"petal/placement"
@@ -87,14 +90,14 @@ func (s *Sim) whole() bool {
 		return false
 	}
 	st := s.state()
-	if len(st.Moves(s.machines[0].clock.realtime())) > 0 {
+	if len(control.Moves(st, s.machines[0].clock.realtime())) > 0 {
 		return false
 	}
 	for _, id := range st.Links() {
 		if l := st.LinkInfo(id); l.Slots.Len() != st.GMap(id.GMap).Copies || l.Fenced != 0 || l.Coming != 0 {
 			return false
 		}
-		unsettled := func(p meta.ShardPlace) bool { return p.Lacks || p.To.Server != 0 || !st.Serves(p.At) }
+		unsettled := func(p layout.ShardPlace) bool { return p.Lacks || p.To.Server != 0 || !st.Serves(p.At) }
 		if x := st.Shards(id); x != nil && slices.ContainsFunc(x.Places, unsettled) {
 			return false
 		}
@@ -135,7 +138,7 @@ func (s *Sim) status() string {
 				fmt.Fprintf(&b, "state: link %v has the places %v\n", id, *x)
 			}
 		}
-		for _, m := range st.Moves(s.machines[0].clock.realtime()) {
+		for _, m := range control.Moves(st, s.machines[0].clock.realtime()) {
 			fmt.Fprintf(&b, "wanted: %+v\n", m)
 		}
 		for _, v := range st.Nodes() {
@@ -198,7 +201,7 @@ func (s *Sim) audit() {
 }
 
 // compareEpochs checks that no brick has data of deleted epochs.
-func (s *Sim) compareEpochs(bricks []opened, f *meta.Family) {
+func (s *Sim) compareEpochs(bricks []opened, f *disks.Family) {
 	for _, b := range bricks {
 		found, err := b.Epochs(f.ID, nil)
 		for _, n := range found {
@@ -213,7 +216,7 @@ func (s *Sim) compareEpochs(bricks []opened, f *meta.Family) {
 }
 
 // compareCovered checks that no block is stored in two epochs, once all snapshots have been deleted.
-func (s *Sim) compareCovered(bricks []opened, d *meta.Disk) {
+func (s *Sim) compareCovered(bricks []opened, d *disks.Disk) {
 	if d.Epoch == 1 || s.cfg.Faults&Snapshots == 0 {
 		return
 	}

@@ -10,6 +10,7 @@ import (
 
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -200,7 +201,7 @@ func (n *membership) drainBrick(m *machine, b *store) {
 	}
 	srv := st.Node(m.id)
 	on := !srv.Brick(number).Draining
-	others := slices.ContainsFunc(srv.AllBricks(), func(o meta.Brick) bool { return o.Number != number && !o.Draining })
+	others := slices.ContainsFunc(srv.AllBricks(), func(o layout.Brick) bool { return o.Number != number && !o.Draining })
 	switch {
 	case !on && number != 0 && len(st.PartsOn(m.id, number)) == 0:
 		b.removed = true

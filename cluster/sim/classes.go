@@ -6,6 +6,8 @@ import (
 
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -64,7 +66,7 @@ func (c *classes) forNewDisk(id meta.ID) *metapb.Classes {
 		return nil
 	}
 	c.asked[id] = c.first
-	return meta.EncodeClasses(c.first)
+	return layout.EncodeClasses(c.first)
 }
 
 // forCopy is like forNewDisk, but draws new classes.
@@ -73,7 +75,7 @@ func (c *classes) forCopy(id meta.ID, scheme placement.Scheme) *metapb.Classes {
 		return nil
 	}
 	c.asked[id] = c.draw(scheme)
-	return meta.EncodeClasses(c.asked[id])
+	return layout.EncodeClasses(c.asked[id])
 }
 
 // nodesNeeded returns how many nodes a scheme needs in a class.
@@ -150,10 +152,10 @@ func (c *classes) supply() bool {
 	if slices.ContainsFunc(s.members(), opening) {
 		return false
 	}
-	nodes := slices.DeleteFunc(st.DataNodes(), func(v *meta.Node) bool { return v.Draining || v.Leaving })
+	nodes := slices.DeleteFunc(st.DataNodes(), func(v *layout.Node) bool { return v.Draining || v.Leaving })
 	for _, class := range bothClasses {
-		lacking := slices.DeleteFunc(slices.Clone(nodes), func(v *meta.Node) bool {
-			return slices.ContainsFunc(v.BricksIn(class), func(b meta.Brick) bool { return v.Takes(&b) })
+		lacking := slices.DeleteFunc(slices.Clone(nodes), func(v *layout.Node) bool {
+			return slices.ContainsFunc(v.BricksIn(class), func(b layout.Brick) bool { return v.Takes(&b) })
 		})
 		short := func(g *placement.GMap) bool { return nodesNeeded(g.Scheme, g.Classes, class) > len(nodes)-len(lacking) }
 		if len(lacking) > 0 && slices.ContainsFunc(st.GMaps(), short) {
@@ -209,7 +211,7 @@ func classOf(st *meta.State, at placement.Brick) placement.Class {
 	return ""
 }
 
-func classesOf(st *meta.State, d *meta.Disk) placement.Classes {
+func classesOf(st *meta.State, d *disks.Disk) placement.Classes {
 	return st.GMap(st.Family(d.Family).GMap).Classes
 }
 

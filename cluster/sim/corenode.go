@@ -12,6 +12,7 @@ import (
 	"petal/cluster/cache"
 	"petal/cluster/consensus"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
 	"petal/cluster/slab"
@@ -71,7 +72,7 @@ func (s *Sim) bootCore(m *machine) (process, error) {
 	group.Watch(b.watch)
 	if m.id == 1 && m.boots == 1 {
 		id := s.clusterID
-		if err := group.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "m1", Release: meta.Release, Addresses: []string{"m1"}}); err != nil {
+		if err := group.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "m1", Release: change.Release, Addresses: []string{"m1"}}); err != nil {
 			return nil, err
 		}
 	}
@@ -179,7 +180,7 @@ func (b *coreNode) begin() {
 	b.starting = true
 	super := b.brick.Super()
 	start := &metapb.Start{
-		Node: uint32(b.m.id), Bricks: [][]byte{super.Brick[:]}, Release: meta.Release, Witnessed: uint64(super.Incarnation), HasWitness: true,
+		Node: uint32(b.m.id), Bricks: [][]byte{super.Brick[:]}, Release: change.Release, Witnessed: uint64(super.Incarnation), HasWitness: true,
 	}
 	for _, l := range sortedLinks(super.Links) {
 		start.Links = append(start.Links, &metapb.SeenLink{Gmap: l.GMap, Position: l.Position, Ver: super.Links[l].Ver})
@@ -189,7 +190,7 @@ func (b *coreNode) begin() {
 			return
 		}
 		if err != nil {
-			if errors.Is(err, meta.ErrOld) {
+			if errors.Is(err, change.ErrOld) {
 				b.fail(err)
 				return
 			}

@@ -9,7 +9,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/cache"
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/replica"
 	"petal/cluster/slab"
 	"petal/cluster/wire"
@@ -38,7 +38,7 @@ type coreOp struct {
 
 const retryWait = 20 * time.Millisecond
 
-func (b *coreNode) disk() *meta.Disk { return b.group.State().Disk(diskName) }
+func (b *coreNode) disk() *disks.Disk { return b.group.State().Disk(diskName) }
 
 func (b *coreNode) read(off uint64, n int, done func(p []byte, err error)) {
 	b.do(opRead, off, n, nil, func(p []byte, _ int, err error) { done(p, err) })
@@ -126,7 +126,7 @@ func (op *coreOp) send() {
 	op.again = true
 }
 
-func (op *coreOp) local(d *meta.Disk, ver uint64) {
+func (op *coreOp) local(d *disks.Disk, ver uint64) {
 	o := &replica.Op{
 		ID: op.id, Again: op.again, Key: op.key, From: op.from, To: op.to, VVer: d.VVer, Ver: ver,
 		Kind: [...]replica.OpKind{opRead: replica.Read, opWrite: replica.Write, opZero: replica.Zero, opCAW: replica.CompareAndWrite}[op.kind],
@@ -175,7 +175,7 @@ func (op *coreOp) message(k wire.Kind) *wire.Message {
 	return &wire.Message{Kind: k, Op: op.id, Key: op.key, From: op.from, To: op.to}
 }
 
-func (op *coreOp) remote(to placement.NodeID, d *meta.Disk, l placement.LinkID, ver uint64) {
+func (op *coreOp) remote(to placement.NodeID, d *disks.Disk, l placement.LinkID, ver uint64) {
 	m := op.message([...]wire.Kind{opRead: wire.Read, opWrite: wire.Write, opZero: wire.Zero, opCAW: wire.CompareAndWrite}[op.kind])
 	m.VVer, m.Ver, m.Link = d.VVer, ver, l
 	if op.again {

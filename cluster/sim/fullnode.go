@@ -9,6 +9,7 @@ import (
 	"petal/cluster"
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
 	"petal/cluster/slab"
@@ -97,12 +98,12 @@ func (t transport) SetPeers(peers []cluster.Peer) {
 func (s *Sim) join(first, m *machine) {
 	if s.cfg.Bare {
 		s.propose(first, meta.Command(&metapb.Join{
-			Name: fmt.Sprintf("m%d", m.id), Release: meta.Release, Addresses: []string{fmt.Sprintf("m%d", m.id)},
+			Name: fmt.Sprintf("m%d", m.id), Release: change.Release, Addresses: []string{fmt.Sprintf("m%d", m.id)},
 		}))
 		return
 	}
 	name, ended := fmt.Sprintf("m%d", m.id), false
-	request := cluster.JoinRequest{Name: name, Addresses: []string{name}, Release: meta.Release, Times: uint32(1000 * s.cfg.Scale)}
+	request := cluster.JoinRequest{Name: name, Addresses: []string{name}, Release: change.Release, Times: uint32(1000 * s.cfg.Scale)}
 	first.proc.(*fullNode).node.AddMember(request, func(a cluster.JoinAnswer, err error) {
 		ended = true
 		if err == nil {
@@ -149,7 +150,7 @@ func (w *fullNode) step() bool {
 // refusal reports whether err means that a node has refused a brick because its journal is corrupt. The
 // brick's drive must then be replaced.
 func refusal(err error) bool {
-	return errors.Is(err, meta.ErrInvalid) || errors.Is(err, brick.ErrCorrupt) || errors.Is(err, journal.ErrUnreadable)
+	return errors.Is(err, change.ErrInvalid) || errors.Is(err, brick.ErrCorrupt) || errors.Is(err, journal.ErrUnreadable)
 }
 
 func (w *fullNode) abandon() {

@@ -9,7 +9,9 @@ import (
 
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/plans"
 )
 
 // The schedule of a run takes a snapshot of the disk every minute.
@@ -22,7 +24,7 @@ const (
 const schedulesFrom = 8_600_000
 
 func (s *Sim) startSchedule() {
-	x := meta.Schedule{Name: scheduleName, Disks: []meta.ID{s.state().Disk(diskName).ID}, Every: time.Minute, Keep: meta.Keep{Last: scheduleKeep}}
+	x := plans.Schedule{Name: scheduleName, Disks: []meta.ID{s.state().Disk(diskName).ID}, Every: time.Minute, Keep: plans.Keep{Last: scheduleKeep}}
 	s.propose(s.machines[0], meta.Command(x.Command()))
 }
 
@@ -68,7 +70,7 @@ func (s *Sim) finishSchedule() {
 		return
 	}
 	m, taken := s.members()[0], s.report.Counts.Scheduled
-	all := func() []*meta.Snapshot { return s.state().Scheduled(s.state().Disk(diskName).ID, scheduleName) }
+	all := func() []*disks.Snapshot { return s.state().Scheduled(s.state().Disk(diskName).ID, scheduleName) }
 	if newest := all(); len(newest) > 0 {
 		s.advanceClocks(max(0, newest[0].Created.Add(time.Minute).Sub(m.clock.realtime())))
 	}

@@ -7,6 +7,7 @@ import (
 
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -81,7 +82,7 @@ func (n *membership) join() {
 			s.e.after(between(m.rng, 0, s.scaled(300*time.Millisecond)), nil, nil, m.start)
 		}
 	}
-	request := cluster.JoinRequest{Name: name, Addresses: []string{name}, Release: meta.Release, Times: uint32(1000 * s.cfg.Scale)}
+	request := cluster.JoinRequest{Name: name, Addresses: []string{name}, Release: change.Release, Times: uint32(1000 * s.cfg.Scale)}
 	via.proc.(*fullNode).node.AddMember(request, ended)
 	via.kick()
 	s.e.after(s.scaled(4*time.Second), nil, nil, func() { ended(cluster.JoinAnswer{}, errors.New("no answer")) })

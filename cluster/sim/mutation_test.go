@@ -54,7 +54,7 @@ var mutations = []mutation{
 	{"exclusion-before-the-lease-ends", "R6", "cluster/consensus/leader.go", "g.lastHeard(id)+g.cfg.Times.Guard\n", "g.lastHeard(id)+g.cfg.Times.Guard/20\n"},
 	{"barrier-without-members", "B", "cluster/barrier/barrier.go", "range s.LinksIn(s.Family(d.Family).GMap) {", "range []placement.LinkID(nil) {"},
 	{"barrier-does-not-wait", "B", "cluster/replica/barrier.go", "		if b.left > 0 {\n", "		if false {\n"},
-	{"preempted-keeps-vver", "Hosts", "cluster/meta/applydisks.go", "	if c.Revokes {\n", "	if false {\n"},
+	{"preempted-keeps-vver", "Hosts", "cluster/meta/disks/applydisks.go", "	if c.Revokes {\n", "	if false {\n"},
 	{"repeated-without-barrier", "Hosts", "cluster/reservations.go", "return d == nil || r.barrierDone.Load() >= d.Revoked", "return true || d == nil"},
 	{"busy-without-cancel", "Hosts", "cluster/volume/retry.go", "	if !p.inDoubt {\n		p.end(err)", "	if true {\n		p.end(err)"},
 	{"cut-without-hold", "Cuts", "cluster/replica/do.go", "	case t.d.readsHeld || op.Kind != Read && (t.d.held || t.d.hidesWrites(op.Key)):\n",
@@ -86,7 +86,7 @@ var mutations = []mutation{
 	{"failed-destage-write-counts", "D.4", "cluster/brick/workers.go", "b.writeMany); err != nil {", "b.writeMany); err != nil && false {"},
 	{"failed-destage-sync-counts", "D.4", "cluster/brick/workers.go", "err := syncAll(d.dirty)", "err := syncAll(d.dirty)\n	err = nil"},
 	{"failed-map-flush-counts", "D.4", "cluster/brick/destage.go", "b.pmap.flush(b.stop); err != nil {", "b.pmap.flush(b.stop); err != nil && false {"},
-	{"replaced-disk-counts", "R14", "cluster/meta/applystart.go", "	case !c.HasWitness || node.Kind == Witness:\n", "	case true:\n"},
+	{"replaced-disk-counts", "R14", "cluster/meta/layout/applystart.go", "	case !c.HasWitness || node.Kind == Witness:\n", "	case true:\n"},
 	{"moved-data-stays", "F", "cluster/replica/discard.go", "v.version(id) > marks[id].Ver {", "v.version(id) < marks[id].Ver {"},
 	{"forgotten-with-the-journal", "R12", "cluster/brick/doneops.go", "	if len(d.list) == 0 {\n		if !d.saved", "	if true {\n		if !d.saved"},
 	{"seal-ignores-the-watch", "Parity", "cluster/replica/head.go", "seals.Mask &^= w.written[key]; ", ""},
@@ -113,7 +113,7 @@ var mutations = []mutation{
 	{"moved-despite-read-errors", "Outages", "cluster/keeper/tally.go", "Passing(t.driveFailed,", "Passing(false,"},
 	{"scrub-believes-read-errors", "Outages", "cluster/keeper/scrub.go", "&& x.driveFailed &&", "&& false &&"},
 	{"copied-despite-read-errors", "Outages", "cluster/replica/blockreader.go", "|| x.fetched.DriveFailed {", "|| false {"},
-	{"created-in-any-class", "Classes", "cluster/meta/bricks.go", "	bricks := v.BricksIn(class)\n", "	bricks := v.AllBricks()\n"},
+	{"created-in-any-class", "Classes", "cluster/meta/layout/bricks.go", "	bricks := v.BricksIn(class)\n", "	bricks := v.AllBricks()\n"},
 	{"planned-in-any-class", "Classes", "placement/class.go", "return r.Class != class", "return r.Class != class && false"},
 }
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"petal/cluster/brick"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/volume"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -267,7 +267,7 @@ func (o *outages) restart(m *machine) {
 	if ok && slices.ContainsFunc(m.bricks(), func(b *store) bool { return b.troubled }) {
 		failed := !m.up() || slices.ContainsFunc(m.disks(), func(d *disk) bool { return d.hurt })
 		for _, b := range w.node.Status().Bricks {
-			if failed = failed || b.Failed != nil; errors.Is(b.Failed, brick.ErrCorrupt) || errors.Is(b.Failed, meta.ErrInvalid) {
+			if failed = failed || b.Failed != nil; errors.Is(b.Failed, brick.ErrCorrupt) || errors.Is(b.Failed, change.ErrInvalid) {
 				o.s.failf("machine %d takes an outage for damage: %v", m.id, b.Failed)
 			}
 		}

@@ -9,6 +9,7 @@ import (
 
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
 	"petal/placement"
@@ -131,7 +132,7 @@ func (x *mapper) insist(a *area, send func(v fullVolume, end func(error)), then 
 	x.try(func(w *fullNode, end func(error)) {
 		v, err := w.node.Volume(a.disk)
 		if a.snapshot != "" {
-			v = w.node.Snapshots().SourceVolume(meta.Source{Disk: a.disk, Snapshot: a.snapshot})
+			v = w.node.Snapshots().SourceVolume(disks.Source{Disk: a.disk, Snapshot: a.snapshot})
 		}
 		if v == nil || err != nil {
 			end(errBusy)
@@ -239,7 +240,7 @@ func (x *mapper) cut(a *area, then func()) {
 		return
 	}
 	x.cuts++
-	name, labels := fmt.Sprintf("m%d-%d", x.id, x.cuts), [][]string{nil, {meta.SourceLabel}}[x.rng.IntN(2)]
+	name, labels := fmt.Sprintf("m%d-%d", x.id, x.cuts), [][]string{nil, {disks.SourceLabel}}[x.rng.IntN(2)]
 	x.try(func(w *fullNode, end func(error)) {
 		d := w.state().DiskByID(a.disk)
 		if d == nil {
@@ -275,9 +276,9 @@ func (x *mapper) deleteSnapshot(a *area) {
 }
 
 // mappersSnapshots returns the snapshots of a disk that belong neither to the history nor to a job.
-func (s *Sim) mappersSnapshots(disk meta.ID) []*meta.Snapshot {
-	return slices.DeleteFunc(s.state().Snapshots(disk), func(x *meta.Snapshot) bool {
-		ofJob := x.ForCopy() || slices.Contains(x.Labels, meta.ScheduleLabel+scheduleName)
+func (s *Sim) mappersSnapshots(disk meta.ID) []*disks.Snapshot {
+	return slices.DeleteFunc(s.state().Snapshots(disk), func(x *disks.Snapshot) bool {
+		ofJob := x.ForCopy() || slices.Contains(x.Labels, disks.ScheduleLabel+scheduleName)
 		return ofJob || slices.ContainsFunc(s.snapshots, func(o *snapshot) bool { return o.name == x.Name })
 	})
 }
@@ -288,7 +289,7 @@ type mapping struct {
 	from, to *area
 	off, at  int // offsets in from and to
 	data     []byte
-	source   meta.Source
+	source   disks.Source
 }
 
 // copyTo copies some chunks to an area, falling back to a plain write if no reference can be made.
@@ -304,7 +305,7 @@ func (x *mapper) copyTo(to *area, then func()) {
 			ranges := []cluster.Range{{Off: c.from.off + uint64(c.off), N: uint64(n)}}
 			w.node.Snapshots().SourceAsync(c.from.disk, ranges, func(found string) { name = found; end(nil) })
 		}, func(err error) {
-			if c.source = (meta.Source{Disk: c.from.disk, Snapshot: name}); err != nil || name == "" {
+			if c.source = (disks.Source{Disk: c.from.disk, Snapshot: name}); err != nil || name == "" {
 				then()
 				return
 			}

@@ -12,6 +12,7 @@ import (
 
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
 	"petal/cluster/volume"
@@ -116,7 +117,7 @@ func deleteSnapshot(disk, name string) *metapb.Command {
 // deleteSnapshots deletes all clones and snapshots. The audit then finds only what the disk needs.
 func (s *Sim) deleteSnapshots() {
 	m := s.members()[0]
-	family := func() *meta.Family {
+	family := func() *disks.Family {
 		st := s.state()
 		return st.Family(st.Disk(diskName).Family)
 	}
@@ -134,7 +135,7 @@ func (s *Sim) deleteSnapshots() {
 	// Only the first epoch and the disk's current epoch may remain.
 	if !s.until(endWithin, func() bool {
 		return family().EpochCount() <= 2 && slices.Collect(family().DroppedEpochs()) == nil &&
-			!slices.ContainsFunc(s.state().Families(), func(f *meta.Family) bool { return f.Dropped })
+			!slices.ContainsFunc(s.state().Families(), func(f *disks.Family) bool { return f.Dropped })
 	}) {
 		s.failf("the epochs of deleted snapshots are not merged and freed: %+v", slices.Collect(family().Epochs()))
 		return
@@ -153,7 +154,7 @@ func (s *Sim) deleteSnapshots() {
 func (s *Sim) readSnapshots() {
 	m := s.members()[0]
 	disk := m.proc.state().Disk(diskName)
-	var before *meta.Snapshot
+	var before *disks.Snapshot
 	var then map[uint64]content
 	for i, snap := range s.snapshots {
 		x := m.proc.state().Snapshot(disk.ID, snap.name)
@@ -191,7 +192,7 @@ func (s *Sim) readSnapshots() {
 }
 
 // snapshotVolume returns a volume that reads a snapshot, or nil if the node cannot serve it at present.
-func (s *Sim) snapshotVolume(m *machine, snap *meta.Snapshot) *volume.Volume {
+func (s *Sim) snapshotVolume(m *machine, snap *disks.Snapshot) *volume.Volume {
 	w := m.proc.(*fullNode)
 	if !w.node.Leased() {
 		return nil
@@ -207,7 +208,7 @@ func (s *Sim) snapshotVolume(m *machine, snap *meta.Snapshot) *volume.Volume {
 }
 
 // compareSnapshots checks that every block that differs between two snapshots is reported as changed.
-func (s *Sim) compareSnapshots(m *machine, a, b *meta.Snapshot, then, now map[uint64]content) {
+func (s *Sim) compareSnapshots(m *machine, a, b *disks.Snapshot, then, now map[uint64]content) {
 	changed := map[uint64]bool{}
 	var ended bool
 	var ask func(from placement.Chunk)
@@ -247,7 +248,7 @@ func (s *Sim) compareSnapshots(m *machine, a, b *meta.Snapshot, then, now map[ui
 	}
 }
 
-func (s *Sim) readSnapshot(m *machine, snap *meta.Snapshot, block uint64) (c content, ok bool) {
+func (s *Sim) readSnapshot(m *machine, snap *disks.Snapshot, block uint64) (c content, ok bool) {
 	off, ended := block*placement.BlockSize, false
 	var read func()
 	read = func() {

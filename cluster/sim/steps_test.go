@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/wire"
 	"petal/placement"
@@ -151,7 +151,7 @@ func (x *scenario) head() *machine {
 	return x.machine(l.Nodes[l.Head])
 }
 
-func (x *scenario) places() []meta.ShardPlace {
+func (x *scenario) places() []layout.ShardPlace {
 	x.guests.look()
 	return x.guests.newest.Shards(x.link).Places
 }
@@ -175,7 +175,7 @@ func (x *scenario) cutHead() {
 // drive was replaced. Once a host has read everything without them, they are drained instead of any other.
 func (x *scenario) loseTwo() {
 	places := x.places()
-	first := slices.IndexFunc(places, func(p meta.ShardPlace) bool { return p.At.Server == x.faults.victim })
+	first := slices.IndexFunc(places, func(p layout.ShardPlace) bool { return p.At.Server == x.faults.victim })
 	if first < 0 {
 		first = x.at % 6
 	}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 )
 
@@ -35,7 +37,7 @@ func (s *Sim) switchDisk(m *machine, rng *rand.Rand) {
 	s.tracef("copy: through %d, %v, %d links", m.id, scheme, links)
 	s.command(m, meta.Command(&metapb.CreateDisk{
 		Id: id[:], Name: copyName, FromDisk: diskName, Copy: true, Replaces: true, Scheme: scheme.String(), Links: links, Home: home,
-		WithSnapshots: id[1]%2 == 0 && m.proc.state().Supports(meta.Conversions), Classes: s.classes.forCopy(id, scheme),
+		WithSnapshots: id[1]%2 == 0 && m.proc.state().Supports(change.Conversions), Classes: s.classes.forCopy(id, scheme),
 	}))
 }
 
@@ -126,7 +128,7 @@ func (n *nemesis) deafen() {
 func (s *Sim) finishCopy() {
 	finished := func() bool {
 		st := s.state()
-		return st.Disk(copyName) == nil && !slices.ContainsFunc(st.Snapshots(st.Disk(diskName).ID), (*meta.Snapshot).ForCopy)
+		return st.Disk(copyName) == nil && !slices.ContainsFunc(st.Snapshots(st.Disk(diskName).ID), (*disks.Snapshot).ForCopy)
 	}
 	if finished() {
 		return

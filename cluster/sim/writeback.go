@@ -32,14 +32,14 @@ func isWriteBack(cfg Config) bool {
 type writeBack struct {
 	s        *Sim
 	rng      *rand.Rand
-	blocks   []uint64  // those that no command has touched yet
-	acked    []*change // acknowledged, and not yet covered by a successful flush
-	durable  []*change // covered
-	erasable []*change // durable writes whose block has not been zeroed
+	blocks   []uint64        // those that no command has touched yet
+	acked    []*cachedChange // acknowledged, and not yet covered by a successful flush
+	durable  []*cachedChange // covered
+	erasable []*cachedChange // durable writes whose block has not been zeroed
 }
 
-// change is a write of one block, or the zeroing of a block that was written. A block has at most one of each.
-type change struct {
+// cachedChange is a write of one block, or the zeroing of a block that was written. A block has at most one of each.
+type cachedChange struct {
 	off      uint64
 	v        value // 0 for zeros
 	replaced bool  // the zeroing of the block has been sent
@@ -92,7 +92,7 @@ func (w *writeBack) write(h *host, left int) {
 		h.failOver()
 	}
 	h.connected(func(m *machine, node *fullNode) {
-		x := &change{via: m, boots: m.boots}
+		x := &cachedChange{via: m, boots: m.boots}
 		done := h.await(func(err error) {
 			s.tracef("host %d: value %d at %d through %d: %v", h.id, x.v, x.off, m.id, err)
 			if err == nil {
@@ -116,7 +116,7 @@ func (w *writeBack) write(h *host, left int) {
 	})
 }
 
-func (x *change) data() []byte {
+func (x *cachedChange) data() []byte {
 	p := make([]byte, placement.BlockSize)
 	writeSectors(p, x.v, x.off)
 	return p
@@ -151,7 +151,7 @@ func (w *writeBack) flush(h *host, writer *machine) {
 }
 
 // covered records that a flush has succeeded which began after these changes were acknowledged.
-func (w *writeBack) covered(changes []*change) {
+func (w *writeBack) covered(changes []*cachedChange) {
 	for _, x := range changes {
 		if len(w.acked) == 0 || w.acked[0] != x {
 			continue // an earlier flush has covered it

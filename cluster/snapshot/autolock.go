@@ -8,6 +8,8 @@ import (
 
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 	"petal/cluster/replica"
@@ -48,9 +50,9 @@ func examine(m *Manager, t *job.Task, disk meta.ID) error {
 		t.Postpone(examineEvery)
 		return nil
 	}
-	d, measured := s.DiskByID(disk), map[*meta.Snapshot]Share{}
+	d, measured := s.DiskByID(disk), map[*disks.Snapshot]Share{}
 	var shares Shares
-	var bases [len(Windows)]*meta.Snapshot
+	var bases [len(Windows)]*disks.Snapshot
 	for w, window := range Windows {
 		base := baseline(held, auto.Examined.Add(-window), now)
 		// Discarded blocks take no space, so mayBeRewritten overlooks them. They are found once in each hour.
@@ -69,7 +71,7 @@ func examine(m *Manager, t *job.Task, disk meta.ID) error {
 			cmd.Alarm = alarmText(found, bases[found.Window], now)
 		}
 		if _, err := m.propose(t, meta.Command(cmd)); err != nil {
-			return except(meta.ErrStale, err)
+			return except(change.ErrStale, err)
 		}
 	}
 	if latest := m.c.State().DiskByID(disk); latest != nil && latest.Epoch == d.Epoch {
@@ -80,7 +82,7 @@ func examine(m *Manager, t *job.Task, disk meta.ID) error {
 
 // baseline returns the newest of the held snapshots that is from the hour of the time "begin" or earlier, or else the
 // oldest one. A snapshot that a wrong clock has dated after now counts as old.
-func baseline(held []*meta.Snapshot, begin, now time.Time) *meta.Snapshot {
+func baseline(held []*disks.Snapshot, begin, now time.Time) *disks.Snapshot {
 	base := held[0]
 	for _, x := range held {
 		if hourOf(x.Created) <= hourOf(begin) || x.Created.After(now.Add(time.Hour)) {
@@ -90,7 +92,7 @@ func baseline(held []*meta.Snapshot, begin, now time.Time) *meta.Snapshot {
 	return base
 }
 
-func alarmText(x *Unusual, base *meta.Snapshot, now time.Time) string {
+func alarmText(x *Unusual, base *disks.Snapshot, now time.Time) string {
 	text := fmt.Sprintf("%d%% of its data was overwritten or discarded since snapshot %s", x.Share/10, base.Name)
 	if age := now.Sub(base.Created).Truncate(time.Minute); age > 0 {
 		text += ", within " + phrase.Duration(age)
@@ -103,11 +105,11 @@ func alarmText(x *Unusual, base *meta.Snapshot, now time.Time) string {
 
 // leastData returns the smallest amount of data that shares of a disk refer to. Without it, the metadata of an almost
 // empty file system would be a large share.
-func leastData(d *meta.Disk) uint64 { return min(d.Size/4, 4<<30) }
+func leastData(d *disks.Disk) uint64 { return min(d.Size/4, 4<<30) }
 
 // mayBeRewritten reports whether enough was written to a disk since a snapshot that a measurement is worthwhile. It uses
 // only the sizes of the epochs, which this node estimates without any I/O.
-func mayBeRewritten(m *Manager, s *meta.State, d *meta.Disk, base *meta.Snapshot) bool {
+func mayBeRewritten(m *Manager, s *meta.State, d *disks.Disk, base *disks.Snapshot) bool {
 	var written, largest uint64 // the snapshot has about as much data as the largest of its epochs, or more
 	for _, epoch := range s.Family(d.Family).Lineage(d.Epoch) {
 		if bytes := m.c.Volumes.Stored(d.Family, epoch); epoch > base.Epoch {
@@ -122,7 +124,7 @@ func mayBeRewritten(m *Manager, s *meta.State, d *meta.Disk, base *meta.Snapshot
 
 // measure returns the share of a snapshot's data that the disk has overwritten or discarded since. It compares the maps
 // in a sample of ranges, and reads no data.
-func measure(m *Manager, t *job.Task, s *meta.State, d *meta.Disk, base *meta.Snapshot) (Share, error) {
+func measure(m *Manager, t *job.Task, s *meta.State, d *disks.Disk, base *disks.Snapshot) (Share, error) {
 	current, err := m.c.Volumes.Volume(s, d.ID)
 	if err != nil {
 		return 0, err

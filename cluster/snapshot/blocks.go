@@ -6,6 +6,7 @@ import (
 
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/replica"
 	"petal/cluster/volume"
 	"petal/placement"
@@ -92,7 +93,7 @@ func (c *blockCopier) copy(t *job.Task, r *blockRun) error {
 			r.advance(int(before.off - r.off))
 		case bad.Final:
 			err = c.lose(t, r, bad)
-		case !s.Supports(meta.MovingMerges) || s.AwaitsCopies(c.gmap):
+		case !s.Supports(change.MovingMerges) || s.AwaitsCopies(c.gmap):
 		case !bad.Drive || !c.m.driveErrors.passing(failingBlock{c.family, bad.Off}, bad.N, t.Now(), c.m.c.Times.Current()):
 			err = c.confirmLoss(t, s, r, bad)
 		}

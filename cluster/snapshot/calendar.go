@@ -6,7 +6,8 @@ import (
 	_ "time/tzdata" // schedules must also work on a machine without /usr/share/zoneinfo
 
 	"petal/cluster/job"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/plans"
 )
 
 const day = 24 * time.Hour
@@ -16,7 +17,7 @@ const day = 24 * time.Hour
 func LoadZone(name string) (*time.Location, error) {
 	zone, err := time.LoadLocation(name)
 	if err != nil || name == "Local" || name == "localtime" {
-		return nil, job.Explain(meta.ErrInvalid, fmt.Sprintf("the time zone %q is unknown", name),
+		return nil, job.Explain(change.ErrInvalid, fmt.Sprintf("the time zone %q is unknown", name),
 			"use a name that `timedatectl list-timezones` prints, such as Europe/Berlin")
 	}
 	return zone, nil
@@ -27,7 +28,7 @@ func LoadZone(name string) (*time.Location, error) {
 // An interval of whole days follows the calendar, so each interval has exactly one snapshot even when daylight saving
 // time begins or ends. A shorter interval follows the present offset from UTC, so that snapshots continue during an
 // hour that occurs twice.
-func period(x *meta.Schedule, zone *time.Location, now time.Time) (start, end time.Time) {
+func period(x *plans.Schedule, zone *time.Location, now time.Time) (start, end time.Time) {
 	wall := wallTime(now, zone)
 	slot := wall.Add(-x.At).Truncate(x.Every).Add(x.At)
 	if x.Every%day != 0 {

@@ -5,7 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/plans"
 )
 
 // TestPeriods checks the times at which schedules are due, especially around the days on which the clocks change.
@@ -31,7 +32,7 @@ func TestPeriods(t *testing.T) {
 		}
 		var got []string
 		for now, _ := time.Parse("2006-01-02 15:04", c.from); len(got) < len(c.want); now = now.Add(5 * time.Minute) {
-			start, end := period(&meta.Schedule{Every: c.every, At: c.at}, zone, now)
+			start, end := period(&plans.Schedule{Every: c.every, At: c.at}, zone, now)
 			if start.After(now) || !end.After(now) {
 				t.Fatalf("%s: %v is not between %v and %v", c.name, now, start, end)
 			}
@@ -46,11 +47,11 @@ func TestPeriods(t *testing.T) {
 // TestDaysOfAZone checks that the snapshot which is kept for a day is the last one before midnight in the schedule's zone.
 func TestDaysOfAZone(t *testing.T) {
 	zone, _ := LoadZone("Asia/Tokyo")
-	var all []*meta.Snapshot
+	var all []*disks.Snapshot
 	for i := range 48 {
-		all = append(all, &meta.Snapshot{Created: time.Date(2026, 3, 18, 12-i, 0, 0, 0, zone)})
+		all = append(all, &disks.Snapshot{Created: time.Date(2026, 3, 18, 12-i, 0, 0, 0, zone)})
 	}
-	gone := expired(all, meta.Keep{Daily: 2}, zone)
+	gone := expired(all, plans.Keep{Daily: 2}, zone)
 	if lateEvening := all[13]; len(gone) != 46 || slices.Contains(gone, lateEvening) {
 		t.Errorf("%d snapshots have expired; want 46, without that of %v", len(gone), lateEvening.Created)
 	}

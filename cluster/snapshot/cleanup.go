@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"petal/cluster/job"
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 )
 
 // Temporary is the name and label of a snapshot that this node needs only while it serves one request.
@@ -26,7 +26,7 @@ func (m *Manager) Reserve(purpose string) Temporary {
 	id := m.c.NewID()
 	name := fmt.Sprintf("%s-%x", purpose, id[:6])
 	m.reserved.Store(name, true)
-	return Temporary{Name: name, Label: meta.TemporaryLabel(m.c.Self), Release: func() { m.reserved.Delete(name) }}
+	return Temporary{Name: name, Label: disks.TemporaryLabel(m.c.Self), Release: func() { m.reserved.Delete(name) }}
 }
 
 // cleanupItems lists the temporary snapshots that this node has released, or took before it restarted. If
@@ -34,7 +34,7 @@ func (m *Manager) Reserve(purpose string) Temporary {
 // disk copies and references no longer need, and the disks that need a cut (see meta.State.AwaitsCut).
 func (m *Manager) cleanupItems() (items []job.Item) {
 	s, leads := m.c.State(), m.c.Leads()
-	needless := slices.DeleteFunc(s.TemporarySnapshots(), func(x *meta.Snapshot) bool {
+	needless := slices.DeleteFunc(s.TemporarySnapshots(), func(x *disks.Snapshot) bool {
 		owner, _ := x.Owner()
 		if owner == m.c.Self {
 			_, reserved := m.reserved.Load(x.Name)
@@ -42,7 +42,7 @@ func (m *Manager) cleanupItems() (items []job.Item) {
 		}
 		return !leads || s.Node(owner) != nil && s.Node(owner).Down.IsZero()
 	})
-	add := func(d *meta.Disk, snapshot string, run func(*job.Task) error) {
+	add := func(d *disks.Disk, snapshot string, run func(*job.Task) error) {
 		name := "the cleanup of internal snapshots of disk " + d.Name
 		items = append(items, job.Item{Subject: fmt.Sprintf("%x", d.ID), Name: name, Key: snapshot, Run: run})
 	}

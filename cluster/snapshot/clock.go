@@ -2,14 +2,14 @@ package snapshot
 
 import (
 	"petal/cluster/job"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 )
 
-// clockStepLeases is the length of a step of meta.Clock, in leases. The time scale thus changes how often the clock
+// clockStepLeases is the length of a step of disks.Clock, in leases. The time scale thus changes how often the clock
 // advances, but not its speed.
 const clockStepLeases = 15
 
-// clockItems lists the advance of meta.Clock, which has work only while some deadline is open.
+// clockItems lists the advance of disks.Clock, which has work only while some deadline is open.
 func clockItems(m *Manager) []job.Item {
 	advance := func(t *job.Task) error { return advanceClock(m, t) }
 	return []job.Item{{Name: "the clock that ends locks", Idle: !m.c.State().ClockNeeded(), Run: advance}}
@@ -24,7 +24,7 @@ func advanceClock(m *Manager, t *job.Task) error {
 			return err
 		}
 		if _, err := m.propose(t, clock.Advance(clockStepLeases*m.c.Times.Current().Lease)); err != nil {
-			return except(meta.ErrStale, err)
+			return except(change.ErrStale, err)
 		}
 	}
 	return nil

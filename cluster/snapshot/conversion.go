@@ -6,13 +6,14 @@ import (
 
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
 	"petal/cluster/volume"
 	"petal/placement"
 )
 
-// convert performs a pass of a conversion (see meta.Conversion). Each pass has its own snapshot of the disk.
+// convert performs a pass of a conversion (see disks.Conversion). Each pass has its own snapshot of the disk.
 // convert first copies the snapshots that are older than the pass's snapshot, and then the pass's snapshot itself.
 func (c *copier) convert(t *job.Task, pass uint32) error {
 	for advanced := false; ; advanced = true {
@@ -59,7 +60,7 @@ func (c *copier) clearBeyondNext(t *job.Task, pass uint32) error {
 //
 // Usually "next" descends from "base". If it does not, the list includes the changes of both since their
 // branches diverged, or all data of both if they are unrelated.
-func (c *copier) differences(t *job.Task, s *meta.State, base, next *meta.Snapshot, v *volume.Volume, from placement.Chunk) (page, error) {
+func (c *copier) differences(t *job.Task, s *meta.State, base, next *disks.Snapshot, v *volume.Volume, from placement.Chunk) (page, error) {
 	if base == nil {
 		return changed(t, v, 0, from)
 	}

@@ -12,6 +12,8 @@ import (
 
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
 	"petal/cluster/volume"
@@ -31,7 +33,7 @@ const (
 	copyPauseLeases   = 5  // lease times to pause after such a failure, and after a switch that took too long
 )
 
-// copyItems lists the disks that are being copied (see meta.DiskCopy). If two nodes work on one copy for a moment, the
+// copyItems lists the disks that are being copied (see disks.DiskCopy). If two nodes work on one copy for a moment, the
 // cluster accepts writes only from the node that began last.
 func (m *Manager) copyItems() (items []job.Item) {
 	s := m.c.State()
@@ -60,7 +62,7 @@ func explainCopy(err error) error {
 type copier struct {
 	m   *Manager
 	id  meta.ID        // of the new disk
-	run uint64         // the meta.DiskCopy.Run of this attempt; 0 before it has claimed the copy
+	run uint64         // the disks.DiskCopy.Run of this attempt; 0 before it has claimed the copy
 	to  *volume.Volume // the new disk; it accepts writes only during that run
 
 	hurries  bool          // the copy runs without pauses, because hosts are waiting for it or are writing faster than it copies
@@ -100,7 +102,7 @@ func (c *copier) claim(t *job.Task) (err error) {
 
 // disks returns the new disk and its source. It returns job.ErrInterrupted if the copy has ended, or if
 // another attempt has taken it over.
-func (c *copier) disks() (d, source *meta.Disk, err error) {
+func (c *copier) disks() (d, source *disks.Disk, err error) {
 	s := c.m.c.State()
 	if d = s.DiskByID(c.id); d == nil || d.Copy == nil || d.Copy.Run != c.run || !c.m.c.Leads() {
 		return nil, nil, job.ErrInterrupted
@@ -116,7 +118,7 @@ func (c *copier) step(t *job.Task, x *metapb.StepCopy) error {
 }
 
 // recordFailure records in the cluster state why the copy is waiting. Recording that also stops the
-// throttling of writes to the source (meta.Disk.Slowed).
+// throttling of writes to the source (disks.Disk.Slowed).
 func (c *copier) recordFailure(t *job.Task, cause error) {
 	if c.run == 0 && c.claim(t) != nil {
 		return
@@ -156,9 +158,9 @@ func (c *copier) copyDisk(t *job.Task) error {
 		}
 		copied, slowed := c.copied.Load(), source.Slowed
 		littleChanged := c.m.c.Wall().Sub(snap.Created) < c.m.c.Times.Current().Admission/4 || copied < fewBytes && d.Copy.At == 0
-		if littleChanged || slowed >= meta.MaxSlowed {
+		if littleChanged || slowed >= disks.MaxSlowed {
 			// The switch may fail after it has taken its snapshot. The next pass then uses that snapshot.
-			if err := c.switchDisk(t, d, source); !job.Temporary(err) && !errors.Is(err, meta.ErrExists) {
+			if err := c.switchDisk(t, d, source); !job.Temporary(err) && !errors.Is(err, change.ErrExists) {
 				return err
 			}
 			// the failed switch has delayed hosts, so back off
@@ -181,7 +183,7 @@ func (c *copier) copyDisk(t *job.Task) error {
 }
 
 // switchDisk copies the last changes while hosts wait, and then switches the source disk over to the copy.
-func (c *copier) switchDisk(t *job.Task, d, source *meta.Disk) error {
+func (c *copier) switchDisk(t *job.Task, d, source *disks.Disk) error {
 	last := d.Copy.Pass + 1
 	x, err := job.Call(t, func(done func(*Switch, error)) { c.m.BeginSwitch(source.Name, d.Name, d.PassSnapshot(last), done) })
 	if err != nil {
@@ -194,14 +196,14 @@ func (c *copier) switchDisk(t *job.Task, d, source *meta.Disk) error {
 }
 
 // takeSnapshot returns the snapshot of the current pass, and takes it first if it does not exist.
-func (c *copier) takeSnapshot(t *job.Task, d *meta.Disk) (*meta.Snapshot, error) {
+func (c *copier) takeSnapshot(t *job.Task, d *disks.Disk) (*disks.Snapshot, error) {
 	name := d.PassSnapshot(d.Copy.Pass)
 	err := c.retry(t, func() error {
 		_, source, err := c.disks()
 		if err != nil || c.m.c.State().Snapshot(source.ID, name) != nil {
 			return err
 		}
-		return except(meta.ErrExists, c.m.take(t, []CutDisk{{Disk: source.Name, Snapshot: name}}, d.CopyLabel()))
+		return except(change.ErrExists, c.m.take(t, []CutDisk{{Disk: source.Name, Snapshot: name}}, d.CopyLabel()))
 	})
 	if err != nil {
 		return nil, err
@@ -210,7 +212,7 @@ func (c *copier) takeSnapshot(t *job.Task, d *meta.Disk) (*meta.Snapshot, error)
 }
 
 // passSnapshot returns the snapshot of a pass. Its epoch may change when other snapshots are deleted.
-func passSnapshot(s *meta.State, d *meta.Disk, pass uint32) (*meta.Snapshot, error) {
+func passSnapshot(s *meta.State, d *disks.Disk, pass uint32) (*disks.Snapshot, error) {
 	if x := s.Snapshot(d.Copy.Of, d.PassSnapshot(pass)); x != nil {
 		return x, nil
 	}
@@ -220,7 +222,7 @@ func passSnapshot(s *meta.State, d *meta.Disk, pass uint32) (*meta.Snapshot, err
 // reading returns the current cluster state and the two snapshots whose differences the pass copies. The copy
 // has the contents of "base", and will have the contents of "next" when the pass is complete. "base" is nil
 // for the first snapshot.
-func (c *copier) reading(pass uint32) (s *meta.State, base, next *meta.Snapshot, err error) {
+func (c *copier) reading(pass uint32) (s *meta.State, base, next *disks.Snapshot, err error) {
 	s = c.m.c.State()
 	d := s.DiskByID(c.id)
 	switch {
@@ -239,7 +241,7 @@ func (c *copier) reading(pass uint32) (s *meta.State, base, next *meta.Snapshot,
 
 // pass performs one pass, after which the copy has the contents of the pass's snapshot. It starts at the
 // offset "begin", which an earlier attempt has reached.
-func (c *copier) pass(t *job.Task, d *meta.Disk, pass uint32, begin uint64) error {
+func (c *copier) pass(t *job.Task, d *disks.Disk, pass uint32, begin uint64) error {
 	c.copied.Store(0)
 	if d.Copy.Conversion != nil {
 		return c.convert(t, pass)
@@ -391,7 +393,7 @@ func (c *copier) reportLoss(t *job.Task, _ *volume.MediumError) error {
 	// so each copy is reported once.
 	text := fmt.Sprintf("disk %s has unreadable blocks, because %s (copy %s): "+
 		"`petal scrub now --wait` lists them; overwrite them from a host", name, cause, meta.UUID(c.id))
-	if _, err := c.m.propose(t, meta.Note(meta.CopyLoss, meta.AboutDisk(d), text)); err != nil {
+	if _, err := c.m.propose(t, change.Note(change.CopyLoss, disks.AboutDisk(d), text)); err != nil {
 		return err
 	}
 	c.lossReported.Store(true)

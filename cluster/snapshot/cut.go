@@ -8,6 +8,8 @@ import (
 	"petal/cluster/barrier"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 )
 
@@ -30,7 +32,7 @@ type CutDisk struct {
 	OfCut   meta.ID
 	Created time.Time
 
-	// SourceLost, if not nil, is meta.Loss.LostSince of the source of a received snapshot. It needs meta.TravellingLoss.
+	// SourceLost, if not nil, is disks.Loss.LostSince of the source of a received snapshot. It needs change.TravellingLoss.
 	SourceLost *time.Time
 }
 
@@ -41,7 +43,7 @@ type CutDisk struct {
 // The result is durable on return. If the nodes take too long, the error is job.Temporary and nothing has changed.
 func (m *Manager) Take(ctx context.Context, disks []CutDisk, labels []string) (*meta.State, error) {
 	return job.Wait(ctx, func(done func(*meta.State, error)) {
-		(&cut{m: m, caller: meta.CallerOf(ctx), cmd: &metapb.Cut{Labels: labels}, done: done}).begin(disks)
+		(&cut{m: m, caller: change.CallerOf(ctx), cmd: &metapb.Cut{Labels: labels}, done: done}).begin(disks)
 	})
 }
 
@@ -53,7 +55,7 @@ func (m *Manager) TakeAsync(disks []CutDisk, labels []string, done func(*meta.St
 // Delete deletes a snapshot of a disk. Its clones stay, and the space that nothing else needs is freed in the
 // background. The deletion is durable on return.
 func (m *Manager) Delete(ctx context.Context, disk, name string) error {
-	cmd := meta.CommandBy(meta.CallerOf(ctx), &metapb.DeleteSnapshot{Disk: disk, Name: name})
+	cmd := meta.CommandBy(change.CallerOf(ctx), &metapb.DeleteSnapshot{Disk: disk, Name: name})
 	_, err := job.Wait(ctx, func(done func(*meta.State, error)) { m.c.Propose(cmd, done) })
 	return err
 }
@@ -65,7 +67,7 @@ func (m *Manager) Delete(ctx context.Context, disk, name string) error {
 // With cmd.HoldOn, reads are held too, and the hold continues after the cut.
 type cut struct {
 	m      *Manager
-	caller string // who requested the cut, for the event log; see meta.WithCaller
+	caller string // who requested the cut, for the event log; see change.WithCaller
 	cmd    *metapb.Cut
 	done   func(*meta.State, error)
 
@@ -106,7 +108,7 @@ func (c *cut) begin(disks []CutDisk) {
 func (x CutDisk) encode(s *meta.State) (*metapb.CutDisk, error) {
 	d := s.DiskOrEntry(x.Disk)
 	if d == nil || d.Trash != nil && x != (CutDisk{Disk: x.Disk}) { // a disk in the trash can only get a new epoch
-		return nil, meta.NoDisk(x.Disk)
+		return nil, disks.NoDisk(x.Disk)
 	}
 	if err := s.CheckCut(d, x.Snapshot, ""); err != nil {
 		return nil, err
@@ -114,7 +116,7 @@ func (x CutDisk) encode(s *meta.State) (*metapb.CutDisk, error) {
 	p, owner := &metapb.CutDisk{Disk: d.ID[:], Snapshot: x.Snapshot, BackTo: x.BackTo, Replica: x.Replica, BeforeShrink: x.BeforeShrink}, d
 	if x.TakenFrom != "" {
 		if owner = s.Disk(x.TakenFrom); owner == nil {
-			return nil, meta.NoDisk(x.TakenFrom)
+			return nil, disks.NoDisk(x.TakenFrom)
 		}
 	}
 	if owner != d {
@@ -199,7 +201,7 @@ func (c *cut) commit() {
 	}
 	c.m.c.Propose(meta.CommandBy(c.caller, c.cmd), func(s *meta.State, err error) {
 		switch {
-		case errors.Is(err, meta.ErrNotYet):
+		case errors.Is(err, change.ErrNotYet):
 			c.settle(c.m.c.State())
 		case err != nil:
 			c.abort(err)

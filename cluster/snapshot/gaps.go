@@ -5,11 +5,11 @@ import (
 	"slices"
 
 	"petal/cluster/job"
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/phrase"
 )
 
-// gapItems returns one item for each gmap with disks whose current epoch is hidden by a gap (meta.Gap).
+// gapItems returns one item for each gmap with disks whose current epoch is hidden by a gap (disks.Gap).
 // Writes to the gap wait until a cut has given the disk a new epoch, and the item makes that cut. If another
 // node makes the cut too, the disk only gets an extra epoch, which is merged later. A replica needs no cut,
 // because it takes no writes.
@@ -25,7 +25,7 @@ func (m *Manager) gapItems() (items []job.Item) {
 		if !slices.Contains(gmaps, gmap) {
 			gmaps = append(gmaps, gmap)
 		}
-		if len(names[gmap]) < meta.MaxCutDisks {
+		if len(names[gmap]) < disks.MaxCutDisks {
 			names[gmap] = append(names[gmap], d.Name)
 		}
 	}

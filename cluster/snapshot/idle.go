@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/plans"
 )
 
 // idleSchedules remembers the schedules that had no work. Finding the work of a schedule visits all snapshots of
@@ -17,21 +19,21 @@ type idleSchedules struct {
 	// These map each idle schedule to the start of the period in which it had no work, for the previous round
 	// and for the current one. A pointer can serve as the key because a schedule is never modified, only
 	// replaced.
-	before, now map[*meta.Schedule]time.Time
+	before, now map[*plans.Schedule]time.Time
 }
 
 // follow prepares for a round of calls to the method work, which will use the state s.
 func (c *idleSchedules) follow(s *meta.State) {
 	c.changed = map[meta.ID]bool{}
 	if len(c.now) > 0 {
-		s.SnapshotsSince(c.state, func(then, now *meta.Snapshot) { c.changed[cmp.Or(now, then).Disk] = true })
-		s.AutoLocksSince(c.state, func(then, now *meta.AutoLock) { c.changed[cmp.Or(now, then).Disk] = true })
+		s.SnapshotsSince(&c.state.Catalog, func(then, now *disks.Snapshot) { c.changed[cmp.Or(now, then).Disk] = true })
+		s.AutoLocksSince(&c.state.Plans, func(then, now *plans.AutoLock) { c.changed[cmp.Or(now, then).Disk] = true })
 	}
-	c.state, c.before, c.now = s, c.now, map[*meta.Schedule]time.Time{}
+	c.state, c.before, c.now = s, c.now, map[*plans.Schedule]time.Time{}
 }
 
 // work reports whether a schedule has to take a snapshot, and whether it has to delete any.
-func (c *idleSchedules) work(x *meta.Schedule, zone *time.Location, now time.Time) (due, prunes bool) {
+func (c *idleSchedules) work(x *plans.Schedule, zone *time.Location, now time.Time) (due, prunes bool) {
 	s := c.state
 	at, _ := period(x, zone, now)
 	since, idle := c.before[x]
@@ -42,7 +44,7 @@ func (c *idleSchedules) work(x *meta.Schedule, zone *time.Location, now time.Tim
 	_, due = dueAt(s, x, zone, now)
 	// The method follow notices only the end of these two kinds of pins. The others can end without a change to any
 	// snapshot, so a schedule that waits for them is not remembered as idle.
-	if len(expiredWithout(s, x, zone, meta.PinLock|meta.PinBaseline)) > 0 {
+	if len(expiredWithout(s, x, zone, plans.PinLock|plans.PinBaseline)) > 0 {
 		return due, len(prunable(s, x, zone)) > 0
 	}
 	if !due {

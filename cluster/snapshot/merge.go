@@ -11,6 +11,8 @@ import (
 
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
 	"petal/cluster/volume"
@@ -39,7 +41,7 @@ const (
 	catchUpPause = 50 * time.Millisecond
 )
 
-// mergeItems lists the merges that are due (see meta.Merge). They run one at a time. If two nodes run
+// mergeItems lists the merges that are due (see disks.Merge). They run one at a time. If two nodes run
 // the same merge for a moment, they write the same data.
 func (m *Manager) mergeItems() (items []job.Item) {
 	s := m.c.State()
@@ -72,7 +74,7 @@ func (m *Manager) mergeItems() (items []job.Item) {
 	return items
 }
 
-func explainMerge(x meta.Merge, err error) error {
+func explainMerge(x disks.Merge, err error) error {
 	switch {
 	case errors.Is(err, volume.ErrClosed): // the merge is no longer due
 		return job.ErrInterrupted
@@ -89,21 +91,21 @@ func explainMerge(x meta.Merge, err error) error {
 // mergePosition records the progress of the most recent merge, so that the merge need not start over after a
 // failure.
 type mergePosition struct {
-	meta.Merge
+	disks.Merge
 	at placement.Chunk // all chunks before this one are done
 
 	// skipped is set if an error kept some blocks before the chunk "at" from moving out of the child. The
 	// other blocks still move and free their space, but the merge needs another pass.
 	skipped error
-	// provisional means that meta.Merge.MayComplete was false during this pass, so another pass must follow. Some
+	// provisional means that disks.Merge.MayComplete was false during this pass, so another pass must follow. Some
 	// link then had only one member in sync. If that member has since been lost, the link may have continued with
 	// an outdated copy, which lacks the changes of this pass.
 	provisional bool
 }
 
 // merge is an attempt at a merge. It may stop at any time, because none of its steps changes the data that a
-// disk or snapshot reads. In this file, "the epoch" is the epoch of the deleted snapshot (meta.Merge.Into),
-// and "the child" is its child (meta.Merge.From).
+// disk or snapshot reads. In this file, "the epoch" is the epoch of the deleted snapshot (disks.Merge.Into),
+// and "the child" is its child (disks.Merge.From).
 type merge struct {
 	*mergePosition
 	blockCopier // from and to are the same volume, which reads the child and writes into the epoch
@@ -113,7 +115,7 @@ type merge struct {
 	lossReported atomic.Bool
 }
 
-func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
+func (m *Manager) merge(t *job.Task, fold disks.Merge) error {
 	s := m.c.State()
 	if !s.MergeDue(fold) {
 		return job.ErrInterrupted
@@ -168,7 +170,7 @@ func (x *merge) reportLoss(t *job.Task, bad *volume.MediumError) error {
 	}
 	text := fmt.Sprintf("disk %s or its snapshots have unreadable blocks, because they were already damaged when the space of a deleted snapshot "+
 		"was freed: `petal scrub now --wait` lists them; overwrite them from a host", d.Name)
-	_, err := x.m.propose(t, meta.Note("loss.merge", meta.AboutDisk(d), text))
+	_, err := x.m.propose(t, change.Note("loss.merge", disks.AboutDisk(d), text))
 	x.lossReported.Store(err == nil)
 	return err
 }
@@ -255,7 +257,7 @@ func (x *merge) sweep(list lister, n int, do func(*job.Task, blockRun) error) er
 			x.at = 0
 			return nil
 		}
-		if x.Moves() && x.m.c.State().Supports(meta.MovingMerges) {
+		if x.Moves() && x.m.c.State().Supports(change.MovingMerges) {
 			if p.found, err = x.moveEntries(p.found); err != nil {
 				return err
 			}
@@ -372,7 +374,7 @@ func (x *merge) rewrite(t *job.Task, r blockRun) error { return x.copy(t, &r) }
 // move copies blocks from the child into the epoch, and erases them in the child. For sealed blocks it copies
 // only the seals, and the shards stay where they are.
 func (x *merge) move(t *job.Task, r blockRun) (err error) {
-	if !x.m.c.State().Supports(meta.MovingMerges) {
+	if !x.m.c.State().Supports(change.MovingMerges) {
 		return x.rewrite(t, r)
 	}
 	if !x.sealed {

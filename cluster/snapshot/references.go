@@ -8,6 +8,8 @@ import (
 
 	"petal/cluster/barrier"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
 	"petal/cluster/volume"
@@ -26,7 +28,7 @@ type Range struct{ Off, N uint64 }
 
 // SourceAsync finds or takes a snapshot of a disk, and calls done with its name. In the given ranges, the
 // snapshot has the contents that the disk had at some moment during the call. The name is empty if
-// SourceAsync declines. The snapshot exists for at least half of meta.SourceLife, unless an administrator
+// SourceAsync declines. The snapshot exists for at least half of disks.SourceLife, unless an administrator
 // deletes it.
 func (m *Manager) SourceAsync(disk meta.ID, ranges []Range, done func(snapshot string)) {
 	m.findSource(disk, ranges, func(name string) {
@@ -45,7 +47,7 @@ func (m *Manager) findSource(disk meta.ID, ranges []Range, done func(snapshot st
 	s := m.c.State()
 	x := latestSource(s, disk)
 	v, err := m.c.Volumes.Volume(s, disk)
-	if x == nil || err != nil || m.c.Wall().Sub(x.Created).Abs() > meta.SourceLife/2 && s.Referenced()[meta.Source{Disk: disk, Snapshot: x.Name}] == 0 {
+	if x == nil || err != nil || m.c.Wall().Sub(x.Created).Abs() > disks.SourceLife/2 && s.Referenced()[disks.Source{Disk: disk, Snapshot: x.Name}] == 0 {
 		done("")
 		return
 	}
@@ -69,7 +71,7 @@ func (m *Manager) findSource(disk meta.ID, ranges []Range, done func(snapshot st
 
 // latestSource returns the latest source snapshot from which a disk's current epoch descends, or nil if there
 // is none or the disk cannot copy by reference.
-func latestSource(s *meta.State, disk meta.ID) *meta.Snapshot {
+func latestSource(s *meta.State, disk meta.ID) *disks.Snapshot {
 	d := s.DiskByID(disk)
 	if !s.CopiesByMap(d) {
 		return nil
@@ -88,8 +90,8 @@ func latestSource(s *meta.State, disk meta.ID) *meta.Snapshot {
 func (m *Manager) cutForCopies(disk meta.ID, done func()) {
 	s, now := m.c.State(), m.c.Wall()
 	d, sources := s.DiskByID(disk), s.Sources(disk)
-	recent := func(x *meta.Snapshot) bool { return now.Sub(x.Created).Abs() < 5*m.c.Times.Current().Lease }
-	if !s.CopiesByMap(d) || len(sources) >= meta.MaxSources || slices.ContainsFunc(sources, recent) {
+	recent := func(x *disks.Snapshot) bool { return now.Sub(x.Created).Abs() < 5*m.c.Times.Current().Lease }
+	if !s.CopiesByMap(d) || len(sources) >= disks.MaxSources || slices.ContainsFunc(sources, recent) {
 		done()
 		return
 	}
@@ -103,7 +105,7 @@ func (m *Manager) cutForCopies(disk meta.ID, done func()) {
 	id := m.c.NewID() // the name must be unique, so that an old copy token cannot match a later snapshot
 	name := fmt.Sprintf("offload-%s-%x", now.UTC().Format(time.DateOnly), id[:6])
 	// The result is ignored here, because each waiting caller looks for the snapshot in the cluster state.
-	m.TakeAsync([]CutDisk{{Disk: d.Name, Snapshot: name}}, []string{meta.SourceLabel}, func(*meta.State, error) {
+	m.TakeAsync([]CutDisk{{Disk: d.Name, Snapshot: name}}, []string{disks.SourceLabel}, func(*meta.State, error) {
 		m.mu.Lock()
 		all := m.sourceCuts[disk]
 		delete(m.sourceCuts, disk)
@@ -123,7 +125,7 @@ func (m *Manager) cutForCopies(disk meta.ID, done func()) {
 // caller must copy the data, and meanwhile each block may be old or new. After an error, the reference may
 // still take effect within Times.Lease, as measured by the nodes' clocks. It then affects only the blocks
 // that have not been written since.
-func (m *Manager) ReferAsync(claim volume.Claim, disk meta.ID, to Range, from meta.Source, off uint64, done func(ok bool, err error)) {
+func (m *Manager) ReferAsync(claim volume.Claim, disk meta.ID, to Range, from disks.Source, off uint64, done func(ok bool, err error)) {
 	s := m.c.State()
 	d, source := s.DiskByID(disk), s.Snapshot(from.Disk, from.Snapshot)
 	v, err := m.c.Volumes.Volume(s, disk)
@@ -136,7 +138,7 @@ func (m *Manager) ReferAsync(claim volume.Claim, disk meta.ID, to Range, from me
 		return
 	}
 	x := &referral{m: m, v: v, disk: disk, vver: d.VVer, began: m.c.Clock.Now(), to: to, done: done,
-		reference: meta.Reference{
+		reference: disks.Reference{
 			At: placement.Chunk(to.Off / placement.ChunkSize), End: placement.Chunk((to.Off + to.N) / placement.ChunkSize), Source: from, Off: off,
 		}}
 	x.ifBlank(func() { m.cutForCopies(disk, func() { x.ifBlank(x.decline) }) })
@@ -150,11 +152,11 @@ type referral struct {
 	vver      uint64 // the disk's vver at the time of the call
 	began     time.Duration
 	to        Range
-	reference meta.Reference
+	reference disks.Reference
 	done      func(bool, error)
 
 	family placement.Family
-	epoch  meta.Epoch // the disk's epoch when ifBlank checked it
+	epoch  disks.Epoch // the disk's epoch when ifBlank checked it
 }
 
 func (x *referral) decline() { x.done(false, nil) }
@@ -190,7 +192,7 @@ func (x *referral) propose() {
 		switch {
 		case err == nil:
 			x.m.c.Barriers.Raise(s, []meta.ID{x.disk}, x.m.c.Times.Current().Command, func(_ *barrier.Barrier, err error) { x.confirm(err) })
-		case errors.Is(err, meta.ErrStale), errors.Is(err, meta.ErrInUse), errors.Is(err, meta.ErrNotFound), errors.Is(err, meta.ErrInvalid):
+		case errors.Is(err, change.ErrStale), errors.Is(err, change.ErrInUse), errors.Is(err, change.ErrNotFound), errors.Is(err, change.ErrInvalid):
 			x.decline()
 		default:
 			x.done(false, err)
@@ -213,11 +215,11 @@ func (x *referral) confirm(err error) {
 }
 
 // SourceVolume returns the volume of a source, or nil if the source is gone.
-func (m *Manager) SourceVolume(from meta.Source) *volume.Volume {
+func (m *Manager) SourceVolume(from disks.Source) *volume.Volume {
 	return m.sourceVolume(m.c.State(), from)
 }
 
-func (m *Manager) sourceVolume(s *meta.State, from meta.Source) *volume.Volume {
+func (m *Manager) sourceVolume(s *meta.State, from disks.Source) *volume.Volume {
 	if x := s.Snapshot(from.Disk, from.Snapshot); x != nil {
 		if v, err := m.c.Volumes.Snapshot(s, x); err == nil {
 			return v
@@ -227,7 +229,7 @@ func (m *Manager) sourceVolume(s *meta.State, from meta.Source) *volume.Volume {
 }
 
 // ReadSource fills buf from a source. It is the node's replica.Config.ReadSource.
-func (m *Manager) ReadSource(s *meta.State, from meta.Source, off uint64, buf []byte, done func(error)) {
+func (m *Manager) ReadSource(s *meta.State, from disks.Source, off uint64, buf []byte, done func(error)) {
 	v := m.sourceVolume(s, from)
 	if v == nil { // the reference has ended meanwhile
 		done(volume.ErrClosed)

@@ -4,13 +4,14 @@ import (
 	"slices"
 	"time"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/plans"
 )
 
 // expired returns the snapshots that a schedule does not keep. The list "all" must be ordered as by
 // meta.State.Scheduled, newest first. Days, weeks and months begin at midnight in zone.
-func expired(all []*meta.Snapshot, keep meta.Keep, zone *time.Location) []*meta.Snapshot {
-	kept := map[*meta.Snapshot]bool{}
+func expired(all []*disks.Snapshot, keep plans.Keep, zone *time.Location) []*disks.Snapshot {
+	kept := map[*disks.Snapshot]bool{}
 	for _, snap := range all[:min(len(all), max(1, keep.Last))] {
 		kept[snap] = true
 	}
@@ -21,7 +22,7 @@ func expired(all []*meta.Snapshot, keep meta.Keep, zone *time.Location) []*meta.
 		year, month, _ := t.In(zone).Date()
 		return time.Date(year, month, 1, 0, 0, 0, 0, time.UTC)
 	})
-	return slices.DeleteFunc(slices.Clone(all), func(x *meta.Snapshot) bool { return kept[x] })
+	return slices.DeleteFunc(slices.Clone(all), func(x *disks.Snapshot) bool { return kept[x] })
 }
 
 // keepPeriods marks the newest snapshot of each of the last n periods. The function "start" returns the
@@ -32,7 +33,7 @@ func expired(all []*meta.Snapshot, keep meta.Keep, zone *time.Location) []*meta.
 // periods. Up to n of these extra periods are kept in addition, until the snapshots taken after them fill all
 // n regular periods. Snapshots with a wrong time therefore never displace the others, and they all expire
 // eventually.
-func keepPeriods(kept map[*meta.Snapshot]bool, all []*meta.Snapshot, n int, start func(time.Time) time.Time) {
+func keepPeriods(kept map[*disks.Snapshot]bool, all []*disks.Snapshot, n int, start func(time.Time) time.Time) {
 	var previous, earliest time.Time
 	regular, extra := 0, 0
 	for _, snap := range all {

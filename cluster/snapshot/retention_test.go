@@ -6,28 +6,29 @@ import (
 	"testing"
 	"time"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/plans"
 )
 
 // TestExpired checks that the newest snapshot of each period stays, among snapshots that were taken every
 // hour.
 func TestExpired(t *testing.T) {
 	now := time.Date(2026, 3, 18, 12, 0, 0, 0, time.UTC) // a Wednesday
-	var all []*meta.Snapshot
+	var all []*disks.Snapshot
 	for i := range 24 * 100 {
 		at := now.Add(-time.Duration(i) * time.Hour)
-		all = append(all, &meta.Snapshot{Name: at.Format("01-02T15"), Created: at})
+		all = append(all, &disks.Snapshot{Name: at.Format("01-02T15"), Created: at})
 	}
 	for _, c := range []struct {
-		keep meta.Keep
+		keep plans.Keep
 		want []string
 	}{
-		{meta.Keep{}, []string{"03-18T12"}}, // the newest one always stays
-		{meta.Keep{Last: 2}, []string{"03-18T12", "03-18T11"}},
-		{meta.Keep{Hourly: 3}, []string{"03-18T12", "03-18T11", "03-18T10"}},
-		{meta.Keep{Hourly: 2, Daily: 3}, []string{"03-18T12", "03-18T11", "03-17T23", "03-16T23"}},
-		{meta.Keep{Weekly: 3}, []string{"03-18T12", "03-15T23", "03-08T23"}},
-		{meta.Keep{Daily: 1, Monthly: 3}, []string{"03-18T12", "02-28T23", "01-31T23"}},
+		{plans.Keep{}, []string{"03-18T12"}}, // the newest one always stays
+		{plans.Keep{Last: 2}, []string{"03-18T12", "03-18T11"}},
+		{plans.Keep{Hourly: 3}, []string{"03-18T12", "03-18T11", "03-18T10"}},
+		{plans.Keep{Hourly: 2, Daily: 3}, []string{"03-18T12", "03-18T11", "03-17T23", "03-16T23"}},
+		{plans.Keep{Weekly: 3}, []string{"03-18T12", "03-15T23", "03-08T23"}},
+		{plans.Keep{Daily: 1, Monthly: 3}, []string{"03-18T12", "02-28T23", "01-31T23"}},
 	} {
 		gone := expired(all, c.keep, time.UTC)
 		var left []string
@@ -39,7 +40,7 @@ func TestExpired(t *testing.T) {
 		if !slices.Equal(left, c.want) {
 			t.Errorf("%+v keeps %v, not %v", c.keep, left, c.want)
 		}
-		kept := slices.DeleteFunc(slices.Clone(all), func(x *meta.Snapshot) bool { return slices.Contains(gone, x) })
+		kept := slices.DeleteFunc(slices.Clone(all), func(x *disks.Snapshot) bool { return slices.Contains(gone, x) })
 		if again := expired(kept, c.keep, time.UTC); len(again) > 0 {
 			t.Errorf("%+v deletes more when it looks again: %v", c.keep, fmt.Sprint(len(again)))
 		}
@@ -50,15 +51,15 @@ func TestExpired(t *testing.T) {
 // three days.
 func TestExpiredWithWrongClocks(t *testing.T) {
 	for _, years := range []int{-1, 1} {
-		var all []*meta.Snapshot
+		var all []*disks.Snapshot
 		for day := range 30 {
 			at := time.Date(2026, 3, 1+day, 0, 0, 0, 0, time.UTC)
 			if day >= 10 && day < 13 {
 				at = at.AddDate(years, 0, 0)
 			}
-			all = slices.Insert(all, 0, &meta.Snapshot{Name: fmt.Sprint(day), Created: at})
-			gone := expired(all, meta.Keep{Daily: 7}, time.UTC)
-			all = slices.DeleteFunc(all, func(x *meta.Snapshot) bool { return slices.Contains(gone, x) })
+			all = slices.Insert(all, 0, &disks.Snapshot{Name: fmt.Sprint(day), Created: at})
+			gone := expired(all, plans.Keep{Daily: 7}, time.UTC)
+			all = slices.DeleteFunc(all, func(x *disks.Snapshot) bool { return slices.Contains(gone, x) })
 			for i := range min(7, day+1) {
 				if i >= len(all) || all[i].Name != fmt.Sprint(day-i) {
 					t.Fatalf("%+d years: on day %d the snapshot of day %d is gone", years, day, day-i)
@@ -69,12 +70,12 @@ func TestExpiredWithWrongClocks(t *testing.T) {
 			}
 		}
 	}
-	month := func(year, m int) *meta.Snapshot {
-		return &meta.Snapshot{Created: time.Date(year, time.Month(m), 9, 0, 0, 0, 0, time.UTC)}
+	month := func(year, m int) *disks.Snapshot {
+		return &disks.Snapshot{Created: time.Date(year, time.Month(m), 9, 0, 0, 0, 0, time.UTC)}
 	}
 	for _, wrong := range []int{1970, 2040} { // for a few minutes in March
-		all := []*meta.Snapshot{month(2026, 3), month(wrong, 1), month(2026, 3), month(2026, 2), month(2026, 1)}
-		if gone := expired(all, meta.Keep{Monthly: 3}, time.UTC); len(gone) > 0 {
+		all := []*disks.Snapshot{month(2026, 3), month(wrong, 1), month(2026, 3), month(2026, 2), month(2026, 1)}
+		if gone := expired(all, plans.Keep{Monthly: 3}, time.UTC); len(gone) > 0 {
 			t.Errorf("a snapshot from %d displaces that of %v", wrong, gone[0].Created)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/plans"
 )
 
 // This file decides whether a disk is overwritten unusually fast. It does no I/O and reads no clock.
@@ -13,7 +13,7 @@ import (
 
 // Windows holds the times over which overwritten data is measured. The short window detects fast encryption early,
 // and the long one detects slow encryption.
-var Windows = [...]time.Duration{time.Hour, 6 * time.Hour, meta.RewriteWindow}
+var Windows = [...]time.Duration{time.Hour, 6 * time.Hour, plans.RewriteWindow}
 
 // Share is a part of a snapshot's data, in thousandths.
 type Share uint16
@@ -66,7 +66,7 @@ func DecodeHistory(data []byte) (h History) {
 	return h
 }
 
-// Encode returns the value for meta.AutoLock.History.
+// Encode returns the value for plans.AutoLock.History.
 func (h History) Encode() []byte {
 	data, _ := binary.Append(nil, binary.LittleEndian, h) // cannot fail for a type of fixed size
 	return data

@@ -8,7 +8,10 @@ import (
 
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/plans"
 	"petal/cluster/phrase"
 )
 
@@ -56,11 +59,11 @@ func (m *Manager) scheduleItems() (items []job.Item) {
 
 // scheduleStep returns an Item.Run that calls the function "step" with the current version of a schedule. The
 // text "failure" becomes the prefix of its errors.
-func (m *Manager) scheduleStep(subject, failure string, step func(*job.Task, *meta.State, *meta.Schedule, *time.Location) error) func(*job.Task) error {
+func (m *Manager) scheduleStep(subject, failure string, step func(*job.Task, *meta.State, *plans.Schedule, *time.Location) error) func(*job.Task) error {
 	return func(t *job.Task) error {
 		s := m.c.State()
 		all := s.AllSchedules()
-		i := slices.IndexFunc(all, func(x *meta.Schedule) bool { return s.ScheduleSubject(x) == subject })
+		i := slices.IndexFunc(all, func(x *plans.Schedule) bool { return s.ScheduleSubject(x) == subject })
 		if i < 0 {
 			return job.ErrInterrupted
 		}
@@ -85,37 +88,37 @@ func explain(failure string, err error) error {
 	return job.Explain(err, failure+": "+strings.TrimPrefix(err.Error(), "cluster: "), hint)
 }
 
-func (m *Manager) takeDue(t *job.Task, s *meta.State, x *meta.Schedule, zone *time.Location) error {
+func (m *Manager) takeDue(t *job.Task, s *meta.State, x *plans.Schedule, zone *time.Location) error {
 	at, due := dueAt(s, x, zone, m.c.Wall())
 	if !due {
 		return nil
 	}
 	name := s.UnusedSnapshotName(x.Name+"-"+at.Format("2006-01-02T15:04Z07:00"), x.Disks...)
-	var disks []CutDisk
+	var cuts []CutDisk
 	for _, id := range x.Disks {
 		d := s.DiskByID(id)
 		if d.Held { // another cut is in progress
 			return job.ErrInterrupted
 		}
-		disks = append(disks, CutDisk{Disk: d.Name, Snapshot: name})
+		cuts = append(cuts, CutDisk{Disk: d.Name, Snapshot: name})
 	}
-	return except(meta.ErrExists, m.take(t, disks, meta.ScheduleLabel+x.Name))
+	return except(change.ErrExists, m.take(t, cuts, disks.ScheduleLabel+x.Name))
 }
 
-func (m *Manager) prune(t *job.Task, s *meta.State, x *meta.Schedule, zone *time.Location) error {
+func (m *Manager) prune(t *job.Task, s *meta.State, x *plans.Schedule, zone *time.Location) error {
 	old := prunable(s, x, zone)
 	return t.Each(len(old), len(old), func(t *job.Task, i int) error { return m.delete(t, s, old[i]) })
 }
 
 // delete deletes a snapshot that was found in s, unless it is already gone.
-func (m *Manager) delete(t *job.Task, s *meta.State, x *meta.Snapshot) error {
+func (m *Manager) delete(t *job.Task, s *meta.State, x *disks.Snapshot) error {
 	_, err := m.propose(t, meta.Command(&metapb.DeleteSnapshot{Disk: s.DiskByID(x.Disk).Name, Name: x.Name}))
-	return except(meta.ErrNotFound, err)
+	return except(change.ErrNotFound, err)
 }
 
 // except ignores one kind of refusal: it returns nil if err is of that kind, and otherwise err. Callers use
 // it for refusals which show that another node has already done the work.
-func except(refusal meta.Kind, err error) error {
+func except(refusal change.Kind, err error) error {
 	if errors.Is(err, refusal) {
 		return nil
 	}
@@ -124,7 +127,7 @@ func except(refusal meta.Kind, err error) error {
 
 // Prunable returns the snapshots that a schedule with the given settings would delete now. It returns none if the
 // schedule's time zone is unknown.
-func Prunable(s *meta.State, x *meta.Schedule) []*meta.Snapshot {
+func Prunable(s *meta.State, x *plans.Schedule) []*disks.Snapshot {
 	zone, err := LoadZone(x.Zone)
 	if err != nil {
 		return nil
@@ -133,16 +136,16 @@ func Prunable(s *meta.State, x *meta.Schedule) []*meta.Snapshot {
 }
 
 // prunable returns the expired snapshots of a schedule that nothing pins, except perhaps a copy that is waiting.
-func prunable(s *meta.State, x *meta.Schedule, zone *time.Location) []*meta.Snapshot {
-	return expiredWithout(s, x, zone, meta.AnyPin&^meta.PinWaitingCopy)
+func prunable(s *meta.State, x *plans.Schedule, zone *time.Location) []*disks.Snapshot {
+	return expiredWithout(s, x, zone, plans.AnyPin&^plans.PinWaitingCopy)
 }
 
 // expiredWithout returns the expired snapshots of a schedule that have no pin of the given kinds.
-func expiredWithout(s *meta.State, x *meta.Schedule, zone *time.Location, kinds meta.PinKind) (out []*meta.Snapshot) {
+func expiredWithout(s *meta.State, x *plans.Schedule, zone *time.Location, kinds plans.PinKind) (out []*disks.Snapshot) {
 	for _, id := range x.Disks {
 		if old := expired(s.Scheduled(id, x.Name), x.Keep, zone); len(old) > 0 {
 			pins := s.Pins(id)
-			out = append(out, slices.DeleteFunc(old, func(snap *meta.Snapshot) bool { return pins.Has(snap, kinds) })...)
+			out = append(out, slices.DeleteFunc(old, func(snap *disks.Snapshot) bool { return pins.Has(snap, kinds) })...)
 		}
 	}
 	return out
@@ -152,7 +155,7 @@ func expiredWithout(s *meta.State, x *meta.Schedule, zone *time.Location, kinds 
 // lacks the snapshot for that time. If several snapshots were missed while the cluster was off, only the last
 // one is taken. A snapshot is also due if the newest one is from a later period, which means that a clock has
 // been set back.
-func dueAt(s *meta.State, x *meta.Schedule, zone *time.Location, now time.Time) (at time.Time, due bool) {
+func dueAt(s *meta.State, x *plans.Schedule, zone *time.Location, now time.Time) (at time.Time, due bool) {
 	at, next := period(x, zone, now)
 	return at, slices.ContainsFunc(x.Disks, func(id meta.ID) bool {
 		made := s.Scheduled(id, x.Name)

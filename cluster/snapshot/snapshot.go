@@ -27,7 +27,9 @@ import (
 	"petal/cluster/barrier"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/plans"
 	"petal/cluster/times"
 	"petal/cluster/volume"
 	"petal/placement"
@@ -36,7 +38,7 @@ import (
 // The names of the jobs. The comment on each name describes the subject that identifies an item of that job.
 const (
 	ScheduleJob = meta.ScheduleTrouble // the result of meta.State.ScheduleSubject
-	MergeJob    = meta.MergeTrouble    // the number of the family
+	MergeJob    = disks.MergeTrouble   // the number of the family
 	CopyJob     = "copy"               // the ID of the new disk, in hexadecimal
 	GapJob      = "gap"                // the number of the gmap
 	CleanupJob  = "cleanup"            // the ID of the snapshot's disk, in hexadecimal
@@ -89,7 +91,7 @@ func (m *Manager) Start() {
 	m.c.Jobs.Add(job.Job{
 		Name: ScheduleJob, Items: m.scheduleItems, Every: lease, Scale: m.c.Times,
 		Pause: lease, MaxPause: time.Minute, // each attempt may delay writes by a second
-		ReportAfter: 3 * lease, MaxReports: meta.MaxSchedules + meta.MaxReplications + meta.MaxBackupPlans, Gone: "no longer exists",
+		ReportAfter: 3 * lease, MaxReports: plans.MaxSchedules + plans.MaxReplications + plans.MaxBackupPlans, Gone: "no longer exists",
 	})
 	m.c.Jobs.Add(job.Job{
 		Name: ClockJob, Items: func() []job.Item { return clockItems(m) }, Every: lease, Scale: m.c.Times,

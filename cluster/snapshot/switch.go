@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 )
 
@@ -29,9 +30,9 @@ func (m *Manager) BeginSwitch(disk, to, name string, done func(*Switch, error)) 
 	var err error
 	switch {
 	case d == nil:
-		err = meta.NoDisk(disk)
+		err = disks.NoDisk(disk)
 	case other == nil:
-		err = meta.NoDisk(to)
+		err = disks.NoDisk(to)
 	default:
 		err = s.CheckSwitch(d, other)
 	}

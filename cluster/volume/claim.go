@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 )
 
 // Claim holds the conditions under which a host's command may change data. It is the same type as lun.Claim, which
@@ -23,7 +23,7 @@ var Unconditional = Claim{Generation: math.MaxUint64}
 func (v *Volume) Generation() uint64 { return v.c.volumes.now.Load().Index() }
 
 // Honours reports whether a claim allows a change under the given version of the volume's disk.
-func (v *Volume) Honours(claim Claim, d *meta.Disk) bool {
+func (v *Volume) Honours(claim Claim, d *disks.Disk) bool {
 	st := v.state.Load()
 	return st.revoked >= d.Revoked && claim.Generation >= st.revokedAt
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/replica"
 	"petal/cluster/volume/volumetest"
 	"petal/cluster/wire"
@@ -57,7 +57,7 @@ func TestClaimFromBeforeRollback(t *testing.T) {
 			b.sent = nil
 			change(b.v, claim, b.chunkAt(2), func(err error) { ch <- err })
 			b.run(time.Second)
-			if err := result(b, ch); err != want || (len(b.sent) > 0) != (want == nil) || b.v.Honours(claim, &meta.Disk{}) != (want == nil) {
+			if err := result(b, ch); err != want || (len(b.sent) > 0) != (want == nil) || b.v.Honours(claim, &disks.Disk{}) != (want == nil) {
 				t.Errorf("%s of generation %d: %v; sent %v", name, generation, err, b.sent)
 			}
 		}

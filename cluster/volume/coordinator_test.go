@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"petal/cluster/cache"
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/replica"
 	"petal/cluster/slab"
 	"petal/cluster/times"
@@ -82,7 +82,7 @@ func newBench(t *testing.T, scheme placement.Scheme, nodes ...placement.NodeID) 
 	}
 	b.c.SetLocal(b.local, b.local)
 	b.c.Start(9)
-	b.v = newVolume(b.c, &meta.Disk{Size: 1 << 30, BlockSize: 512, Family: 3, Epoch: 1, FirstEpoch: 1, VVer: 5}, testRoutes(scheme, nodes...))
+	b.v = newVolume(b.c, &disks.Disk{Size: 1 << 30, BlockSize: 512, Family: 3, Epoch: 1, FirstEpoch: 1, VVer: 5}, testRoutes(scheme, nodes...))
 	return b
 }
 
@@ -354,14 +354,14 @@ func TestLateAnswers(t *testing.T) {
 func TestOldVVer(t *testing.T) {
 	for _, c := range []struct {
 		name   string
-		change func(d *meta.Disk)
+		change func(d *disks.Disk)
 		want   error
 	}{
-		{"grown", func(d *meta.Disk) { d.Size *= 2 }, nil},
-		{"cut off", func(d *meta.Disk) { d.Size = 4096 }, syscall.EINVAL},
-		{"read-only", func(d *meta.Disk) { d.ReadOnly = true }, syscall.EROFS},
-		{"yielded", func(d *meta.Disk) { d.Replica = true }, syscall.EROFS}, // its next snapshot would undo the write
-		{"revoked", func(d *meta.Disk) { d.Revoked = 6 }, ErrBusy},
+		{"grown", func(d *disks.Disk) { d.Size *= 2 }, nil},
+		{"cut off", func(d *disks.Disk) { d.Size = 4096 }, syscall.EINVAL},
+		{"read-only", func(d *disks.Disk) { d.ReadOnly = true }, syscall.EROFS},
+		{"yielded", func(d *disks.Disk) { d.Replica = true }, syscall.EROFS}, // its next snapshot would undo the write
+		{"revoked", func(d *disks.Disk) { d.Revoked = 6 }, ErrBusy},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			b := newBench(t, placement.Mirror, 2, 3, 4)
@@ -380,7 +380,7 @@ func TestOldVVer(t *testing.T) {
 			ch := volumetest.Write(b.v, b.chunkAt(2)+1<<28, volumetest.Pattern(1, 4096), false)
 			b.run(100 * time.Millisecond)
 			pending(b, ch) // until this node applies the state too
-			change(b.v, func(d *meta.Disk) { d.VVer = vver; c.change(d) })
+			changeDisk(b.v, func(d *disks.Disk) { d.VVer = vver; c.change(d) })
 			b.c.Wake()
 			b.run(100 * time.Millisecond)
 			if err := result(b, ch); !errors.Is(err, c.want) {

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"testing"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/replica"
 	"petal/cluster/slab"
 	"petal/cluster/times"
@@ -387,13 +387,13 @@ func volumeOver(m interface {
 	c.copies.grow([]placement.NodeID{1})
 	c.SetLocal(m, m)
 	c.Start(9)
-	return newVolume(c, &meta.Disk{Size: size, BlockSize: blockSize, WriteBack: writeBack, Family: 3, Epoch: 1, FirstEpoch: 1}, oneNode())
+	return newVolume(c, &disks.Disk{Size: size, BlockSize: blockSize, WriteBack: writeBack, Family: 3, Epoch: 1, FirstEpoch: 1}, oneNode())
 }
 
-// change modifies the volume's disk and applies it with update.
-func change(v *Volume, f func(d *meta.Disk)) {
+// changeDisk modifies the volume's disk and applies it with update.
+func changeDisk(v *Volume, f func(d *disks.Disk)) {
 	st := v.state.Load()
-	d := &meta.Disk{Size: st.size, BlockSize: v.blockSize, ReadOnly: st.readOnly, WriteBack: st.writeBack,
+	d := &disks.Disk{Size: st.size, BlockSize: v.blockSize, ReadOnly: st.readOnly, WriteBack: st.writeBack,
 		Family: st.family, FirstEpoch: st.epoch, VVer: st.vver, Revoked: st.revoked}
 	f(d)
 	v.update(d, st.routes)

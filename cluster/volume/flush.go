@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/replica"
 	"petal/cluster/wire"
 	"petal/placement"
@@ -24,13 +26,13 @@ import (
 
 // setCachers determines which nodes may cache writes to the write-back disks of these routes.
 func (r *routes) setCachers(s *meta.State) {
-	if s.Supports(meta.PassedFlushes) {
+	if s.Supports(change.PassedFlushes) {
 		return
 	}
 	r.cacher = 0
 	for i := range r.links {
 		l := &r.links[i]
-		if n := s.Node(l.head()); l.singleCopy() && n != nil && !meta.PassedFlushes.In(n.Release) && !slices.Contains(r.oldCachers, n.ID) {
+		if n := s.Node(l.head()); l.singleCopy() && n != nil && !change.PassedFlushes.In(n.Release) && !slices.Contains(r.oldCachers, n.ID) {
 			r.oldCachers = append(r.oldCachers, n.ID)
 		}
 	}
@@ -74,7 +76,7 @@ func cachesAtOpening(c *Coordinator, r *routes) (x caches) {
 }
 
 // next returns the caches after a change of the disk or its routes, and reports whether a node has stopped caching.
-func (old caches) next(c *Coordinator, d *meta.Disk, r *routes) (now caches, stopped bool) {
+func (old caches) next(c *Coordinator, d *disks.Disk, r *routes) (now caches, stopped bool) {
 	if d.WriteBack && d.Copy == nil { // the job that fills a copy does not flush
 		now.here = r.cacher == c.self
 		now.others = slices.DeleteFunc(append([]placement.NodeID{r.cacher}, r.oldCachers...),

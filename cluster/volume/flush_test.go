@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/replica"
 	"petal/cluster/times"
 	"petal/cluster/volume/volumetest"
@@ -15,7 +15,7 @@ import (
 )
 
 func (b *bench) writeBackOver(r *routes) *Volume {
-	return newVolume(b.c, &meta.Disk{Size: 1 << 30, BlockSize: 512, Family: 3, Epoch: 1, FirstEpoch: 1, WriteBack: true}, r)
+	return newVolume(b.c, &disks.Disk{Size: 1 << 30, BlockSize: 512, Family: 3, Epoch: 1, FirstEpoch: 1, WriteBack: true}, r)
 }
 
 func flushReply(s wire.Status) func(*wire.Message) *wire.Message {
@@ -44,7 +44,7 @@ func TestFlushMessages(t *testing.T) {
 		b.node[2], b.node[3] = flushReply(wire.OK), flushReply(wire.OK)
 		var flushes []<-chan error
 		for range 300 {
-			v := newVolume(b.c, &meta.Disk{Size: 1 << 30, BlockSize: 512, WriteBack: x.writeBack}, x.routes)
+			v := newVolume(b.c, &disks.Disk{Size: 1 << 30, BlockSize: 512, WriteBack: x.writeBack}, x.routes)
 			flushes = append(flushes, volumetest.Flush(v))
 		}
 		b.run(0)
@@ -96,8 +96,8 @@ func TestFlushWithoutAnswer(t *testing.T) {
 // TestFormerCacheIsFlushed checks that flushes reach a node that has stopped caching, until it has confirmed one.
 func TestFormerCacheIsFlushed(t *testing.T) {
 	for name, stop := range map[string]func(*Volume){
-		"write-through": func(v *Volume) { change(v, func(d *meta.Disk) { d.WriteBack = false }) },
-		"links move":    func(v *Volume) { v.update(&meta.Disk{WriteBack: true}, testRoutes(placement.Stripe, 2, 3)) },
+		"write-through": func(v *Volume) { changeDisk(v, func(d *disks.Disk) { d.WriteBack = false }) },
+		"links move":    func(v *Volume) { v.update(&disks.Disk{WriteBack: true}, testRoutes(placement.Stripe, 2, 3)) },
 	} {
 		b := newBench(t, placement.Stripe, 2, 3)
 		v := b.writeBackOver(testRoutes(placement.Stripe, 2))
@@ -150,17 +150,17 @@ func TestCachingBeginsAndEnds(t *testing.T) {
 		b.local.answer = func(*replica.Op) wire.Status {
 			b.local.mu.Unlock()
 			defer b.local.mu.Lock()
-			change(v, func(d *meta.Disk) { d.WriteBack = false })
+			changeDisk(v, func(d *disks.Disk) { d.WriteBack = false })
 			return wire.OK
 		}
 		if cached(start) {
 			t.Errorf("a %s was acknowledged from the cache of a write-through disk", name)
 		}
 		b.local.answer = nil
-		change(v, func(d *meta.Disk) { d.WriteBack = true })
+		changeDisk(v, func(d *disks.Disk) { d.WriteBack = true })
 		b.run(times.Default().Guard)
 	}
-	v = newVolume(b.c, &meta.Disk{Size: 1 << 30, BlockSize: 512, Family: 3, FirstEpoch: 1, WriteBack: true, Copy: &meta.DiskCopy{}}, oneNode())
+	v = newVolume(b.c, &disks.Disk{Size: 1 << 30, BlockSize: 512, Family: 3, FirstEpoch: 1, WriteBack: true, Copy: &disks.DiskCopy{}}, oneNode())
 	if b.run(time.Minute); cached(func() <-chan error { return volumetest.Zero(v, 0, 4096) }) {
 		t.Error("a copy job's write was cached")
 	}

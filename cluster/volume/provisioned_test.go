@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/replica"
 	"petal/cluster/wire"
 	"petal/placement"
@@ -28,7 +28,7 @@ func TestHeadsAreAskedForAllTheyLead(t *testing.T) {
 		r := routesAtFirst(g)
 		r.links[0].Head = 1 // another node is then the head of two links
 		const chunks = 4096
-		b.v = newVolume(b.c, &meta.Disk{Size: chunks * placement.ChunkSize, BlockSize: 512, Family: 3, Epoch: 1, FirstEpoch: 1}, r)
+		b.v = newVolume(b.c, &disks.Disk{Size: chunks * placement.ChunkSize, BlockSize: 512, Family: 3, Epoch: 1, FirstEpoch: 1}, r)
 		var data [chunks]placement.Mask
 		rng := rand.New(rand.NewPCG(1, 1))
 		for range 60 {

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/placement"
 )
 
@@ -27,9 +28,9 @@ type routes struct {
 type route struct {
 	link placement.LinkID
 	placement.Config
-	nodes  []placement.NodeID // indexed by Member; 0 for an empty slot
-	copies int                // number of distinct nodes among the members
-	data   []meta.ShardPlace  // places of the data shards, for a parity link
+	nodes  []placement.NodeID  // indexed by Member; 0 for an empty slot
+	copies int                 // number of distinct nodes among the members
+	data   []layout.ShardPlace // places of the data shards, for a parity link
 }
 
 // head returns the node that orders the link's writes.

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/volume/volumetest"
 )
 
@@ -12,7 +12,7 @@ import (
 func TestSlowed(t *testing.T) {
 	const wait = 30 * time.Millisecond
 	v := testVolume(newFake(t), 1<<20, 512, false)
-	change(v, func(d *meta.Disk) { d.Slowed = wait })
+	changeDisk(v, func(d *disks.Disk) { d.Slowed = wait })
 	began := time.Now()
 	if err := <-volumetest.Write(v, 0, volumetest.Pattern(1, 4096), false); err != nil {
 		t.Fatal(err)

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -42,7 +42,7 @@ func TestStreamReadsFromFewNodes(t *testing.T) {
 				t.Fatal(err)
 			}
 			g.Classes = placement.OneClass(c.class)
-			b.v.update(&meta.Disk{Size: 1 << 30, Family: 3, Epoch: 1, FirstEpoch: 1, VVer: 5}, routesAtFirst(g))
+			b.v.update(&disks.Disk{Size: 1 << 30, Family: 3, Epoch: 1, FirstEpoch: 1, VVer: 5}, routesAtFirst(g))
 			for off := uint64(0); off < uint64(len(got))*stretchChunks*placement.ChunkSize; off += 1 << 20 {
 				b.v.Read(off, 2*placement.ChunkSize, func(_ [][]byte, loan any, err error) {
 					if err != nil {

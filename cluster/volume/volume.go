@@ -9,6 +9,7 @@ import (
 
 	"petal/cluster/blocklock"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/placement"
 )
 
@@ -34,8 +35,8 @@ type Volume struct {
 	c         *Coordinator
 	id        meta.ID
 	blockSize int
-	snapshot  *meta.Disk // set if the volume is a snapshot or a merge
-	opened    uint64     // index of the cluster state with which it was opened
+	snapshot  *disks.Disk // set if the volume is a snapshot or a merge
+	opened    uint64      // index of the cluster state with which it was opened
 
 	state atomic.Pointer[volumeState]
 	locks blocklock.Table
@@ -61,7 +62,7 @@ type volumeState struct {
 	slowed    time.Duration // delay added to the reply of each write, so that a copy of the disk can catch up
 }
 
-func newVolume(c *Coordinator, d *meta.Disk, r *routes) *Volume {
+func newVolume(c *Coordinator, d *disks.Disk, r *routes) *Volume {
 	v := &Volume{c: c, id: d.ID, blockSize: d.BlockSize}
 	v.commands.init()
 	v.update(d, r)
@@ -70,7 +71,7 @@ func newVolume(c *Coordinator, d *meta.Disk, r *routes) *Volume {
 
 // update applies the disk's entry in a new cluster state. Commands that started earlier complete under the
 // old state, if the nodes still accept them.
-func (v *Volume) update(d *meta.Disk, r *routes) {
+func (v *Volume) update(d *disks.Disk, r *routes) {
 	var before caches
 	var revokedAt uint64
 	if old := v.state.Load(); old != nil {

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
 )
@@ -338,7 +338,7 @@ func TestWriteBack(t *testing.T) {
 		t.Errorf("flush: %v, %d lazy", err, f.lazy)
 	}
 	<-volumetest.Write(v, 0, data, false)
-	change(v, func(d *meta.Disk) { d.WriteBack = false })
+	changeDisk(v, func(d *disks.Disk) { d.WriteBack = false })
 	if f.lazy != 0 {
 		t.Error("turning the cache off did not flush it")
 	}
@@ -405,7 +405,7 @@ func TestErrors(t *testing.T) {
 	}
 	f.space = -1
 
-	change(v, func(d *meta.Disk) { d.ReadOnly = true })
+	changeDisk(v, func(d *disks.Disk) { d.ReadOnly = true })
 	if _, _, err := v.Reserve(0, 512); err != syscall.EROFS || !v.ReadOnly() {
 		t.Errorf("read-only Reserve: %v", err)
 	}
@@ -415,13 +415,13 @@ func TestErrors(t *testing.T) {
 	if got := <-volumetest.CompareAndWrite(v, 0, make([]byte, 512), make([]byte, 512)); got.Err != syscall.EROFS {
 		t.Errorf("read-only compare and write: %v", got.Err)
 	}
-	change(v, func(d *meta.Disk) { d.ReadOnly = false })
+	changeDisk(v, func(d *disks.Disk) { d.ReadOnly = false })
 
 	_, loan, err := v.Reserve(1<<19, 4096)
 	if err != nil {
 		t.Fatal(err)
 	}
-	change(v, func(d *meta.Disk) { d.Size = 1 << 18 })
+	changeDisk(v, func(d *disks.Disk) { d.Size = 1 << 18 })
 	ch := make(chan error, 1)
 	v.Write(loan, false, func(err error) { ch <- err })
 	if err := <-ch; err != syscall.EINVAL {

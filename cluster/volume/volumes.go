@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/placement"
 )
 
@@ -18,7 +20,7 @@ type volumes struct {
 	mu     sync.Mutex
 	now    atomic.Pointer[routedState] // the last applied cluster state; written under mu
 	open   map[meta.ID]*Volume
-	merges []meta.Merge // the merges that have an open volume
+	merges []disks.Merge // the merges that have an open volume
 	closed bool
 }
 
@@ -59,14 +61,14 @@ func (c *Coordinator) Volume(s *meta.State, id meta.ID) (*Volume, error) {
 		v.shut() // the volume belongs to an earlier attempt of a copy job, and Apply is about to close it
 	}
 	if d == nil {
-		return nil, &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("disk %x", id[:])}
+		return nil, &change.Error{Kind: change.ErrNotFound, Thing: fmt.Sprintf("disk %x", id[:])}
 	}
 	return vs.openDisk(c, s, d), nil
 }
 
 // Snapshot returns the read-only volume of a snapshot, which stays open as long as the snapshot exists. s is
 // the cluster state in which the caller found the snapshot.
-func (c *Coordinator) Snapshot(s *meta.State, x *meta.Snapshot) (*Volume, error) {
+func (c *Coordinator) Snapshot(s *meta.State, x *disks.Snapshot) (*Volume, error) {
 	vs := &c.volumes
 	vs.mu.Lock()
 	defer vs.mu.Unlock()
@@ -80,7 +82,7 @@ func (c *Coordinator) Snapshot(s *meta.State, x *meta.Snapshot) (*Volume, error)
 	if now := vs.now.Load(); s.Index() < now.Index() {
 		id := d.ID
 		if s, d = now.State, now.Snapshot(x.Disk, x.Name).AsDisk(); d == nil || d.ID != id {
-			return nil, &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("snapshot %q", x.Name)}
+			return nil, &change.Error{Kind: change.ErrNotFound, Thing: fmt.Sprintf("snapshot %q", x.Name)}
 		}
 	}
 	v := vs.openDisk(c, s, d)
@@ -91,7 +93,7 @@ func (c *Coordinator) Snapshot(s *meta.State, x *meta.Snapshot) (*Volume, error)
 // Merge returns the volume through which a merge is performed. Reads of that volume come from the child
 // epoch, and writes go to the parent. The volume stays open while the merge is pending. s is the cluster
 // state in which the caller found the merge.
-func (c *Coordinator) Merge(s *meta.State, x meta.Merge) (*Volume, error) {
+func (c *Coordinator) Merge(s *meta.State, x disks.Merge) (*Volume, error) {
 	vs := &c.volumes
 	vs.mu.Lock()
 	defer vs.mu.Unlock()
@@ -110,7 +112,7 @@ func (c *Coordinator) Merge(s *meta.State, x meta.Merge) (*Volume, error) {
 }
 
 // openDisk creates the volume of a disk. mu is held.
-func (vs *volumes) openDisk(c *Coordinator, s *meta.State, d *meta.Disk) *Volume {
+func (vs *volumes) openDisk(c *Coordinator, s *meta.State, d *disks.Disk) *Volume {
 	gmap := s.Family(d.Family).GMap
 	r := vs.now.Load().routes[gmap]
 	if r == nil { // s is newer than the last applied state
@@ -135,7 +137,7 @@ func (c *Coordinator) Apply(s *meta.State) {
 	defer vs.mu.Unlock()
 	old := vs.now.Load().State
 	moved := vs.reroute(s)
-	update := func(d *meta.Disk) {
+	update := func(d *disks.Disk) {
 		if v := vs.open[d.ID]; v != nil {
 			v.update(d, vs.routesOf(d.Family))
 			if v.snapshot != nil {
@@ -143,7 +145,7 @@ func (c *Coordinator) Apply(s *meta.State) {
 			}
 		}
 	}
-	change := func(then, now *meta.Disk) {
+	change := func(then, now *disks.Disk) {
 		if now != nil && (then == nil || !then.Copy.TakenOver(now.Copy)) {
 			update(now)
 		} else if v := vs.open[then.ID]; v != nil && now != nil && v.opened >= s.Index() {
@@ -153,9 +155,9 @@ func (c *Coordinator) Apply(s *meta.State) {
 			delete(vs.open, then.ID)
 		}
 	}
-	s.DisksSince(old, change)
-	s.SnapshotsSince(old, func(then, now *meta.Snapshot) { change(then.AsDisk(), now.AsDisk()) })
-	vs.merges = slices.DeleteFunc(vs.merges, func(x meta.Merge) bool {
+	s.DisksSince(&old.Catalog, change)
+	s.SnapshotsSince(&old.Catalog, func(then, now *disks.Snapshot) { change(then.AsDisk(), now.AsDisk()) })
+	vs.merges = slices.DeleteFunc(vs.merges, func(x disks.Merge) bool {
 		// A volume that was opened with a newer state than s stays open.
 		ended := s.Family(x.Family) != old.Family(x.Family) && !s.MergeDue(x) && old.MergeDue(x)
 		if ended {

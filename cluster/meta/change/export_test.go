@@ -1,0 +1,5 @@
+package change
+
+// The tests are in an external package, because package metatest imports this one. These names are only for them.
+
+const MaxEventText = maxEventText

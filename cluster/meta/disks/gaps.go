@@ -1,0 +1,201 @@
+package disks
+
+import (
+	"fmt"
+	"slices"
+
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/internal/conv"
+	"petal/cluster/meta/layout"
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// Gap is a part of a disk or snapshot whose contents are unknown, because its links had to continue with an empty or an
+// outdated copy. A read in a gap searches only the epochs that were created after the loss. It fails with a medium error
+// for every block that those epochs do not hold. See docs/internals/protocol.md, Giving up data.
+type Gap struct {
+	Links placement.Positions
+	Below placement.Epoch // reads in the gap ignore the epochs with lower numbers, which are called hidden
+	Size  uint64          // bytes that the disk had at the time of the loss
+}
+
+// Gaps holds the gaps of a disk or snapshot. No two of them share a link. A Gaps is immutable, and nil if there are no gaps.
+type Gaps struct{ list []Gap }
+
+// In returns the gap that includes a link, or nil. x may be nil.
+func (x *Gaps) In(position uint32) *Gap {
+	for i := range x.all() {
+		if x.list[i].Links.Has(position) {
+			return &x.list[i]
+		}
+	}
+	return nil
+}
+
+func (x *Gaps) all() []Gap {
+	if x == nil {
+		return nil
+	}
+	return x.list
+}
+
+// Covers reports whether chunk c was within the disk's size at the time of the loss. The chunk must belong to
+// one of the gap's links. g may be nil.
+func (g *Gap) Covers(c placement.Chunk) bool {
+	return g != nil && uint64(c) <= (g.Size-1)/placement.ChunkSize
+}
+
+// Hide reports whether any gap hides an epoch. Hosts cannot write to a gap while it hides the disk's current epoch.
+func (x *Gaps) Hide(epoch placement.Epoch) bool {
+	return slices.ContainsFunc(x.all(), func(g Gap) bool { return epoch < g.Below })
+}
+
+// HasBound reports whether any gap has this value of Below.
+func (x *Gaps) HasBound(below placement.Epoch) bool {
+	return slices.ContainsFunc(x.all(), func(g Gap) bool { return g.Below == below })
+}
+
+// without returns a copy of x in which no gap includes the given links. It then appends the additional gaps
+// to that copy.
+func (x *Gaps) without(links placement.Positions, more ...Gap) *Gaps {
+	var list []Gap
+	for _, g := range x.all() {
+		for i := range links {
+			g.Links[i] &^= links[i]
+		}
+		if g.Links != (placement.Positions{}) {
+			list = append(list, g)
+		}
+	}
+	if list = append(list, more...); len(list) == 0 {
+		return nil
+	}
+	return &Gaps{list}
+}
+
+// addGaps gives a gap to every disk and snapshot that has blocks in the links, and returns the names of the affected
+// disks.
+func (n Edit) addGaps(links []placement.LinkID) (names []string) {
+	lost := positionsByGMap(links)
+	for _, id := range links {
+		n.lostBlocks.Remove(id)
+		n.layout().ChangeKept(id, func(k *layout.KeptCopy) { k.Checked = false })
+	}
+	for _, f := range n.Families() {
+		if _, hit := lost[f.GMap]; hit && !f.Dropped {
+			f = f.clone()
+			f.Losses++
+			n.setFamily(f)
+		}
+	}
+	with := func(d *Disk, old *Gaps, family placement.Family, size uint64) *Gaps {
+		f := n.families.Get(family)
+		positions := linksWithin(n.GMap(f.GMap), family, size, lost[f.GMap])
+		if positions == (placement.Positions{}) {
+			return old
+		}
+		names = append(names, d.Name)
+		if !slices.Contains(f.GapBounds, f.NextEpoch) {
+			f = f.clone()
+			f.GapBounds = append(slices.Clip(f.GapBounds), f.NextEpoch)
+			n.setFamily(f)
+		}
+		return old.without(positions, Gap{positions, f.NextEpoch, size})
+	}
+	for _, old := range n.AllDisks() {
+		d := *old
+		if d.Gaps = with(&d, d.Gaps, d.Family, d.Size); d.Gaps != old.Gaps {
+			n.disks.Set(d.ID, &d)
+		}
+		for _, old := range n.Snapshots(d.ID) {
+			x := *old
+			if x.Gaps = with(&d, x.Gaps, x.Family, x.Size); x.Gaps != old.Gaps {
+				n.snapshots.Set(snapshotKey{x.Disk, x.Name}, &x)
+			}
+		}
+	}
+	return slices.Compact(names)
+}
+
+// LoseLinks records that the contents of some links are unknown. The links in empty are among them, and have no copy
+// left at all. The caller must have deleted the unfinished copies in these links.
+func (n Edit) LoseLinks(unknown, empty []placement.LinkID) {
+	if disks := n.addGaps(unknown); len(disks) > 0 {
+		n.Log(change.RangesLost, change.About{}, "parts of disks %s are lost: hosts get an I/O error there until they are overwritten", change.SomeOf(disks))
+	}
+	n.orphanStripes(empty)
+	n.DropAllFreed()
+}
+
+// linksWithin returns the subset of the given links that hold any part of the byte range [0, size) of a family.
+func linksWithin(g *placement.GMap, f placement.Family, size uint64, some placement.Positions) (out placement.Positions) {
+	for c := placement.Chunk(0); c < placement.Buckets && uint64(c)*placement.ChunkSize < size && out != some; c++ {
+		if p := g.Position(placement.BucketOf(f, c)); some.Has(p) {
+			out.Add(p)
+		}
+	}
+	return out
+}
+
+func positionsByGMap(links []placement.LinkID) map[uint32]placement.Positions {
+	out := map[uint32]placement.Positions{}
+	for _, id := range links {
+		positions := out[id.GMap]
+		positions.Add(id.Position)
+		out[id.GMap] = positions
+	}
+	return out
+}
+
+// separates reports whether there might be a gap that hides an epoch but does not hide its child. The child must
+// then not be merged into the epoch, because the child's blocks would become hidden too.
+func (f *Family) separates(epoch, child placement.Epoch) bool {
+	return slices.ContainsFunc(f.GapBounds, func(below placement.Epoch) bool { return epoch < below && below <= child })
+}
+
+// pruneGapBounds removes the values from Family.GapBounds that no gap uses as its Gap.Below any more.
+func (n Edit) pruneGapBounds() {
+	used := map[placement.Key]bool{}
+	note := func(f placement.Family, gaps *Gaps) {
+		for _, g := range gaps.all() {
+			used[placement.Key{Family: f, Node: g.Below}] = true
+		}
+	}
+	for _, d := range n.disks.All() {
+		note(d.Family, d.Gaps)
+	}
+	for _, x := range n.snapshots.All() {
+		note(x.Family, x.Gaps)
+	}
+	for _, f := range n.Families() {
+		var kept []placement.Epoch
+		for _, below := range f.GapBounds {
+			if used[placement.Key{Family: f.ID, Node: below}] {
+				kept = append(kept, below)
+			}
+		}
+		if len(kept) < len(f.GapBounds) {
+			f = f.clone()
+			f.GapBounds = kept
+			n.setFamily(f)
+		}
+	}
+}
+
+func (x *Gaps) encode() []*metapb.Gap {
+	return conv.Map(x.all(), func(g Gap) *metapb.Gap { return &metapb.Gap{Links: g.Links[:], Below: uint32(g.Below), Size: g.Size} })
+}
+
+func gapsOf(in []*metapb.Gap) (*Gaps, error) {
+	list, err := conv.TryMap(in, func(p *metapb.Gap) (Gap, error) {
+		if len(p.Links) != len(placement.Positions{}) || p.Size == 0 {
+			return Gap{}, fmt.Errorf("meta: the record of a lost part of a disk is invalid (size %d, list of links of %d bytes)", p.Size, len(p.Links))
+		}
+		return Gap{placement.Positions(p.Links), placement.Epoch(p.Below), p.Size}, nil
+	})
+	if len(list) == 0 {
+		return nil, err
+	}
+	return &Gaps{list}, nil
+}

@@ -1,0 +1,110 @@
+package disks
+
+import (
+	"slices"
+
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/internal/conv"
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// If a link with parity loses all its members, it loses its seals, but many of its shards may survive. Its stripes are then
+// orphaned until the head has restored the seals from the labels of the shards. See docs/internals/protocol.md, Labels.
+
+// orphanStripes records that links have lost all their seals.
+func (n Edit) orphanStripes(links []placement.LinkID) {
+	lost := positionsByGMap(links)
+	for _, f := range n.Families() {
+		positions, hit := lost[f.GMap]
+		if !hit || f.Dropped || !n.GMap(f.GMap).Scheme.Seals() {
+			continue
+		}
+		f = f.clone()
+		for i := range positions {
+			f.Orphaned[i] |= positions[i]
+		}
+		n.setFamily(f)
+	}
+}
+
+// hasOrphans reports whether the seals of a family are still being restored in any link. Merges wait for that, because the
+// restored seals belong in the epochs as they were at the time of the loss.
+func (f *Family) hasOrphans() bool { return f.Orphaned != placement.Positions{} }
+
+// checkNoOrphans returns an error if the seals of the disk's family are still being restored. It is called before a
+// disk is resized or its loss is cleared, because these changes could make hidden blocks readable.
+func (s *Catalog) checkNoOrphans(d *Disk) error {
+	if !s.families.Get(d.Family).hasOrphans() {
+		return nil
+	}
+	return change.Refuse(change.ErrNotYet, DiskThing(d.Name), "petal is still recovering its older data from the remaining shards",
+		"try again when `petal job list` no longer shows a rebuild job; if nodes are down, start them or give them up first")
+}
+
+// sealsRestored records that the head of a link has restored the seals of all families.
+func (n Edit) sealsRestored(c *metapb.SealsRestored) error {
+	l, err := n.LinkAt(c.Gmap, c.Position, c.Ver)
+	if err != nil {
+		return err
+	}
+	for _, f := range n.Families() {
+		if f.GMap == l.ID.GMap && f.Orphaned.Has(c.Position) {
+			f = f.clone()
+			f.Orphaned[c.Position/8] &^= 1 << (c.Position % 8)
+			n.setFamily(f)
+		}
+	}
+	return nil
+}
+
+// mergedPair records that the epoch from was merged into its parent.
+type mergedPair struct{ from, into placement.Epoch }
+
+// mergesRemembered is how many merges a family with parity remembers. The labels on a brick are updated within
+// seconds of a merge. If the brick is out of service, they are updated when it returns.
+const mergesRemembered = 16
+
+// mergesKept replaces mergesRemembered while the family has kept copies, which miss all merges.
+const mergesKept = 256
+
+// rememberMerge records a completed merge in f, which must be a modifiable copy. It does so only if the family has
+// shard labels or kept copies, because these might still name the child epoch that was merged.
+func (s *Catalog) rememberMerge(f *Family, x Merge) {
+	most := 0
+	if s.KeepsAny(f.GMap) {
+		most = mergesKept
+	} else if s.Supports(change.ShardLabels) && s.GMap(f.GMap).Scheme.Seals() {
+		most = mergesRemembered
+	}
+	if f.merged = append(slices.Clone(f.merged), mergedPair{x.From, x.Into}); len(f.merged) > most {
+		f.merged = append([]mergedPair(nil), f.merged[len(f.merged)-most:]...)
+	}
+}
+
+// HeirOf returns the epoch that holds the blocks which were written in an epoch: the epoch itself, or the one into which it was
+// merged. It returns false if nothing reads these blocks, or if the merge is no longer remembered.
+func (f *Family) HeirOf(epoch placement.Epoch) (placement.Epoch, bool) {
+	for _, x := range f.merged {
+		if x.from == epoch {
+			epoch = x.into
+		}
+	}
+	return epoch, f.Keeps(epoch)
+}
+
+// encodeLosses adds a family's fields that concern lost links to p.
+func (f *Family) encodeLosses(p *metapb.Family) {
+	p.GapBounds, p.Losses = conv.Map(f.GapBounds, func(e placement.Epoch) uint32 { return uint32(e) }), f.Losses
+	p.Merged = conv.Map(f.merged, func(x mergedPair) uint64 { return uint64(x.from)<<32 | uint64(x.into) })
+	if f.hasOrphans() {
+		p.Orphaned = f.Orphaned[:]
+	}
+}
+
+// decodeLosses is the inverse of encodeLosses.
+func decodeLosses(p *metapb.Family, f *Family) {
+	f.GapBounds, f.Losses = conv.Map(p.GapBounds, func(e uint32) placement.Epoch { return placement.Epoch(e) }), p.Losses
+	f.merged = conv.Map(p.Merged, func(x uint64) mergedPair { return mergedPair{placement.Epoch(x >> 32), placement.Epoch(x)} })
+	copy(f.Orphaned[:], p.Orphaned)
+}

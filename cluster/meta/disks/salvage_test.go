@@ -1,0 +1,104 @@
+package disks_test
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"testing"
+
+	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/internal/conv"
+	. "petal/cluster/meta/internal/metatest"
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// largeState returns a state with 1,000 disks of 10 snapshots each.
+func largeState(tb testing.TB) *meta.State {
+	s, err := new(meta.State).Apply(InitCmd())
+	for i := 0; err == nil && i < 1000; i++ {
+		name := fmt.Sprint("disk-", i)
+		c := CreateCmd(name, 1, "iqn.2026-11.petal:"+name)
+		binary.BigEndian.PutUint32(c.GetCreateDisk().Id, uint32(i))
+		if s, err = s.Apply(c); err != nil {
+			break
+		}
+		d := *s.Disk(name)
+		f := new(*s.Family(d.Family))
+		for range 10 {
+			x := &disks.Snapshot{Disk: d.ID, Name: fmt.Sprint("hourly-2026-12-26T10:00-", d.Epoch), Family: f.ID, Epoch: d.Epoch, Size: d.Size,
+				Created: conv.Time(1e12), Labels: []string{disks.ScheduleLabel + "hourly"}, Cut: d.ID}
+			s.PutSnapshot(x)
+			f.ChangeEpoch(d.Epoch, func(x *disks.Epoch) { x.Frozen = true })
+			d.Epoch = f.AddEpoch(d.Epoch)
+		}
+		s.PutFamily(f)
+		s.PutDisk(&d)
+	}
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return s
+}
+
+// BenchmarkBrickCopy measures what a brick's copy of a large state costs when it is written as a
+// whole, and at a start.
+func BenchmarkBrickCopy(b *testing.B) {
+	s := largeState(b)
+	whole, _ := s.EncodeCopy()
+	b.Run("write", func(b *testing.B) {
+		for b.Loop() {
+			s.EncodeCopy()
+		}
+		b.ReportMetric(float64(len(whole)), "bytes")
+	})
+	b.Run("start", func(b *testing.B) {
+		for b.Loop() {
+			if copied, err := meta.DecodeCopy(whole, nil); err != nil || s.CheckNotOlder(copied) != nil {
+				b.Fatal(err)
+			}
+		}
+	})
+}
+
+// TestCheckNotOlder checks that a state is older than a brick's copy if it lacks a change, even if its log is
+// longer.
+func TestCheckNotOlder(t *testing.T) {
+	old := With(t, ClusterOf(t, 2), DiskOf("a", 1, "mirror"))
+	changed := func(f func(*meta.State)) *meta.State { s := Clone(old); f(s); return s }
+	family := func(f func(*disks.Family)) *meta.State {
+		return changed(func(s *meta.State) { c := new(*s.Family(s.Disk("a").Family)); f(c); s.PutFamily(c) })
+	}
+	for name, later := range map[string]*meta.State{
+		"a new disk":       With(t, old, DiskOf("b", 2, "mirror")),
+		"a start":          With(t, old, StartCmd(2)),
+		"a snapshot":       family(func(f *disks.Family) { f.NextEpoch++ }),
+		"an erased node":   family(func(f *disks.Family) { f.SetEpoch(disks.Epoch{ID: 1, Dropped: true}) }),
+		"an erased family": family(func(f *disks.Family) { f.Dropped = true }),
+		"a resize":         changed(func(s *meta.State) { d := *s.Disk("a"); d.VVer++; s.PutDisk(&d) }),
+		"a link":           changed(func(s *meta.State) { l := s.LinkInfo(placement.LinkID{GMap: 1}); EditLayout(s).NewVersion(&l) }),
+	} {
+		outgrown := changed(func(s *meta.State) { Alter(s, func(p *metapb.Snapshot) { p.Index += 100 }) })
+		if err := outgrown.CheckNotOlder(later); !errors.Is(err, change.ErrOld) {
+			t.Errorf("%s is not noticed: %v", name, err)
+		}
+		if err := later.CheckNotOlder(old); err != nil {
+			t.Errorf("a state with %s counts as older: %v", name, err)
+		}
+	}
+}
+
+// TestRecoverySkipsEpochNodes checks that a recovery skips epoch numbers under which other nodes may hold
+// data.
+func TestRecoverySkipsEpochNodes(t *testing.T) {
+	s := With(t, ClusterOf(t, 2), DiskOf("a", 1, "mirror"))
+	n, _, err := s.Recover(1, s, meta.Recovery{Keep: []placement.NodeID{2}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if family := s.Disk("a").Family; n.Family(family).NextEpoch < s.Family(family).NextEpoch+disks.LeapEpoch {
+		t.Errorf("the next epoch node is %d", n.Family(family).NextEpoch)
+	}
+}

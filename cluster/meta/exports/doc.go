@@ -1,0 +1,10 @@
+// Package exports is the part of the cluster state that says which hosts reach which disks: targets, LUNs, access lists,
+// groups of initiators and CHAP accounts. It refers to disks by ID. Its commands look disks up, but never change them.
+//
+//	state.go          Rules, and the table of commands
+//	exports.go        targets and LUNs; targets.go changes them, and luns.go avoids numbers that hosts may remember
+//	chapusers.go      CHAP accounts and their secrets
+//	groups.go         groups of initiators; hosts.go gives disks to a group that is a host
+//	audience.go       who can use a target
+//	guards.go         the rules that a disk keeps while it is in no target
+package exports

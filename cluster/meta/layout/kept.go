@@ -1,0 +1,201 @@
+package layout
+
+import (
+	"fmt"
+	"slices"
+
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/internal/conv"
+	"petal/cluster/meta/internal/uuid"
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// A brick loses its part of a link if it is replaced while it is out of service, if it is given up, or if it returns as
+// an older version of itself. It does not erase that data yet, because the current copies may have been damaged:
+//
+//	kept --> the brick serves again --> a scrub of the link --> nothing is lost --> released, and erased
+//	                                                        '-> a loss: Salvage --'
+//
+// See "Kept copies" in docs/internals/protocol.md.
+
+// KeptCopy is a former copy of a link, or former shards of it, on one brick. Hosts never read it.
+type KeptCopy struct {
+	Link     placement.LinkID
+	Node     placement.NodeID
+	Brick    uuid.ID
+	GivenUp  bool          // an administrator has given up the brick, so nothing waits for it
+	Checked  bool          // the link has been scrubbed since the brick returned
+	Salvages []DiskSalvage // oldest first; replaced, not modified
+}
+
+// DiskSalvage is a request to fill the lost blocks of a disk from a kept copy.
+type DiskSalvage struct {
+	Disk   uuid.ID
+	Losses uint32 // Family.Losses at the time of the request
+}
+
+// KeptAt returns the brick of the copy. The result is false if that brick was removed or replaced.
+func (s *Layout) KeptAt(k KeptCopy) (placement.Brick, bool) {
+	node := s.nodes[k.Node]
+	if node == nil {
+		return placement.Brick{}, false
+	}
+	b, ok := node.BrickWithID(k.Brick)
+	return placement.Brick{Server: k.Node, Number: b.Number}, ok
+}
+
+// KeptReadable reports whether the brick of the copy is in service.
+func (s *Layout) KeptReadable(k KeptCopy) bool {
+	at, ok := s.KeptAt(k)
+	return ok && s.Serves(at)
+}
+
+// ReleaseKept returns the command that lets the bricks erase one or more copies, even if these may be needed.
+func ReleaseKept(copies []KeptCopy) *metapb.UpdateKept {
+	all := conv.Map(copies, func(k KeptCopy) *metapb.UpdateKept {
+		return &metapb.UpdateKept{Gmap: k.Link.GMap, Position: k.Link.Position, Brick: k.Brick[:], AcceptLoss: true}
+	})
+	all[0].More = all[1:]
+	return all[0]
+}
+
+// Salvaged returns the command that ends the salvage of a disk from the copy.
+func (k KeptCopy) Salvaged(disk uuid.ID) *metapb.UpdateKept {
+	return &metapb.UpdateKept{Gmap: k.Link.GMap, Position: k.Link.Position, Brick: k.Brick[:], Salvaged: disk[:]}
+}
+
+// Salvaging reports whether a disk waits for the blocks of the copy.
+func (k KeptCopy) Salvaging(disk uuid.ID) bool {
+	return slices.ContainsFunc(k.Salvages, func(x DiskSalvage) bool { return x.Disk == disk })
+}
+
+// KeptOf returns the kept copies of a link, oldest first. The caller must not modify the result.
+func (s *Layout) KeptOf(id placement.LinkID) []KeptCopy { return s.kept.Get(id) }
+
+// Kept returns the kept copies of all links, sorted by link.
+func (s *Layout) Kept() []KeptCopy { return slices.Concat(s.kept.Values()...) }
+
+// KeptChanged reports whether the kept copies may differ from those of an older state.
+func (s *Layout) KeptChanged(old *Layout) bool { return !s.kept.Same(&old.kept) }
+
+// Keeps reports whether a brick must not erase its former data of a link.
+func (s *Layout) Keeps(id placement.LinkID, b placement.Brick) bool {
+	return slices.ContainsFunc(s.kept.Get(id), func(k KeptCopy) bool {
+		at, ok := s.KeptAt(k)
+		return ok && at == b
+	})
+}
+
+// Unchecked returns the IDs of the bricks whose kept copies wait for a scrub of the link.
+func (s *Layout) Unchecked(id placement.LinkID) (bricks [][]byte) {
+	for _, k := range s.kept.Get(id) {
+		if !k.Checked && s.KeptReadable(k) {
+			bricks = append(bricks, k.Brick[:])
+		}
+	}
+	return bricks
+}
+
+// KeepsAny reports whether any link of a placement has a kept copy.
+func (s *Layout) KeepsAny(gmap uint32) bool {
+	for id := range s.kept.From(placement.LinkID{GMap: gmap}) {
+		return id.GMap == gmap
+	}
+	return false
+}
+
+// AskToKeep sets Command.keeps if the command can take a copy out of its link, and all nodes support kept copies.
+func (s *Layout) AskToKeep(cmd *metapb.Command) {
+	switch cmd.Kind.(type) {
+	case *metapb.Command_DropMember, *metapb.Command_ShardsChecked, *metapb.Command_AcceptLoss, *metapb.Command_ForceLink,
+		*metapb.Command_Start, *metapb.Command_OpenBrick, *metapb.Command_ReplaceNode:
+		cmd.Keeps = s.Supports(change.KeptCopies)
+	}
+}
+
+// keep records that a brick has former data of a link, if the command that is being applied asks for that. A salvage
+// from an earlier copy on that brick ends without clearing the loss.
+func (n Edit) keep(id placement.LinkID, at placement.Brick, givenUp bool) {
+	node := n.nodes[at.Server]
+	if !n.KeepsCopies || node == nil || node.Brick(at.Number).ID == (uuid.ID{}) {
+		return
+	}
+	k, all := KeptCopy{Link: id, Node: at.Server, Brick: node.Brick(at.Number).ID, GivenUp: givenUp}, slices.Clone(n.kept.Get(id))
+	n.kept.Set(id, append(slices.DeleteFunc(all, func(o KeptCopy) bool { return o.Brick == k.Brick }), k))
+}
+
+// ChangeKept calls change with a modifiable copy of each kept copy of a link.
+func (n Edit) ChangeKept(id placement.LinkID, change func(*KeptCopy)) {
+	all := slices.Clone(n.kept.Get(id))
+	for i := range all {
+		change(&all[i])
+	}
+	if len(all) > 0 {
+		n.kept.Set(id, all)
+	}
+}
+
+// KeptBricks returns the sorted bricks of some kept copies.
+func (s *Layout) KeptBricks(copies []KeptCopy) (bricks []placement.Brick) {
+	for _, k := range copies {
+		if at, ok := s.KeptAt(k); ok {
+			bricks = append(bricks, at)
+		}
+	}
+	return SortedBricks(bricks)
+}
+
+// UpdateKept ends a salvage from a kept copy, or releases the copy. It returns the salvages that the copy had before.
+func (n Edit) UpdateKept(c *metapb.UpdateKept) ([]DiskSalvage, error) {
+	link := LinkID(c.Gmap, c.Position)
+	all := slices.Clone(n.kept.Get(link))
+	i := slices.IndexFunc(all, func(k KeptCopy) bool { return slices.Equal(k.Brick[:], c.Brick) })
+	if i < 0 {
+		return nil, change.Refuse(change.ErrStale, LinkThing(link), "that brick keeps no copy of it", "")
+	}
+	k := all[i]
+	switch {
+	case len(c.Salvaged) > 0:
+		all[i].Salvages = slices.DeleteFunc(slices.Clone(k.Salvages), func(x DiskSalvage) bool { return slices.Equal(x.Disk[:], c.Salvaged) })
+	case !c.AcceptLoss && (!k.Checked || len(k.Salvages) > 0 || n.Scrubbed(link).Lost > 0):
+		return nil, change.Refuse(change.ErrStale, LinkThing(link), "its kept copy may still be needed", "")
+	default:
+		all = slices.Delete(all, i, i+1)
+	}
+	if n.kept.Remove(link); len(all) > 0 {
+		n.kept.Set(link, all)
+	}
+	return k.Salvages, nil
+}
+
+func (s *Layout) encodeKept(p *metapb.State) {
+	for id, all := range s.kept.All() {
+		p.Kept = append(p.Kept, &metapb.KeptCopies{Gmap: id.GMap, Position: id.Position, Copies: conv.Map(all, func(k KeptCopy) *metapb.KeptCopy {
+			return &metapb.KeptCopy{Node: uint32(k.Node), Brick: k.Brick[:], GivenUp: k.GivenUp, Checked: k.Checked,
+				Salvages: conv.Map(k.Salvages, func(x DiskSalvage) *metapb.Salvage { return &metapb.Salvage{Disk: x.Disk[:], Losses: x.Losses} })}
+		})})
+	}
+}
+
+func (n Edit) decodeKept(p *metapb.State) error {
+	for _, x := range p.Kept {
+		id := LinkID(x.Gmap, x.Position)
+		all, err := conv.TryMap(x.Copies, func(c *metapb.KeptCopy) (k KeptCopy, err error) {
+			k = KeptCopy{Link: id, Node: placement.NodeID(c.Node), GivenUp: c.GivenUp, Checked: c.Checked}
+			if k.Brick, err = uuid.Decode(c.Brick, "brick id"); err != nil {
+				return k, err
+			}
+			k.Salvages, err = conv.TryMap(c.Salvages, func(x *metapb.Salvage) (DiskSalvage, error) {
+				disk, err := uuid.Decode(x.Disk, "disk id")
+				return DiskSalvage{disk, x.Losses}, err
+			})
+			return k, err
+		})
+		if err != nil || len(all) == 0 || n.InitialMembers(id) == nil {
+			return fmt.Errorf("meta: the list of kept copies of %s is invalid", LinkThing(id))
+		}
+		n.kept.Set(id, all)
+	}
+	return nil
+}

@@ -1,0 +1,8 @@
+package logins
+
+// The tests are in an external package, because package metatest imports this one. These names are only for them.
+
+const (
+	MaxDeliveries          = maxDeliveries
+	MaxRetiredDestinations = maxRetiredDestinations
+)

@@ -1,0 +1,102 @@
+package meta
+
+import (
+	"fmt"
+	"slices"
+
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/internal/conv"
+	"petal/cluster/meta/layout"
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+func (n edit) acceptLoss(c *metapb.AcceptLoss) error {
+	bricks, err := n.layout().BeginAcceptLoss(c)
+	if err != nil {
+		return err
+	}
+	return n.giveUp(bricks, false)
+}
+
+// emptyBrick records that brick b was replaced by an empty brick, which keeps the link slots and shard places
+// of the old one. The old brick must have stopped serving. If a link has no other current copy, its disks get
+// a gap, so that hosts read errors instead of zeros in place of the lost data.
+func (n edit) emptyBrick(b placement.Brick) {
+	_ = n.giveUp([]placement.Brick{b}, true) // cannot fail, because a link that has no other copy simply stays on b
+}
+
+// giveUp invalidates the data on some bricks (see layout.Edit.GiveUp), and records what the disks have lost. An
+// unfinished copy of a disk is deleted instead, because its source may still have the data.
+func (n edit) giveUp(bricks []placement.Brick, replaced bool) error {
+	unknown, empty, err := n.layout().GiveUp(bricks, replaced)
+	if err != nil {
+		return err
+	}
+	for _, d := range n.Copies() {
+		gmap := n.Family(d.Family).GMap
+		if slices.ContainsFunc(unknown, func(l placement.LinkID) bool { return l.GMap == gmap }) {
+			n.disks().DropData(d)
+			n.forgetDisk(d)
+			n.Log("disk.copy-lost", disks.AboutDisk(d), "canceled the copy to disk %s, because a part of it was lost; start the copy again", d.Name)
+		}
+	}
+	n.disks().LoseLinks(unknown, empty)
+	return nil
+}
+
+// blankBrick invalidates the data on a brick that was replaced or restored to an older state. If disks would lose
+// acknowledged writes, it fails unless acceptLoss is set.
+func (n edit) blankBrick(node *layout.Node, brick uint32, past layout.BrickHistory, acceptLoss bool) error {
+	only, err := n.layout().BlankCopies(node, brick, past)
+	if err != nil {
+		return err
+	}
+	thing := fmt.Sprintf("the bricks of node %s", n.NameOf(node.ID))
+	switch {
+	case len(only) > 0 && !acceptLoss:
+		return change.Refuse(change.ErrOld, thing,
+			fmt.Sprintf("they were replaced or restored from an older backup, and no other node has a complete copy; "+
+				"acknowledged writes to %s would be lost (links %s)",
+				n.DisksOn(only), change.SomeOf(conv.Map(only, placement.LinkID.String))),
+			"put back the original drives, or accept the loss with `petal serve --accept-loss`; "+
+				"if `petal link list` shows an older copy on another node, `petal link force` can use that copy instead")
+	case len(only) > 0 && past == layout.LastWritesLost:
+		n.disks().MarkLost(true, only...)
+		n.Log("loss.bricks", change.AboutNode(node.ID), "the last writes to %s may be lost: their only current copy was in a lost journal of node %s",
+			n.DisksOn(only), n.NameOf(node.ID))
+	case len(only) > 0:
+		n.disks().RecordLoss(only...)
+		n.Log("loss.bricks", change.AboutNode(node.ID),
+			"writes to %s are lost: their only current copy was on a brick of node %s that was replaced or restored "+
+				"from an older backup; an administrator accepted the loss, and older copies on other nodes are discarded too",
+			n.DisksOn(only), n.NameOf(node.ID))
+	}
+	n.Log("link.discarded", change.AboutNode(node.ID),
+		"a brick of node %s was replaced or restored from an older backup: its data will be copied again from other nodes", n.NameOf(node.ID))
+	return n.blankShards(placement.Brick{Server: node.ID, Number: brick}, acceptLoss)
+}
+
+// blankShards records that a brick lacks shards because it was replaced or restored to an older state. If too
+// few other places are complete to rebuild the shards, the administrator must accept the loss.
+func (n edit) blankShards(b placement.Brick, acceptLoss bool) error {
+	lost := n.layout().BlankPlaces(b)
+	if len(lost) > 0 && !acceptLoss {
+		return change.Refuse(change.ErrOld, "the bricks of node "+n.NameOf(b.Server),
+			fmt.Sprintf("they were replaced or restored from an older backup, and the other nodes have too few shards to rebuild them; "+
+				"erasure-coded data of %s would be lost (links %s)",
+				n.DisksOn(lost), change.SomeOf(conv.Map(lost, placement.LinkID.String))),
+			"put back the original drives, or accept the loss: `petal serve --accept-loss`")
+	}
+	n.loseSealed(lost)
+	return nil
+}
+
+// loseSealed records data loss in links that have lost more places than they have parity shards.
+func (n edit) loseSealed(links []placement.LinkID) {
+	if len(links) > 0 {
+		n.disks().RecordLoss(links...)
+		n.Log("loss.shards", change.About{}, "erasure-coded data of %s is lost: too few of its shards are left", n.DisksOn(links))
+	}
+}

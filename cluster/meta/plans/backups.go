@@ -1,0 +1,328 @@
+package plans
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/internal/conv"
+	"petal/cluster/meta/internal/uuid"
+	"petal/cluster/meta/metapb"
+)
+
+// BackupPlan backs up some disks to a store at regular times. The work that remains can be derived from this record,
+// the existing snapshots and the contents of the store, so any node can continue it. A disk has at most one plan for
+// each store.
+type BackupPlan struct {
+	// Schedule names the disks, and creates the snapshots that are backed up. It does not run if the plan Follows.
+	*Schedule
+	ID      uuid.ID // stays the same when the plan is changed
+	Store   string
+	KeepFor time.Duration // minimum time for which each backup stays in the store
+	Lock    bool          // the store refuses to delete a backup during that time
+	Created time.Time
+	Replicated
+	Last BackupResult // of the cut Sent
+
+	// ExpiryPaused is the time before which the plan deletes no backups. After a change that lets backups expire
+	// earlier, it gives the administrators WeakeningDelay to undo the change.
+	ExpiryPaused disks.Deadline
+}
+
+// BackupResult describes the backups of one cut.
+type BackupResult struct {
+	Bytes uint64 // stored for all disks
+	Full  bool   // at least one disk began a new chain
+	Loss  string // describes the lost data in the backups; empty if they are whole
+}
+
+// Limits and names of backup plans.
+const (
+	MaxBackupPlans = 1024
+	maxBackupKeep  = 10 * maxEvery
+
+	backupSchedulePrefix = "backup:"
+
+	// FullBackupLabel marks a snapshot of a plan with which a new chain must begin. The plan keeps the snapshot
+	// until it, or a later one, has been backed up.
+	FullBackupLabel = "backup=full"
+)
+
+// BackupChainBroken is the event for backups that are found to lack files.
+const BackupChainBroken change.EventCode = "backup.chain-broken"
+
+// BackupPlans returns all plans, sorted by ID.
+func (s *Plans) BackupPlans() []*BackupPlan { return s.backupPlans.Values() }
+
+// BackupPlanByID returns the plan with that ID, or nil.
+func (s *Plans) BackupPlanByID(id uuid.ID) *BackupPlan { return s.backupPlans.Get(id) }
+
+// BackupPlansOf returns the plans that include a disk.
+func (s *Plans) BackupPlansOf(disk uuid.ID) (out []*BackupPlan) {
+	for _, x := range s.backupPlans.All() {
+		if slices.Contains(x.Disks, disk) {
+			out = append(out, x)
+		}
+	}
+	return out
+}
+
+// isBackupSchedule reports whether name is the name of the schedules of some store's plans.
+func (s *Plans) isBackupSchedule(name string) bool {
+	store, ok := strings.CutPrefix(name, backupSchedulePrefix)
+	return ok && s.backupStores.Get(store) != nil
+}
+
+// PlanFollows reports whether the plan includes a replica. petal cannot create snapshots of a replica, so such a plan backs
+// up the snapshots that arrive from the other cluster. A takeover or a yield therefore needs no change of the plan.
+func (s *Plans) PlanFollows(x *BackupPlan) bool {
+	return slices.ContainsFunc(x.Disks, func(id uuid.ID) bool { return s.DiskByID(id).Replica })
+}
+
+// Owns reports whether a snapshot was created for the plan.
+func (x *BackupPlan) Owns(snap *disks.Snapshot) bool {
+	return slices.Contains(snap.Labels, disks.ScheduleLabel+x.Name)
+}
+
+// AwaitsFull reports whether a snapshot requests a full backup that the plan has not made yet.
+func (s *Plans) AwaitsFull(x *BackupPlan, snap *disks.Snapshot) bool {
+	return slices.Contains(snap.Labels, FullBackupLabel) && x.Owns(snap) &&
+		!slices.ContainsFunc(s.Snapshots(snap.Disk), func(sent *disks.Snapshot) bool { return sent.Cut == x.Sent && disks.ByCreation(snap, sent) <= 0 })
+}
+
+// AboutPlan returns the plan as the subject of an event or a condition.
+func (s *Plans) AboutPlan(x *BackupPlan) change.About {
+	return change.About{Type: "backup", ID: uuid.Text(x.ID), Name: s.DiskByID(x.Disks[0]).Name + " to " + x.Store}
+}
+
+// planText describes the plan for events, as in "disks data and log to store offsite".
+func (s *Plans) planText(x *BackupPlan) string {
+	noun := "disk "
+	if len(x.Disks) > 1 {
+		noun = "disks "
+	}
+	return noun + change.SomeOf(conv.Map(x.Disks, func(id uuid.ID) string { return s.DiskByID(id).Name })) + " to store " + x.Store
+}
+
+// setBackupPlan creates a plan, and replaces the plans that its disks have for the same store. It keeps the identity
+// and the progress of the first of those.
+func (n Edit) setBackupPlan(c *metapb.BackupPlan) error {
+	x, err := backupPlanOf(c)
+	if err != nil {
+		return err
+	}
+	if err := n.checkPlan(x); err != nil {
+		return err
+	}
+	x.Created, x.Replicated, x.Last, x.ExpiryPaused = n.Now(), Replicated{}, BackupResult{}, disks.Deadline{}
+	replaced := slices.DeleteFunc(n.BackupPlans(), func(old *BackupPlan) bool {
+		return old.Store != x.Store || !slices.ContainsFunc(old.Disks, func(id uuid.ID) bool { return slices.Contains(x.Disks, id) })
+	})
+	if x.Lock && !slices.ContainsFunc(replaced, func(old *BackupPlan) bool { return old.Lock && old.KeepFor >= x.KeepFor }) {
+		if err := n.CheckLockLength("backup plan", x.KeepFor); err != nil {
+			return err
+		}
+	}
+	for i, old := range replaced {
+		if other := slices.IndexFunc(old.Disks, func(id uuid.ID) bool { return !slices.Contains(x.Disks, id) }); other >= 0 {
+			name := n.DiskByID(old.Disks[other]).Name
+			return change.Refuse(change.ErrInUse, "backup plan", "there is already a plan that backs up "+n.planText(old),
+				fmt.Sprintf("name disk %s too, or delete that plan first: `petal backup delete %s --to %s`", name, name, x.Store))
+		}
+		if old.Lock && (!x.Lock || x.KeepFor < old.KeepFor || x.Every > old.Every) {
+			n.Log(change.BackupWeakened, n.AboutPlan(old),
+				"the locked backups of %s are changed: new backups are rarer, kept for a shorter time, or not locked", n.planText(old))
+		}
+		if i == 0 {
+			x.ID, x.Created, x.Replicated, x.Last = old.ID, old.Created, old.Replicated, old.Last
+		} else {
+			n.Log(change.BackupPlanRemoved, n.AboutPlan(old), "the plan that backed up %s is now part of another plan", n.planText(old))
+		}
+		x.ExpiryPaused = x.ExpiryPaused.Latest(old.ExpiryPaused)
+		n.backupPlans.Remove(old.ID)
+	}
+	shorter := slices.ContainsFunc(replaced, func(old *BackupPlan) bool { return x.KeepFor < old.KeepFor })
+	switch {
+	case c.Expiry == metapb.ExpiryRule_RESUME_EXPIRY:
+		x.ExpiryPaused = disks.Deadline{}
+	case c.Expiry == metapb.ExpiryRule_PAUSE_EXPIRY, c.Expiry == metapb.ExpiryRule_PAUSE_IF_SHORTER && shorter:
+		x.ExpiryPaused = n.disks().NewDeadline(disks.WeakeningDelay)
+	}
+	if n.backupPlans.Len() >= MaxBackupPlans {
+		return change.Refuse(change.ErrInUse, "backup plans", fmt.Sprintf("the limit of %d is reached", MaxBackupPlans), "name several disks in one plan")
+	}
+	if n.backupPlans.Get(x.ID) != nil {
+		return change.Refuse(change.ErrExists, "backup plan "+uuid.Text(x.ID), "", "try again")
+	}
+	n.backupPlans.Set(x.ID, x)
+	n.Log("backup.plan-set", n.AboutPlan(x), "set up backups of %s", n.planText(x))
+	return nil
+}
+
+func (s *Plans) checkPlan(x *BackupPlan) error {
+	const thing = "backup plan"
+	switch store := s.backupStores.Get(x.Store); {
+	case store == nil:
+		return NoBackupStore(x.Store)
+	case len(x.Disks) == 0 || len(x.Disks) > disks.MaxCutDisks:
+		return change.Refuse(change.ErrInvalid, thing, fmt.Sprintf("it has %d disks", len(x.Disks)), fmt.Sprintf("name 1 to %d disks", disks.MaxCutDisks))
+	case x.Every < MinEvery || x.Every > maxEvery:
+		return change.Refuse(change.ErrInvalid, thing, fmt.Sprintf("the interval %v is out of range", x.Every), "use a time from 1 minute to 366 days")
+	case x.At >= 24*time.Hour || len(x.Zone) > maxZone:
+		return change.Refuse(change.ErrInvalid, thing, "its time of day or its time zone is not valid", "write them like 02:00 and Europe/Berlin")
+	case x.KeepFor < MinEvery || x.KeepFor > maxBackupKeep:
+		return change.Refuse(change.ErrInvalid, thing, "the time to keep backups is out of range", "use a time from 1 minute to 3660 days")
+	case x.Lock && !store.Locks:
+		return change.Refuse(change.ErrInvalid, storeThing(x.Store), "it cannot lock backups",
+			fmt.Sprintf("use a bucket with S3 Object Lock; if you have enabled that since, run `petal backup store set %s` to check again", x.Store))
+	}
+	for _, id := range x.Disks {
+		d := s.DiskByID(id)
+		if d == nil || d.Trash != nil {
+			return disks.NoDiskWithID(id)
+		}
+		if err := d.CheckWhole(); err != nil {
+			return err
+		}
+		if first := s.DiskByID(x.Disks[0]); d.Replica != first.Replica {
+			return change.Refuse(change.ErrInvalid, thing,
+				fmt.Sprintf("only one of the disks %q and %q is a replica, so they have no snapshots from the same moment",
+					first.Name, d.Name), "give them separate plans")
+		}
+	}
+	return nil
+}
+
+func (s *Plans) backupPlanWithID(id []byte) (*BackupPlan, error) {
+	key, err := uuid.Decode(id, "plan id")
+	if err != nil {
+		return nil, err
+	}
+	if x := s.backupPlans.Get(key); x != nil {
+		return x, nil
+	}
+	return nil, change.Refuse(change.ErrNotFound, "backup plan", "", "see `petal backup show`")
+}
+
+func (n Edit) removeBackupPlan(c *metapb.RemoveBackupPlan) error {
+	x, err := n.backupPlanWithID(c.Id)
+	if err != nil {
+		return err
+	}
+	if x.Lock {
+		n.Log(change.BackupWeakened, n.AboutPlan(x), "the locked backups of %s are stopped", n.planText(x))
+	}
+	n.dropBackupPlan(x)
+	return nil
+}
+
+func (n Edit) dropBackupPlan(x *BackupPlan) {
+	n.backupPlans.Remove(x.ID)
+	n.Log(change.BackupPlanRemoved, n.AboutPlan(x), "stopped the backups of %s; the existing backups remain", n.planText(x))
+}
+
+// unplanBackups removes a disk from its plans, and deletes each plan in which no disk is left. The disk must still be
+// in the state.
+func (n Edit) unplanBackups(disk uuid.ID) {
+	for _, old := range n.BackupPlansOf(disk) {
+		if old.Lock { // a disk that returns from the trash has no plan, and nothing else would report that
+			n.Log(change.BackupWeakened, n.AboutPlan(old), "the locked backups of disk %s to store %s are stopped, because the disk is deleted",
+				n.DiskByID(disk).Name, old.Store)
+		}
+		if len(old.Disks) == 1 {
+			n.dropBackupPlan(old)
+			continue
+		}
+		x := *old
+		x.Schedule = new(*old.Schedule)
+		x.Disks = slices.DeleteFunc(slices.Clone(old.Disks), func(id uuid.ID) bool { return id == disk })
+		n.backupPlans.Set(x.ID, &x)
+	}
+}
+
+func (n Edit) noteBackup(c *metapb.NoteBackup) error {
+	old, err := n.backupPlanWithID(c.Id)
+	if err != nil {
+		return err
+	}
+	x := new(*old)
+	if x.Replicated, err = replicatedOf(c.Now); err != nil {
+		return err
+	}
+	if x.Sent != old.Sent {
+		x.Last = backupResultOf(c.Result)
+	}
+	n.backupPlans.Set(x.ID, x)
+	switch {
+	case x.Failed != "" && old.Failed == "":
+		n.Log(change.BackupFailed, n.AboutPlan(x), "the backup of %s has failed: %s", n.planText(x), x.Failed)
+	case x.Failed == "" && old.Failed != "":
+		n.Log(change.BackupResumed, n.AboutPlan(x), "the backup of %s works again", n.planText(x))
+	}
+	if x.Sent != old.Sent && x.Last.Full { // increments cause no events, because they would flood the log
+		n.Log("backup.full", n.AboutPlan(x), "completed a full backup of %s", n.planText(x))
+	}
+	return nil
+}
+
+// Command returns the command that creates or changes the plan.
+func (x *BackupPlan) Command() *metapb.BackupPlan {
+	return &metapb.BackupPlan{Id: bytes.Clone(x.ID[:]), Disks: uuid.EncodeAll(x.Disks), Store: x.Store, EveryS: uint64(x.Every / time.Second),
+		AtS: uint32(x.At / time.Second), Zone: x.Zone, KeepS: uint64(x.KeepFor / time.Second), Lock: x.Lock}
+}
+
+// Note returns the command that records the progress of the plan. The result is recorded only if now.Sent is new.
+func (x *BackupPlan) Note(now Replicated, result BackupResult) *metapb.NoteBackup {
+	return &metapb.NoteBackup{Id: bytes.Clone(x.ID[:]), Now: now.encode(), Result: result.encode()}
+}
+
+func (r BackupResult) encode() *metapb.BackupResult {
+	return &metapb.BackupResult{Bytes: r.Bytes, Full: r.Full, Loss: r.Loss}
+}
+
+func backupResultOf(p *metapb.BackupResult) BackupResult {
+	return BackupResult{p.GetBytes(), p.GetFull(), change.Truncate(p.GetLoss())}
+}
+
+func backupPlanOf(p *metapb.BackupPlan) (x *BackupPlan, err error) {
+	x = &BackupPlan{Store: p.Store, Lock: p.Lock, Created: conv.Time(p.CreatedMs), Last: backupResultOf(p.Last),
+		KeepFor: conv.Duration(p.KeepS, time.Second, 2*maxBackupKeep), ExpiryPaused: disks.DecodeDeadline(p.ExpiryPaused)}
+	if x.ID, err = uuid.Decode(p.Id, "plan id"); err != nil {
+		return nil, err
+	}
+	if x.Replicated, err = replicatedOf(p.Now); err != nil {
+		return nil, err
+	}
+	x.Schedule, err = scheduleOf(&metapb.Schedule{Name: backupSchedulePrefix + p.Store, Disks: p.Disks, EveryS: p.EveryS, AtS: p.AtS, Zone: p.Zone, Last: 1})
+	return x, err
+}
+
+func (s *Plans) encodeBackups(p *metapb.State) {
+	p.BackupStores = conv.Map(s.BackupStores(), (*BackupStore).encode)
+	for _, x := range s.backupPlans.All() {
+		m := x.Command()
+		m.CreatedMs, m.Now, m.Last, m.ExpiryPaused = conv.Millis(x.Created), x.Replicated.encode(), x.Last.encode(), x.ExpiryPaused.Encode()
+		p.BackupPlans = append(p.BackupPlans, m)
+	}
+}
+
+func (n Edit) decodeBackups(p *metapb.State) error {
+	for _, m := range p.BackupStores {
+		n.backupStores.Set(m.GetName(), backupStoreOf(m))
+	}
+	for _, m := range p.BackupPlans {
+		x, err := backupPlanOf(m)
+		if err != nil {
+			return err
+		}
+		if n.backupStores.Get(x.Store) == nil || len(x.Disks) == 0 || slices.ContainsFunc(x.Disks, func(id uuid.ID) bool { return n.DiskByID(id) == nil }) {
+			return fmt.Errorf("meta: backup plan %s lacks its store or a disk", uuid.Text(x.ID))
+		}
+		n.backupPlans.Set(x.ID, x)
+	}
+	return nil
+}

@@ -1,0 +1,22 @@
+package plans
+
+import "petal/cluster/meta/metapb"
+
+// ClockNeeded reports whether the clock has to advance, because some deadline is open.
+func (s *Plans) ClockNeeded() bool {
+	return s.DeadlinesOpen() || s.pendingSchedules.Len() > 0 || s.autoLockWaits() || s.replicationWaits()
+}
+
+// advanceClock completes a step, and ends the locks and delays whose deadlines have passed.
+func (n Edit) advanceClock(c *metapb.AdvanceClock) error {
+	if err := n.disks().CompleteStep(c); err != nil {
+		return err
+	}
+	n.applyPendingSchedules()
+	n.advanceAutoLocks()
+	n.shortenReplications()
+	if n.ClockNeeded() {
+		n.disks().AnnounceStep(c)
+	}
+	return nil
+}
