@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // allowed lists the packages of petal that each package may import. A line that begins with ">" continues the
@@ -128,6 +130,9 @@ appliance/csi/filesystem  > appliance/attach/host
 appliance/csi             > appliance/attach/host, appliance/csi/filesystem, appliance/api, appliance/config, placement
 appliance/csi/cmd/petal-csi > appliance/csi, appliance/config
 target/peers/gotgt
+
+tools/testenv
+tools/test                > tools/testenv
 `
 
 // Reasons for imports that may be surprising:
@@ -225,7 +230,7 @@ func sources(t *testing.T) []source {
 		if err != nil {
 			return err
 		}
-		if d.IsDir() && (strings.HasPrefix(d.Name(), ".") && len(d.Name()) > 2 || d.Name() == "testdata" || d.Name() == "tools") {
+		if d.IsDir() && (strings.HasPrefix(d.Name(), ".") && len(d.Name()) > 2 || d.Name() == "testdata") {
 			return fs.SkipDir
 		}
 		if !strings.HasSuffix(path, ".go") {
@@ -465,6 +470,7 @@ func exportedReceiver(d *ast.FuncDecl) bool {
 }
 
 func TestTidy(t *testing.T) {
+	testenv.NoRace(t)
 	// The words are split, so that the test does not find them in this file.
 	unfinished := []string{"TO" + "DO", "FIX" + "ME", "XX" + "X"}
 	for _, s := range sources(t) {

@@ -11,6 +11,7 @@ import (
 
 	"petal/appliance/config"
 	"petal/appliance/offline"
+	"petal/tools/testenv"
 )
 
 const protocolPage = "docs/internals/protocol.md"
@@ -60,6 +61,7 @@ func anchors(page string) map[string]bool {
 
 // TestTidyDocs checks that the links in the manual work, and that the tests it names exist.
 func TestTidyDocs(t *testing.T) {
+	testenv.NoRace(t)
 	tests := map[string]bool{}
 	for _, s := range sources(t) {
 		for _, d := range s.file.Decls {
@@ -92,6 +94,7 @@ func TestTidyDocs(t *testing.T) {
 // TestTidyCitations checks that the pages and rules which the code cites exist, and that each package which
 // cites a rule names the page that defines it.
 func TestTidyCitations(t *testing.T) {
+	testenv.NoRace(t)
 	all := pages(t)
 	rules := map[string]bool{}
 	for _, m := range ruleThere.FindAllStringSubmatch(all[protocolPage], -1) {
@@ -130,6 +133,7 @@ var (
 // TestTidyConfiguration checks that the manual lists every key of petal.toml with its default, and whether a
 // change needs a reload or a restart.
 func TestTidyConfiguration(t *testing.T) {
+	testenv.NoRace(t)
 	page := pages(t)["docs/configuration.md"]
 	tables := func(text string) map[string]string {
 		found, at := map[string]string{}, keyTable.FindAllStringSubmatchIndex(text, -1)

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"petal/tools/testenv"
 )
 
 const (
@@ -63,6 +65,7 @@ func metricsInCode(t *testing.T) map[string]string {
 // TestTidyMetrics checks that the manual lists every metric with its type and labels, and that no page, alert
 // or panel names a metric that does not exist.
 func TestTidyMetrics(t *testing.T) {
+	testenv.NoRace(t)
 	texts, code, table := pages(t), metricsInCode(t), map[string]string{}
 	for _, m := range metricRow.FindAllStringSubmatch(texts[monitoringPage], -1) {
 		table[m[1]] = shapeOf(m[2], m[3])
@@ -87,6 +90,7 @@ func TestTidyMetrics(t *testing.T) {
 // TestTidyAlerts checks that each alert has a severity and advice, is in the manual, and fires in a promtool
 // test.
 func TestTidyAlerts(t *testing.T) {
+	testenv.NoRace(t)
 	whole := regexp.MustCompile(`(?s)^(\w+)\n.*?(?:for: (\w+)[^\n]*\s+)?labels: \{severity: (warning|critical)\}` +
 		`\s+annotations:\s+summary: "[^\n]+"\s+description: "[^\n]+"`)
 	rules, table, tests := map[string]string{}, map[string]string{}, string(readFile(t, monitoringDir+"alerts_test.yml"))

@@ -14,6 +14,7 @@ import (
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // secondBrick gives each node of a memCluster a second brick.
@@ -119,7 +120,10 @@ func (s *stall) begin() (answer func()) {
 
 // TestOneOfTwoBricksStalls checks that a stalled drive takes only its own links out of sync. The node
 // keeps its lease, and the links return when the drive answers again.
-func TestOneOfTwoBricksStalls(t *testing.T) { virtual(t, oneOfTwoBricksStalls) }
+func TestOneOfTwoBricksStalls(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, oneOfTwoBricksStalls)
+}
 
 func oneOfTwoBricksStalls(t *testing.T) {
 	c := newMemClusterWith(t, 3, 1, secondBrick)
@@ -284,7 +288,10 @@ func orderOfBricks(t *testing.T) {
 
 // TestLostBrickIsReplaced checks that the data of a failed drive is recreated on other bricks, including
 // those of its node.
-func TestLostBrickIsReplaced(t *testing.T) { virtual(t, lostBrickIsReplaced) }
+func TestLostBrickIsReplaced(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, lostBrickIsReplaced)
+}
 
 func lostBrickIsReplaced(t *testing.T) {
 	c := newMemClusterWith(t, 3, 0.1, secondBrick)

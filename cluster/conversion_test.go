@@ -12,6 +12,7 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // history makes random snapshots of the disk "data", and remembers their contents.
@@ -149,7 +150,10 @@ func newHistory(t *testing.T, seed uint64) *history {
 // TestConvertSnapshots checks that a conversion keeps the contents and the tree of snapshots that have different
 // sizes and branches. It also checks that the conversion survives the death of the copying node, and new and
 // deleted snapshots.
-func TestConvertSnapshots(t *testing.T) { virtual(t, convertSnapshots) }
+func TestConvertSnapshots(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, convertSnapshots)
+}
 
 func convertSnapshots(t *testing.T) {
 	h := newHistory(t, 1)

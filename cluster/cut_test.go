@@ -11,6 +11,7 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
+	"petal/tools/testenv"
 )
 
 // TestSnapshots takes snapshots of two disks at one moment. It checks that the snapshots and a clone keep the
@@ -121,7 +122,10 @@ func second1(_ *meta.State, err error) error { return err }
 
 // TestSchedule checks that snapshots are taken when they are due and deleted when they expire, also after the
 // node that ran the schedule has failed.
-func TestSchedule(t *testing.T) { virtual(t, schedule) }
+func TestSchedule(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, schedule)
+}
 
 func schedule(t *testing.T) {
 	c := newMemCluster(t, 3, 1)

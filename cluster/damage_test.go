@@ -19,6 +19,7 @@ import (
 	"petal/cluster/slab"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
+	"petal/tools/testenv"
 )
 
 // damageTable lists every kind of file that a node keeps. After any damage to a file of a stopped node, every
@@ -212,6 +213,7 @@ func (r *damageRig) remains(when, name, what string, content []byte) map[string]
 }
 
 func TestDamagedFiles(t *testing.T) {
+	testenv.SlowRace(t)
 	r := newDamageRig(t)
 	for _, when := range []string{"killed", "stopped"} {
 		gone := map[string]bool{} // directories

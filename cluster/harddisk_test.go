@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -14,14 +13,13 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestHardDiskFigures measures the figures in docs/drives.md, in virtual time. They vary a little between runs, because
 // the order of goroutines does.
 func TestHardDiskFigures(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("SKIPPED: it takes minutes and several GiB of memory: make soak")
-	}
+	testenv.Long(t)
 	run := func(name string, measure func(*figures), journals ...journalDrive) {
 		for _, journal := range journals {
 			t.Run(name+", journal on "+string(journal), func(t *testing.T) {

@@ -21,6 +21,7 @@ import (
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // memCluster runs real nodes on drives and a network in memory, so that they can be killed at any moment.
@@ -397,7 +398,10 @@ func (c *memCluster) without(i int) {
 
 // TestKillAndRestart kills a node under load and restarts it. It then kills its neighbour, so that the data
 // it has copied is needed. No acknowledged write may be lost, and the writers may notice only a pause.
-func TestKillAndRestart(t *testing.T) { virtual(t, killAndRestart) }
+func TestKillAndRestart(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, killAndRestart)
+}
 
 func killAndRestart(t *testing.T) {
 	c := newMemCluster(t, 4, 1)
@@ -415,7 +419,10 @@ func killAndRestart(t *testing.T) {
 
 // TestBackAtOnce checks that a node that restarts immediately is not excluded: the union of the journals
 // applies (R10), and nothing is copied.
-func TestBackAtOnce(t *testing.T) { virtual(t, backAtOnce) }
+func TestBackAtOnce(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, backAtOnce)
+}
 
 func backAtOnce(t *testing.T) {
 	c := newMemCluster(t, 4, 1)

@@ -6,12 +6,16 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestTwoOfThreeLost loses two of three copies in every relevant order. It first loses two together. It then
 // loses the survivor when one of the two has rejoined but not yet copied what it missed (R9), and finally
 // each pair in turn. No acknowledged write may be lost, and the writers may notice only a pause.
-func TestTwoOfThreeLost(t *testing.T) { virtual(t, twoOfThreeLost) }
+func TestTwoOfThreeLost(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, twoOfThreeLost)
+}
 
 func twoOfThreeLost(t *testing.T) {
 	c := newMemCluster(t, 5, 0.5)

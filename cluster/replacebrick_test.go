@@ -12,6 +12,7 @@ import (
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // stepReplacement calls ReplaceBrick until the replacement has finished or failed.
@@ -66,6 +67,7 @@ func (c *memCluster) reportedFailed(node placement.NodeID, brick uint32, failed 
 // TestReplaceOnlyBrick replaces the only brick of a running node under load, in each state that a drive can be
 // in. The node must keep its lease, and the new brick must hold all data after a restart.
 func TestReplaceOnlyBrick(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, x := range []struct{ how, path string }{
 		{"healthy", "/new"}, {"failed", "/new"}, {"hanging", "/new"}, {"missing", "/new"}, {"failed", "/brick"}, {"missing", "/brick"},
 	} {

@@ -10,6 +10,7 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestScrubPasses checks that the links of a mirror share long reads, that each round reads everything once and within
@@ -101,7 +102,10 @@ func passOutlivesItsHead(t *testing.T) {
 
 // TestPassOutlivesItsBrick checks that a pass continues after a power failure of all nodes, and that it still knows the
 // damage that it had found before.
-func TestPassOutlivesItsBrick(t *testing.T) { virtual(t, passOutlivesItsBrick) }
+func TestPassOutlivesItsBrick(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, passOutlivesItsBrick)
+}
 
 func passOutlivesItsBrick(t *testing.T) {
 	const batch, chunks, each = 4096, 4608, 4 * placement.BlockSize // the first batch takes 64 s

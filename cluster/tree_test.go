@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -16,6 +15,7 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // treeModel is a family of disks and snapshots with the expected content of each, by DISK or DISK@SNAPSHOT.
@@ -32,11 +32,9 @@ type treeModel struct {
 // deletes disks, while one node after the other is drained and the power fails. All data must be correct, and
 // all space must be freed in the end.
 func TestTreeWhileLinksMove(t *testing.T) {
-	seeds := 2
-	if os.Getenv("PETAL_SOAK") != "" {
-		seeds = 100
-	}
-	for seed := range seeds {
+	testenv.SlowRace(t)
+	seeds, until := testenv.Scale(2, 10), testenv.Search(t, 10)
+	for seed := 0; seed < seeds || time.Now().Before(until); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { virtual(t, func(t *testing.T) { treeWhileLinksMove(t, seed) }) })
 	}
 }

@@ -25,4 +25,4 @@ petal$part ($VERSION) unstable; urgency=medium
 done
 # The package petal does the same for hosts as petal-client, after its own steps.
 { cat packaging/postinstall.sh; sed '1,/^set -e/d' packaging/postinstall-client.sh; } >bin/postinstall.sh
-go -C tools build -o ../bin/nfpm github.com/goreleaser/nfpm/v2/cmd/nfpm
+go -C tools/pinned build -o ../../bin/nfpm github.com/goreleaser/nfpm/v2/cmd/nfpm

@@ -5,6 +5,8 @@ import (
 	"testing"
 )
 
+//testenv:norace The package starts no goroutines.
+
 func TestSpan(t *testing.T) {
 	for first := 0; first <= BlocksPerChunk; first++ {
 		for n := 0; first+n <= BlocksPerChunk; n++ {

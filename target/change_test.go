@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"petal/target/iscsi"
+	"petal/tools/testenv"
 )
 
 // TestReplacePortals checks that portals can be added and removed, even at the same port.
@@ -53,7 +54,7 @@ func TestReplacePortals(t *testing.T) {
 // TestListenTCP checks that 0.0.0.0 means IPv4 only, and that an empty host and [::] mean both IPv4 and IPv6.
 func TestListenTCP(t *testing.T) {
 	if l, err := net.Listen("tcp6", "[::1]:0"); err != nil {
-		t.Skip("this machine has no IPv6")
+		testenv.Lacks(t, "this machine has no IPv6")
 	} else {
 		l.Close()
 	}

@@ -13,6 +13,7 @@ import (
 
 	"petal/target/lun"
 	"petal/target/session"
+	"petal/tools/testenv"
 )
 
 // TestConformance runs libiscsi's iscsi-test-cu, each test separately against a new server with a
@@ -20,13 +21,8 @@ import (
 // that is not listed must not skip, and a listed one must. The file also lists tests that fail
 // because the tool is wrong.
 func TestConformance(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes half a minute; run without -short")
-	}
-	tool, err := exec.LookPath("iscsi-test-cu")
-	if err != nil {
-		t.Skip("iscsi-test-cu is not installed (Debian: libiscsi-bin)")
-	}
+	testenv.SlowRace(t)
+	tool := testenv.Need(t, testenv.Libiscsi)
 	exceptions := readExceptions(t, "testdata/libiscsi-skips.txt")
 	tests := listTests(t, tool)
 	if len(tests) < 230 {

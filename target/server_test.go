@@ -21,6 +21,7 @@ import (
 
 	"petal/target/iscsi"
 	"petal/target/login"
+	"petal/tools/testenv"
 )
 
 // TestMain checks that no goroutine is left behind. It gives those that are about to end time to
@@ -268,10 +269,8 @@ func TestRedirect(t *testing.T) {
 
 // TestCHAP checks mutual CHAP with a real initiator, for a session and for discovery.
 func TestCHAP(t *testing.T) {
-	tool, err := exec.LookPath("iscsi-ls")
-	if err != nil {
-		t.Skip("iscsi-ls is not installed (Debian: libiscsi-bin)")
-	}
+	testenv.Need(t, testenv.Libiscsi)
+	const tool = "iscsi-ls"
 	b := newBench(t, Config{})
 	chap := CHAP{User: "me", Secret: "secret of mine", MutualUser: "you", MutualSecret: "secret of yours"}
 	b.set(Target{CHAP: chap})

@@ -13,6 +13,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // library lists the directories that a program compiles when it imports this package.
@@ -102,6 +104,7 @@ func (s *sourceImporter) check(path, dir string, withBodies bool) (*types.Packag
 
 // TestOtherSystems checks that the whole package is available on macOS and Windows.
 func TestOtherSystems(t *testing.T) {
+	testenv.NoRace(t)
 	for _, goos := range []string{"darwin", "windows"} {
 		system := buildContext(t, goos)
 		for _, dir := range library {

@@ -20,6 +20,7 @@ import (
 
 	"petal/appliance/backup/s3test"
 	"petal/appliance/stream"
+	"petal/tools/testenv"
 )
 
 const (
@@ -53,10 +54,8 @@ var seaweed *s3test.Server
 
 // TestSeaweedFS repeats the tests that use S3 with a real server. They share it, because it is slow to start.
 func TestSeaweedFS(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("needs PETAL_SOAK=1 and the program weed")
-	}
-	seaweed = s3test.StartSeaweed(t)
+	testenv.Long(t)
+	seaweed = s3test.StartSeaweed(t, testenv.Need(t, testenv.Weed))
 	defer func() { seaweed = nil }()
 	for _, test := range []func(*testing.T){TestLockedBackups, TestRoundTrip, TestKilledSender, TestDamage, TestRetention, TestKilledPrune,
 		TestFaults, TestForgedBackups, TestManyVersions, TestLongListing, TestRefusals, TestWithoutVersionListing, TestOnlyTheEndpoint,

@@ -13,6 +13,8 @@ import (
 	"petal/target/initiator/load"
 )
 
+//testenv:norace The program is not shipped.
+
 func TestParse(t *testing.T) {
 	o, err := parse([]string{"-petal", "bin/petal", "-time", "3s"})
 	if err != nil || o.petal != "bin/petal" || o.time != 3*time.Second || o.rounds < 3 {

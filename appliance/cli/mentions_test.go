@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // mentions matches the ways in which texts name commands: in backquotes, at the beginning of a
@@ -26,6 +28,7 @@ func indented(block string) string { return strings.ReplaceAll(block, "\n", "\n 
 // TestMentionedCommands checks that petal accepts every command line, with its flags, in a hint,
 // a message, a help text or a document.
 func TestMentionedCommands(t *testing.T) {
+	testenv.NoRace(t)
 	found := 0
 	err := filepath.WalkDir("../..", func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {

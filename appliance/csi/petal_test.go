@@ -21,6 +21,8 @@ import (
 	"petal/target/initiator"
 )
 
+//testenv:norace The detector would need a second build of gRPC and the libraries of Kubernetes.
+
 // petal is a real cluster of three nodes.
 type petal struct {
 	program, dir string

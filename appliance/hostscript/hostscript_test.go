@@ -13,7 +13,11 @@ import (
 	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"petal/tools/testenv"
 )
+
+//testenv:norace The package starts no goroutines.
 
 const wwid = "60000000000000000000000000000001"
 
@@ -186,9 +190,7 @@ func TestESXi(t *testing.T) {
 
 // TestWindows runs the script in a real PowerShell, against the cmdlets of testdata/windows.ps1.
 func TestWindows(t *testing.T) {
-	if _, err := exec.LookPath("pwsh"); err != nil {
-		t.Skip("SKIPPED: no pwsh (PowerShell 7) in $PATH")
-	}
+	pwsh := testenv.Need(t, testenv.PowerShell)
 	text, script := strings.Join(hostile, ""), filepath.Join(t.TempDir(), "host.ps1")
 	// The directive would stop a test that does not run as root.
 	source := strings.Replace(mustWrite(t, hostWith("windows", text)), "#Requires -RunAsAdministrator\n", "", 1)
@@ -198,7 +200,7 @@ func TestWindows(t *testing.T) {
 	if err := os.WriteFile(script, []byte(source), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command("pwsh", "-NoProfile", "-NonInteractive", "-File", "testdata/windows.ps1", script, wwid)
+	cmd := exec.Command(pwsh, "-NoProfile", "-NonInteractive", "-File", "testdata/windows.ps1", script, wwid)
 	cmd.Env = append(os.Environ(), "POWERSHELL_TELEMETRY_OPTOUT=1", "POWERSHELL_UPDATECHECK=Off")
 	out, err := cmd.CombinedOutput()
 	var runs map[string]struct {

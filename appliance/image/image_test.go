@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"petal/appliance/stream"
+	"petal/tools/testenv"
 )
 
 // sample returns the contents of a disk with random data, text and holes.
@@ -37,8 +38,8 @@ func check(t testing.TB, err error) {
 
 func qemuImg(t testing.TB, args ...string) {
 	t.Helper()
-	if out, err := exec.Command("qemu-img", args...).CombinedOutput(); err != nil {
-		t.Fatalf("qemu-img %v: %v (`make deps` installs it)\n%s", args, err, out)
+	if out, err := exec.Command(testenv.Need(t, testenv.QEMU), args...).CombinedOutput(); err != nil {
+		t.Fatalf("qemu-img %v: %v\n%s", args, err, out)
 	}
 }
 
@@ -101,10 +102,7 @@ func wantRefusal(t *testing.T, err error, text string) {
 // TestFormats checks that every format that qemu-img writes is imported, and that a truncated file is either
 // rejected or still yields the right disk.
 func TestFormats(t *testing.T) {
-	disk, cuts := sample(), 3
-	if os.Getenv("PETAL_SOAK") != "" {
-		cuts = 40
-	}
+	disk, cuts := sample(), testenv.Scale(3, 40)
 	for _, c := range []struct{ name, args, cut string }{
 		{"d.qcow2", "qcow2", ""},
 		{"d.qcow2", "qcow2 -c", ""},

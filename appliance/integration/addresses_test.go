@@ -2,16 +2,16 @@ package integration
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // TestAddressesChange swaps and rotates the addresses of nodes under verified load. Every node must start, and
-// the cluster must find its quorum and record the new addresses without any command. Without PETAL_SOAK only
+// the cluster must find its quorum and record the new addresses without any command. In the short form only
 // the first case runs.
 func TestAddressesChange(t *testing.T) {
 	type moves map[int]int // from the number of a node to the last byte of its new address
@@ -28,7 +28,7 @@ func TestAddressesChange(t *testing.T) {
 		{"three shift towards a new address", 3, []moves{{1: 2, 2: 3, 3: 9}}},
 		{"five rotate", 5, []moves{{1: 3, 2: 4, 3: 5, 4: 1, 5: 2}}},
 	}
-	if os.Getenv("PETAL_SOAK") == "" {
+	if !testenv.Full() {
 		cases = cases[:1]
 	}
 	for _, c := range cases {

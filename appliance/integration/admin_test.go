@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // TestAccess checks access lists, one-way and mutual CHAP, and digests, and that changes take effect
@@ -137,7 +138,7 @@ func fetch(t *testing.T, c *http.Client, url string) string {
 
 // TestResize checks that a logged-in initiator sees the new size.
 func TestResize(t *testing.T) {
-	need(t, "iscsi-readcapacity16", "libiscsi-bin")
+	testenv.Need(t, testenv.Libiscsi)
 	n := startNode(t, "")
 	n.createDisk(t, "data", 64<<20)
 	size := uint64(128 << 20)
@@ -154,7 +155,7 @@ func TestResize(t *testing.T) {
 // the drive works again, all acknowledged data must be intact.
 func TestBrickFails(t *testing.T) {
 	withoutAsyncIO(t)
-	need(t, "strace", "strace")
+	testenv.Need(t, testenv.Strace)
 	dir, state := t.TempDir(), filepath.Join(t.TempDir(), "state")
 	d := startDemo(t, dir, "--size", "64MiB")
 	if o := d.petal("bench", d.url, "--new", "--state", state, "--time", "500ms", "--quiet"); o.status != 0 {

@@ -12,6 +12,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/attach"
+	"petal/tools/testenv"
 )
 
 // installClient gives a guest the command petal and its udev rule, and points the command at a node of a demo.
@@ -102,9 +103,7 @@ func kernelAttach(t *testing.T, d *demo, a, b *guest) {
 
 // startAttach starts three nodes, and a host with petal. The second node is the one that the host asks. The options are those of startGuest.
 func startAttach(t *testing.T, options ...string) (*demo, *guest) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("SKIPPED: takes minutes; PETAL_SOAK=1 runs it")
-	}
+	testenv.Long(t)
 	root := needGuests(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB", "--scale", "5")
 	g := startGuest(t, root, 1, options...)

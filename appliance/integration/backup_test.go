@@ -19,6 +19,7 @@ import (
 	"petal/appliance/backup"
 	"petal/appliance/backup/s3test"
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 // vault is what an administrator keeps outside the cluster in order to restore backups.
@@ -177,18 +178,12 @@ func TestBackup(t *testing.T) {
 	d.well("backup", "store", "remove", "near")
 }
 
-func needSoak(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("SKIPPED: it needs SeaweedFS and takes minutes: make soak")
-	}
-}
-
 // TestBackupSenderKilled kills the sending node before and after each file that a backup of two disks stores. Another
 // node must complete the backup of the same snapshots, and must not send a completed part again.
 func TestBackupSenderKilled(t *testing.T) {
-	needSoak(t)
+	testenv.Long(t)
 	const files = 6 // an object, an index and a manifest for each disk
-	server := s3test.StartSeaweed(t)
+	server := s3test.StartSeaweed(t, testenv.Need(t, testenv.Weed))
 	d, v := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "1MiB"), newVault(t, server)
 	d.awaitVoters(3)
 	d.well("disk", "create", "log", "--size", "1MiB")
@@ -257,9 +252,7 @@ func TestBackupSenderKilled(t *testing.T) {
 // TestBackupOfReplica checks that both ends of a replication can be backed up, and that the replica's plan continues
 // its chain after a takeover.
 func TestBackupOfReplica(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("SKIPPED: it waits for the next minute: make soak")
-	}
+	testenv.Long(t)
 	first, second := startDemo(t, t.TempDir(), "--size", "1MiB"), startDemo(t, t.TempDir(), "--size", "1MiB")
 	vaults, want := [2]*vault{newVault(t, nil), newVault(t, nil)}, make([]byte, 1<<20)
 	first.well("replicate", "set", "demo", "--to", second.dashboard(1), "--as", "copy", "--keep", "1",

@@ -22,6 +22,7 @@ import (
 	"petal/appliance/config"
 	"petal/target/initiator"
 	"petal/target/initiator/load"
+	"petal/tools/testenv"
 )
 
 // backupSize returns the size of the disk in bytes, which PETAL_BACKUP_SIZE can change.
@@ -178,11 +179,15 @@ func (d *demo) awaitFirstBackup(store string) api.BackupPlan {
 	}
 }
 
-// TestBackupLarge backs up 20 GiB and 30 increments to SeaweedFS, destroys the cluster, restores the newest backup into
+// TestBackupLarge backs up a large disk and 30 increments to SeaweedFS, destroys the cluster, restores the newest backup into
 // an empty cluster, and compares every block. It needs about 2.2 times the size of the disk as free space.
 func TestBackupLarge(t *testing.T) {
-	needSoak(t)
-	size, v := backupSize(t, "20GiB"), newVault(t, s3test.StartSeaweed(t))
+	testenv.Long(t)
+	usual := "2GiB" // eight times the memory that the restore may use
+	if time.Until(testenv.Search(t, 20)) > 10*time.Minute {
+		usual = "20GiB"
+	}
+	size, v := backupSize(t, usual), newVault(t, s3test.StartSeaweed(t, testenv.Need(t, testenv.Weed)))
 	d := startDemo(t, t.TempDir(), "--size", fmt.Sprint(size, "B"), "--set", `cache.size="64MiB"`)
 	p := fillPatterned(t, d.disk(1), size)
 	d.well(v.add("far")...)
@@ -218,8 +223,8 @@ func TestBackupLarge(t *testing.T) {
 // TestBackupFigures logs the backup figures for docs/performance.md, without checking them. It needs about six times
 // the size of the disk as free space.
 func TestBackupFigures(t *testing.T) {
-	needSoak(t)
-	size := backupSize(t, "4GiB")
+	testenv.Long(t)
+	size := backupSize(t, "256MiB")
 	d := startDemo(t, t.TempDir(), "--size", fmt.Sprint(size, "B"), "--set", `cache.size="64MiB"`)
 	p, file := fillPatterned(t, d.disk(1), size), filepath.Join(t.TempDir(), "file")
 	remove := func(path string) {
@@ -243,7 +248,7 @@ func TestBackupFigures(t *testing.T) {
 	d.well("disk", "delete", "received", "--snapshots")
 	remove(file)
 
-	near, far := newVault(t, nil), newVault(t, s3test.StartSeaweed(t))
+	near, far := newVault(t, nil), newVault(t, s3test.StartSeaweed(t, testenv.Need(t, testenv.Weed)))
 	for i, v := range []*vault{near, far} {
 		name := []string{"directory", "seaweedfs"}[i]
 		d.well(v.add(name)...)
@@ -274,7 +279,7 @@ func measureHosts(d *demo, dir string) {
 	bench := func(reads string) (load.JobOnDisk, float64) {
 		var r load.Result
 		began, before := time.Now(), sizeOfTree(dir)
-		out := d.well("bench", d.url, "--time", cmp.Or(os.Getenv("PETAL_BACKUP_TIME"), "30s"), "--depth", "4", "--read", reads, "--json")
+		out := d.well("bench", d.url, "--time", cmp.Or(os.Getenv("PETAL_BACKUP_TIME"), "3s"), "--depth", "4", "--read", reads, "--json")
 		if err := json.Unmarshal([]byte(out), &r); err != nil {
 			t.Fatal(err)
 		}

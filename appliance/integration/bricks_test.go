@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // disked returns a node with the given number of bricks, each with a small journal.
@@ -79,7 +80,7 @@ func (n *node) breaks(t *testing.T, path string) {
 // soon as it is declared lost. Hosts must see no error and lose no data.
 func TestDisksComeAndGo(t *testing.T) {
 	withoutAsyncIO(t)
-	need(t, "strace", "strace")
+	testenv.Need(t, testenv.Strace)
 	a, b := disked(t, "n1", 3), disked(t, "n2", 2)
 	must(t, runLimit, binary, "cluster", "init", "--config", a.file())
 	a.start(t)

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 // browser is a headless Chromium, driven through chromedriver with the WebDriver protocol.
@@ -29,7 +31,7 @@ var watched = object{"browser": "WARNING", "performance": "ALL"}
 // startBrowser starts a browser for the dashboard at an address. logs selects what it records.
 func startBrowser(t *testing.T, address string, logs object) *browser {
 	t.Helper()
-	need(t, "chromedriver", "chromium-driver")
+	testenv.Need(t, testenv.Chromium)
 	port, profile := freePort(t), t.TempDir()
 	cmd := command(t, "chromedriver", fmt.Sprintf("--port=%d", port))
 	cmd.SysProcAttr.Setpgid = true
@@ -153,7 +155,7 @@ func (b *browser) press(keys string) {
 }
 
 // tabTo presses Tab until the focus is on the element with the given accessible name. Chromium draws the page after
-// each key, so without PETAL_SOAK the focus starts at the preceding element.
+// each key, so in the short form the focus starts at the preceding element.
 func (b *browser) tabTo(name string) {
 	b.t.Helper()
 	for try := range 10 {
@@ -163,7 +165,7 @@ func (b *browser) tabTo(name string) {
 			if (arguments[1] && all[to] != document.activeElement) all[to - 1]?.focus();
 			const at = all.indexOf(document.activeElement);
 			return to < 0 ? -1 : at < 0 ? to + 1 : (to - at + all.length) % all.length`,
-			&presses, name, try == 0 && os.Getenv("PETAL_SOAK") == "")
+			&presses, name, try == 0 && !testenv.Full())
 		if presses == 0 {
 			return
 		}

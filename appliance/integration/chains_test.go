@@ -2,7 +2,6 @@ package integration
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -10,6 +9,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 // A chain writes 1, 2, 3 and so on, each number after the previous one is acknowledged. It cycles through
@@ -28,10 +28,7 @@ func chainPlace(chain int, n uint64) (disk int, lba uint64) {
 // nodes. Each snapshot must hold a gapless prefix of each chain, with every write acknowledged before the
 // snapshot and none sent after it.
 func TestChains(t *testing.T) {
-	kills := 2
-	if os.Getenv("PETAL_SOAK") != "" {
-		kills = 15 // their snapshots and clones nearly fill a family
-	}
+	kills := testenv.Scale(2, 15) // their snapshots and clones nearly fill a family
 	d, names := startCluster(t, t.TempDir(), "--size", "64MiB"), []string{"demo", "log"}
 	d.well("disk", "create", "log", "--size", "64MiB")
 	acknowledged, stop := d.writeChains(names)

@@ -12,6 +12,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/stream"
+	"petal/tools/testenv"
 )
 
 // randomImage returns a file of random data, and its contents.
@@ -36,9 +37,7 @@ func wantContents(t *testing.T, petal func(args ...string) string, want []byte) 
 
 // TestClasses follows a tiered disk on five nodes: it seals by itself, survives a dead node, and moves to the fast class.
 func TestClasses(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("SKIPPED: it runs five nodes for a minute: make soak")
-	}
+	testenv.Long(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "5", "--size", "1MiB", "--scale", "3", "--set", `cluster.cold_after="3s"`)
 	d.well("class", "rename", "default", "ssd")
 	for _, node := range []string{"n3", "n4", "n5"} { // the disk demo has to leave these bricks

@@ -22,6 +22,7 @@ import (
 	"petal/target/initiator/load"
 	"petal/target/iscsi"
 	"petal/target/scsi"
+	"petal/tools/testenv"
 )
 
 // These tests check the cluster's guarantees on four real processes, with a verified load through two of
@@ -197,6 +198,7 @@ func others(n int, not ...int) (out []int) {
 // may see only a pause. After a restart the node must copy what it missed, and no acknowledged write may be
 // lost.
 func TestNodeDeath(t *testing.T) {
+	testenv.Timed(t)
 	d := startCluster(t, t.TempDir(), "--size", "256MiB", "--unsupervised")
 	for _, c := range []struct {
 		name  string
@@ -384,7 +386,7 @@ func (d *demo) wantWhole(node int) {
 // except for ports, that libiscsi's multipath tests pass over two nodes, and that a reset through one node is
 // reported to sessions on another.
 func TestPaths(t *testing.T) {
-	need(t, "iscsi-test-cu", "libiscsi-bin")
+	testenv.Need(t, testenv.Libiscsi)
 	d := startCluster(t, t.TempDir(), "--size", "256MiB", "--scale", "3") // libiscsi would not survive an expired lease
 	for node := 1; node <= 4; node++ {
 		out := must(t, runLimit, "iscsi-ls", "iscsi://"+d.portal(node))
@@ -475,6 +477,7 @@ func reserveOverTwo(t *testing.T, a, b *initiator.Disk) {
 // TestMembership checks wrong and used join tokens, the removal of a node, and the messages of a node that
 // has lost contact with the others.
 func TestMembership(t *testing.T) {
+	testenv.Timed(t)
 	d := startCluster(t, t.TempDir(), "--size", "256MiB")
 	ctx := context.Background()
 	token, err := d.client().CreateToken(ctx, api.NewToken{})

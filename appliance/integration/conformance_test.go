@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // TestConformance runs libiscsi's iscsi-test-cu, all tests of family ALL, against
@@ -24,13 +25,13 @@ import (
 // here the disk is durable.) Each worker uses one disk repeatedly. Tests that do
 // not pass are listed with their reasons in target/testdata/libiscsi-skips.txt.
 func TestConformance(t *testing.T) {
-	need(t, "iscsi-test-cu", "libiscsi-bin")
+	testenv.Need(t, testenv.Libiscsi)
 	conformance(t, startNode(t, ""))
 }
 
 // TestConformanceOfFour runs it against two nodes of four, on mirrored disks.
 func TestConformanceOfFour(t *testing.T) {
-	need(t, "iscsi-test-cu", "libiscsi-bin")
+	testenv.Need(t, testenv.Libiscsi)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--scale", "3") // libiscsi would not survive an expired lease
 	conformance(t, &node{dir: filepath.Join(d.dir, "n2"), portals: [2]string{d.portal(2), d.portal(3)}})
 }

@@ -15,6 +15,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 // countingRelay forwards TCP connections to an address, and counts the bytes that it carries there.
@@ -117,7 +118,7 @@ func TestConversionKeepsReplication(t *testing.T) { conversionKeepsReplication(t
 
 // TestUpgradeOfOneCluster is TestConversionKeepsReplication with a replica in a cluster of petal 0.2.
 func TestUpgradeOfOneCluster(t *testing.T) {
-	conversionKeepsReplication(t, releasedBinary(t, release3))
+	conversionKeepsReplication(t, releasedBinary(t, testenv.Petal02))
 }
 
 func conversionKeepsReplication(t *testing.T, otherProgram string) {
@@ -216,7 +217,7 @@ func TestSnapshotFollowsScheme(t *testing.T) {
 // TestUpgradeWithEarlierSnapshot checks a snapshot that petal 0.2 has left striped. While a node is down, the
 // status, the drain and the removal must name it. Afterwards it can be converted.
 func TestUpgradeWithEarlierSnapshot(t *testing.T) {
-	d := startDemoOf(t, releasedBinary(t, release3), t.TempDir(), "--nodes", "3")
+	d := startDemoOf(t, releasedBinary(t, testenv.Petal02), t.TempDir(), "--nodes", "3")
 	load, sum := d.stripeBecomesMirror()
 	for node := 1; node <= 3; node++ {
 		stopped(d, node)

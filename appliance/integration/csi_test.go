@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // csiHost is a guest in which petal-csi serves the controller and the node, for a cluster of three.
@@ -95,9 +96,7 @@ func TestCSI(t *testing.T) {
 
 // TestCSISoak runs csi-sanity with file systems and raw volumes, and the slower guest tests.
 func TestCSISoak(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("SKIPPED: takes minutes; PETAL_SOAK=1 runs it")
-	}
+	testenv.Long(t)
 	h := startCSI(t)
 	h.passes(t, "Sanity", "-access mount")
 	h.passes(t, "Sanity", "-access block")
@@ -107,11 +106,11 @@ func TestCSISoak(t *testing.T) {
 	h.passes(t, "Outage", "-full-outage -test.skip /xfs")
 }
 
-// TestCSISoakCycles creates, attaches, writes, snapshots, restores, clones and deletes 200 volumes, ten at a
-// time.
+// TestCSISoakCycles creates, attaches, writes, snapshots, restores, clones and deletes volumes, ten at a time.
 func TestCSISoakCycles(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("SKIPPED: takes most of an hour; PETAL_SOAK=1 runs it")
+	testenv.Long(t)
+	h := startCSI(t)
+	for until, again := testenv.Search(t, 20), true; again; again = time.Now().Before(until) {
+		h.passes(t, "Cycles", "-cycles 20")
 	}
-	startCSI(t).passes(t, "Cycles", "-cycles 200")
 }

@@ -8,13 +8,15 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // TestFlippedBit flips one bit in a brick's data. The affected block must fail with MEDIUM ERROR, its
 // neighbours must stay readable, and no read may return wrong data. `petal brick check` and a scrub must
 // report the disk and LBA.
 func TestFlippedBit(t *testing.T) {
-	need(t, "qemu-io", "qemu-utils")
+	testenv.Need(t, testenv.QEMU)
 	dir := t.TempDir()
 	d := startDemo(t, dir, "--size", "64MiB")
 	// Write a unique 4 KiB block between two others.

@@ -3,11 +3,11 @@ package integration
 import (
 	"context"
 	"fmt"
-	"os"
 	"testing"
 	"time"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 func (d *demo) dashboard(node int) string { return fmt.Sprintf("127.0.2.%d:%d", node, d.port) }
@@ -40,13 +40,10 @@ func (b *browser) hasNoComplaints(where string) {
 }
 
 // TestDashboardTellsOfDeath checks that an open page reports a dead or hung node and what to do, even if that
-// node serves the page. The delay is checked only with PETAL_SOAK, on an idle machine.
+// node serves the page. The delay is checked only in make soak, on an idle machine.
 func TestDashboardTellsOfDeath(t *testing.T) {
-	scale, soak := "2", os.Getenv("PETAL_SOAK") != ""
-	if soak {
-		scale = "1"
-	}
-	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--unsupervised", "--scale", scale)
+	testenv.Timed(t)
+	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--unsupervised", "--scale", testenv.Scale("2", "1"))
 	b := d.browse(watched)
 	for _, c := range []struct {
 		what, undo  string
@@ -54,7 +51,7 @@ func TestDashboardTellsOfDeath(t *testing.T) {
 		where, says string
 	}{{"kill", "start", 3, "#alarm", "network of n3"}, {"pause", "resume", 2, "#alarm", "network of n2"},
 		{"pause", "resume", 1, "#lost", "n1, which serves this page"}, {"kill", "", 1, "#lost", "n1, which serves this page"}} {
-		if !soak && c.what == "pause" {
+		if !testenv.Full() && c.what == "pause" {
 			continue
 		}
 		b.says(".title", "All is well")
@@ -65,7 +62,7 @@ func TestDashboardTellsOfDeath(t *testing.T) {
 		took := time.Since(began)
 		b.says(c.where, "systemctl start petal")
 		b.shoot(fmt.Sprintf("%s-%d", c.what, c.node))
-		if t.Logf("%s %d: told after %v", c.what, c.node, took.Round(time.Millisecond)); soak && took > 2*time.Second {
+		if t.Logf("%s %d: told after %v", c.what, c.node, took.Round(time.Millisecond)); testenv.Soaking() && took > 2*time.Second {
 			t.Errorf("%s %d: that is more than 2 s", c.what, c.node)
 		}
 		if c.undo != "" {

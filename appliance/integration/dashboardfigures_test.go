@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // browserMemory is the memory use of a page after garbage collection.
@@ -43,14 +44,12 @@ func (b *browser) memory() (m browserMemory) {
 	return m
 }
 
-// TestDashboardFiguresOfMemory keeps the overview open for PETAL_SOAK, under load and with constant new
+// TestDashboardFiguresOfMemory keeps the overview open for ten minutes or more, under load and with constant new
 // events, and compares the last quarter with the second. It compares minimums, because a refresh in progress
 // holds extra memory and listeners, while a leak raises the minimum too.
 func TestDashboardFiguresOfMemory(t *testing.T) {
-	length, err := time.ParseDuration(os.Getenv("PETAL_SOAK"))
-	if err != nil || length < 10*time.Minute {
-		t.Skip("SKIPPED: it needs a PETAL_SOAK of 10m or more")
-	}
+	testenv.Long(t)
+	length := max(10*time.Minute, time.Until(testenv.Search(t, 30)))
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--scale", "5")
 	ctx, c := context.Background(), d.clientOf(1)
 	if _, err := c.ChangeDisk(ctx, "demo", api.DiskChange{Limits: &api.LimitsChange{IOPS: new(uint64(20))}}); err != nil {

@@ -2,12 +2,12 @@ package integration
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // send opens a form unless its label is empty, fills in pairs of a label and a value, and submits it.
@@ -70,7 +70,7 @@ func (d *demo) lifeOfDisk(b *browser) {
 	b.says("#command", "petal disk create web --size 1GiB")
 	b.send("", "Create", "Disk web was created")
 	b.shoot("form-created")
-	if os.Getenv("PETAL_SOAK") != "" {
+	if testenv.Full() {
 		d.changeDiskByForms(b)
 	}
 	b.send("Snapshot", "Take the snapshot", "Taken: web@before", "Name", "before")

@@ -12,6 +12,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 // hostile is a name that would run as a script, end an attribute or act as a formula if it were not escaped.
@@ -167,10 +168,9 @@ type inspector struct {
 
 // axeSource returns the source of axe-core, or skips the test.
 func axeSource(t *testing.T) string {
-	o := run(t, runLimit, "../../packaging/axe.sh")
-	axe, err := os.ReadFile(strings.TrimSpace(o.stdout))
+	axe, err := os.ReadFile(testenv.Need(t, testenv.Axe))
 	if err != nil {
-		t.Skip("SKIPPED: ", o.stderr)
+		t.Fatal(err)
 	}
 	return string(axe)
 }
@@ -276,14 +276,14 @@ func (in *inspector) keyboardFaults() (found []string) {
 }
 
 // TestDashboardPages finds all pages and forms by following links, and checks their text and their width on a phone.
-// It then inspects a few of them in Chromium, each in one look. With PETAL_SOAK it inspects all of them in all looks.
+// It then inspects a few of them in Chromium, each in one look. In full, it inspects all of them in all looks.
 // PETAL_PAGES=NAMES selects the pages to inspect, and PETAL_SHOTS=DIR leaves pictures there.
 func TestDashboardPages(t *testing.T) {
 	axe := axeSource(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "256MiB", "--scale", "5")
 	d.furnish()
 	d.loadOn(1, 2, "--time", "2h")
-	in := &inspector{browser: d.browse(watched), axe: axe, thorough: os.Getenv("PETAL_SOAK") != ""}
+	in := &inspector{browser: d.browse(watched), axe: axe, thorough: testenv.Full()}
 	in.until("Number(document.querySelector('.flows tbody td').innerText) > 0 && points.some((p) => p.write.p99_seconds > 0)")
 	in.hasNoComplaints("the login")
 

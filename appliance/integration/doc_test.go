@@ -2,7 +2,7 @@
 // tools, QEMU and petal bench. It uses only the command line, the admin socket and files, and is meant for
 // behaviour that a unit test cannot show. As root it runs in its own network namespace.
 //
-// A test that lacks a program names the Debian package that has it; packaging/deps.sh installs them all.
+//testenv:processes
 package integration
 
 import (
@@ -27,6 +27,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 var binary string // bin/petal
@@ -63,14 +64,6 @@ func withBinary(f func() int) (int, error) {
 	return f(), nil
 }
 
-// need skips the test, with a visible message, if a program is missing.
-func need(t *testing.T, program, debianPackage string) {
-	t.Helper()
-	if _, err := exec.LookPath(program); err != nil {
-		t.Skipf("SKIPPED: no %s (apt install %s)", program, debianPackage)
-	}
-}
-
 // Time limits. runLimit bounds one run of a program, so that a test cannot hang. Timing guarantees are tested
 // with slack, because on a shared machine a process or the drive may stall for seconds. make soak, which
 // needs an idle machine, checks them exactly.
@@ -81,7 +74,7 @@ const (
 
 // within returns the time limit that tests apply to a guarantee.
 func within(promise time.Duration) time.Duration {
-	if os.Getenv("PETAL_SOAK") != "" {
+	if testenv.Soaking() {
 		return promise
 	}
 	return promise + slack

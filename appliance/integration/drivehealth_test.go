@@ -10,6 +10,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/drive"
+	"petal/tools/testenv"
 )
 
 // TestFailingDriveIsDrained follows a report of smartctl through petal brick smart to the node's condition and to the drain.
@@ -18,7 +19,7 @@ func TestFailingDriveIsDrained(t *testing.T) {
 	spare, failing, bin := tmpfs(t, "1g"), t.TempDir(), t.TempDir()
 	under := drive.Under(failing)
 	if len(under) == 0 {
-		t.Skip("SKIPPED: the temporary directory is not on a block device")
+		testenv.Lacks(t, "the temporary directory is not on a block device")
 	}
 	const table = "[[brick]]\npath = %q\njournal = \"256MiB\"\n"
 	n := &node{dir: t.TempDir(), log: &syncBuffer{}}

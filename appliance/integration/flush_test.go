@@ -5,12 +5,14 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // TestUpgradeFlush checks flushes between a node of petal 0.3 and an upgraded one, in both directions. The node that has
 // acknowledged the writes is killed just after the flush.
 func TestUpgradeFlush(t *testing.T) {
-	d := startDemoOf(t, releasedBinary(t, release4), t.TempDir(), "--nodes", "3", "--size", "64MiB")
+	d := startDemoOf(t, releasedBinary(t, testenv.Petal03), t.TempDir(), "--nodes", "3", "--size", "64MiB")
 	d.want(1, "", "disk", "create", "cached", "--size", "64MiB", "--block-size", "4096", "--scheme", "stripe", "--write-back")
 	restart := func(end func(*demo, int), node int) {
 		end(d, node)

@@ -19,17 +19,18 @@ import (
 	"petal/appliance/backup"
 	"petal/appliance/backup/s3test"
 	"petal/appliance/stream"
+	"petal/tools/testenv"
 )
 
 // TestGuards calls every route that deletes or changes something, with an admin token of one cluster and with the token
 // that this cluster stores for its replication. It also makes every change to the bucket that the stored credentials
 // allow. Afterwards the locked snapshots, the replicas and the backups must have their original contents.
 //
-// With PETAL_SOAK it uses SeaweedFS, sends more junk, and also drains and removes a node and a brick.
+// In full, it uses SeaweedFS, sends more junk, and also drains and removes a node and a brick.
 func TestGuards(t *testing.T) {
-	soak, bucket, rounds := os.Getenv("PETAL_SOAK") != "", s3test.Start, 6
+	soak, bucket, rounds := testenv.Full(), s3test.Start, testenv.Scale(6, 60)
 	if soak {
-		bucket, rounds = s3test.StartSeaweed, 60
+		bucket = func(t testing.TB) *s3test.Server { return s3test.StartSeaweed(t, testenv.Need(t, testenv.Weed)) }
 	}
 	g := startGuarded(t, bucket(t))
 	g.weakenSettings()

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"petal/tools/testenv"
 )
 
 // guest is a separate host with a real Linux kernel: User-mode Linux, which boots in seconds, with Debian's
@@ -132,17 +134,13 @@ func needGuests(t *testing.T) string {
 	t.Helper()
 	switch _, err := os.Stat("/dev/net/tun"); {
 	case os.Geteuid() != 0:
-		t.Skip("SKIPPED: a guest with a Linux kernel needs root, for its network")
+		testenv.Lacks(t, "a guest with a Linux kernel needs root, for its network")
 	case err != nil:
-		t.Skip("SKIPPED: a guest with a Linux kernel needs /dev/net/tun (modprobe tun): ", err)
+		testenv.Lacks(t, "a guest with a Linux kernel needs /dev/net/tun (modprobe tun): %v", err)
 	case os.Getenv(ownNetwork) == "":
-		t.Skip("SKIPPED: a guest with a Linux kernel needs a network namespace (CAP_SYS_ADMIN)")
+		testenv.Lacks(t, "a guest with a Linux kernel needs a network namespace (CAP_SYS_ADMIN)")
 	}
-	o := run(t, runLimit, "../../packaging/guest.sh")
-	if o.status != 0 {
-		t.Skip("SKIPPED: ", o.stderr)
-	}
-	return strings.TrimSpace(o.stdout)
+	return testenv.Need(t, testenv.Guest)
 }
 
 // guestSetup is the script that sets up a newly booted guest. The root file system is read-only and shared by
@@ -217,7 +215,7 @@ func (g *guest) boot(t *testing.T, root string, log io.Writer, args ...string) {
 	dir := t.TempDir()
 	g.cmd = exec.Command(filepath.Join(root, "usr/bin/linux.uml"), append([]string{"uml_dir=" + dir + "/", "con=null"}, args...)...)
 	g.cmd.Env = []string{"HOME=" + dir, "TMPDIR=" + memoryDir(dir)}
-	if shim := filepath.Join(filepath.Dir(root), "xstate.so"); unix.Access(shim, unix.R_OK) == nil { // see packaging/guest-xstate.c
+	if shim := filepath.Join(filepath.Dir(root), "xstate.so"); unix.Access(shim, unix.R_OK) == nil { // see tools/test/guest-xstate.c
 		g.cmd.Env = append(g.cmd.Env, "LD_PRELOAD="+shim)
 	}
 	g.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}

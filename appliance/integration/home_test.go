@@ -2,7 +2,6 @@ package integration
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -10,16 +9,13 @@ import (
 
 	"petal/appliance/api"
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 // TestHome converts a disk to a home under a verified load, kills the home and starts it again. At each step it
 // checks the access states and the paths of a multipath host, and the node that serves a host with one path.
-//
-// It takes half a minute and runs only in make soak.
 func TestHome(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("takes half a minute: make soak")
-	}
+	testenv.Long(t)
 	d := startCluster(t, t.TempDir(), "--size", "16MiB")
 	d.awaitHealthy()
 	const host, multipath = initiator.DefaultName, "iqn.2026-11.test:multipath"
@@ -61,9 +57,7 @@ func TestHome(t *testing.T) {
 // TestKernelHome checks that Linux with dm-multipath writes only over the path to the home. The host must follow a
 // takeover, the return of the home, maintenance and a change of the home, and must see no error.
 func TestKernelHome(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("takes two minutes: make soak")
-	}
+	testenv.Long(t)
 	root := needGuests(t)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--scale", "2")
 	d.awaitHealthy()
@@ -108,9 +102,7 @@ func TestKernelHome(t *testing.T) {
 
 // TestHomeUsage checks that a node which holds no part of a disk with a home reports the space of the disk and its snapshot.
 func TestHomeUsage(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("waits for the journal to be destaged: make soak")
-	}
+	testenv.Long(t)
 	d := startCluster(t, t.TempDir(), "--size", "16MiB")
 	d.awaitHealthy()
 	d.well("disk", "create", "data", "--size", "16MiB", "--home", "n2")
@@ -125,9 +117,7 @@ func TestHomeUsage(t *testing.T) {
 // TestHomeIsDownDuringConversion checks a conversion to a home that is down. The command warns, can be repeated, and
 // refuses another home. The conversion completes when the home returns.
 func TestHomeIsDownDuringConversion(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("waits for a copy to be retried: make soak")
-	}
+	testenv.Long(t)
 	d := startCluster(t, t.TempDir(), "--size", "16MiB")
 	d.awaitHealthy()
 	state := filepath.Join(t.TempDir(), "state")

@@ -14,6 +14,7 @@ import (
 	"petal/appliance/api"
 	"petal/target/initiator"
 	"petal/target/scsi"
+	"petal/tools/testenv"
 )
 
 const sharedTarget = "iqn.2026-11.petal:demo"
@@ -23,8 +24,8 @@ func hostName(host string) string { return "iqn.2026-11.host:" + host }
 // TestHostsOfATarget checks with libiscsi and QEMU that accounts, masks, subnets and portal sets apply on
 // every node, and that access revoked on one node is revoked for sessions on another.
 func TestHostsOfATarget(t *testing.T) {
-	need(t, "iscsi-ls", "libiscsi-bin")
-	need(t, "qemu-img", "qemu-utils")
+	testenv.Need(t, testenv.Libiscsi)
+	testenv.Need(t, testenv.QEMU)
 	d := startCluster(t, t.TempDir(), "--size", "16MiB", "--scale", "3") // libiscsi would not survive an expired lease
 	d.well("disk", "create", "logs", "--size", "8MiB", "--no-export")
 	d.well("target", "group", "add", "web", hostName("a"), hostName("b"))
@@ -152,7 +153,7 @@ func (d *demo) wantPortalSet() {
 // TestTargetLosesItsPortals checks that a target whose portal group has been removed stays closed, and that
 // the status reports it.
 func TestTargetLosesItsPortals(t *testing.T) {
-	need(t, "iscsi-inq", "libiscsi-bin")
+	testenv.Need(t, testenv.Libiscsi)
 	n, ctx := startNode(t, ""), context.Background()
 	n.createDisk(t, "demo", 1<<20)
 	if _, err := n.client().LimitTarget(ctx, sharedTarget, api.TargetLimits{PortalGroups: &[]uint16{2}}); err != nil {

@@ -16,6 +16,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/stream"
+	"petal/tools/testenv"
 )
 
 // runAt runs a command of the binary against a node.
@@ -210,9 +211,9 @@ func TestExportEnds(t *testing.T) {
 // TestImageOnDevice exports to a device with 4096-byte blocks, and checks that an import inherits that block
 // size. A device that is too small must stay untouched.
 func TestImageOnDevice(t *testing.T) {
-	need(t, "losetup", "mount")
+	testenv.Need(t, testenv.Losetup)
 	if f, err := os.OpenFile("/dev/loop-control", os.O_RDWR, 0); err != nil {
-		t.Skipf("SKIPPED: loop devices need root: %v", err)
+		testenv.Lacks(t, "loop devices need root: %v", err)
 	} else {
 		f.Close()
 	}

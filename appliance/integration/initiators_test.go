@@ -10,13 +10,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 // TestQEMU moves an image onto the disk and back, looks for holes after a
 // discard, and puts QEMU's own load on it.
 func TestQEMU(t *testing.T) {
-	need(t, "qemu-img", "qemu-utils")
-	need(t, "qemu-io", "qemu-utils")
+	testenv.Need(t, testenv.QEMU)
 	d := startDemo(t, t.TempDir(), "--size", "64MiB")
 	image := filepath.Join(t.TempDir(), "image")
 	makeImage(t, image, 64<<20)
@@ -95,7 +96,7 @@ func makeImage(t *testing.T, path string, size int64) {
 
 // TestLibiscsiTools checks discovery, sizes and identity with libiscsi's tools.
 func TestLibiscsiTools(t *testing.T) {
-	need(t, "iscsi-ls", "libiscsi-bin")
+	testenv.Need(t, testenv.Libiscsi)
 	d := startDemo(t, t.TempDir(), "--size", "64MiB")
 	out := must(t, runLimit, "iscsi-ls", "-s", fmt.Sprintf("iscsi://127.0.0.1:%d", d.port))
 	// the tool reports the last LBA as the size

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // TestKernel uses a real Linux kernel with open-iscsi as the host of one node.
@@ -157,7 +158,7 @@ func TestKernelCluster(t *testing.T) {
 
 // kernelManual follows docs/hosts.md on a host where multipathd is already running.
 func kernelManual(t *testing.T, d *demo, g *guest) {
-	need(t, "qemu-img", "qemu-utils")
+	testenv.Need(t, testenv.QEMU)
 	r := newReaderAt(t, d)
 	r.at["the host"] = &g.shell
 	g.installClient(t, d, 1, api.NewAccess{Name: "installer", Role: api.Viewer})

@@ -2,8 +2,9 @@ package integration
 
 import (
 	"fmt"
-	"os"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // TestKernelPaths runs fstrim and verified writes on a limited disk of a Linux host with dm-multipath, while its paths
@@ -44,7 +45,7 @@ func TestKernelPaths(t *testing.T) {
 		}`)
 	systems := []struct{ name, mkfs, check string }{{"ext4", "mkfs.ext4 -q -F", "e2fsck -fn"}, {"xfs", "mkfs.xfs -q -f", "xfs_repair -n"}}
 	rounds := 4
-	if os.Getenv("PETAL_SOAK") == "" {
+	if !testenv.Full() {
 		systems, rounds = systems[:1], 1
 	}
 	for _, fs := range systems {

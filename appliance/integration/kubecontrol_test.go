@@ -14,13 +14,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 // kubernetes is a Kubernetes cluster. Its control plane runs in the test's network namespace, and its machines
 // are guests.
 type kubernetes struct {
 	root     string // the guests' root file system
-	programs string // the directory that packaging/kubelet.sh has filled
+	programs string // the directory that tools/test/kubelet.sh has filled
 	dir      string // credentials and images, which the machines read
 	logs     string // the logs of the control plane and the machines; go test -artifacts keeps them
 }
@@ -35,11 +37,7 @@ const kubeLimit = 10 * time.Minute
 // startKubernetes starts a control plane that supports snapshots, or skips the test if its programs are missing.
 func startKubernetes(t *testing.T) *kubernetes {
 	t.Helper()
-	root, found := needGuests(t), run(t, runLimit, "../../packaging/kubelet.sh")
-	if found.status != 0 {
-		t.Skip("SKIPPED: Kubernetes, containerd and the CSI sidecars are missing: ", found.stderr)
-	}
-	k := &kubernetes{root: root, programs: strings.TrimSpace(found.stdout), dir: t.TempDir(), logs: t.ArtifactDir()}
+	k := &kubernetes{root: needGuests(t), programs: testenv.Need(t, testenv.Kubernetes), dir: t.TempDir(), logs: t.ArtifactDir()}
 	if err := makeTap("kubernetes", net.ParseIP(kubeAddress)); err != nil {
 		t.Fatal(err)
 	}

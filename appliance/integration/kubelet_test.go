@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // kubeletTest is a Kubernetes cluster with one machine, in which the chart is installed for three petal nodes.
@@ -22,9 +24,7 @@ type kubeletTest struct {
 // TestKubelet installs the chart with Helm, and uses petal's volumes from pods under a real kubelet, with the
 // real sidecars. Each step can run by itself, as in -run TestKubelet/Growth.
 func TestKubelet(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("SKIPPED: takes up to 20 minutes; PETAL_SOAK=1 runs it")
-	}
+	testenv.Long(t)
 	checkSidecarVersions(t)
 	k := kubeletTest{kubernetes: startKubernetes(t)}
 	k.buildImages(t)

@@ -4,6 +4,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // dataConnections returns the numbers of data connections with which a node has connected to others, by its log.
@@ -20,7 +22,7 @@ func (d *demo) dataConnections(node int) map[string]bool {
 // data connections to each other, and three to the others. Finally one node is partitioned, and all are killed at once.
 func TestLargeMachines(t *testing.T) {
 	t.Setenv("GOMAXPROCS", "16")
-	d := startDemoOf(t, releasedBinary(t, release3), t.TempDir(), "--nodes", "4", "--size", "256MiB")
+	d := startDemoOf(t, releasedBinary(t, testenv.Petal02), t.TempDir(), "--nodes", "4", "--size", "256MiB")
 	state := filepath.Join(t.TempDir(), "state")
 	l := startLoad(t, d.urlAt(1), "--portals", d.portal(2)+","+d.portal(3)+","+d.portal(4), "--sessions", "4", "--depth", "32", "--state", state)
 	for _, node := range []int{2, 3, 1, 4} { // nodes of each version dial nodes of the other

@@ -1,9 +1,10 @@
 package integration
 
 import (
-	"os"
 	"strings"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // cutSection returns a section of a page, and the page without it.
@@ -33,11 +34,9 @@ await eval '[ -S /run/libvirt/libvirt-sock ] || ! kill -0 $daemon' && virsh pool
 
 // TestLibvirt runs the section on libvirt in docs/hosts.md with Debian's libvirtd, in a guest.
 func TestLibvirt(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("SKIPPED: fetches libvirt; PETAL_SOAK=1 runs it")
-	}
+	testenv.Long(t)
 	needGuests(t)
-	root := strings.TrimSpace(must(t, bootLimit, "env", "MORE=libvirt-daemon libvirt-clients", "../../packaging/guest.sh", "fetch"))
+	root := testenv.Need(t, testenv.Libvirt)
 	d := startDemo(t, t.TempDir(), "--size", "16MiB", "--scale", "5", "--port", "3260") // virsh pool-define-as takes no port
 	g := startGuest(t, root, 1)
 	t.Cleanup(func() {

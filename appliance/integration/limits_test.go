@@ -2,11 +2,11 @@ package integration
 
 import (
 	"encoding/json"
-	"os"
 	"sync"
 	"testing"
 
 	"petal/target/initiator/load"
+	"petal/tools/testenv"
 )
 
 // iops returns what petal bench measures with one job.
@@ -23,6 +23,7 @@ func (d *demo) iops(url string, args ...string) float64 {
 // TestLimits checks that one limit covers a host's paths to three nodes. That the host reaches the limit can
 // be checked only on an idle machine.
 func TestLimits(t *testing.T) {
+	testenv.Timed(t)
 	d := startCluster(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--scale", "3")
 	for _, c := range []struct {
 		limits []string
@@ -31,7 +32,7 @@ func TestLimits(t *testing.T) {
 		d.well(append([]string{"disk", "set", "demo"}, c.limits...)...)
 		got := d.iops(d.urlAt(1), "--portals", d.portal(2)+","+d.portal(3), "--sessions", "3", "--depth", "4", "--block", c.block, "--time", "3s")
 		t.Logf("%v: %.0f commands a second", c.limits, got)
-		if got > 250 || got == 0 || got < 190 && os.Getenv("PETAL_SOAK") != "" {
+		if got > 250 || got == 0 || got < 190 && testenv.Soaking() {
 			t.Errorf("%v allow 200 commands of %s a second, and %.0f have ended", c.limits, c.block, got)
 		}
 	}
@@ -40,9 +41,7 @@ func TestLimits(t *testing.T) {
 
 // TestShareFigures logs the performance of a disk next to a disk under maximum load.
 func TestShareFigures(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("it measures: make soak")
-	}
+	testenv.Long(t)
 	g := startGauged(t)
 	g.full("loud", 256<<20)
 	g.full("other", 256<<20)

@@ -7,13 +7,15 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // TestLockedMountPoint checks that a node creates no brick in the bare mount point of an encrypted drive, although it has
 // never used that drive. The node also gets a credential, without which it does not start again.
 func TestLockedMountPoint(t *testing.T) {
 	if os.Geteuid() != 0 || exec.Command("unshare", "--mount", "true").Run() != nil {
-		t.Skip("SKIPPED: a separate /etc/fstab needs root, and CAP_SYS_ADMIN")
+		testenv.Lacks(t, "a separate /etc/fstab needs root, and CAP_SYS_ADMIN")
 	}
 	n, bare, credentials := &node{dir: t.TempDir(), log: &syncBuffer{}}, t.TempDir(), t.TempDir()
 	const brick = "[[brick]]\npath = %q\njournal = \"256MiB\"\n"

@@ -13,13 +13,15 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // TestManual runs the commands in docs/administration.md on three machines, each with its own directories,
 // address and name. TestKernelCluster does the same for docs/hosts.md.
 func TestManual(t *testing.T) {
 	if os.Getenv(ownNetwork) == "" {
-		t.Skip("SKIPPED: machines of their own need root, and CAP_SYS_ADMIN")
+		testenv.Lacks(t, "machines of their own need root, and CAP_SYS_ADMIN")
 	}
 	if err := linkUp("lo:0", net.IPv4(192, 0, 2, 1)); err != nil { // and with it all of 192.0.2.0/24
 		t.Fatal(err)

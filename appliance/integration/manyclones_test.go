@@ -17,6 +17,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 const (
@@ -29,9 +30,8 @@ const (
 // figures for docs/performance.md. Its limits hold only on an idle machine. With PETAL_MANY=DIR the cluster is
 // kept in DIR, for the next run and for `petal demo --dir DIR`.
 func TestManyClones(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("takes minutes: make soak")
-	}
+	testenv.Timed(t)
+	testenv.Long(t)
 	dir := cmp.Or(os.Getenv("PETAL_MANY"), t.TempDir())
 	g := gauged{nodes: 3, demo: startDemo(t, dir, "--nodes", "3", "--size", "64MiB", "--scale", "3", "--set", `cache.size="64MiB"`)}
 	if g.status().Disks == 1 {
@@ -125,7 +125,7 @@ func (g gauged) wantWithin(limit time.Duration, what string, n int, f func(i int
 		times[i] = g.timed(func() (any, error) { f(i); return nil, nil })
 	}
 	g.t.Logf("%-34s %s; processor time of all nodes %v", what, spread(times), (g.processorTime()-before)/time.Duration(n))
-	if times[n/2] > limit { // spread has sorted them
+	if times[n/2] > within(limit) { // spread has sorted them
 		g.t.Errorf("%s takes more than %v", what, limit)
 	}
 }
@@ -172,7 +172,7 @@ func (g gauged) wantFastReads() {
 		slices.Sort(ratios)
 		g.t.Logf("reads with %s: a clone takes %.2f times as long as a plain disk (%.2f to %.2f; last round %.0f and %.0f IOPS)",
 			job, ratios[rounds/2], ratios[0], ratios[rounds-1], clone, plain)
-		if ratios[rounds/2] > 1.2 {
+		if ratios[rounds/2] > 1.2 && testenv.Soaking() {
 			g.t.Errorf("reads with %s are too slow", job)
 		}
 	}

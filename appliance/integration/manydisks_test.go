@@ -20,6 +20,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 // inParallel calls f for 0 to n-1, eight at a time, and returns the nodes' CPU time per call. Unlike elapsed
@@ -125,12 +126,9 @@ func (d *demo) useDisks(disks int) {
 // TestManyDisks runs three nodes with 1,000 disks in use and 10,000 snapshots. Every list must take under 200
 // ms, idle nodes must use little CPU, and a node must restart quickly. With PETAL_MANY=DIR the cluster is
 // kept in DIR, for the next run and for `petal demo --dir DIR`.
-//
-// It takes several minutes and runs only in make soak.
 func TestManyDisks(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("takes minutes: make soak")
-	}
+	testenv.Timed(t)
+	testenv.Long(t)
 	const disks, snapshots = 1000, 10
 	d := startDemo(t, cmp.Or(os.Getenv("PETAL_MANY"), t.TempDir()), "--nodes", "3", "--size", "256MiB", "--scale", "3")
 	if d.status().Disks == 1 {
@@ -166,7 +164,7 @@ func TestManyDisks(t *testing.T) {
 	began := time.Now()
 	d.play("start", 3)
 	awaitLogin(t, d.urlAt(3))
-	if t.Logf("a node takes logins %v after its start", time.Since(began).Round(time.Millisecond)); time.Since(began) > 10*time.Second {
+	if t.Logf("a node takes logins %v after its start", time.Since(began).Round(time.Millisecond)); time.Since(began) > within(10*time.Second) {
 		t.Error("that is not soon")
 	}
 }
@@ -183,7 +181,7 @@ func (d *demo) wantQuick(what string, f func() int) {
 	}
 	slices.Sort(times)
 	d.t.Logf("%-32s median %8v, best %8v, %7d bytes", what, times[4], times[0], length)
-	if times[4] > 200*time.Millisecond {
+	if times[4] > within(200*time.Millisecond) {
 		d.t.Errorf("%s takes more than 200 ms", what)
 	}
 }

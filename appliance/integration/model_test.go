@@ -1,16 +1,18 @@
 package integration
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 // The model test mixes the features of petal at random, and compares every disk and snapshot with a shadow in memory.
@@ -218,19 +220,16 @@ type modelRun struct {
 	log        strings.Builder
 }
 
-// TestModel runs one fixed seed. With PETAL_SOAK=1h it runs fresh seeds for that long, with more phases and steps. With
+// TestModel runs one fixed seed, in full with more phases and steps. In make soak it runs fresh seeds. With
 // -seed it runs that seed only, and prints each step immediately.
 func TestModel(t *testing.T) {
-	need(t, "qemu-img", "qemu-utils")
-	long, seed := os.Getenv("PETAL_SOAK"), *soakSeed
-	length, _ := time.ParseDuration(long) // PETAL_SOAK=1 means one seed
-	for until := time.Now().Add(length); ; {
-		if *soakSeed == 0 {
-			if seed = modelSeed; long != "" {
-				seed = uint64(time.Now().UnixNano())
-			}
+	testenv.Need(t, testenv.QEMU)
+	seed := cmp.Or(*soakSeed, modelSeed)
+	for until := testenv.Search(t, 40); ; {
+		if *soakSeed == 0 && testenv.Soaking() {
+			seed = uint64(time.Now().UnixNano())
 		}
-		passed := t.Run(fmt.Sprint("seed-", seed), func(t *testing.T) { runModel(t, seed, long != "") })
+		passed := t.Run(fmt.Sprint("seed-", seed), func(t *testing.T) { runModel(t, seed, testenv.Full()) })
 		if !passed || *soakSeed != 0 || time.Now().After(until) {
 			return
 		}
@@ -243,8 +242,8 @@ func runModel(t *testing.T, seed uint64, soak bool) {
 	defer func() {
 		m.killAll()
 		if t.Failed() {
-			t.Logf("the steps:\n%sTo repeat them: PETAL_SOAK=%s go test ./appliance/integration -v -run 'TestModel$' -args -seed %d",
-				&m.log, os.Getenv("PETAL_SOAK"), seed)
+			t.Logf("the steps:\n%sTo repeat them: PETAL_LEVEL=%s go test ./appliance/integration -v -timeout 0 -run 'TestModel$' -args -seed %d",
+				&m.log, testenv.Scale(testenv.LevelShort, testenv.LevelLong), seed)
 		}
 	}()
 	m.startSites()

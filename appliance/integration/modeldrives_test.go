@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 var afterReadErrors = modelCondition{"the drives have failed their reads for a while", failReads, nil}
@@ -18,7 +19,7 @@ var afterReadErrors = modelCondition{"the drives have failed their reads for a w
 // failReads makes all reads of the data files fail on all nodes, while the bricks need to copy blocks of a disk with one
 // copy: sparse chunks outgrow their slots, and a snapshot is merged. Then the drives recover.
 func failReads(m *modelRun) {
-	need(m.t, "strace", "strace")
+	testenv.Need(m.t, testenv.Strace)
 	m.awaitJobs()
 	d := m.createDisk(m.home, "stripe")
 	m.write(d, 0, modelMinSize)

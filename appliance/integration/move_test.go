@@ -3,12 +3,12 @@ package integration
 import (
 	"context"
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 	"time"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // goneLimit is longer than a node may be down before its data is rebuilt elsewhere.
@@ -16,7 +16,7 @@ const goneLimit = 5*time.Minute + healLimit
 
 // TestNodesComeAndGo joins one node and drains another under verified load, and kills and restarts a third
 // while data moves. The new node must get data, and the drained one must become empty and leave. Hosts must
-// see no error, and the disk must end with all its copies. With PETAL_SOAK another node joins and one fails
+// see no error, and the disk must end with all its copies. In full, another node joins and one fails
 // permanently; its data must be rebuilt without any command.
 func TestNodesComeAndGo(t *testing.T) {
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "256MiB", "--unsupervised")
@@ -29,7 +29,7 @@ func TestNodesComeAndGo(t *testing.T) {
 	l.flows()
 	d.play("start", 3)
 	d.awaitHealthy()
-	long := os.Getenv("PETAL_SOAK") != ""
+	long := testenv.Full()
 	if long {
 		d.join(5)
 		d.await(5, "has data, or will have", func(n api.Node) bool { return n.Links > 0 })

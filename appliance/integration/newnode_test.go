@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // withServiceManager gives a freshMachine a stand-in for systemctl, so that setup starts the node as it does under systemd.
@@ -127,10 +128,8 @@ func (g *guest) runScriptOfPage(b *browser) (output string) {
 // new address, and then by one with the old address. The administrator follows the page's buttons, and runs what the page
 // shows on the new machines and on the host. Nothing is typed at an existing node.
 func TestDashboardReplacesNode(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("SKIPPED: a browser, a guest and five machines need PETAL_SOAK")
-	}
-	need(t, "script", "bsdutils")
+	testenv.Long(t)
+	testenv.Need(t, testenv.Script)
 	root, axe := needGuests(t), axeSource(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--scale", "2", "--unsupervised")
 	g, m := startGuest(t, root, 1), &mouse{browser: d.browse(watched)}

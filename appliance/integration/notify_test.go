@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -13,6 +12,7 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // hook is the receiver of a webhook.
@@ -60,6 +60,7 @@ func (h *hook) await(t *testing.T, words string) (count int) {
 
 // TestNotifications kills the leader while the webhook receiver is down, and then removes the quorum.
 func TestNotifications(t *testing.T) {
+	testenv.Timed(t)
 	h := startHook(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB", "--set", fmt.Sprintf("notify.webhook=%q", h.url), "--set", `notify.gather="100ms"`)
 	d.awaitVoters(3)
@@ -87,7 +88,7 @@ func TestNotifications(t *testing.T) {
 	h.await(t, fmt.Sprintf("resolved: node n%d has the quorum again", rest[0]))
 	h.await(t, fmt.Sprintf("resolved: node n%d answers again", leader))
 	// On a busy machine the sending node may seem to be down, and a duplicate is then correct.
-	if n := h.await(t, down); n != 1 && os.Getenv("PETAL_SOAK") != "" {
+	if n := h.await(t, down); n != 1 && testenv.Soaking() {
 		t.Errorf("it was told %d times", n)
 	}
 }

@@ -17,6 +17,7 @@ import (
 
 	"petal/target/initiator"
 	"petal/target/scsi"
+	"petal/tools/testenv"
 )
 
 // TestOffload checks offloaded copies between disks that have separate targets.
@@ -33,7 +34,7 @@ func TestOffload(t *testing.T) {
 
 // offloadQEMU reads QEMU's trace, because QEMU silently copies by itself if EXTENDED COPY fails.
 func offloadQEMU(t *testing.T, d *demo) {
-	need(t, "qemu-img", "qemu-utils")
+	testenv.Need(t, testenv.QEMU)
 	image, from, to := filepath.Join(t.TempDir(), "image"), d.urlAt(1), "iscsi://"+d.portal(1)+"/iqn.2026-11.petal:copy/0"
 	makeImage(t, image, 64<<20)
 	awaitLogin(t, to)
@@ -141,7 +142,7 @@ func offloadAcrossNodes(t *testing.T, d *demo) {
 // offloadByMap makes QEMU copy to another disk, and makes a token copy within that disk, without moving data.
 // It then deletes the first disk by following the hint in the refusal.
 func offloadByMap(t *testing.T, d *demo) {
-	need(t, "qemu-img", "qemu-utils")
+	testenv.Need(t, testenv.QEMU)
 	image := filepath.Join(t.TempDir(), "image")
 	urlOf := func(node int, disk string) string {
 		return "iscsi://" + d.portal(node) + "/iqn.2026-11.petal:" + disk + "/0"
@@ -278,14 +279,12 @@ func offloadCHAP(t *testing.T, d *demo) {
 	retryTimeouts(t, func() error { return o.xcopy(guarded, o.device(), 0, 0, 8) })
 }
 
-var offloadMiB = flag.Int("offload-mib", 1024, "how much TestOffloadFigures copies, a multiple of 64; the nodes need four times that")
+var offloadMiB = flag.Int("offload-mib", 256, "how much TestOffloadFigures copies, a multiple of 64; the nodes need four times that")
 
 // TestOffloadFigures logs how long each method takes to copy within a mirrored disk, with a full and with an
 // empty source. It checks only that the copies are correct.
 func TestOffloadFigures(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("it measures for minutes: make soak")
-	}
+	testenv.Long(t)
 	g, size := startGauged(t), uint64(*offloadMiB)<<20
 	g.well("disk", "create", "large", "--size", fmt.Sprint(2*size, "B"))
 	c := gaugedCopy{offloader{g.diskNamed(1, "large"), t}, size / 512}

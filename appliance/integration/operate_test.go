@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // These tests run an administrator's commands against a cluster of real processes.
@@ -144,6 +145,7 @@ func TestForce(t *testing.T) {
 // TestWithoutQuorum checks that a node without a majority rejects every change within 2 s, and answers
 // queries with a warning.
 func TestWithoutQuorum(t *testing.T) {
+	testenv.Timed(t)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB")
 	if o := d.at(1, "target", "create", "iqn.2026-11.petal:other"); o.status != 0 {
 		t.Fatalf("status %d\n%s", o.status, o.stderr)
@@ -439,6 +441,7 @@ func TestTooFewServers(t *testing.T) {
 // whole disk must then be served with any two nodes down, and report what a third failure would do. The nodes
 // return and catch up, and finally the disk goes back to two copies.
 func TestThreeCopies(t *testing.T) {
+	testenv.Timed(t)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--unsupervised")
 	state := filepath.Join(t.TempDir(), "state")
 	if o := d.at(1, "disk", "create", "three", "--size", "64MiB", "--scheme", "mirror"); o.status != 0 {

@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
@@ -16,6 +17,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/operator"
 	"petal/appliance/stream"
+	"petal/tools/testenv"
 )
 
 // operate carries out a plan on real processes, in parallel with other plans.
@@ -32,14 +34,15 @@ func operate(t *testing.T, p operator.Plan) operator.Outcome {
 }
 
 // TestOperator checks that an operator who only runs the fixes of the status repairs the cluster after two or three
-// failures, and loses nothing that could be saved. It runs one seed, or 50 under PETAL_SOAK. See package operator.
+// failures, and loses nothing that could be saved. See package operator.
 func TestOperator(t *testing.T) {
-	first, last := uint64(operatorSeed), uint64(operatorSeed)
-	if os.Getenv("PETAL_SOAK") != "" {
-		first, last = 1, 50
-	}
-	for seed := first; seed <= last; seed++ {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { t.Logf("%+v", operate(t, operator.NewPlan(seed, processKinds))) })
+	start, count := cmp.Or(*soakSeed, operatorSeed), testenv.Scale[uint64](1, 6)
+	for first, until := start, testenv.Search(t, 20); first == start || time.Now().Before(until); first += count {
+		t.Run(fmt.Sprint("from-", first), func(t *testing.T) {
+			for seed := first; seed < first+count; seed++ {
+				t.Run(fmt.Sprint(seed), func(t *testing.T) { t.Logf("%+v", operate(t, operator.NewPlan(seed, processKinds))) })
+			}
+		})
 	}
 }
 
@@ -48,9 +51,7 @@ const operatorSeed = 6
 
 // TestOperatorScenarios checks that the conditions which only real processes can have are raised and cleared.
 func TestOperatorScenarios(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("SKIPPED: set PETAL_SOAK to raise the conditions that take minutes")
-	}
+	testenv.Long(t)
 	for _, code := range operator.ProcessCodes {
 		t.Run(code, func(t *testing.T) {
 			steps := processScenarios[code]

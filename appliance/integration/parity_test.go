@@ -2,17 +2,17 @@ package integration
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // TestParity seals a full 4+2 disk on six nodes twice, under verified load. Two nodes are killed and replaced
-// by new ones, and then two more are killed, so that most stripes can be read only from rebuilt shards. With
-// PETAL_SOAK the first two are not declared lost by a command.
+// by new ones, and then two more are killed, so that most stripes can be read only from rebuilt shards. In
+// full, the first two are not declared lost by a command.
 func TestParity(t *testing.T) {
 	d := startDemo(t, t.TempDir(), "--nodes", "6", "--size", "128MiB", "--scheme", "parity:4+2", "--unsupervised", "--set", `cache.size="64MiB"`)
 	run := func(args ...string) string {
@@ -36,7 +36,7 @@ func TestParity(t *testing.T) {
 	run(append(cold, "--check")...)
 	d.join(7)
 	d.join(8)
-	if os.Getenv("PETAL_SOAK") == "" {
+	if !testenv.Full() {
 		run("node", "drain", "5")
 		run("node", "drain", "6")
 	}

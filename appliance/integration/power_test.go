@@ -13,24 +13,17 @@ import (
 	"time"
 
 	"petal/target/initiator/load"
+	"petal/tools/testenv"
 )
 
 // recoveryLimit is how long a node may take to serve again after it was killed.
 const recoveryLimit = 3 * time.Second
 
 // TestKillUnderLoad repeatedly kills the node with SIGKILL under verified load. Every acknowledged write must
-// survive, no block may be torn or spurious, and the node must restart in time. PETAL_SOAK=1h runs it for
-// longer.
+// survive, no block may be torn or spurious, and the node must restart in time.
 func TestKillUnderLoad(t *testing.T) {
 	dir, state := t.TempDir(), filepath.Join(t.TempDir(), "state")
-	rounds, until := 4, time.Time{}
-	if soak := os.Getenv("PETAL_SOAK"); soak != "" {
-		length, err := time.ParseDuration(soak)
-		if err != nil {
-			t.Fatal(err)
-		}
-		until = time.Now().Add(length)
-	}
+	rounds, until := testenv.Scale(4, 12), testenv.Search(t, 10)
 	var slowest time.Duration
 	for round := 0; round < rounds || time.Now().Before(until); round++ {
 		begin := time.Now()

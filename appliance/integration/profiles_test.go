@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"os"
 	"sync"
 	"testing"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"petal/target/hosttest"
 	"petal/target/initiator"
 	"petal/target/scsi"
+	"petal/tools/testenv"
 )
 
 // profiledHost is a test host with its own disk. The first half of the disk has data, which it copies to the second.
@@ -76,12 +76,8 @@ func (h profiledHost) copyWith(before, after func()) error {
 
 // TestHostProfiles runs hosts that behave like Windows, Linux and ESXi through a bandwidth limit, a paused
 // node, the failure of their node, a resize and full bricks. Package hosttest has similar tests in memory.
-//
-// It takes a minute and runs only in make soak.
 func TestHostProfiles(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("takes a minute: make soak")
-	}
+	testenv.Long(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "1MiB", "--scale", "2",
 		"--set", `brick.journal="256MiB"`, "--set", `brick.capacity="512MiB"`)
 	d.awaitHealthy()

@@ -11,19 +11,11 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 const monitoringDir = "../../packaging/monitoring/"
-
-// needPrometheus returns the directory of the Prometheus programs, or skips the test with a visible message.
-func needPrometheus(t *testing.T) string {
-	t.Helper()
-	o := run(t, runLimit, "../../packaging/prometheus.sh")
-	if o.status != 0 {
-		t.Skip("SKIPPED: ", o.stderr)
-	}
-	return strings.TrimSpace(o.stdout)
-}
 
 // panelQueries returns the queries of the Grafana dashboard, with its variables filled in.
 func panelQueries(t *testing.T) (queries []string) {
@@ -47,7 +39,7 @@ func panelQueries(t *testing.T) (queries []string) {
 
 // TestAlertRules runs promtool's tests of the rules, and makes promtool parse the dashboard's queries.
 func TestAlertRules(t *testing.T) {
-	promtool, rules := filepath.Join(needPrometheus(t), "promtool"), "groups:\n- name: panels\n  rules:\n"
+	promtool, rules := filepath.Join(testenv.Need(t, testenv.Prometheus), "promtool"), "groups:\n- name: panels\n  rules:\n"
 	must(t, runLimit, promtool, "test", "rules", monitoringDir+"alerts_test.yml")
 	for i, query := range panelQueries(t) {
 		rules += fmt.Sprintf("  - {record: panel%d, expr: %q}\n", i, query)
@@ -114,10 +106,8 @@ func (p prometheus) query(query string) (series []string) {
 // TestPrometheus scrapes three nodes with a real Prometheus. Every panel must have data, and a dead node and
 // a lost quorum must raise one alert each.
 func TestPrometheus(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("takes three minutes: make soak")
-	}
-	programs := needPrometheus(t)
+	testenv.Long(t)
+	programs := testenv.Need(t, testenv.Prometheus)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB", "--scale", "3")
 	d.awaitVoters(3)
 	p, disk := startPrometheus(t, programs, d, 3), d.disk(1)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // The tests of the Proxmox VE plugin are scripts in Perl, which testdata/proxmox/pve.pl runs with stand-ins for the
@@ -21,7 +22,7 @@ import (
 // startProxmoxCluster starts three nodes with a trash, and returns a token with a prefix, as the manual recommends.
 func startProxmoxCluster(t *testing.T, args ...string) (d *demo, token string) {
 	t.Helper()
-	need(t, "perl", "perl")
+	testenv.Need(t, testenv.Perl)
 	d = startDemo(t, t.TempDir(), append([]string{"--nodes", "3", "--size", "16MiB"}, args...)...)
 	eventually(t, healLimit, "all three nodes vote", func() bool { return len(d.status().Cluster.Voters) == 3 })
 	d.well("trash", "set", "--keep", "1h")
@@ -99,6 +100,7 @@ func countConnections(t *testing.T, to string) (address string, count *atomic.In
 
 // TestProxmoxPlugin checks everything that the plugin does without a device.
 func TestProxmoxPlugin(t *testing.T) {
+	testenv.Timed(t)
 	d, token := startProxmoxCluster(t)
 	p := newLocalProxmox(t)
 	viewer := strings.TrimSpace(d.well("access", "create", "viewer", "--role", "viewer"))

@@ -2,13 +2,13 @@ package integration
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // proxmoxHost is a guest that runs the Proxmox VE plugin with the real petal attach.
@@ -30,9 +30,7 @@ pve() { /run/usr/bin/perl -T $libraries -I$tests -I/run/tree/packaging/proxmox $
 
 // startProxmox starts a cluster and two hosts that have the storage "fast".
 func startProxmox(t *testing.T) (d *demo, a, b proxmoxHost) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("SKIPPED: takes minutes; PETAL_SOAK=1 runs it")
-	}
+	testenv.Long(t)
 	root := needGuests(t)
 	d, token := startProxmoxCluster(t, "--scale", "5")
 	tree, _ := filepath.Abs("../..")

@@ -1,3 +1,5 @@
+//go:build trial
+
 package integration
 
 import (
@@ -13,7 +15,7 @@ import (
 func TestReadme(t *testing.T) {
 	deb := os.Getenv("PETAL_DEB")
 	if deb == "" {
-		t.Skip("needs a fresh system: make trial")
+		t.Fatal("this test needs a fresh system: run make trial")
 	}
 	r := newReader(t)
 	host := startGuest(t, needGuests(t), 1)
@@ -62,9 +64,10 @@ mount --bind log root/root/log
 cp "$1" root/root
 exec chroot root env -i --chdir=/root HOME=/root PATH=/usr/sbin:/usr/bin:/sbin:/bin bash`
 
-// freshPerson answers the questions of petal setup with the token and Enter, and starts the node as setup
-// advises for machines without systemd.
+// freshPerson agrees to apt's question, answers those of petal setup with the token and Enter, and starts the
+// node as setup advises for machines without systemd.
 const freshPerson = `
+apt() { echo y | command apt "$@"; }
 petal() {
 	[ "$1" = setup ] || { command petal "$@"; return; }
 	printf "$TOKEN\n\n\n\n\n\n\n" | script -qec "petal $*" said || return

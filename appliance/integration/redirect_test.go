@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 // nodeOf returns which of the given nodes an initiator is logged in to, or 0.
@@ -61,12 +62,8 @@ const onePathLoad = `
 // TestKernelOnePath runs a verified load on a Linux host with one path and a persistent reservation. Its node
 // stops, stays down for longer than the host's timeout, and returns; then the node that took over the host
 // stops too.
-//
-// It takes half a minute and runs only in make soak.
 func TestKernelOnePath(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("takes half a minute: make soak")
-	}
+	testenv.Long(t)
 	root := needGuests(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--scale", "2")
 	d.awaitHealthy()
@@ -92,9 +89,9 @@ func TestKernelOnePath(t *testing.T) {
 }
 
 // TestOnePath checks that a verified load with one path is redirected on maintenance, when the node that took
-// it over ends, and on a stop. With PETAL_SOAK that node is killed, and the host has to wait.
+// it over ends, and on a stop. In full, that node is killed, and the host has to wait.
 func TestOnePath(t *testing.T) {
-	need(t, "iscsi-inq", "libiscsi-bin")
+	testenv.Need(t, testenv.Libiscsi)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--scale", "2")
 	d.awaitHealthy()
 	const host = initiator.DefaultName
@@ -109,7 +106,7 @@ func TestOnePath(t *testing.T) {
 	}
 	d.well("node", "maintenance", "n2", "off")
 
-	if os.Getenv("PETAL_SOAK") != "" {
+	if testenv.Full() {
 		d.play("kill", taker)
 	} else {
 		stopped(d, taker)
@@ -220,7 +217,7 @@ func TestSites(t *testing.T) {
 // cannot reach the node that maintenance redirects it to, its original node must still recognize and serve
 // it.
 func TestQEMUCannotReachTheOtherNodes(t *testing.T) {
-	need(t, "qemu-io", "qemu-utils")
+	testenv.Need(t, testenv.QEMU)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB", "--scale", "2")
 	d.awaitHealthy()
 	closed := fmt.Sprintf(":%d", freePort(t))

@@ -11,6 +11,7 @@ import (
 	"petal/appliance/api"
 	"petal/cluster/brick"
 	"petal/journal/vfs"
+	"petal/tools/testenv"
 )
 
 // rack is a cluster of real processes whose machines can lose their system drives and data drives separately.
@@ -292,7 +293,7 @@ func TestReplaceInPair(t *testing.T) {
 	n[0] = replace(n[0].reinstalled())
 	n[1].awaitHealthy(1)
 	striped(n[0])
-	if os.Getenv("PETAL_SOAK") == "" {
+	if !testenv.Full() {
 		mirrored(n[0])
 		return
 	}
@@ -317,7 +318,7 @@ func TestReplaceInPair(t *testing.T) {
 // petal.toml, and that the command can be repeated.
 func TestSetupRestoresNode(t *testing.T) {
 	if os.Getenv(ownNetwork) == "" {
-		t.Skip("SKIPPED: machines of their own need root, and CAP_SYS_ADMIN")
+		testenv.Lacks(t, "machines of their own need root, and CAP_SYS_ADMIN")
 	}
 	packaged, err := filepath.Abs("../../packaging/petal.toml")
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // TestTokensSurviveRemoval removes a dead node under verified load. An access token, and a replication that
@@ -15,7 +16,7 @@ import (
 func TestTokensSurviveRemoval(t *testing.T) { tokensSurvive(t, binary) }
 
 // TestUpgradeKeepsTokens is TestTokensSurviveRemoval with a token and a client of petal 0.2.
-func TestUpgradeKeepsTokens(t *testing.T) { tokensSurvive(t, releasedBinary(t, release3)) }
+func TestUpgradeKeepsTokens(t *testing.T) { tokensSurvive(t, releasedBinary(t, testenv.Petal02)) }
 
 // otherCluster matches the message of this client, and that of petal 0.2, for a server with another certificate authority.
 var otherCluster = regexp.MustCompile(`(does not belong to|has no certificate of) the cluster`)

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // freshMachine makes a shell in a mount namespace act as root on a machine without systemd, where petal has
@@ -26,7 +28,7 @@ serve() { # starts the node as setup says
 // prints.
 func TestSetup(t *testing.T) {
 	if os.Getenv(ownNetwork) == "" {
-		t.Skip("SKIPPED: machines of their own need root, and CAP_SYS_ADMIN")
+		testenv.Lacks(t, "machines of their own need root, and CAP_SYS_ADMIN")
 	}
 	packaged, err := filepath.Abs("../../packaging/petal.toml")
 	if err != nil {
@@ -77,7 +79,7 @@ petal disk show data`)
 // no brick on the system disk. A node that holds anything keeps it.
 func TestSetupAfterStart(t *testing.T) {
 	if os.Getenv(ownNetwork) == "" {
-		t.Skip("SKIPPED: machines of their own need root, and CAP_SYS_ADMIN")
+		testenv.Lacks(t, "machines of their own need root, and CAP_SYS_ADMIN")
 	}
 	packaged, err := filepath.Abs("../../packaging/petal.toml")
 	if err != nil {

@@ -2,9 +2,10 @@ package integration
 
 import (
 	"fmt"
-	"os"
 	"strings"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // sharing is a cluster of three nodes and its hosts, whose administrator follows a chapter of
@@ -37,9 +38,7 @@ paths() { [ "$(multipathd show paths format %t | grep -c active)" = "$1" ]; }
 // startSharing follows the page until two hosts have the disk, and opens it at a chapter.
 func startSharing(t *testing.T, chapter string) *sharing {
 	t.Helper()
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("SKIPPED: it takes minutes (make soak)")
-	}
+	testenv.Long(t)
 	s := &sharing{root: needGuests(t)}
 	s.d = startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--scale", "3", "--unsupervised")
 	s.d.awaitHealthy()

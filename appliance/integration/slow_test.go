@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"os"
 	"os/exec"
 	"slices"
 	"strconv"
@@ -15,13 +14,14 @@ import (
 
 	"petal/appliance/api"
 	"petal/target/initiator/load"
+	"petal/tools/testenv"
 )
 
 // slowDown uses strace to block each submission of asynchronous I/O, like a failing drive whose queue is full. That
 // delays the journal of the node's brick, but not that of its cluster state. The returned function removes the delay.
 func (d *demo) slowDown(node int, by time.Duration) (well func()) {
 	d.t.Helper()
-	need(d.t, "strace", "strace")
+	testenv.Need(d.t, testenv.Strace)
 	args := []string{"-f", "-qq", "-o", "/dev/null", "-p", strconv.Itoa(d.pidOf(node)), "-e", "trace=io_submit",
 		"-e", fmt.Sprintf("inject=io_submit:delay_exit=%d", by.Microseconds())}
 	tracer := exec.Command("strace", args...)
@@ -38,12 +38,8 @@ func (d *demo) slowDown(node int, by time.Duration) (well func()) {
 // TestSlowDisk slows the drive of one of four nodes so that each mirrored write to it takes seconds. The brick must
 // leave its links while the node keeps its lease and its hosts, and must not return before the drive has recovered. It
 // must then copy what it missed, with no data lost.
-//
-// It takes a minute and runs only in make soak.
 func TestSlowDisk(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("takes a minute: make soak")
-	}
+	testenv.Long(t)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB")
 	const delay = 1300 * time.Millisecond // a write then waits for up to two of them, which is more than [time] complain
 	slow := others(1, d.leader())[0]

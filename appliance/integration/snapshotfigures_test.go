@@ -14,14 +14,13 @@ import (
 
 	"petal/appliance/api"
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 // TestSnapshotFigures logs the snapshot figures for docs/performance.md, without checking them. Its sleeps
 // are measurement periods.
 func TestSnapshotFigures(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("it measures for minutes: make soak")
-	}
+	testenv.Long(t)
 	t.Run("pause-1", func(t *testing.T) { measurePause(startGauged(t), 1) })
 	t.Run("pause-32", func(t *testing.T) { measurePause(startGauged(t), 32) })
 	t.Run("full-256MiB", func(t *testing.T) { measureFull(startGauged(t), 256<<20) })

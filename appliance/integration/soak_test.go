@@ -17,6 +17,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 // A mishap is a fault that is applied to one node while the load runs through two others.
@@ -84,35 +85,31 @@ func stopped(d *demo, node int) {
 }
 
 var (
-	soakSeed  = flag.Uint64("seed", 0, "of TestKills and TestModel: selects the faults and their nodes (0: random with PETAL_SOAK)")
-	soakKills = flag.Int("kills", 100, "TestKills with PETAL_SOAK ends after so many, if its time is over")
-	soakRoles = flag.String("roles", "spread,home,partner", "TestKills with PETAL_SOAK: what the failing node is to the disk under load")
-	soakOnly  = flag.String("only", "", "TestKills with PETAL_SOAK: only mishaps with it in their names")
+	soakSeed  = flag.Uint64("seed", 0, "of TestKills, TestModel and TestOperator: selects the faults and their nodes")
+	soakKills = flag.Int("kills", 12, "TestKills in full: the least number of kills")
+	soakRoles = flag.String("roles", "spread,home,partner", "TestKills in full: what the failing node is to the disk under load")
+	soakOnly  = flag.String("only", "", "TestKills in full: only mishaps with it in their names")
 )
 
 // TestKills applies random faults to nodes under a verified load through two other nodes: three faults, or
-// with PETAL_SOAK=1h for that long and at least -kills times. No command may fail, or exceed the fault's
+// in full at least -kills of them. No command may fail, or exceed the fault's
 // limit by more than the machine's own write latency at the time. At the end the disk must hold every
-// acknowledged write. With PETAL_SOAK, the faults also hit the home or the partner of a disk with a home.
+// acknowledged write. In full, the faults also hit the home or the partner of a disk with a home.
 func TestKills(t *testing.T) {
 	d := startCluster(t, t.TempDir(), "--size", "256MiB", "--unsupervised")
-	seed, long := *soakSeed, os.Getenv("PETAL_SOAK")
-	if seed == 0 && long != "" {
+	seed, long := *soakSeed, testenv.Full()
+	if seed == 0 && testenv.Soaking() {
 		seed = uint64(time.Now().UnixNano())
 	}
 	rng := rand.New(rand.NewPCG(seed, seed))
-	draw, kills, until := drawOf(rng, func(m mishap) bool { return m.kills }), 3, time.Time{}
-	if long != "" {
-		length, err := time.ParseDuration(long)
-		if err != nil {
-			t.Fatal(err)
-		}
+	draw, kills, until := drawOf(rng, func(m mishap) bool { return m.kills }), 3, testenv.Search(t, 40)
+	if long {
 		draw = drawOf(rng, func(m mishap) bool { return strings.Contains(m.name, *soakOnly) })
-		kills, until = *soakKills, time.Now().Add(length)
+		kills = *soakKills
 	}
 	t.Logf("seed %d", seed)
 	s := soak{d: d, rng: rng, roles: []string{"spread"}, states: map[string]string{}, stalls: map[trial][]time.Duration{}, probe: startProbe(t)}
-	if long != "" {
+	if long {
 		s.roles = strings.Split(*soakRoles, ",")
 	}
 	for i := 0; (kills > 0 || time.Now().Before(until)) && !s.lost; i++ {

@@ -12,6 +12,7 @@ import (
 	"petal/appliance/api"
 	"petal/target/initiator"
 	"petal/target/scsi"
+	"petal/tools/testenv"
 )
 
 // TestFull checks that a full brick rejects writes that need new space, with sense data that initiators
@@ -68,7 +69,7 @@ func tmpfs(t *testing.T, size string) string {
 func mountTmpfs(t *testing.T, dir, size string) string {
 	t.Helper()
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size="+size); err != nil {
-		t.Skipf("SKIPPED: cannot mount a tmpfs (%v): needs root", err)
+		testenv.Lacks(t, "cannot mount a tmpfs (%v): needs root", err)
 	}
 	t.Cleanup(func() { syscall.Unmount(dir, syscall.MNT_DETACH) })
 	return dir

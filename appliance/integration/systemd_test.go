@@ -5,18 +5,21 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // bootMachine boots a Debian with systemd, its own kernel and two empty drives. It returns the image files of the system
-// drive and of those two. PETAL_MACHINE is the image of the root file system, which `make trial` creates.
+// drive and of those two. The machine has petal's packages in /root.
 func bootMachine(t *testing.T) (m *guest, drives []string) {
-	image := os.Getenv("PETAL_MACHINE")
-	if image == "" {
-		t.Skip("needs a machine with systemd: make trial")
-	}
+	testenv.Long(t)
+	image, packages := testenv.Need(t, testenv.Machine), testenv.Need(t, testenv.Packages)
 	root, dir, log := needGuests(t), t.TempDir(), new(syncBuffer)
 	drives = []string{filepath.Join(dir, "system")}
 	must(t, bootLimit, "cp", "--sparse=always", image, drives[0])
+	for name, pattern := range map[string]string{"petal.deb": "petal_*.deb", "petal-client.deb": "petal-client_*.deb", "petal.rpm": "petal-[0-9]*.rpm"} {
+		must(t, bootLimit, "bash", "-ec", `cd "$0"; debugfs -w -R "write $(echo $1) /root/$2" "$3"`, packages, pattern, name, drives[0])
+	}
 	args := []string{"mem=768M", "root=/dev/ubda", "rw", "ubd0=" + drives[0], "con0=null,fd:2", "con1=fd:0,fd:1", "systemd.show_status=0",
 		"nohz=off"} // an idle kernel may miss that something was read, until its next tick
 	for i, name := range []string{"one", "two"} {

@@ -2,21 +2,19 @@ package integration
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // TestTimeScale raises the time scale under verified load while a node is down, and lowers it while the leader
 // is killed. Both nodes must start again although their petal.toml has another scale. A node with yet another
 // scale must be able to join, and changes without failures must interrupt no node.
 func TestTimeScale(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("SKIPPED: it takes minutes (make soak)")
-	}
+	testenv.Long(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--scale", "0.5", "--unsupervised")
 	l := d.loadOn(1, 2)
 	await := func(node int, what string, ok func(api.TimeScale) bool) {

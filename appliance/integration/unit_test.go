@@ -11,6 +11,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"petal/tools/testenv"
 )
 
 // unitFamilies returns the address families that packaging/petal.service allows.
@@ -58,7 +60,7 @@ func restrictFamilies(t *testing.T, families []uint32) {
 // cluster must learn the machine's addresses. If the unit forbids listing them, the status must report that.
 func TestUnitAddresses(t *testing.T) {
 	if os.Getenv(ownNetwork) == "" {
-		t.Skip("SKIPPED: a portal at all addresses needs a network namespace (root, and CAP_SYS_ADMIN)")
+		testenv.Lacks(t, "a portal at all addresses needs a network namespace (root, and CAP_SYS_ADMIN)")
 	}
 	start := func(t *testing.T, families []uint32) *node {
 		restrictFamilies(t, families)

@@ -11,31 +11,20 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"petal/appliance/api"
 	"petal/target/initiator"
 	"petal/target/scsi"
+	"petal/tools/testenv"
 )
 
-// The commits of the releases.
-const (
-	release2 = "46ce3d5"
-	release3 = "430552f"
-	release4 = "bb2eeb9c"
-)
-
-// releasedBinary returns the path of a released petal, which is built from the history.
-func releasedBinary(t *testing.T, commit string) string {
+// releasedBinary returns the path of a released petal. It leaves the test to make long unless that is the last release.
+func releasedBinary(t *testing.T, release testenv.Tool) string {
 	t.Helper()
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("SKIPPED: it takes minutes (make soak)")
+	if testenv.Sources[release].Long {
+		testenv.Long(t)
 	}
-	o := run(t, 20*time.Minute, "../../packaging/released.sh", commit)
-	if o.status != 0 {
-		t.Fatalf("no binary of %s: %s", commit, o.stderr)
-	}
-	return strings.TrimSpace(o.stdout)
+	return testenv.Need(t, release)
 }
 
 // TestUpgrade upgrades a cluster of an earlier release node by node, as docs/upgrade.md says, while
@@ -43,13 +32,17 @@ func releasedBinary(t *testing.T, commit string) string {
 // nothing. While the cluster is half upgraded, the commands of the earlier release work at every node.
 // After the upgrade, the disk gets a home while the host still uses it, and that home is drained.
 func TestUpgrade(t *testing.T) {
-	t.Run("stopped, the leader first", func(t *testing.T) { upgradeAll(t, release4, stopped, true) })
-	t.Run("killed, the leader last", func(t *testing.T) { upgradeAll(t, release4, killed, false) })
-	t.Run("a release is skipped", func(t *testing.T) { upgradeAll(t, release3, killed, false) })
-	t.Run("two releases are skipped", func(t *testing.T) { upgradeAll(t, release2, stopped, true) })
+	testenv.Timed(t)
+	t.Run("stopped, the leader first", func(t *testing.T) { upgradeAll(t, testenv.Petal03, stopped, true) })
+	t.Run("killed, the leader last", func(t *testing.T) {
+		testenv.Long(t)
+		upgradeAll(t, testenv.Petal03, killed, false)
+	})
+	t.Run("a release is skipped", func(t *testing.T) { upgradeAll(t, testenv.Petal02, killed, false) })
+	t.Run("two releases are skipped", func(t *testing.T) { upgradeAll(t, testenv.Petal01, stopped, true) })
 }
 
-func upgradeAll(t *testing.T, from string, end func(*demo, int), leaderFirst bool) {
+func upgradeAll(t *testing.T, from testenv.Tool, end func(*demo, int), leaderFirst bool) {
 	d := startDemoOf(t, releasedBinary(t, from), t.TempDir(), "--nodes", "4", "--size", "64MiB")
 	secret := filepath.Join(t.TempDir(), "secret")
 	if err := os.WriteFile(secret, []byte("a-secret-of-hosts\n"), 0o600); err != nil {
@@ -81,17 +74,17 @@ func upgradeAll(t *testing.T, from string, end func(*demo, int), leaderFirst boo
 			continue
 		}
 		d.halfUpgraded(order[0], order[3])
-		if from == release2 {
+		if from == testenv.Petal01 {
 			d.refusesRelease3(order[0], order[3])
 			continue
 		}
 		d.halfUpgradedSnapshots(order[0], order[3])
 		d.halfUpgradedParity(order[0])
-		if from == release3 {
+		if from == testenv.Petal02 {
 			d.refusesRelease4(order[0], order[3])
 		}
 	}
-	for range map[string]int{release2: 2, release3: 1}[from] { // one more round for each release that is skipped
+	for range map[testenv.Tool]int{testenv.Petal01: 2, testenv.Petal02: 1}[from] { // one more round for each release that is skipped
 		var names string
 		eventually(t, healLimit, "the status asks for restarts", func() (asked bool) {
 			_, names, asked = strings.Cut(d.at(1, "cluster", "status").stdout, "restart the others once more, one at a time:")
@@ -246,7 +239,7 @@ func (d *demo) want(node int, said string, args ...string) {
 // TestDowngrade checks that earlier versions refuse the data that this one has written, and leave it
 // unharmed.
 func TestDowngrade(t *testing.T) {
-	earlier := []string{releasedBinary(t, release2), releasedBinary(t, release3), releasedBinary(t, release4)}
+	earlier := []string{releasedBinary(t, testenv.Petal01), releasedBinary(t, testenv.Petal02), releasedBinary(t, testenv.Petal03)}
 	dir, ctx, data := t.TempDir(), context.Background(), bytes.Repeat([]byte("petal..."), 512)
 	d := startDemo(t, dir)
 	disk := d.open(d.url, initiator.Options{})

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -16,6 +15,7 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/slab"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // scenario is a run that raises conditions which the seeded failures raise rarely or never.
@@ -160,7 +160,7 @@ var scenarios = []scenario{
 	}},
 }
 
-// soakScenarios run only if PETAL_SOAK is set.
+// soakScenarios run only in make long.
 var soakScenarios = []scenario{
 	{"class of shards without room", 4, "parity:2+1", nil, drainOfTier},
 	{"class with a lost node", 4, "mirror", nil, lostNodeOfClass},
@@ -231,7 +231,7 @@ func TestScenarios(t *testing.T) { runScenarios(t) }
 
 func runScenarios(t *testing.T) (results []result) {
 	all := scenarios
-	if os.Getenv("PETAL_SOAK") != "" {
+	if testenv.Full() {
 		all = slices.Concat(scenarios, soakScenarios)
 	}
 	for _, c := range all {

@@ -21,13 +21,16 @@ import (
 
 	"petal/appliance/health"
 	"petal/cluster/brick"
+	"petal/tools/testenv"
 )
+
+//testenv:norace The simulator has one thread.
 
 var (
 	seedFlag  = flag.Uint64("seed", 0, "run only this seed, and show what the operator does")
 	nodesFlag = flag.Bool("nodes", false, "with -seed or in TestScenarios: show the logs of the nodes, too")
-	firstFlag = flag.Uint64("first", 1, "the first seed of TestSoak")
-	countFlag = flag.Uint64("seeds", 1000, "the number of seeds of TestSoak")
+	firstFlag = flag.Uint64("first", HomesFrom-150, "the first seed of TestSoak")
+	countFlag = flag.Uint64("seeds", 200, "the least number of seeds of TestSoak")
 	childFlag = flag.Bool("child", false, "TestSoak runs its seeds in this process, and prints their results")
 )
 
@@ -96,9 +99,7 @@ func TestSameSeedSameRun(t *testing.T) {
 
 // TestSoak runs many seeds, in one process for each core. A process cannot run two simulations concurrently.
 func TestSoak(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("SKIPPED: set PETAL_SOAK to run 1,000 seeds")
-	}
+	testenv.Long(t)
 	if *childFlag {
 		for i := range *countFlag {
 			json.NewEncoder(os.Stdout).Encode(simulate(t, NewPlan(*firstFlag+i, Kinds), nil))
@@ -109,13 +110,13 @@ func TestSoak(t *testing.T) {
 	var mu sync.Mutex
 	var all sync.WaitGroup
 	var results []result
-	next, end := *firstFlag, *firstFlag+*countFlag
+	until, next, end := testenv.Search(t, 20), *firstFlag, *firstFlag+*countFlag
 	for range runtime.GOMAXPROCS(0) {
 		all.Go(func() {
 			mu.Lock()
 			defer mu.Unlock()
-			for next < end {
-				first, last := next, min(next+batch, end)
+			for next < end || time.Now().Before(until) {
+				first, last := next, next+batch
 				for next = last; first < last; {
 					mu.Unlock()
 					some := runChild(first, last)

@@ -22,6 +22,8 @@ import (
 	"petal/appliance/cli"
 )
 
+//testenv:norace The tests compare declarations.
+
 var (
 	update = flag.Bool("update", false, "add new facts to the files in testdata")
 	binary = flag.String("petal", "", "run the `PROGRAM` of another version in the tests that start petal")

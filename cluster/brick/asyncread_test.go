@@ -19,6 +19,7 @@ import (
 	"petal/cluster/slab"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 func newLoop(t testing.TB) *loop.Loop {
@@ -63,7 +64,7 @@ func TestAsyncReads(t *testing.T) {
 	o.Loop, o.Cache, o.Readers = newLoop(t), nil, 1
 	b, data := withChunks(t, o, 4)
 	if b.async.queue == nil {
-		t.Skip("the temporary directory does not support O_DIRECT, or the kernel lacks AIO")
+		testenv.Lacks(t, "the temporary directory does not support O_DIRECT, or the kernel lacks AIO")
 	}
 	readAll := func(rounds int, want func(op *ReadOp) bool) {
 		var all sync.WaitGroup
@@ -132,7 +133,7 @@ func TestConcurrentReadsOfBadBlock(t *testing.T) {
 	o.Loop = newLoop(t)
 	b, _ := withChunks(t, o, 1)
 	if b.async.queue == nil {
-		t.Skip("the temporary directory does not support O_DIRECT, or the kernel lacks AIO")
+		testenv.Lacks(t, "the temporary directory does not support O_DIRECT, or the kernel lacks AIO")
 	}
 	if err := os.Truncate(filepath.Join(o.Path, dataName(0)), 0); err != nil {
 		t.Fatal(err)

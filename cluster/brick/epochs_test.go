@@ -4,11 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"testing"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // epochTree is the rig's tree of epochs, numbered up to the one that receives writes. By default an epoch's
@@ -262,13 +262,14 @@ func TestTreeModel(t *testing.T) {
 
 // TestTreeCrashAtEveryCall does the same and cuts the power at every device call.
 func TestTreeCrashAtEveryCall(t *testing.T) {
+	testenv.NoRace(t)
 	smallPieces(t)
 	for seed := range uint64(8) {
 		stride := 3
 		if seed > 0 || testing.Short() {
 			stride = 17
 		}
-		if os.Getenv("PETAL_SOAK") != "" {
+		if testenv.Full() {
 			stride = 1
 		}
 		for at := 1 + int(seed); ; at += stride {

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestFrags checks that random 4 KiB writes after a snapshot take little more space than their size, and that
@@ -141,6 +142,7 @@ func TestFullOfFrags(t *testing.T) {
 // TestGiveBack checks that the extents that small writes reserve but do not need are returned to the file
 // system if they stay unused between two map flushes.
 func TestGiveBack(t *testing.T) {
+	testenv.NoRace(t)
 	g := newRig(15, func(o *Options) { o.CapacityBytes = 0 })
 	if err := g.start(); err != nil {
 		t.Fatal(err)

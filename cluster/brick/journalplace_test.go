@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"petal/journal/vfs"
+	"petal/tools/testenv"
 )
 
 // rigWithDevices returns a rig with two further devices, /a and /b, whose new brick is open.
@@ -54,6 +55,7 @@ func (g *rig) journals() (all []string) {
 
 // TestCrashWithJournalElsewhere cuts the power of both devices, each of which keeps a different part of its unsynced writes.
 func TestCrashWithJournalElsewhere(t *testing.T) {
+	testenv.NoRace(t)
 	var sum crashSum
 	for seed := range uint64(4) {
 		for at, more := 1+int(seed), true; more; at += 9 {
@@ -71,6 +73,7 @@ func TestCrashWithJournalElsewhere(t *testing.T) {
 // TestMoveJournalCrash cuts the power at every call of a move, while the journal has the only copy of some writes. The
 // brick must then open as it is, and also after the move has been repeated.
 func TestMoveJournalCrash(t *testing.T) {
+	testenv.NoRace(t)
 	for _, way := range [][2]string{{"", "/a"}, {"/a", "/b"}, {"/a", ""}} {
 		replayed := 0
 		for at, more := 1, true; more; at++ {

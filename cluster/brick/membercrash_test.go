@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestMemberModel checks that a link member's brick behaves like its model when there is no crash.
@@ -312,6 +313,7 @@ func subsets(ops []*memberOp) [][]*memberOp {
 // TestMemberCrashAtEveryCall cuts the power of a member's brick at every device call of a run, and
 // again after the restarts.
 func TestMemberCrashAtEveryCall(t *testing.T) {
+	testenv.NoRace(t)
 	var sum memberStats
 	seeds := uint64(10)
 	if testing.Short() {

@@ -2,12 +2,12 @@ package brick
 
 import (
 	"errors"
-	"os"
 	"slices"
 	"testing"
 
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // move appends a move of a chunk from epoch n to its parent. Like a head, it first lets the chunk's earlier records
@@ -90,10 +90,7 @@ func TestMoveModel(t *testing.T) {
 // TestMoveCrashAtEveryCall checks the same when the power fails during a device call.
 func TestMoveCrashAtEveryCall(t *testing.T) {
 	smallPieces(t)
-	stride := 37
-	if os.Getenv("PETAL_SOAK") != "" {
-		stride = 1
-	}
+	stride := testenv.Scale(37, 1)
 	for seed := range uint64(8) {
 		for at, more := 1+int(seed), true; more; at += stride {
 			var err error

@@ -8,6 +8,7 @@ import (
 
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // pacedBrick is a Manual brick with a fake clock, on a file system that reports avail free bytes.
@@ -26,9 +27,7 @@ type roomFS struct {
 func (r roomFS) Free() (avail, total uint64, err error) { return r.avail, r.avail, nil }
 
 func newPacedBrick(t *testing.T, avail uint64) *pacedBrick {
-	if testing.Short() {
-		t.Skip("writes much in one goroutine")
-	}
+	testenv.NoRace(t)
 	b := &pacedBrick{t: t, time: time.Unix(1000, 0), rng: rand.New(rand.NewPCG(1, 2))}
 	o := realOptions(t)
 	o.FS, o.Manual, o.Now, o.JournalBytes = roomFS{o.FS, avail}, true, func() time.Time { return b.time }, 128<<20

@@ -14,6 +14,7 @@ import (
 
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestAdjacentExtentsOneWrite checks that whole chunks that are queued together take one request if their
@@ -135,9 +136,7 @@ func TestBacklogSharesAJournalWrite(t *testing.T) {
 // TestOverwritesBypassABusyDestager stalls the destager in a small write, and then overwrites a chunk more often than
 // there are free extents. No overwrite may go through the journal.
 func TestOverwritesBypassABusyDestager(t *testing.T) {
-	if testing.Short() {
-		t.Skip("SKIPPED: it writes 200 MiB, and runs only without -short")
-	}
+	testenv.SlowRace(t)
 	o := realOptions(t)
 	virtual(t, func(t *testing.T) {
 		var done atomic.Int64

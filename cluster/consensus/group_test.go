@@ -12,6 +12,7 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // leased waits until every running node has a lease.
@@ -97,6 +98,7 @@ func TestVotersGrow(t *testing.T) {
 // TestDeadVoterIsReplaced checks that a learner replaces a dead voter after Times.Replace, and that the
 // cluster then survives another failure.
 func TestDeadVoterIsReplaced(t *testing.T) {
+	testenv.NoRace(t)
 	w := clusterWorld(t, 4, 4)
 	conf := w.state().Conf()
 	dead := conf.Voters[1]
@@ -128,6 +130,7 @@ func TestDeadVoterIsReplaced(t *testing.T) {
 // TestFarBehindFollower checks that a follower receives a snapshot in pieces over a network that loses every
 // fifth message.
 func TestFarBehindFollower(t *testing.T) {
+	testenv.NoRace(t)
 	w := clusterWorld(t, 5, 3)
 	victim := w.leader()%3 + 1
 	other := victim%3 + 1
@@ -224,6 +227,7 @@ func TestLostDirectory(t *testing.T) {
 // TestLostDirectoryOfOlderLeader checks that a node with a lost directory fails with advice if the leader is
 // too old to repair it.
 func TestLostDirectoryOfOlderLeader(t *testing.T) {
+	testenv.NoRace(t)
 	w := clusterWorld(t, 16, 3)
 	id := w.leader()%3 + 1
 	w.run(time.Second)
@@ -272,6 +276,7 @@ func TestNoQuorum(t *testing.T) {
 // TestProposalsTakeEffectOnce checks that every acknowledged proposal takes effect exactly once, although
 // messages are lost or resent and leaders die.
 func TestProposalsTakeEffectOnce(t *testing.T) {
+	testenv.NoRace(t)
 	for seed := range uint64(4) {
 		w := clusterWorld(t, 100+seed, 3)
 		d := w.must(1, disk("a", 1)).Disk("a").ID

@@ -15,10 +15,12 @@ import (
 	"petal/cluster/times"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestSameSeedSameStory checks that the seed determines all messages, their order and their bytes.
 func TestSameSeedSameStory(t *testing.T) {
+	testenv.NoRace(t)
 	story := func(seed uint64) (sum [32]byte, messages int) {
 		w := newWorld(t, seed)
 		h := sha256.New()

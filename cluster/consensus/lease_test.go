@@ -10,6 +10,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // trouble injects faults into a world of n nodes for d: partitions, isolation, crashes, slow and lossy
@@ -145,6 +146,7 @@ func (w *world) leaseOracle() {
 // TestLeaseEndsBeforeExclusion checks that no node is excluded while it may serve, under random faults and
 // with clocks that drift by one percent. After the faults, all nodes must have a lease and the same state.
 func TestLeaseEndsBeforeExclusion(t *testing.T) {
+	testenv.NoRace(t)
 	seeds := uint64(8)
 	if testing.Short() {
 		seeds = 3

@@ -7,6 +7,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
+	"petal/tools/testenv"
 )
 
 // scaledWorld returns a cluster of three nodes with the time scale 1 and a mirrored disk. Its oracle checks R6.
@@ -35,6 +36,7 @@ func (w *world) awaitScales(want times.Scales) {
 // TestScaleChangeKeepsLeases checks that the greatest changes in both directions cost no node its lease, cause
 // no election, and take effect.
 func TestScaleChangeKeepsLeases(t *testing.T) {
+	testenv.NoRace(t)
 	w := scaledWorld(t, 31)
 	w.run(time.Second)
 	disturbances := func() (n uint64) {

@@ -5,6 +5,8 @@ import (
 	"time"
 )
 
+//testenv:norace A search shares nothing with another.
+
 // smallCases are the cases that go test searches completely.
 var smallCases = []Case{
 	{Name: "crash", Members: 2, Blocks: []uint8{0}, Writes: []uint8{0}, MaxVer: 4, Max: Budget{Reads: 2, Crashes: 1}},

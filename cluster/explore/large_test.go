@@ -1,9 +1,11 @@
 package explore
 
 import (
-	"os"
+	"fmt"
 	"testing"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 // largeCases need minutes and gigabytes, so only make soak runs them.
@@ -56,19 +58,23 @@ var largeCases = []Case{
 // depths.
 const largeStates = 20_000_000
 
-// TestLarge searches the largeCases, each up to largeStates states.
+// TestLarge searches the largeCases, each up to a small number of states. In make soak it repeats them, each time with
+// ten times as many states, up to largeStates.
 func TestLarge(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("PETAL_SOAK is not set: minutes and gigabytes")
-	}
-	for _, k := range largeCases {
-		t.Run(k.Name, func(t *testing.T) {
-			t0 := time.Now()
-			r := Search(&k, largeStates)
-			t.Log(time.Since(t0).Round(time.Second), r)
-			if r.Trace != nil {
-				t.Fail()
+	testenv.Long(t)
+	const fewStates = largeStates / 100
+	until := testenv.Search(t, 20)
+	for states := fewStates; states <= largeStates; states *= 10 {
+		for _, k := range largeCases {
+			if states > fewStates && time.Now().After(until) {
+				return
 			}
-		})
+			t.Run(fmt.Sprint(k.Name, "/", states), func(t *testing.T) {
+				r := Search(&k, states)
+				if t.Log(r); r.Trace != nil {
+					t.Fail()
+				}
+			})
+		}
 	}
 }

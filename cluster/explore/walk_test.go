@@ -2,22 +2,22 @@ package explore
 
 import (
 	"math/rand/v2"
-	"os"
 	"testing"
+	"time"
+
+	"petal/tools/testenv"
 )
 
 // TestWalks checks cases that are too large to search, by random walks to a final state. The walks go deeper
 // than any search, but cover few paths.
 func TestWalks(t *testing.T) {
-	walks := 500
-	if os.Getenv("PETAL_SOAK") != "" {
-		walks = 300_000
-	}
+	const cases = 11
+	walks, each := testenv.Scale(500, 5000), max(0, time.Until(testenv.Search(t, 10)))/cases
 	starts := []Start{Healthy, Degraded, TwoOut, SourceDownOfThree, CommitUnheard, Remembered, HeadWithTailOfThree}
 	for i, name := range []string{"healthy", "degraded", "two-out", "source-down", "commit-unheard", "remembered", "head-with-tail"} {
 		k := three(starts[i], maxVers-1, Budget{Reads: 20, Crashes: 3, Disconnects: 2, Lapses: 1, Fences: 1, Fetches: 3, Aborts: 1})
 		t.Run(name, func(t *testing.T) {
-			if v := walk(&k, walks); v != "" {
+			if v := walk(&k, walks, each); v != "" {
 				t.Error(v)
 			}
 		})
@@ -26,7 +26,7 @@ func TestWalks(t *testing.T) {
 	for i, name := range []string{"moving-degraded", "moving-source-down", "moving-three", "moving-three-two-out"} {
 		k := moving(moves[i])
 		t.Run(name, func(t *testing.T) {
-			if v := walk(&k, walks); v != "" {
+			if v := walk(&k, walks, each); v != "" {
 				t.Error(v)
 			}
 		})
@@ -49,18 +49,18 @@ func moving(at Start) Case {
 func TestWalksFind(t *testing.T) {
 	k := three(SourceDownOfThree, 9, Budget{Reads: 20})
 	k.Broken = NoHandover
-	if walk(&k, 20_000) == "" {
+	if walk(&k, 20_000, 0) == "" {
 		t.Error("marks that are not handed on are not found")
 	}
 }
 
 // walk makes random walks and returns the first violation with its trace.
-func walk(k *Case, walks int) string {
+func walk(k *Case, walks int, length time.Duration) string {
 	first := newState(k)
 	first.begin()
 	from := first.encode(nil)
 	s, rng := newState(k), rand.New(rand.NewPCG(1, 2))
-	for range walks {
+	for until := time.Now().Add(length); walks > 0 || time.Now().Before(until); walks-- {
 		s.decode(from)
 		var way []string
 		for {

@@ -6,6 +6,7 @@ import (
 
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestOnlyAnOpenHeadCancels checks R12: only the head of an open link with a lease gives a final answer to a
@@ -97,7 +98,8 @@ func TestResendOfARangeIsKnown(t *testing.T) {
 // TestResendAfterAllRestartedIsKnown checks R12: an operation of any kind is still recognized after its
 // record was destaged and left all journals, and all nodes then lost power.
 func TestResendAfterAllRestartedIsKnown(t *testing.T) {
-	oneThread(t)
+	testenv.NoRace(t)
+	testenv.NoRace(t)
 	for name, data := range map[string][]byte{"block": pattern(1, 4096), "chunk": pattern(1, 65536), "zero": nil} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, 1, 2, placement.Mirror)

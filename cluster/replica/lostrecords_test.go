@@ -6,6 +6,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // These tests check R11: when the link opens, a member recovers the committed records that it has lost, even
@@ -63,7 +64,8 @@ func (w *world) restartAll() {
 // TestLostRecordsComeBack checks that a member recovers its last committed records, whether the other member
 // has them in its history, only in its journal after a restart, or only as destaged data.
 func TestLostRecordsComeBack(t *testing.T) {
-	oneThread(t)
+	testenv.NoRace(t)
+	testenv.NoRace(t)
 	for _, lost := range []int{0, 1} { // the head, and the other
 		for name, other := range map[string]func(n *node){
 			"remembered":     func(*node) {},

@@ -8,6 +8,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // drive is a node's second brick.
@@ -136,7 +137,8 @@ func (l *linkView) copies() (n int) {
 
 // TestMovesAtRandom is TestRandom with links that continuously move between the bricks of their nodes.
 func TestMovesAtRandom(t *testing.T) {
-	oneThread(t)
+	testenv.NoRace(t)
+	testenv.NoRace(t)
 	for i := range uint64(12) {
 		seed := i + 1
 		if *seedFlag != 0 {
@@ -159,6 +161,7 @@ func TestMovesAtRandom(t *testing.T) {
 // only member, the head or another member. The source drive must keep nothing. The process may crash or lose
 // power in each phase.
 func TestMoveBetweenBricks(t *testing.T) {
+	testenv.NoRace(t)
 	for _, nodes := range [][]placement.NodeID{{1}, {1, 2}, {2, 1}} {
 		for _, crash := range []string{"", "blank", "in sync", "whole", "leaving"} {
 			t.Run(fmt.Sprint(nodes, crash), func(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"petal/cluster/slab"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 var chunkFlag = flag.Int("chunk", -1, "the chunk to trace")
@@ -150,7 +151,8 @@ func (c *cell) holding(tag byte) []byte {
 // at a time. A read must return the last acknowledged value or that of a write in progress, and must not
 // return an older value than an earlier read.
 func TestRandom(t *testing.T) {
-	oneThread(t)
+	testenv.NoRace(t)
+	testenv.NoRace(t)
 	const seeds = 10
 	for i := range uint64(seeds) {
 		seed := i + 1

@@ -9,6 +9,7 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // healed waits until all members of all links are in sync and miss nothing.
@@ -165,7 +166,7 @@ func TestRestartInSyncCopiesNothing(t *testing.T) {
 }
 
 func TestAllLosePower(t *testing.T) {
-	oneThread(t)
+	testenv.NoRace(t)
 	for seed := range uint64(20) {
 		w := newWorld(t, 100+seed, 2, placement.Mirror)
 		w.opened()

@@ -5,13 +5,14 @@ import (
 	"time"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestRestartedHeadCopiesOnlyMissedBlocks checks R8 when the head restarts while the other member is absent,
 // and its writes may have left its journal. The other member must still copy exactly the blocks that it
 // missed.
 func TestRestartedHeadCopiesOnlyMissedBlocks(t *testing.T) {
-	oneThread(t)
+	testenv.NoRace(t)
 	for _, forgets := range []bool{false, true} {
 		w := newWorld(t, 1, 2, placement.Mirror)
 		w.opened()
@@ -52,7 +53,7 @@ func TestRestartedHeadCopiesOnlyMissedBlocks(t *testing.T) {
 // has lost records that it received while rejoining, or the head has lost records that may have included
 // marks.
 func TestIncompleteMarks(t *testing.T) {
-	oneThread(t)
+	testenv.NoRace(t)
 	w, c, data := written(t)
 	w.continueAlone()
 	put := func(i int) {

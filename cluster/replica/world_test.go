@@ -288,15 +288,6 @@ const testFamily, testEpoch = placement.Family(7), placement.Epoch(1)
 
 var diskKey1 = diskKey{testFamily, testEpoch}
 
-// oneThread skips a slow test under -short (make race), because a world runs in one thread and cannot race.
-// make unit runs the test.
-func oneThread(t *testing.T) {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("one thread, in which nothing races: make unit runs it")
-	}
-}
-
 // newWorld returns n running nodes with one disk of the given scheme, all in sync.
 func newWorld(t testing.TB, seed uint64, n int, scheme placement.Scheme) *world {
 	t.Helper()

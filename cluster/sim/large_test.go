@@ -2,7 +2,6 @@ package sim
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"testing"
 	"time"
@@ -10,13 +9,14 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestLarge measures the overhead of a cluster: its idle traffic, and the times to create a disk and to
-// recover from a node's death. With PETAL_SOAK it uses 100 nodes and 10,000 disks.
+// recover from a node's death. In full, it uses 100 nodes and 10,000 disks.
 func TestLarge(t *testing.T) {
 	servers, disks := 12, 100
-	if os.Getenv("PETAL_SOAK") != "" {
+	if testenv.Full() {
 		servers, disks = 100, 10_000
 	}
 	s := newSim(Config{Seed: 1, Machines: servers, Scale: 1, Scheme: placement.Mirror, Links: uint32(placement.LinksFor(servers))})

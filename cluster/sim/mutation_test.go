@@ -5,13 +5,17 @@ import (
 	"encoding/json"
 	"errors"
 	"flag"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 var (
@@ -150,14 +154,25 @@ func (m *mutation) mutate() (string, error) {
 	return strings.Replace(string(text), m.old, m.new, 1), nil
 }
 
-// TestMutations checks the simulator: with -mutations=all, fresh seeds must find each bug within
-// -mutationtime.
+// TestMutations checks the simulator: fresh seeds must find each bug within -mutationtime. It tries the bugs that
+// -mutations names. In make soak it tries all in a random order, and skips those for which no time is left.
 func TestMutations(t *testing.T) {
-	for _, m := range mutations {
-		if *mutationFlag != "all" && !strings.Contains(","+*mutationFlag+",", ","+m.name+",") {
-			continue
+	if *mutationFlag == "" {
+		testenv.Soak(t)
+	}
+	until, chosen := testenv.Search(t, 120), slices.Clone(mutations)
+	if names := strings.Split(*mutationFlag, ","); *mutationFlag != "" && *mutationFlag != "all" {
+		chosen = slices.DeleteFunc(chosen, func(m mutation) bool { return !slices.Contains(names, m.name) })
+		if len(chosen) != len(names) {
+			t.Fatalf("only %d of %q are names of mutations", len(chosen), names)
 		}
+	}
+	for _, i := range rand.Perm(len(chosen)) {
+		m := chosen[i]
 		t.Run(m.name, func(t *testing.T) {
+			if testenv.Soaking() && time.Now().After(until) {
+				t.Skip("SOAKTIME leaves no time for this mutation")
+			}
 			dir := *mutationBin
 			if dir == "" {
 				dir = t.TempDir()
@@ -168,6 +183,7 @@ func TestMutations(t *testing.T) {
 			}
 			began, test := time.Now(), cmp.Or(foundBy[m.name], "TestFreshSeeds")
 			cmd := exec.Command(bin, "-test.run="+test, "-test.timeout=0", "-simtime="+mutationTime.String())
+			cmd.Env = append(os.Environ(), testenv.LevelVariable+"=") // or each test would search for as long as this one
 			if m.rule == "Parity" || m.rule == "Scrub" {
 				cmd.Args = append(cmd.Args, "-parity")
 			}
@@ -227,7 +243,7 @@ func (m *mutation) build(t *testing.T, dir string) string {
 			t.Fatal(err)
 		}
 	}
-	if out, err := exec.Command("go", "test", "-c", "-overlay", overlay, "-o", bin, ".").CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "test", "-c", "-vet=off", "-overlay", overlay, "-o", bin, ".").CombinedOutput(); err != nil {
 		t.Fatalf("it does not compile: %v\n%s", err, out)
 	}
 	return bin

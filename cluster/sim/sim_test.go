@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"cmp"
 	"flag"
 	"io"
 	"os"
@@ -14,12 +15,15 @@ import (
 	"time"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
+
+//testenv:norace The simulator has one thread.
 
 var (
 	seedFlag   = flag.Uint64("seed", 0, "replay this seed, with a trace to -trace")
 	traceFlag  = flag.String("trace", "", "file for the trace of -seed; - is the standard output")
-	timeFlag   = flag.Duration("simtime", 0, "real time to spend on fresh seeds; 0: three runs of known ones")
+	timeFlag   = flag.Duration("simtime", 0, "real time to spend on fresh seeds")
 	schemeFlag = flag.String("scheme", "", "scheme of the disk with -seed; default: by the seed")
 	parityFlag = flag.Bool("parity", false, "every disk has parity")
 	classFlag  = flag.Bool("classes", false, "every cluster has two classes")
@@ -34,7 +38,7 @@ var (
 // TestSeed replays a seed: make sim SEED=n.
 func TestSeed(t *testing.T) {
 	if *seedFlag == 0 {
-		return // no seed was given
+		t.Skip(testenv.Elsewhere + "make sim SEED=n")
 	}
 	cfg := flagged(*seedFlag, chosen(t))
 	if *schemeFlag != "" {
@@ -76,14 +80,13 @@ func chosen(t *testing.T) (f Faults) {
 	return f
 }
 
-// TestFreshSeeds runs new seeds for the time that -simtime gives.
+// TestFreshSeeds runs new seeds in make soak, or for the time that -simtime gives. Otherwise it runs a fixed range of
+// seeds that have all workloads.
 func TestFreshSeeds(t *testing.T) {
-	first, least := *firstFlag, 0
-	switch {
-	case *timeFlag == 0:
-		first, least = max(first, 1), 3
-	case first == 0:
-		first = uint64(time.Now().UnixMicro())
+	length := cmp.Or(*timeFlag, time.Until(testenv.Search(t, 80)))
+	first, least := cmp.Or(*firstFlag, 9100000), testenv.Scale(6, 30)
+	if length > 0 {
+		first, least = cmp.Or(*firstFlag, uint64(time.Now().UnixMicro())), 1
 	}
 	t.Logf("first seed %d", first)
 	var (
@@ -98,7 +101,7 @@ func TestFreshSeeds(t *testing.T) {
 		wg.Go(func() {
 			mu.Lock()
 			defer mu.Unlock()
-			for (runs < least || time.Since(began) < *timeFlag) && !t.Failed() {
+			for (runs < least || time.Since(began) < length) && !t.Failed() {
 				seed := first + uint64(runs)
 				runs++
 				mu.Unlock()

@@ -3,7 +3,7 @@ package sim
 import (
 	"flag"
 	"fmt"
-	"os"
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -12,6 +12,7 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 var stepFlag = flag.Int("step", 0, "TestEachStep takes only this step, with a trace to -trace")
@@ -199,20 +200,28 @@ func (x *scenario) loseTwo() {
 
 // TestEachStep injects a fault at a step of sealing, overwriting, unmapping, moving or rebuilding. It checks
 // that nothing is lost, no shard is left over, and the data uses 1.5 times its size. It tries one step of
-// each stage, or all with PETAL_SOAK.
+// each stage, in full 25 more, and in make soak as many as its time allows.
 func TestEachStep(t *testing.T) {
 	stages := runScenario(t, nil, 0).stages[:5]
 	t.Logf("the stages end at the steps %v", stages)
-	for i, fault := range []func(*scenario){(*scenario).cutAll, (*scenario).cutHead, (*scenario).loseTwo} {
+	faults := []func(*scenario){(*scenario).cutAll, (*scenario).cutHead, (*scenario).loseTwo}
+	each := max(0, time.Until(testenv.Search(t, 20))) / time.Duration(len(faults))
+	for i, fault := range faults {
 		t.Run([]string{"power-cut", "head-off", "two-lost"}[i], func(t *testing.T) {
-			from := 1
+			if *stepFlag != 0 {
+				runScenario(t, fault, *stepFlag)
+				return
+			}
+			from, until := 1, time.Now().Add(each)
 			for _, last := range stages {
-				for at := from; at <= last; at++ {
-					if at == *stepFlag || *stepFlag == 0 && (at == from+(last-from)*(i+2)/6 || os.Getenv("PETAL_SOAK") != "") {
-						runScenario(t, fault, at)
-					}
-				}
+				runScenario(t, fault, from+(last-from)*(i+2)/6)
 				from = last + 1
+			}
+			// The order is fixed outside make soak, where each is zero.
+			for tried, at := range rand.New(rand.NewPCG(uint64(i), uint64(each))).Perm(from - 1) {
+				if tried < testenv.Scale(0, 25) || time.Now().Before(until) {
+					runScenario(t, fault, at+1)
+				}
 			}
 		})
 	}

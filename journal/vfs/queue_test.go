@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"petal/tools/testenv"
 )
 
 // TestQueue checks a write, and reads of no, one and many requests in a queue that is smaller than they are, and that a short or
@@ -16,7 +18,7 @@ func TestQueue(t *testing.T) {
 	}
 	q, err := NewQueue(2)
 	if err != nil || !fsys.Direct() {
-		t.Skipf("no AIO or no O_DIRECT: %v", err)
+		testenv.Lacks(t, "no AIO or no O_DIRECT: %v", err)
 	}
 	defer q.Close()
 	const blocks = 5

@@ -11,6 +11,8 @@ import (
 	"petal/placement"
 )
 
+//testenv:norace The package starts no goroutines.
+
 // stripe returns random data with the parity that reedsolomon itself makes.
 func stripe(t testing.TB, k, m, size int) (row Row, code reedsolomon.Encoder) {
 	random := rand.NewChaCha8([32]byte{})

@@ -20,9 +20,9 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
-// StartSeaweed starts SeaweedFS, whose program weed must be on the PATH. It listens only on the loopback interface,
+// StartSeaweed starts SeaweedFS, given the path of its program weed. It listens only on the loopback interface,
 // and sends no telemetry.
-func StartSeaweed(t testing.TB) *Server {
+func StartSeaweed(t testing.TB, program string) *Server {
 	dir := t.TempDir()
 	accounts := fmt.Sprintf(`{"identities": [{"name": "tester", "credentials": [{"accessKey": %q, "secretKey": %q}],
 		"actions": ["Admin", "Read", "Write", "List", "Tagging"]}]}`, AccessKey, SecretKey)
@@ -38,10 +38,10 @@ func StartSeaweed(t testing.TB) *Server {
 	for i, service := range []string{"s3", "master", "volume", "filer"} {
 		args = append(args, fmt.Sprintf("-%s.port=%d", service, ports[2*i]), fmt.Sprintf("-%s.port.grpc=%d", service, ports[2*i+1]))
 	}
-	weed := exec.Command("weed", args...)
+	weed := exec.Command(program, args...)
 	weed.Dir, weed.Stdout, weed.Stderr, weed.SysProcAttr = dir, output, output, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := weed.Start(); err != nil {
-		t.Fatalf("%v: this test needs SeaweedFS, which conda-forge has as the package seaweedfs", err)
+		t.Fatal(err)
 	}
 	t.Cleanup(func() { weed.Process.Kill(); weed.Wait() })
 

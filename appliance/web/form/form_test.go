@@ -13,6 +13,8 @@ import (
 	"petal/appliance/web/form"
 )
 
+//testenv:norace The package starts no goroutines.
+
 func TestWhatPeopleType(t *testing.T) {
 	const onTarget = "target=" + target
 	for _, c := range []struct {

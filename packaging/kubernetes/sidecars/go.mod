@@ -1,4 +1,4 @@
-// The programs of kubernetes-csi that TestKubelet runs, which packaging/kubelet.sh builds. They are no part of
+// The programs of kubernetes-csi that TestKubelet runs, which tools/test/kubelet.sh builds. They are no part of
 // the product. Keep their versions equal to those in ../chart/values.yaml.
 module petal/packaging/kubernetes/sidecars
 

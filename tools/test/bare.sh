@@ -3,21 +3,22 @@
 # Go, and petal's packages if they were built. The system is created with debootstrap and removed
 # afterwards, with all its processes. It uses this machine's Go toolchain and modules.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 if [ "$(id -u)" != 0 ] || ! command -v debootstrap >/dev/null; then
-	echo "SKIPPED: the trial on a bare machine needs root and debootstrap (apt install debootstrap)" >&2
-	exit 0
+	echo "a bare machine needs root and debootstrap (apt install debootstrap)" >&2
+	exit 1
 fi
-[ $# -gt 0 ] || set -- make test
+if [ $# = 0 ]; then
+	set -- make test
+	git ls-files '*go.mod' ':!packaging/kubernetes' | while read -r module; do go -C "$(dirname "$module")" mod download; done
+fi
 
 root=$(mktemp -d "${TMPDIR:-/tmp}/petal-bare.XXXXXX")
 trap 'rm -rf --one-file-system "$root"' EXIT
-packaging/debian.sh "$root" git,make,ca-certificates
+tools/test/debian.sh "$root" git,make,ca-certificates
 mkdir -p "$root/usr/local/go" "$root/root/go/pkg/mod" "$root/bare" # trial.sh checks for /bare
 git clone -q . "$root/petal"
 install -D -t "$root/petal/bin" $(compgen -G 'bin/petal[-_]*.???') 2>/dev/null || true
-
-git ls-files '*go.mod' ':!packaging/kubernetes' | while read -r module; do go -C "$(dirname "$module")" mod download; done
 
 # The mounts and processes live in namespaces that end with this command.
 go=$(go env GOROOT) modules=$(go env GOMODCACHE)

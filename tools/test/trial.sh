@@ -29,6 +29,9 @@ start() {
 stop() { kill $node && wait $node; }
 load() { nsenter --net=/proc/$node/ns/net petal bench "iscsi://127.0.0.1/iqn.2026-11.petal:data/0" --quiet --state "$trial/state" "$@" >"$log" 2>&1; }
 
+# The services of other packages must not start, because they would see the drives of the real machine.
+printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d
+chmod 755 /usr/sbin/policy-rc.d
 apt update
 apt install lintian rpmlint rpm iproute2 systemd-standalone-sysusers systemd-standalone-tmpfiles
 
@@ -41,9 +44,10 @@ PATH=/usr/local/bin:$PATH rpmlint --config packaging/rpmlint.toml "$rpm" "$clien
 said ' 0 errors, 0 warnings'
 
 step README.md: three fresh machines, a mirrored disk at a host
-packaging/guest.sh fetch >/dev/null
-(cd appliance/integration && PETAL_DEB=$deb PETAL_CLIENT_DEB=$client_deb PETAL_BIN=/usr/bin/petal ../../bin/petal-trial.run -test.v -test.run 'TestReadme$') >"$log" 2>&1 || fail README.md
-grep -o -e 'SKIPPED.*' -e 'a mirrored disk is .*' "$log" >&2
+tools/test/guest.sh fetch >/dev/null
+apt-get -qy --download-only install "$deb" >"$log" 2>&1 # the machines have no network, and install what petal recommends
+(cd appliance/integration && PETAL_DEB=$deb PETAL_CLIENT_DEB=$client_deb STRICT=1 PETAL_BIN=/usr/bin/petal ../../bin/petal-trial.run -test.v -test.run 'TestReadme$') >"$log" 2>&1 || fail README.md
+grep -o 'a mirrored disk is .*' "$log" >&2
 
 step install
 dpkg-deb -R "$deb" "$trial/old"

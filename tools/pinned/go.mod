@@ -1,6 +1,6 @@
 // Tools of petal's developers, apart from the product so that none of their
 // dependencies can become one of its.
-module petal/tools
+module petal/tools/pinned
 
 go 1.26.0
 

@@ -4,11 +4,11 @@
 #
 #	conda/     Kubernetes, etcd and Helm, from conda-forge
 #	runtime/   containerd, runc and the network plugins: Debian's packages, unpacked
-#	driver/    the packages that kubernetes/Containerfile installs, unpacked
-#	sidecars/  the programs in kubernetes/sidecars/go.mod
+#	driver/    the packages that packaging/kubernetes/Containerfile installs, unpacked
+#	sidecars/  the programs in packaging/kubernetes/sidecars/go.mod
 #	crds/      the resource definitions for snapshots
 set -euo pipefail
-cd "$(dirname "$0")/kubernetes"
+cd "$(dirname "$0")/../../packaging/kubernetes"
 conda="kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4.2.0 etcd=3.4.16"
 runtime="containerd runc containernetworking-plugins"
 driver=$(sed -n 's/.*--no-install-recommends \([^&]*\) &&.*/\1/p' Containerfile)
@@ -21,7 +21,7 @@ if [ -d "$dir" ]; then
 	echo "$dir"
 	exit
 elif [ "${1:-}" != fetch ]; then
-	echo "no $dir (packaging/kubelet.sh fetch)" >&2
+	echo "no $dir (tools/test/kubelet.sh fetch)" >&2
 	exit 1
 elif ! command -v micromamba >/dev/null; then
 	echo "micromamba is not in PATH; it installs Kubernetes, etcd and Helm from conda-forge" >&2

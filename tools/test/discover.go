@@ -1,0 +1,204 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// suite is the test binary of one package, in one build.
+type suite struct {
+	module, dir string // relative to the root of the repository
+	script      string // if set, the suite is this script, and not a package
+	race        bool   // built with the race detector
+	noRace      bool   // the package has the directive //testenv:norace
+	processes   bool   // the package has the directive //testenv:processes: its tests start programs, and mostly wait
+	synctest    bool   // the package uses virtual time
+}
+
+// test is a top-level test, fuzz test or example of a suite.
+type test struct {
+	*suite
+	name   string
+	uses   map[string]bool // the names of package testenv that it may reach
+	shares int             // its part of SOAKTIME
+}
+
+func (t *test) id() string {
+	switch {
+	case t.script != "":
+		return t.name
+	case t.race:
+		return "race:" + t.dir + "." + t.name
+	}
+	return t.dir + "." + t.name
+}
+
+func (t *test) isFuzz() bool { return strings.HasPrefix(t.name, "Fuzz") }
+
+// soaks reports whether make soak repeats the test.
+func (t *test) soaks() bool { return !t.race && (t.shares > 0 || t.uses["Timed"]) }
+
+// discover finds the tests in the source, so that their tools can be checked before anything is compiled.
+func discover(modules []string) ([]*test, error) {
+	var tests []*test
+	for _, module := range modules {
+		for _, race := range []bool{false, true} {
+			found, err := discoverBuild(module, race)
+			if err != nil {
+				return nil, err
+			}
+			tests = append(tests, found...)
+		}
+	}
+	return tests, nil
+}
+
+func discoverBuild(module string, race bool) ([]*test, error) {
+	root, err := os.Getwd()
+	if err != nil {
+		return nil, err
+	}
+	tags := "invariants"
+	if race {
+		tags = "race"
+	}
+	list := exec.Command("go", "-C", module, "list", "-find", "-tags", tags, "-json=Dir,TestGoFiles,XTestGoFiles", "./...")
+	list.Stderr = os.Stderr
+	out, err := list.Output()
+	if err != nil {
+		return nil, fmt.Errorf("go list in %s: %w", module, err)
+	}
+	var tests []*test
+	for packages := json.NewDecoder(bytes.NewReader(out)); packages.More(); {
+		var p struct {
+			Dir                       string
+			TestGoFiles, XTestGoFiles []string
+		}
+		if err := packages.Decode(&p); err != nil {
+			return nil, err
+		}
+		s := &suite{module: module, race: race}
+		if s.dir, err = filepath.Rel(root, p.Dir); err != nil {
+			return nil, err
+		}
+		found, err := s.read(slices.Concat(p.TestGoFiles, p.XTestGoFiles))
+		if err != nil {
+			return nil, err
+		}
+		if !race || !s.noRace && !s.processes {
+			tests = append(tests, found...)
+		}
+	}
+	return tests, nil
+}
+
+var (
+	testName      = regexp.MustCompile(`^(Test|Fuzz|Example)(\P{Ll}|$)`)
+	exampleOutput = regexp.MustCompile(`(?i)//\s*(unordered )?output:`)
+)
+
+// read sets the properties of the suite from its files, and returns its tests.
+func (s *suite) read(files []string) ([]*test, error) {
+	var tests []*test
+	declared := map[string]*declaration{}
+	for _, name := range files {
+		path := filepath.Join(s.dir, name)
+		text, err := os.ReadFile(path)
+		if err != nil {
+			return nil, err
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), path, text, parser.SkipObjectResolution)
+		if err != nil {
+			return nil, err
+		}
+		s.noRace = s.noRace || bytes.Contains(text, []byte("\n//testenv:norace"))
+		s.processes = s.processes || bytes.Contains(text, []byte("\n//testenv:processes"))
+		s.synctest = s.synctest || bytes.Contains(text, []byte(`"testing/synctest"`))
+		for _, d := range file.Decls {
+			f, ok := d.(*ast.FuncDecl)
+			if !ok {
+				continue
+			}
+			name := f.Name.Name
+			if declared[name] == nil {
+				declared[name] = &declaration{}
+			}
+			ast.Inspect(f, declared[name].note)
+			onlyCompiled := strings.HasPrefix(name, "Example") && !exampleOutput.Match(text[f.Pos()-1:f.End()-1])
+			if f.Recv == nil && testName.MatchString(name) && name != "TestMain" && !onlyCompiled {
+				tests = append(tests, &test{suite: s, name: name, uses: map[string]bool{}, shares: declared[name].shares})
+			}
+		}
+	}
+	for _, t := range tests {
+		t.follow(t.name, declared, map[string]bool{})
+		if t.isFuzz() {
+			t.shares = 1
+		}
+		if t.shares <= 0 && (t.uses["Search"] || t.uses["Soak"]) {
+			return nil, fmt.Errorf("%s would never search: call testenv.Search in the test itself, with a positive number", t.id())
+		}
+	}
+	return tests, nil
+}
+
+// declaration holds what the functions and methods of one name mention. Types are ignored, so a test may seem to use
+// more than it does, which at worst installs a tool.
+type declaration struct {
+	names  []string // all identifiers
+	uses   []string // those of package testenv
+	shares int      // the argument of testenv.Search
+}
+
+func (d *declaration) note(n ast.Node) bool {
+	if name := testenvName(n); name != "" {
+		d.uses = append(d.uses, name)
+	}
+	switch n := n.(type) {
+	case *ast.Ident:
+		d.names = append(d.names, n.Name)
+	case *ast.CallExpr:
+		if testenvName(n.Fun) == "Search" && len(n.Args) == 2 {
+			if literal, ok := n.Args[1].(*ast.BasicLit); ok {
+				d.shares, _ = strconv.Atoi(literal.Value) // read reports a zero
+			}
+		}
+	}
+	return true
+}
+
+// testenvName returns X if the node is testenv.X.
+func testenvName(n ast.Node) string {
+	if selector, ok := n.(*ast.SelectorExpr); ok {
+		if pkg, ok := selector.X.(*ast.Ident); ok && pkg.Name == "testenv" {
+			return selector.Sel.Name
+		}
+	}
+	return ""
+}
+
+// follow adds what a function uses, directly or through other functions of its package.
+func (t *test) follow(name string, declared map[string]*declaration, seen map[string]bool) {
+	d := declared[name]
+	if d == nil || seen[name] {
+		return
+	}
+	seen[name] = true
+	for _, used := range d.uses {
+		t.uses[used] = true
+	}
+	for _, next := range d.names {
+		t.follow(next, declared, seen)
+	}
+}

@@ -1,0 +1,112 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"runtime"
+	"slices"
+	"sync"
+	"time"
+)
+
+// runner builds and runs tests, and gives their results to the report.
+type runner struct {
+	*options
+	report *report
+}
+
+// job is the tests that one process runs. They belong to one suite.
+type job []*test
+
+// quick is the time below which the tests of a suite share a process, because starting one would cost as much.
+const quick = 500 * time.Millisecond
+
+// overlap runs the tests in two lanes. Tests of real processes mostly wait, and have priority. All others compute, and
+// get the time that is left. Each build's tests start as soon as it is ready.
+func (r *runner) overlap(ctx context.Context, tests []*test) {
+	waiting, busy := make(chan job, len(tests)), make(chan job, len(tests))
+	var workers sync.WaitGroup
+	for lane, width := range map[chan job]int{waiting: r.waiters, busy: runtime.NumCPU() + 1} {
+		for range width {
+			workers.Go(func() {
+				for j := range lane {
+					r.execute(ctx, j, 0)
+				}
+			})
+		}
+	}
+	for _, together := range builds(tests) {
+		for _, j := range r.jobs(r.build(ctx, together)) {
+			if j[0].processes {
+				waiting <- j
+			} else {
+				busy <- j
+			}
+		}
+	}
+	close(waiting)
+	close(busy)
+	workers.Wait()
+}
+
+// builds divides tests into those that one go command can build, in the order in which they should start.
+func builds(tests []*test) (all [][]*test) {
+	rank := func(t *test) int { return slices.Index([]bool{t.processes, t.script != "", !t.race, true}, true) }
+	order := func(a, b *test) int { return cmp.Or(rank(a)-rank(b), cmp.Compare(a.module, b.module)) }
+	tests = slices.SortedStableFunc(slices.Values(tests), order)
+	for i, t := range tests {
+		if i == 0 || order(tests[i-1], t) != 0 {
+			all = append(all, nil)
+		}
+		all[len(all)-1] = append(all[len(all)-1], t)
+	}
+	return all
+}
+
+// jobs gives each slow or unknown test a process of its own, slowest first, and then one process to the quick tests
+// of each suite.
+func (r *runner) jobs(tests []*test) (jobs []job) {
+	shared := map[*suite]int{}
+	slices.SortStableFunc(tests, func(a, b *test) int { return cmp.Compare(r.report.expected(b), r.report.expected(a)) })
+	for _, t := range tests {
+		if i, ok := shared[t.suite]; ok {
+			jobs[i] = append(jobs[i], t)
+			continue
+		}
+		if r.report.expected(t) < quick && !t.processes {
+			shared[t.suite] = len(jobs)
+		}
+		jobs = append(jobs, job{t})
+	}
+	return jobs
+}
+
+// soak runs one test at a time. The tests of time limits come first, and get at most a quarter of the time if there
+// are searches. Each search then gets its share of the time that is left, so that later ones make up for an overrun.
+func (r *runner) soak(ctx context.Context, tests []*test) {
+	var built []*test
+	for _, together := range builds(tests) {
+		built = append(built, r.build(ctx, together)...)
+	}
+	// Large searches overrun most, so they come before the fuzz tests.
+	slices.SortStableFunc(built, func(a, b *test) int { return cmp.Or(min(a.shares, 1)-min(b.shares, 1), b.shares-a.shares) })
+	shares, end := 0, time.Now().Add(r.soakTime)
+	for _, t := range built {
+		shares += t.shares
+	}
+	for _, t := range built {
+		left := time.Until(end)
+		if t.shares > 0 {
+			left = left / time.Duration(shares) * time.Duration(t.shares)
+			shares -= t.shares
+		} else if shares > 0 {
+			left -= r.soakTime * 3 / 4
+		}
+		if left < time.Second {
+			r.report.add(skip(t, fmt.Sprintf("SOAKTIME=%v leaves no time for it", r.soakTime)))
+			continue
+		}
+		r.execute(ctx, job{t}, left.Truncate(time.Second))
+	}
+}
