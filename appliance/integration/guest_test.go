@@ -218,7 +218,7 @@ func (g *guest) boot(t *testing.T, root string, log io.Writer, args ...string) {
 	if shim := filepath.Join(filepath.Dir(root), "xstate.so"); unix.Access(shim, unix.R_OK) == nil { // see tools/test/guest-xstate.c
 		g.cmd.Env = append(g.cmd.Env, "LD_PRELOAD="+shim)
 	}
-	g.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	g.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 	g.cmd.Stderr = log
 	input, err := g.cmd.StdinPipe()
 	if err != nil {
@@ -248,6 +248,7 @@ func hasten(pid int) error {
 	if err := unix.Setpriority(unix.PRIO_PGRP, pid, -15); err != nil {
 		return err // pinning without priority is worse than no pinning
 	}
+	os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte("-8"), 0) // its session's priority, if the kernel has those
 	var allowed, one unix.CPUSet
 	if err := unix.SchedGetaffinity(0, &allowed); err != nil {
 		return err

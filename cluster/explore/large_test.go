@@ -8,7 +8,7 @@ import (
 	"petal/tools/testenv"
 )
 
-// largeCases need minutes and gigabytes, so only make soak runs them.
+// largeCases need minutes and gigabytes, so only make soak searches them in depth.
 var largeCases = []Case{
 	{Name: "crashes", Members: 2, Blocks: oneBlock, Writes: twoWrites, MaxVer: 5, Max: Budget{Reads: 2, Crashes: 2}},
 	{Name: "crash-lapse", Members: 2, Blocks: oneBlock, Writes: twoWrites, MaxVer: 4, Max: Budget{Reads: 2, Crashes: 1, Lapses: 1, Disconnects: 1}},

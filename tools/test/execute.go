@@ -50,7 +50,7 @@ func (r *runner) build(ctx context.Context, tests []*test) (built []*test) {
 		}
 		bySuite[t.suite] = append(bySuite[t.suite], t)
 	}
-	output, _, err := r.spawn(ctx, first.module, computing(args))
+	output, _, err := r.spawn(ctx, first.module, args, false)
 	switch {
 	case err == nil:
 		return tests
@@ -65,17 +65,11 @@ func (r *runner) build(ctx context.Context, tests []*test) (built []*test) {
 	return built
 }
 
-// computing returns the command line for a program that mostly computes. It yields to the tests of real processes,
-// whose nodes must renew their leases in time, and trades memory for fewer collections and page faults.
-func computing(args []string) []string {
-	return append([]string{"nice", "-n", "8", "env", "GOGC=300", "GODEBUG=madvdontneed=0," + os.Getenv("GODEBUG")}, args...)
-}
-
 // execute runs a job, and reports the result of each of its tests. In make soak, search is the time for its search.
 func (r *runner) execute(ctx context.Context, j job, search time.Duration) {
 	for len(j) > 0 {
 		began := time.Now()
-		output, cpu, err := r.spawn(ctx, j[0].dir, r.arguments(j, search), testenv.SearchVariable+"="+search.String())
+		output, cpu, err := r.spawn(ctx, j[0].dir, r.arguments(j, search), j[0].processes, testenv.SearchVariable+"="+search.String())
 		if ctx.Err() != nil {
 			return
 		}
@@ -94,7 +88,7 @@ func (r *runner) execute(ctx context.Context, j job, search time.Duration) {
 func (r *runner) arguments(j job, search time.Duration) []string {
 	first := j[0]
 	if first.script != "" {
-		return computing([]string{first.script})
+		return []string{first.script}
 	}
 	var names []string
 	for _, t := range j {
@@ -117,15 +111,19 @@ func (r *runner) arguments(j job, search time.Duration) []string {
 		// at once (go.dev/issue/78156). The detector looks for unordered accesses, so it needs no parallelism.
 		args = append(args, "-test.cpu=1")
 	}
-	if first.processes {
-		return args
-	}
-	return computing(args)
+	return args
 }
 
 // spawn runs a command with a temporary directory of its own, and returns its output and its CPU time. It ends any
 // processes that the command leaves in its process group.
-func (r *runner) spawn(ctx context.Context, dir string, args []string, env ...string) (output string, cpu time.Duration, err error) {
+//
+// A command that mostly waits has nodes that must renew their leases in time. It gets a session of its own, because
+// Linux can divide the processors among sessions, so that another test's load does not starve it. Other commands yield.
+func (r *runner) spawn(ctx context.Context, dir string, args []string, waits bool, env ...string) (output string, cpu time.Duration, err error) {
+	if !waits {
+		args = append([]string{"nice", "-n", "5"}, args...)
+		env = append(env, "GOGC=300", "GODEBUG=madvdontneed=0,"+os.Getenv("GODEBUG")) // fewer collections and page faults
+	}
 	temp, err := os.MkdirTemp("", "") // a short name, because the path of a socket has at most 107 bytes
 	if err != nil {
 		return "", 0, err
@@ -144,7 +142,7 @@ func (r *runner) spawn(ctx context.Context, dir string, args []string, env ...st
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.Dir = dir
 	cmd.Stdout, cmd.Stderr = log, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: waits, Setpgid: !waits, Pdeathsig: syscall.SIGKILL}
 	cmd.Env = slices.Concat(cmd.Environ(), r.environment(), env, []string{"TMPDIR=" + temp})
 	if err := cmd.Start(); err != nil {
 		return "", 0, err
