@@ -71,7 +71,7 @@ func command() error {
 	if o.dir, err = filepath.Abs("bin/test"); err != nil {
 		return err
 	}
-	if o.level == testenv.LevelLong {
+	if o.level == testenv.LevelLong && o.only.String() == "" && o.needs == "" { // tests that were asked for always run
 		o.source = sourceState()
 	}
 	tests, err := o.selectTests()
