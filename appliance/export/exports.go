@@ -63,7 +63,7 @@ type Exporter struct {
 	targets  map[string]*exportedTarget
 	problems map[string]exportError // by the name of the disk or target that is not served
 	changed  []*lun.Device          // the devices at which the state that is being applied may take rights away
-	settled  chan struct{}          // see settle; nil at first
+	settled  chan struct{}          // closed when the latest state has been reported; see settle
 
 	names  atomic.Pointer[meta.State]
 	lapsed atomic.Pointer[time.Time] // when the node last lost its lease, or nil
@@ -107,8 +107,9 @@ type Config struct {
 func New(c Config) *Exporter {
 	e := &Exporter{node: c.Node, own: c.Portals, log: c.Log, forget: c.Forget,
 		copier:  newCopier(c.Node),
-		changes: make(chan struct{}, 1), state: &meta.State{},
+		changes: make(chan struct{}, 1), settled: make(chan struct{}), state: &meta.State{},
 		units: map[meta.ID]*unit{}, targets: map[string]*exportedTarget{}, problems: map[string]exportError{}}
+	close(e.settled)
 	e.names.Store(e.state)
 	c.Target.Log, c.Target.Current, c.Target.Moving = c.Log, e.upToDate, e.moving()
 	c.Target.Refused = func(r target.Refusal) { c.Node.Sessions.LoginRefused(r.Host, r.Text) }

@@ -33,16 +33,14 @@ func (e *Exporter) settle(index uint64, devices []*lun.Device) {
 			}
 		}
 		<-time.After(e.orphansLeft())
-		if earlier != nil {
-			<-earlier
-		}
+		<-earlier
 		e.node.Sessions.Served(index)
 		close(settled)
 	}()
 }
 
 // orphansLeft returns for how long heads may still accept writes that were sent before the node last lost its lease. Their
-// commands ended at that moment.
+// commands ended at that moment. Sessions.AwaitSettled waits for such writes only while the node is recorded as down.
 func (e *Exporter) orphansLeft() time.Duration {
 	if lapsed := e.lapsed.Load(); lapsed != nil {
 		return e.node.Times().Longest().Admission - time.Since(*lapsed)
@@ -55,7 +53,7 @@ func isClosed(c <-chan struct{}) bool {
 	case <-c:
 		return true
 	default:
-		return c == nil
+		return false
 	}
 }
 
@@ -64,9 +62,6 @@ func (e *Exporter) AwaitSettled(ctx context.Context) error {
 	e.mu.Lock()
 	settled := e.settled
 	e.mu.Unlock()
-	if settled == nil {
-		return nil
-	}
 	select {
 	case <-settled:
 		return nil
