@@ -67,28 +67,27 @@ func (w *Writer) WholeCuts(ctx context.Context, diskID string) (cuts []string, _
 	return cuts, err
 }
 
-// beforeLoss returns the result of lastWhole for the time of a disk's latest loss, and the last backup that records that
-// loss. Both are nil once the disk has been whole again for Policy.Keep and at least a day. Until then the administrator
+// beforeLoss returns the result of lastWhole for the time of a disk's latest loss, and the backups that record the end of
+// that loss. Both are nil once the disk has been whole again for Policy.Keep and at least a day. Until then the administrator
 // may still need the data that was given up to make the disk whole.
 func (w *Writer) beforeLoss(ctx context.Context, c *Catalog) (whole, lossy []Backup, err error) {
 	end := len(c.Backups)
-	for end > 0 && !c.Backups[end-1].HasLoss() {
+	for end > 0 && !c.Backups[end-1].HasLoss() && (end == len(c.Backups) || !c.Backups[end].AfterLoss) {
 		end--
 	}
 	if end == 0 || end < len(c.Backups) && w.now().Sub(c.Backups[end].Written) >= max(w.Policy.Keep, day) {
 		return nil, nil, nil
 	}
-	then := *c
-	then.Backups = c.Backups[:end]
-	whole, err = w.Store.lastWhole(ctx, &then)
-	return whole, c.Backups[end-1 : end], err
+	whole, err = w.Store.lastWhole(ctx, c, end)
+	return whole, c.Backups[end-1 : min(end+1, len(c.Backups))], err
 }
 
 // lastWhole returns the backups whose chains must stay because they may hold the last copy of lost data. The catalog must
 // hold only one disk. The list runs from the newest backup without a recorded loss back to the first that is known
 // to be whole and has all its files, and has one backup of each chain. The files of the very newest are not checked.
-func (s *Store) lastWhole(ctx context.Context, c *Catalog) (list []Backup, _ error) {
-	for i, b := range slices.Backward(c.Backups) {
+// The backups from position end on are ignored.
+func (s *Store) lastWhole(ctx context.Context, c *Catalog, end int) (list []Backup, _ error) {
+	for i, b := range slices.Backward(c.Backups[:end]) {
 		if b.HasLoss() || b.Broken || len(list) > 0 && list[len(list)-1].Chain == b.Chain {
 			continue
 		}

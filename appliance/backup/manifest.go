@@ -40,6 +40,8 @@ type Backup struct {
 	LockedUntil time.Time `json:"locked_until,omitzero"` // zero if the backup has no lock
 
 	Loss *Loss `json:"loss,omitempty"` // nil if petal 0.3 has written the backup, which did not record losses
+	// AfterLoss means that a loss has been cleared since the previous backup, which may be from before that loss.
+	AfterLoss bool `json:"after_loss,omitempty"`
 
 	Broken bool `json:"broken,omitempty"` // the manifest of an earlier backup of the chain is missing
 }

@@ -31,7 +31,7 @@ func (w *Writer) Prune(ctx context.Context, diskID string, cuts ...string) (Prun
 	}
 	newest := complete[len(complete)-1]
 	first := min(newest.Chain, w.Policy.firstNeeded(c.Backups, w.now()))
-	whole, err := w.Store.lastWhole(ctx, c)
+	whole, err := w.Store.lastWhole(ctx, c, len(c.Backups))
 	if err != nil {
 		return Pruned{}, err
 	}

@@ -57,6 +57,7 @@ type Source struct {
 	With     []string // names of the other disks whose snapshots of the same moment are backed up
 
 	Unreadable bool   // the snapshot may have unreadable blocks, as in stream.Loss
+	AfterLoss  bool   // as in Backup
 	Previous   string // Contents of a backup that the store must have from an earlier call; may be empty
 
 	// Damaged, if not nil, is told why the last backups can no longer be restored, before they are replaced. Write fails
@@ -110,7 +111,7 @@ func (w *Writer) Write(ctx context.Context, src Source) (Backup, error) {
 // plan returns the existing backup of the snapshot, or else describes the next backup, which has no ID yet.
 func (w *Writer) plan(ctx context.Context, c *Catalog, src Source) (Backup, error) {
 	b := Backup{Origin: OriginOf(w.Secret), DiskID: src.DiskID, Contents: src.Contents, With: src.With[:min(len(src.With), maxWith)],
-		Sequence: 1, Recipients: fingerprintOf(w.Recipients)}
+		Sequence: 1, AfterLoss: src.AfterLoss, Recipients: fingerprintOf(w.Recipients)}
 	if n := len(c.Backups); n > 0 {
 		b.Sequence = c.Backups[n-1].Sequence + 1
 	}

@@ -73,6 +73,9 @@ type Loss struct {
 	Since time.Time `json:"since,omitzero"`
 	// Unreadable means that the snapshot may have unreadable blocks. This stream or an earlier one marks them (Extent.Lost).
 	Unreadable bool `json:"unreadable,omitempty"`
+	// Cleared means that the snapshot is whole, but that the disk has had a loss since the base was taken. The receiver's
+	// copy of the base may be the last one of that data.
+	Cleared bool `json:"cleared,omitempty"`
 }
 
 // LostSince returns Loss.Since, or the zero time if the sender does not report losses.

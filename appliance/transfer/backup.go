@@ -189,7 +189,7 @@ func (b *backuper) source(ctx context.Context, x *meta.BackupPlan, snapshot *met
 		Unreadable: mayBeUnreadable(s, snapshot), HasBase: func(contents string) bool { return backupBase(b.node.State(), x, snapshot, contents) != nil }}
 	// A replica that has joined the plan may have a snapshot of the last cut, which was not backed up.
 	if sent := health.SnapshotOfCut(s, snapshot.Disk, x.Sent); sent != nil && (x.Owns(sent) || len(x.Disks) == 1) {
-		source.Previous = ContentsID(sent)
+		source.Previous, source.AfterLoss = ContentsID(sent), followsLoss(s, sent, snapshot)
 	}
 	return source
 }
@@ -237,7 +237,7 @@ func (b *backuper) mayPrune(s *meta.State, x *meta.BackupPlan) bool {
 // the last ones from before a disk has lost data.
 func keptCuts(ctx context.Context, w *backup.Writer, x *meta.BackupPlan) ([]string, error) {
 	cuts := []string{meta.UUID(x.Sent)}
-	if x.Last.Loss == "" || len(x.Disks) == 1 {
+	if len(x.Disks) == 1 {
 		return cuts, nil
 	}
 	for _, id := range x.Disks {

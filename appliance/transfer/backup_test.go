@@ -80,7 +80,7 @@ func TestRetentionOfPlan(t *testing.T) {
 		}
 	}
 	set(metapb.ExpiryRule_PAUSE_EXPIRY)
-	ok(node.Submit(ctx, plan.Note(meta.Replicated{Sent: meta.ID{4}}, meta.BackupResult{Loss: "some"})))
+	ok(node.Submit(ctx, plan.Note(meta.Replicated{Sent: meta.ID{4}}, meta.BackupResult{}))) // as after a cleared loss, or during an upgrade
 	want(true, "12341234")
 	if stored, expired, err := Expiring(ctx, node, node.State(), plan, plan.Disks[:1]); stored != 4 || len(expired) != 4 {
 		t.Errorf("of %d backups, %d are expected to expire: %v", stored, len(expired), err)

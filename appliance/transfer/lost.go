@@ -40,6 +40,14 @@ func mayBeUnreadable(s *meta.State, x *meta.Snapshot) bool {
 		slices.ContainsFunc(s.LinksIn(family.GMap), func(id placement.LinkID) bool { return slices.ContainsFunc(meta.LostBlocks(s, id), listed) })
 }
 
+// followsLoss reports whether the snapshot x is whole, although its disk has lost data since the snapshot base was taken.
+// A loss marks all existing snapshots, and clearing it does not change them. In a replica, only the labels show it.
+func followsLoss(s *meta.State, base, x *meta.Snapshot) bool {
+	lacksData := func(x *meta.Snapshot) bool { return !x.LostSince.IsZero() || mayBeUnreadable(s, x) }
+	labelled := func(y *meta.Snapshot) bool { return y.Created.After(base.Created) && hasLossLabel(y) }
+	return !lacksData(x) && (lacksData(base) || slices.ContainsFunc(s.Snapshots(x.Disk), labelled))
+}
+
 // confirmLoss returns an error if the snapshot has lost writes since it was opened. Reads have then returned zeros or
 // older data without an error, while the header of the stream claims that the snapshot is whole.
 func (c *contents) confirmLoss(ctx context.Context) error {
@@ -77,24 +85,36 @@ func (c *contents) withCleared(changed chunkMasks, from, next placement.Chunk) (
 }
 
 // lossLabel marks a received snapshot whose source had lost data. Unlike the list of lost blocks, it exists from the
-// moment of the arrival.
+// moment of the arrival. clearedLabel marks the first snapshot after a loss has been cleared; see stream.Loss.
 const (
-	lossKey   = "loss"
-	lossLabel = lossKey + "=received"
+	lossKey      = "loss"
+	lossLabel    = lossKey + "=received"
+	clearedLabel = lossKey + "=cleared"
 )
 
-// lastWhole takes the received snapshots of a replica, oldest first. If some have lost data, it returns the position of
-// the last whole one before the latest of these, which must stay because it may be the last copy of that data.
-// Otherwise it returns -1.
-func lastWhole[T any](list []T, whole func(T) bool) int {
-	at := len(list) - 1
-	for at >= 0 && whole(list[at]) {
-		at--
+func hasLossLabel(x *meta.Snapshot) bool {
+	return slices.Contains(x.Labels, lossLabel) || slices.Contains(x.Labels, clearedLabel)
+}
+
+// keptForLoss takes the received snapshots of a replica, oldest first, and returns those that must stay because of the
+// latest one that is labelled with a loss. The last unlabelled one before it may be the last copy of the lost data, and
+// stays for as long as the labelled one exists. That one stays for meta.WeakeningDelay, however few snapshots are kept.
+func keptForLoss[T any](list []T, labelled func(T) bool, age func(T) time.Duration) []T {
+	last := len(list) - 1
+	for last >= 0 && !labelled(list[last]) {
+		last--
 	}
-	for at >= 0 && !whole(list[at]) {
-		at--
+	whole := last
+	for whole >= 0 && labelled(list[whole]) {
+		whole--
 	}
-	return at
+	switch {
+	case whole < 0:
+		return nil
+	case age(list[last]) < meta.WeakeningDelay:
+		return []T{list[whole], list[last]}
+	}
+	return []T{list[whole]}
 }
 
 // extentsAround reads ranges that contain unreadable blocks, and marks those blocks as lost in the result. It fails

@@ -82,8 +82,10 @@ func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 		}
 	}
 	labels := []string{meta.ReceivedLabel + in.h.ID}
-	if lossy || in.h.Loss != nil && *in.h.Loss != (stream.Loss{}) {
+	if loss := cmp.Or(in.h.Loss, &stream.Loss{}); lossy || loss.Unreadable || !loss.Since.IsZero() {
 		labels = append(labels, lossLabel)
+	} else if loss.Cleared {
+		labels = append(labels, clearedLabel)
 	}
 	if in.h.Loss != nil && in.Node.State().Supports(meta.TravellingLoss) {
 		whole.SourceLost = &in.h.Loss.Since

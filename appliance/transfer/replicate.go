@@ -316,7 +316,7 @@ func (m *watchdogReader) Read(b []byte) (int, error) {
 
 // pruneReplica deletes the oldest snapshots that a replica has received, until their number is down to the argument
 // keep. It never deletes the snapshot that holds the replica's current contents. After a rollback, that snapshot is
-// not necessarily the newest one. It also keeps the last whole snapshot, in addition to the others.
+// not necessarily the newest one. It also keeps those of keptForLoss, in addition to the others.
 func pruneReplica(ctx context.Context, remote *api.Client, name string, keep int, current string) error {
 	ctx, cancel := context.WithTimeout(ctx, replicateTimeout) // the client has no timeout for changes
 	defer cancel()
@@ -325,13 +325,11 @@ func pruneReplica(ctx context.Context, remote *api.Client, name string, keep int
 		return err
 	}
 	sent := slices.DeleteFunc(all, func(x api.Snapshot) bool { return x.Labels["received"] == "" })
-	var spared string
-	if at := lastWhole(sent, func(x api.Snapshot) bool { return x.Labels[lossKey] == "" }); at >= 0 {
-		spared = sent[at].Name
-	}
+	spared := keptForLoss(sent, func(x api.Snapshot) bool { return x.Labels[lossKey] != "" },
+		func(x api.Snapshot) time.Duration { return time.Since(x.Created) })
 	sent = slices.DeleteFunc(sent, func(x api.Snapshot) bool { return x.Contents == current })
 	for _, x := range sent[:max(0, len(sent)-(keep-1))] {
-		if x.Name == spared {
+		if slices.ContainsFunc(spared, func(y api.Snapshot) bool { return y.Name == x.Name }) {
 			continue
 		}
 		if err := remote.DeleteSnapshot(ctx, name, x.Name); err != nil && errorKind(err) != api.InUse && errorKind(err) != api.NotFound {

@@ -39,9 +39,7 @@ func surplus(s *meta.State, d *meta.Disk, now time.Time) []*meta.Snapshot {
 func neededBy(s *meta.State, d *meta.Disk) func(*meta.Snapshot) bool {
 	current, held := s.Family(d.Family).Epoch(d.Epoch).Parent, meta.AutoLockHeld(s, d.ID)
 	received := slices.DeleteFunc(s.Snapshots(d.ID), func(x *meta.Snapshot) bool { return !isReceived(x) })
-	if at := lastWhole(received, func(x *meta.Snapshot) bool { return !slices.Contains(x.Labels, lossLabel) }); at >= 0 {
-		held = append(slices.Clip(held), received[at])
-	}
+	held = slices.Concat(held, keptForLoss(received, hasLossLabel, func(x *meta.Snapshot) time.Duration { return time.Since(x.Created) }))
 	return func(x *meta.Snapshot) bool {
 		return x.Family == d.Family && x.Epoch == current || x.Locked() || meta.IsBeingSent(s, x) || slices.Contains(held, x)
 	}

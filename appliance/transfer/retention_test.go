@@ -13,7 +13,7 @@ func TestReplicaKeepsLastWhole(t *testing.T) {
 	ctx, node := t.Context(), loneNode(t)
 	d := must(node.CreateDisk(ctx, cluster.DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 512}))
 	for _, step := range []struct{ name, needed string }{
-		{"a", "a"}, {"b", "b"}, {"lost1", "b lost1"}, {"lost2", "b lost2"}, {"c", "b c"},
+		{"a", "a"}, {"b", "b"}, {"lost1", "b lost1"}, {"lost2", "b lost2"}, {"c", "b lost2 c"},
 	} {
 		labels := []string{meta.ReceivedLabel + step.name}
 		if strings.HasPrefix(step.name, "lost") {

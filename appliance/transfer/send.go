@@ -75,6 +75,7 @@ func (c *contents) send(ctx context.Context, from uint64, secrets bool, to io.Wr
 	h.Loss = &stream.Loss{Since: c.snapshot.LostSince, Unreadable: mayBeUnreadable(node.State(), c.snapshot)}
 	if c.since != nil {
 		h.Since, h.SinceID = c.since.Name, ContentsID(c.since)
+		h.Loss.Cleared = followsLoss(node.State(), c.since, c.snapshot)
 	}
 	w, err := stream.NewWriter(to, h)
 	if err != nil {

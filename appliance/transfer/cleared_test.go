@@ -1,0 +1,49 @@
+package transfer
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+)
+
+// TestBackupLearnsOfClearedLoss checks that only the first backup after a loss is told of it, also in a replica.
+func TestBackupLearnsOfClearedLoss(t *testing.T) {
+	ctx, node := t.Context(), loneNode(t)
+	d := must(node.CreateDisk(ctx, cluster.DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 512}))
+	plan, created := &meta.BackupPlan{Schedule: &meta.Schedule{Disks: []meta.ID{d.ID}}}, time.Now()
+	backUp := func(name string, want bool, labels ...string) {
+		t.Helper()
+		created = created.Add(time.Minute)
+		cut := cluster.CutDisk{Disk: "data", Snapshot: name, OfCut: meta.ID{name[0]}, Created: created}
+		x := must(node.Snapshots().Take(ctx, []cluster.CutDisk{cut}, labels)).Snapshot(d.ID, name)
+		if got := (&backuper{node: node}).source(ctx, plan, x, nil).AfterLoss; got != want {
+			t.Errorf("snapshot %s follows a loss: %t", name, got)
+		}
+		plan.Sent = x.Cut
+	}
+	backUp("a", false)
+	must(node.Propose(ctx, meta.Command(&metapb.Note{Kind: "loss", Text: "lost", Lost: []*metapb.SeenLink{{Gmap: node.State().Family(d.Family).GMap}}})))
+	must(node.UpdateDisk(ctx, "data", cluster.DiskChange{ClearLoss: true}))
+	backUp("b", true)
+	backUp("c", false)
+	backUp("d", true, clearedLabel)
+	backUp("e", false)
+}
+
+// TestKeptForLoss writes each snapshot as a letter, and those with a label as capitals.
+func TestKeptForLoss(t *testing.T) {
+	for _, x := range []struct {
+		list string
+		age  time.Duration
+		want string
+	}{{"abc", 0, ""}, {"ABc", 0, ""}, {"abCDe", 0, "bD"}, {"abCDe", meta.WeakeningDelay, "b"}} {
+		kept := keptForLoss(strings.Split(x.list, ""), func(s string) bool { return s < "a" }, func(string) time.Duration { return x.age })
+		if got := strings.Join(kept, ""); got != x.want {
+			t.Errorf("%+v: %q stay", x, got)
+		}
+	}
+}
