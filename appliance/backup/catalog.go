@@ -92,7 +92,7 @@ func (l *listing) add(v version, m *manifest, invalid error) error {
 		l.found[v.key] = m.Backup
 		delete(l.ignored, v.key)
 		if !ok {
-			l.memory += 1024 + 16*len(m.With) + len(strings.Join(m.With, ""))
+			l.memory += 1024 + 8*len(m.Damaged) + 16*len(m.With) + len(strings.Join(m.With, ""))
 		}
 	}
 	if l.memory > maxCatalog {

@@ -43,6 +43,11 @@ type Backup struct {
 	// AfterLoss means that a loss has been cleared since the previous backup, which may be from before that loss.
 	AfterLoss bool `json:"after_loss,omitempty"`
 
+	// Checked is the earlier chain whose files were checked with this backup, and Damaged lists the earlier chains that
+	// have been reported as damaged.
+	Checked uint64   `json:"checked_chain,omitempty"`
+	Damaged []uint64 `json:"damaged_chains,omitempty"`
+
 	Broken bool `json:"broken,omitempty"` // the manifest of an earlier backup of the chain is missing
 }
 

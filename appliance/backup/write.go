@@ -3,7 +3,6 @@ package backup
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"path"
@@ -60,9 +59,11 @@ type Source struct {
 	AfterLoss  bool   // as in Backup
 	Previous   string // Contents of a backup that the store must have from an earlier call; may be empty
 
-	// Damaged, if not nil, is told why the last backups can no longer be restored, before they are replaced. Write fails
+	// Damaged, if not nil, is told why earlier backups can no longer be restored, before the new one begins. Write fails
 	// if it returns an error, so that the damage is never passed over in silence.
 	Damaged func(problem string) error
+	// Unchecked, if not nil, is told why an earlier chain could not be checked. The new backup does not depend on that chain.
+	Unchecked func(error)
 
 	// HasBase reports whether Send can write the changes since the snapshot with the given contents ID.
 	HasBase func(contents string) bool
@@ -132,31 +133,13 @@ func (w *Writer) plan(ctx context.Context, c *Catalog, src Source) (Backup, erro
 		b.LockedUntil = time.Time{}
 	}
 	b.Attempt = shortHash(fmt.Appendln(nil, b.Contents, b.Parent, b.Recipients))
-	return b, nil
-}
-
-// checkLast reports whether the last chain still has all its files. An increment is worthless if some have
-// disappeared, for example by a lifecycle rule. checkLast passes any damage to src.Damaged.
-func (w *Writer) checkLast(ctx context.Context, c *Catalog, src Source) (complete bool, err error) {
-	chain := only(c.Backups, func(b Backup) bool { return b.Chain == c.Backups[len(c.Backups)-1].Chain })
-	if at := slices.IndexFunc(chain, func(b Backup) bool { return b.Broken }); at >= 0 {
-		_, err = c.Chain(chain[at])
-	} else {
-		err = w.Store.checkPresent(ctx, chain)
+	if len(c.Backups) > 0 {
+		last := c.Backups[len(c.Backups)-1]
+		if b.Checked, b.Damaged, err = w.checkEarlier(ctx, c, last, src); !complete {
+			b.Damaged = append(b.Damaged, last.Chain)
+		}
 	}
-	var problem string
-	switch damage, damaged := errors.AsType[*Damage](err); {
-	case damaged:
-		problem = fmt.Sprintf("backup %s and the backups that build on it cannot be restored (%s)", damage.Backup, api.OneLine(damage.What))
-	case err != nil:
-		return false, err
-	case src.Previous != "" && !slices.ContainsFunc(c.Backups, func(b Backup) bool { return b.Contents == src.Previous }):
-		problem = "the previous backup has disappeared, and earlier ones may have too"
-	}
-	if problem != "" && src.Damaged != nil {
-		return err == nil, src.Damaged(problem)
-	}
-	return err == nil, nil
+	return b, err
 }
 
 // baseOf returns the last backup if it already holds the snapshot. Otherwise it returns the newest backup of the last
