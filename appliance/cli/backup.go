@@ -17,6 +17,7 @@ import (
 
 	"petal/appliance/backup"
 	"petal/appliance/config"
+	"petal/cluster/phrase"
 )
 
 var backupCommand = group("backup", "back up disks to S3 or a directory, and restore them",
@@ -180,7 +181,7 @@ func withCatalog(c *call, use func(context.Context, *backup.Store, *backup.Catal
 	return err
 }
 
-// findBackup returns the chain that ends with the backup DISK[@BACKUP]. It warns if the name of the disk is ambiguous.
+// findBackup returns the chain that ends with the backup DISK[@BACKUP]. It warns if a name is ambiguous.
 func findBackup(c *call, catalog *backup.Catalog, arg string) ([]backup.Backup, error) {
 	disk, name, named := strings.Cut(arg, "@")
 	if disk == "" || named && name == "" {
@@ -196,6 +197,15 @@ func findBackup(c *call, catalog *backup.Catalog, arg string) ([]backup.Backup, 
 	}
 	if slices.ContainsFunc(catalog.Of(disk), func(x backup.Backup) bool { return x.DiskID != b.DiskID }) {
 		c.say("petal: warning: several disks have had the name %s; `petal backup list URL %[1]s` shows the backups of the others", disk)
+	}
+	var namesakes []string
+	for _, x := range slices.Backward(catalog.Of(b.DiskID)) {
+		if x.Snapshot == name && x.Contents != b.Contents {
+			namesakes = append(namesakes, fmt.Sprintf("%s (taken %s)", x, x.Created.Local().Format(time.DateTime)))
+		}
+	}
+	if len(namesakes) > 0 {
+		c.say("petal: warning: several snapshots have had the name %s; using the newest backup, %s, and not %s", name, b, phrase.Some(namesakes))
 	}
 	return catalog.Chain(b)
 }
