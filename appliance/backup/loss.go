@@ -17,6 +17,8 @@ type Loss struct {
 	Bytes uint64 `json:"bytes,omitempty"`
 	// Since is as in stream.Loss: from this time on, unknown ranges hold zeros or older data.
 	Since time.Time `json:"since,omitzero"`
+	// LastWrites is as in stream.Loss: at most the writes that were in a journal are missing.
+	LastWrites bool `json:"last_writes,omitempty"`
 }
 
 // Any reports whether data is lost.
@@ -25,7 +27,9 @@ func (l Loss) Any() bool { return l.Bytes > 0 || !l.Since.IsZero() }
 // String describes the loss in a sentence without a full stop. It is empty if no data is lost.
 func (l Loss) String() string {
 	var parts []string
-	if !l.Since.IsZero() {
+	if l.LastWrites {
+		parts = append(parts, "the backup may lack the last writes before the loss of a journal, which was accepted at "+l.Since.Local().Format(time.DateTime))
+	} else if !l.Since.IsZero() {
 		parts = append(parts, "the disk lost writes at "+l.Since.Local().Format(time.DateTime)+", and the backup has zeros or older data in their place")
 	}
 	if l.Bytes > 0 {
@@ -117,7 +121,8 @@ const maxSpans = 1 << 20
 
 // Of returns the exact loss of b, which must be the backup that was read last.
 func (l *Losses) Of(b Backup) Loss {
-	out := Loss{Since: b.loss().Since, Bytes: l.untracked}
+	out := b.loss()
+	out.Bytes = l.untracked
 	for _, r := range l.before {
 		out.Bytes += r.to - r.from
 	}

@@ -62,7 +62,7 @@ func (u *upload) run(ctx context.Context, fail context.CancelCauseFunc, s *strea
 		return fmt.Errorf("the stream of %s does not have the contents that the backup has requested", h)
 	}
 	u.header, u.m.Disk, u.m.Snapshot, u.m.Cut, u.m.Size, u.m.Created = h, h.Disk, h.Snapshot, h.Cut, h.Size, h.Created.UTC()
-	u.m.Loss = &Loss{Since: h.LostSince().UTC()}
+	u.m.Loss = &Loss{Since: h.LostSince().UTC(), LastWrites: h.Loss != nil && h.Loss.LastWrites}
 	if !u.m.valid() {
 		return fmt.Errorf("%q cannot be backed up: a name or number does not fit into a manifest", h)
 	}

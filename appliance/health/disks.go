@@ -161,7 +161,12 @@ func (a assessment) withLoss(s *meta.State, d *meta.Disk) assessment {
 	}
 	loss := dataLost.of(api.Subject{}, message, api.Fix{Description: "check the data on a host, or restore the disk from a backup; then clear this condition",
 		Command: "petal disk set " + d.Name + " --clear-loss", Needs: api.NeedsBackup})
-	a.findings = append(findings{{Condition: loss, buckets: shareOf(s, d, d.MayBeOld)}}, a.findings...)
+	share := shareOf(s, d, d.MayBeOld)
+	if d.Lost == (placement.Positions{}) { // only the source knows how much it has lost
+		share, loss.Subject = 0, subjectOf(s, meta.AboutDisk(d))
+		loss.Message = fmt.Sprintf("disk %q was received from a disk in which an unknown part has %s", d.Name, message)
+	}
+	a.findings = append(findings{{Condition: loss, buckets: share}}, a.findings...)
 	return a
 }
 

@@ -316,10 +316,13 @@ func (in *receiving) finish(ctx context.Context) error {
 
 // reportLoss records an event if the part brings a loss that the base did not have.
 func (in *receiving) reportLoss(ctx context.Context, d, part *meta.Disk) error {
-	if part.LostSince.IsZero() || in.base != nil && !in.base.LostSince.IsZero() {
+	if part.LostSince.IsZero() || in.base != nil && !in.base.LostSince.IsZero() && in.base.LastWrites == part.LastWrites {
 		return nil
 	}
 	text := fmt.Sprintf("disk %s has received a snapshot that had lost data: hosts read zeros or older data there, without an error", d.Name)
+	if part.LastWrites {
+		text = fmt.Sprintf("disk %s has received a snapshot that may lack the last writes before the loss of a journal", d.Name)
+	}
 	_, err := in.Node.Propose(ctx, meta.Note(meta.LossReceived, meta.AboutDisk(d), text))
 	return apierr.From(err)
 }

@@ -88,7 +88,7 @@ func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 		labels = append(labels, clearedLabel)
 	}
 	if in.h.Loss != nil && in.Node.State().Supports(meta.TravellingLoss) {
-		whole.SourceLost = &in.h.Loss.Since
+		whole.SourceLost, whole.SourceLastWrites = &in.h.Loss.Since, in.h.Loss.LastWrites
 	}
 	_, err = in.Cut(ctx, []cluster.CutDisk{whole}, labels)
 	return err

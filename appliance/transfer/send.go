@@ -72,7 +72,7 @@ func (c *contents) send(ctx context.Context, from uint64, secrets bool, to io.Wr
 	h := stream.Header{Disk: disk, Snapshot: name, ID: ContentsID(c.snapshot), Size: c.snapshot.Size,
 		BlockSize: c.disk.BlockSize, Created: c.snapshot.Created, Cut: meta.UUID(c.snapshot.Cut), From: from}
 	h.Access = accessOf(node, c.disk, secrets)
-	h.Loss = &stream.Loss{Since: c.snapshot.LostSince, Unreadable: mayBeUnreadable(node.State(), c.snapshot)}
+	h.Loss = &stream.Loss{Since: c.snapshot.LostSince, LastWrites: c.snapshot.LastWrites, Unreadable: mayBeUnreadable(node.State(), c.snapshot)}
 	if c.since != nil {
 		h.Since, h.SinceID = c.since.Name, ContentsID(c.since)
 		h.Loss.Cleared = followsLoss(node.State(), c.since, c.snapshot)

@@ -73,9 +73,11 @@ const LossReceived EventCode = "loss.received"
 
 // followSource records when the source of received data has lost writes. The time is zero if the source has no such
 // loss, or no longer has it. A loss in this cluster stays, because the source knows nothing of it.
-func (l *Loss) followSource(since time.Time) {
+func (l *Loss) followSource(since time.Time, lastWrites bool) {
 	if l.Lost == (placement.Positions{}) {
-		l.LostSince = since
+		l.LostSince, l.LastWrites = since, lastWrites && !since.IsZero()
+	} else if !since.IsZero() {
+		l.LastWrites = l.LastWrites && lastWrites
 	}
 }
 

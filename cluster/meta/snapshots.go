@@ -359,7 +359,7 @@ func (n *State) cutDisk(d *Disk, c *metapb.CutDisk, cut ID, labels []string) err
 		}
 	}
 	if c.SourceLostMs != nil {
-		d.followSource(unixMs(*c.SourceLostMs))
+		d.followSource(unixMs(*c.SourceLostMs), c.SourceLastWrites)
 	}
 	if cause := discardedBy(n, d, c); cause != "" {
 		return endEpochIntoTrash(n, d, c, cut, cause)

@@ -31,7 +31,8 @@ type CutDisk struct {
 	Created time.Time
 
 	// SourceLost, if not nil, is meta.Loss.LostSince of the source of a received snapshot. It needs meta.TravellingLoss.
-	SourceLost *time.Time
+	SourceLost       *time.Time
+	SourceLastWrites bool // meta.Loss.LastWrites of that source
 }
 
 // Take takes snapshots of disks, all at the same moment, or rolls disks back. Meanwhile, writes to the disks
@@ -125,7 +126,7 @@ func (x CutDisk) encode(s *meta.State) (*metapb.CutDisk, error) {
 	}
 	if since := x.SourceLost; since != nil {
 		if p.SourceLostMs = new(int64(0)); !since.IsZero() {
-			*p.SourceLostMs = max(since.UnixMilli(), 1)
+			*p.SourceLostMs, p.SourceLastWrites = max(since.UnixMilli(), 1), x.SourceLastWrites
 		}
 	}
 	return p, s.CheckCut(owner, "", x.BackTo)

@@ -14709,19 +14709,20 @@ func (x *Cut) GetHoldOn() bool {
 }
 
 type CutDisk struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
-	Snapshot      string                 `protobuf:"bytes,2,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                    // name for the epoch that ends; empty if it is not kept as a snapshot
-	BackTo        string                 `protobuf:"bytes,3,opt,name=back_to,json=backTo,proto3" json:"back_to,omitempty"`          // roll back to this snapshot; empty for no rollback
-	TakenFrom     []byte                 `protobuf:"bytes,4,opt,name=taken_from,json=takenFrom,proto3" json:"taken_from,omitempty"` // another disk of the family from which the snapshot back_to is transferred
-	Become        []byte                 `protobuf:"bytes,5,opt,name=become,proto3" json:"become,omitempty"`                        // switch to the data of this other disk, which is deleted
-	Replica       ReplicaRule            `protobuf:"varint,140,opt,name=replica,proto3,enum=petal.meta.ReplicaRule" json:"replica,omitempty"`
-	OfCut         []byte                 `protobuf:"bytes,141,opt,name=of_cut,json=ofCut,proto3" json:"of_cut,omitempty"`                               // for a snapshot from another cluster, its original cut
-	CreatedMs     int64                  `protobuf:"varint,142,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`                  // and its original time
-	BeforeShrink  bool                   `protobuf:"varint,410,opt,name=before_shrink,json=beforeShrink,proto3" json:"before_shrink,omitempty"`         // the epoch that ends goes into the trash, if that is on
-	SourceLostMs  *int64                 `protobuf:"varint,540,opt,name=source_lost_ms,json=sourceLostMs,proto3,oneof" json:"source_lost_ms,omitempty"` // for a received snapshot, Disk.lost_ms of its source; 0 if that has no loss
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Disk             []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
+	Snapshot         string                 `protobuf:"bytes,2,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                    // name for the epoch that ends; empty if it is not kept as a snapshot
+	BackTo           string                 `protobuf:"bytes,3,opt,name=back_to,json=backTo,proto3" json:"back_to,omitempty"`          // roll back to this snapshot; empty for no rollback
+	TakenFrom        []byte                 `protobuf:"bytes,4,opt,name=taken_from,json=takenFrom,proto3" json:"taken_from,omitempty"` // another disk of the family from which the snapshot back_to is transferred
+	Become           []byte                 `protobuf:"bytes,5,opt,name=become,proto3" json:"become,omitempty"`                        // switch to the data of this other disk, which is deleted
+	Replica          ReplicaRule            `protobuf:"varint,140,opt,name=replica,proto3,enum=petal.meta.ReplicaRule" json:"replica,omitempty"`
+	OfCut            []byte                 `protobuf:"bytes,141,opt,name=of_cut,json=ofCut,proto3" json:"of_cut,omitempty"`                                     // for a snapshot from another cluster, its original cut
+	CreatedMs        int64                  `protobuf:"varint,142,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`                        // and its original time
+	BeforeShrink     bool                   `protobuf:"varint,410,opt,name=before_shrink,json=beforeShrink,proto3" json:"before_shrink,omitempty"`               // the epoch that ends goes into the trash, if that is on
+	SourceLostMs     *int64                 `protobuf:"varint,540,opt,name=source_lost_ms,json=sourceLostMs,proto3,oneof" json:"source_lost_ms,omitempty"`       // for a received snapshot, Disk.lost_ms of its source; 0 if that has no loss
+	SourceLastWrites bool                   `protobuf:"varint,541,opt,name=source_last_writes,json=sourceLastWrites,proto3" json:"source_last_writes,omitempty"` // Disk.last_writes of that source; only with source_lost_ms
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *CutDisk) Reset() {
@@ -14822,6 +14823,13 @@ func (x *CutDisk) GetSourceLostMs() int64 {
 		return *x.SourceLostMs
 	}
 	return 0
+}
+
+func (x *CutDisk) GetSourceLastWrites() bool {
+	if x != nil {
+		return x.SourceLastWrites
+	}
+	return false
 }
 
 type GMapVersions struct {
@@ -18586,7 +18594,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05disks\x18\x02 \x03(\v2\x13.petal.meta.CutDiskR\x05disks\x124\n" +
 	"\bversions\x18\x03 \x03(\v2\x18.petal.meta.GMapVersionsR\bversions\x12\x16\n" +
 	"\x06labels\x18\x04 \x03(\tR\x06labels\x12\x17\n" +
-	"\ahold_on\x18\x05 \x01(\bR\x06holdOn\"\xda\x02\n" +
+	"\ahold_on\x18\x05 \x01(\bR\x06holdOn\"\x89\x03\n" +
 	"\aCutDisk\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x1a\n" +
 	"\bsnapshot\x18\x02 \x01(\tR\bsnapshot\x12\x17\n" +
@@ -18599,7 +18607,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x8e\x01 \x01(\x03R\tcreatedMs\x12$\n" +
 	"\rbefore_shrink\x18\x9a\x03 \x01(\bR\fbeforeShrink\x12*\n" +
-	"\x0esource_lost_ms\x18\x9c\x04 \x01(\x03H\x00R\fsourceLostMs\x88\x01\x01B\x11\n" +
+	"\x0esource_lost_ms\x18\x9c\x04 \x01(\x03H\x00R\fsourceLostMs\x88\x01\x01\x12-\n" +
+	"\x12source_last_writes\x18\x9d\x04 \x01(\bR\x10sourceLastWritesB\x11\n" +
 	"\x0f_source_lost_ms\"4\n" +
 	"\fGMapVersions\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x10\n" +
