@@ -80,7 +80,15 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 	if len(x.Names) == 0 {
 		x.Names = health.DiskNames(a.node.State(), x.Disks)
 	}
-	kept := max(x.Keep, keptSoFar(ctx, before, &x, strings.TrimSpace(n.Token)))
+	kept, counted := keptSoFar(ctx, before, &x, strings.TrimSpace(n.Token))
+	if !counted && !n.DeleteNow {
+		x.Uncounted = before.Supports(meta.DelayedRetention)
+		// Without a snapshot in common, no transfer reaches an existing replica.
+		if !x.Uncounted && slices.ContainsFunc(x.Disks, func(id meta.ID) bool { return len(before.Snapshots(id)) > 0 }) {
+			api.Warn(ctx, "the other cluster does not answer, so existing replicas may hold more snapshots than the replication would keep")
+			kept = meta.MaxKeep
+		}
+	}
 	if wait, err := mustWait(ctx, before, n.DeleteNow, kept > x.Keep); err != nil {
 		return api.Replication{}, err
 	} else if wait && kept > x.Keep && x.Keep > 0 {
@@ -113,35 +121,25 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 }
 
 // keptSoFar returns how many snapshots the replicas of x have been keeping. If x begins to send to some of them, they may
-// remain from a deleted replication, so keptSoFar asks the other cluster. If that does not answer, and one of the disks is
-// known to have lost its replication, it assumes the most.
-func keptSoFar(ctx context.Context, s *meta.State, x *meta.Replication, token string) (kept int) {
-	var begins, resumes bool
+// remain from a deleted replication, so keptSoFar asks the other cluster. If that does not answer, counted is false.
+func keptSoFar(ctx context.Context, s *meta.State, x *meta.Replication, token string) (kept int, counted bool) {
+	var begins bool
 	for i, id := range x.Disks {
 		old := s.Replication(id)
 		if old == nil {
-			begins, resumes = true, resumes || wasReplicated(s, id)
+			begins = true
 			continue
 		}
 		kept = max(kept, old.Keep)
-		begins = begins || !slices.Equal(old.To, x.To) || i >= len(x.Names) || old.Names[slices.Index(old.Disks, id)] != x.Names[i]
+		begins = begins || old.Uncounted || !slices.Equal(old.To, x.To) || i >= len(x.Names) || old.Names[slices.Index(old.Disks, id)] != x.Names[i]
 	}
 	if !begins {
-		return kept
+		return kept, true
 	}
 	ctx, cancel := context.WithTimeout(ctx, forecastTimeout)
 	defer cancel()
 	held, err := transfer.HeldSnapshots(ctx, x, token)
-	if err != nil && resumes {
-		held = meta.MaxKeep
-	}
-	return max(kept, min(held, meta.MaxKeep))
-}
-
-// wasReplicated reports whether a disk has snapshots that it may share with a replica, and traces of a replication.
-func wasReplicated(s *meta.State, disk meta.ID) bool {
-	removed := func(e *meta.Event) bool { return e.Code == meta.ReplicationRemoved && e.About.ID == meta.UUID(disk) }
-	return len(s.Scheduled(disk, meta.ReplicationSchedule)) > 0 || len(s.Snapshots(disk)) > 0 && slices.ContainsFunc(s.Events(), removed)
+	return max(kept, min(held, meta.MaxKeep)), err == nil
 }
 
 func surplusText(old, keep int) string {

@@ -114,6 +114,11 @@ func (r replicator) send(t *job.Task, x *meta.Replication, cut []*meta.Snapshot)
 	if err != nil {
 		return err
 	}
+	if x.Uncounted {
+		if x, err = r.count(ctx, remote, x); err != nil {
+			return err
+		}
+	}
 	for i, snapshot := range cut {
 		if !snapshot.LostSince.IsZero() && !meta.TravellingLoss.In(status.Cluster.Release) {
 			return errCannotMark
@@ -136,6 +141,19 @@ func (r replicator) send(t *job.Task, x *meta.Replication, cut []*meta.Snapshot)
 		}
 	}
 	return nil
+}
+
+// count records how many snapshots the replicas hold, which delays a lower Keep. It returns the resulting settings.
+func (r replicator) count(ctx context.Context, remote *api.Client, x *meta.Replication) (*meta.Replication, error) {
+	held, err := heldAt(ctx, remote, x)
+	if err != nil {
+		return nil, err
+	}
+	note := x.Note(cmp.Or(r.node.State().Replication(x.Disks[0]), x).Replicated)
+	note.Held = new(uint32(held))
+	counted := *x
+	counted.Keep = max(x.Keep, min(held, meta.MaxKeep))
+	return &counted, apierr.From(r.node.Submit(ctx, note))
 }
 
 // connect returns a client for the first node of the other cluster that answers, and that node's status.
@@ -346,6 +364,10 @@ func HeldSnapshots(ctx context.Context, x *meta.Replication, token string) (most
 	if remote == nil {
 		return 0, err
 	}
+	return heldAt(ctx, remote, x)
+}
+
+func heldAt(ctx context.Context, remote *api.Client, x *meta.Replication) (most int, _ error) {
 	for _, name := range x.Names {
 		all, err := remote.Snapshots(ctx, name)
 		if err != nil && errorKind(err) != api.NotFound {

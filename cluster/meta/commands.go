@@ -155,7 +155,9 @@ func releaseOfFields(msg proto.Message) uint32 {
 	case *metapb.MaskLun:
 		in5 = c.IfVersion != ""
 	case *metapb.Replication:
-		in4, in5 = c.Class != "" || c.SealedClass != "", c.NextKeep != 0
+		in4, in5 = c.Class != "" || c.SealedClass != "", c.NextKeep != 0 || c.Uncounted
+	case *metapb.NoteReplicated:
+		in5 = c.Held != nil
 	case *metapb.Note:
 		in3, in5 = len(c.Lost) > 0, c.LastWrites
 	case *metapb.SetCA:

@@ -2,6 +2,7 @@ package meta
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -27,6 +28,9 @@ type Replication struct {
 	// Unless NextKeep is 0, it replaces Keep when the deadline NextFrom has passed.
 	NextKeep int
 	NextFrom Deadline
+	// Uncounted means that the other cluster has not yet said how many snapshots the replicas hold. Nothing may be sent
+	// until it has, because Keep may be lower.
+	Uncounted bool
 
 	Replicated
 }
@@ -137,13 +141,19 @@ func (n *State) setReplication(c *metapb.Replication) error {
 	about := AboutDisk(n.disks.get(x.Disks[0]))
 	n.event("snapshot.replication-set", about, "set up the replication of disk %s to %s", about.Name, x.To[0])
 	if x.NextKeep != 0 && x.NextFrom.IsZero() {
-		x.NextFrom = newDeadline(n, WeakeningDelay)
-		n.event(ReplicaRetentionShortened, about,
-			"the replication of disk %s will keep %d snapshots instead of %d from %s; to cancel that, set it again with --keep %[3]d",
-			about.Name, x.NextKeep, x.Keep, deadlineText(n, x.NextFrom))
+		x.delayNextKeep(n)
 	}
 	n.replications.set(x.Disks[0], x)
 	return nil
+}
+
+// delayNextKeep begins the delay after which NextKeep applies, and alerts.
+func (x *Replication) delayNextKeep(n *State) {
+	x.NextFrom = newDeadline(n, WeakeningDelay)
+	about := AboutDisk(n.disks.get(x.Disks[0]))
+	n.event(ReplicaRetentionShortened, about,
+		"the replication of disk %s will keep %d snapshots instead of %d from %s; to cancel that, set it again with --keep %[3]d",
+		about.Name, x.NextKeep, x.Keep, deadlineText(n, x.NextFrom))
 }
 
 // ReplicaRetentionShortened alerts when a replication is asked to keep fewer snapshots.
@@ -224,6 +234,13 @@ func (n *State) noteReplicated(c *metapb.NoteReplicated) error {
 	if x.Replicated, err = replicatedOf(c.Now); err != nil {
 		return err
 	}
+	if c.Held != nil && x.Uncounted {
+		x.Uncounted = false
+		if held := int(min(*c.Held, MaxKeep)); held > x.Keep {
+			x.Keep, x.NextKeep = held, cmp.Or(x.NextKeep, x.Keep)
+			x.delayNextKeep(n)
+		}
+	}
 	n.replications.set(id, &x)
 	if about := AboutDisk(n.disks.get(id)); x.Failed != "" && old.Failed == "" {
 		n.event(ReplicationFailed, about, "the replication of disk %s to %s has failed: %s", about.Name, x.To[0], x.Failed)
@@ -283,7 +300,7 @@ func RefuseTaken(name string) error {
 func (x *Replication) encode() *metapb.Replication {
 	return &metapb.Replication{Disks: encodeIDs(x.Disks), Names: x.Names, To: x.To, EncryptedToken: x.Token,
 		EveryS: uint64(x.Every / time.Second), Keep: uint32(x.Keep), Scheme: x.Scheme, Class: x.Class, SealedClass: x.SealedClass,
-		NextKeep: uint32(x.NextKeep), NextFrom: x.NextFrom.encode(), Now: x.Replicated.encode()}
+		NextKeep: uint32(x.NextKeep), NextFrom: x.NextFrom.encode(), Uncounted: x.Uncounted, Now: x.Replicated.encode()}
 }
 
 // Command returns the command that creates or changes the replication. The command omits the progress,
@@ -328,7 +345,7 @@ func replicatedOf(p *metapb.Replicated) (r Replicated, err error) {
 
 func replicationOf(p *metapb.Replication) (*Replication, error) {
 	x := &Replication{Names: p.Names, To: p.To, Token: p.EncryptedToken, Keep: int(p.Keep), Scheme: p.Scheme, Class: p.Class, SealedClass: p.SealedClass,
-		NextKeep: int(p.NextKeep), NextFrom: deadlineOf(p.NextFrom),
+		NextKeep: int(p.NextKeep), NextFrom: deadlineOf(p.NextFrom), Uncounted: p.Uncounted,
 		Every: time.Duration(min(p.EveryS, uint64(2*maxEvery/time.Second))) * time.Second}
 	var err error
 	if x.Replicated, err = replicatedOf(p.Now); err != nil {

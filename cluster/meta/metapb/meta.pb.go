@@ -5461,6 +5461,7 @@ type Replication struct {
 	SealedClass    string                 `protobuf:"bytes,521,opt,name=sealed_class,json=sealedClass,proto3" json:"sealed_class,omitempty"` // likewise; empty means the same as class. Since petal 0.3.
 	NextKeep       uint32                 `protobuf:"varint,660,opt,name=next_keep,json=nextKeep,proto3" json:"next_keep,omitempty"`         // replaces keep after a delay; 0: no change is pending. Since petal 0.4.
 	NextFrom       *Deadline              `protobuf:"bytes,661,opt,name=next_from,json=nextFrom,proto3" json:"next_from,omitempty"`          // the end of that delay; ignored in a command
+	Uncounted      bool                   `protobuf:"varint,662,opt,name=uncounted,proto3" json:"uncounted,omitempty"`                       // the snapshots of the replicas must be counted before the next transfer. Since petal 0.4.
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -5577,6 +5578,13 @@ func (x *Replication) GetNextFrom() *Deadline {
 		return x.NextFrom
 	}
 	return nil
+}
+
+func (x *Replication) GetUncounted() bool {
+	if x != nil {
+		return x.Uncounted
+	}
+	return false
 }
 
 // Replicated is the progress of a replication or a backup plan.
@@ -14978,6 +14986,7 @@ type NoteReplicated struct {
 	Disk           []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"` // its first disk
 	Now            *Replicated            `protobuf:"bytes,2,opt,name=now,proto3" json:"now,omitempty"`
 	EncryptedToken []byte                 `protobuf:"bytes,3,opt,name=encrypted_token,json=encryptedToken,proto3" json:"encrypted_token,omitempty"` // must match; it changes each time that the replication is set
+	Held           *uint32                `protobuf:"varint,660,opt,name=held,proto3,oneof" json:"held,omitempty"`                                  // ends Replication.uncounted: the most snapshots that a replica holds. Since petal 0.4.
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -15031,6 +15040,13 @@ func (x *NoteReplicated) GetEncryptedToken() []byte {
 		return x.EncryptedToken
 	}
 	return nil
+}
+
+func (x *NoteReplicated) GetHeld() uint32 {
+	if x != nil && x.Held != nil {
+		return *x.Held
+	}
+	return 0
 }
 
 // MergeEpoch reports that all blocks of an epoch have been written to its parent, which nothing else needs.
@@ -17783,7 +17799,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x18\n" +
 	"\ahistory\x18\x03 \x01(\fR\ahistory\x12\x14\n" +
 	"\x05alarm\x18\x04 \x01(\tR\x05alarm\x12\x18\n" +
-	"\adismiss\x18\x05 \x01(\bR\adismiss\"\xee\x02\n" +
+	"\adismiss\x18\x05 \x01(\bR\adismiss\"\x8d\x03\n" +
 	"\vReplication\x12\x14\n" +
 	"\x05disks\x18\x01 \x03(\fR\x05disks\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x0e\n" +
@@ -17796,7 +17812,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05class\x18\x88\x04 \x01(\tR\x05class\x12\"\n" +
 	"\fsealed_class\x18\x89\x04 \x01(\tR\vsealedClass\x12\x1c\n" +
 	"\tnext_keep\x18\x94\x05 \x01(\rR\bnextKeep\x122\n" +
-	"\tnext_from\x18\x95\x05 \x01(\v2\x14.petal.meta.DeadlineR\bnextFrom\"\xbc\x01\n" +
+	"\tnext_from\x18\x95\x05 \x01(\v2\x14.petal.meta.DeadlineR\bnextFrom\x12\x1d\n" +
+	"\tuncounted\x18\x96\x05 \x01(\bR\tuncounted\"\xbc\x01\n" +
 	"\n" +
 	"Replicated\x12\x12\n" +
 	"\x04sent\x18\x01 \x01(\fR\x04sent\x12\x17\n" +
@@ -18616,11 +18633,13 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x0eRemoveSchedule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"'\n" +
 	"\x11RemoveReplication\x12\x12\n" +
-	"\x04disk\x18\x01 \x01(\fR\x04disk\"w\n" +
+	"\x04disk\x18\x01 \x01(\fR\x04disk\"\x9a\x01\n" +
 	"\x0eNoteReplicated\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12(\n" +
 	"\x03now\x18\x02 \x01(\v2\x16.petal.meta.ReplicatedR\x03now\x12'\n" +
-	"\x0fencrypted_token\x18\x03 \x01(\fR\x0eencryptedToken\"b\n" +
+	"\x0fencrypted_token\x18\x03 \x01(\fR\x0eencryptedToken\x12\x18\n" +
+	"\x04held\x18\x94\x05 \x01(\rH\x00R\x04held\x88\x01\x01B\a\n" +
+	"\x05_held\"b\n" +
 	"\n" +
 	"MergeEpoch\x12\x16\n" +
 	"\x06family\x18\x01 \x01(\rR\x06family\x12\x12\n" +
@@ -19424,6 +19443,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 	file_cluster_meta_metapb_meta_proto_msgTypes[139].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[148].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[155].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[159].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[162].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[178].OneofWrappers = []any{
 		(*Message_Raft)(nil),
