@@ -92,7 +92,8 @@ func (a disks) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, error) 
 	if spec.ACL, err = a.hostList(ctx, d.Initiators); err != nil {
 		return api.Disk{}, err
 	}
-	if err := inheritGuard(ctx, a.node, &spec, d); err != nil {
+	sourceRules, err := inheritGuard(ctx, a.node, &spec, d)
+	if err != nil {
 		return api.Disk{}, err
 	}
 	inherited := spec.Guard
@@ -106,6 +107,7 @@ func (a disks) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, error) 
 	a.log.Info("disk created", "disk", d.Name, "bytes", made.Size, "target", spec.Target, "from", d.From)
 	if !d.NoExport || spec.Target != "" {
 		warnInherited(ctx, d.Name, inherited)
+		warnNotInherited(ctx, d.Name, spec.ACL, sourceRules, spec.Guard)
 	}
 	warnUnfitHome(ctx, a.node.State(), spec)
 	a.warnAboutExport(ctx, spec.Target, d.Name)

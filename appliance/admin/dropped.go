@@ -20,6 +20,11 @@ func (a *core) reportDropped(ctx context.Context, code meta.EventCode, about met
 	}
 	text := subject + " " + phrase.And(losses)
 	api.Warn(ctx, text)
+	a.recordWarning(ctx, code, about, text)
+}
+
+// recordWarning adds an event for a request that has already made its change.
+func (a *core) recordWarning(ctx context.Context, code meta.EventCode, about meta.About, text string) {
 	if _, err := a.node.Propose(ctx, meta.Note(code, about, text)); err != nil {
 		api.Warn(ctx, fmt.Sprintf("the change is made, but this warning is missing from the events: %v", err))
 	}

@@ -34,38 +34,52 @@ func checkOpen(open, noExport bool, initiators []string) error {
 
 // inherits returns the access rules that the new disk gets from its source. Normally the result is g, which
 // holds the rules of the source. If the request lists initiators or opens the disk to all, the result is nil.
-// If a list of initiators replaces rules that have CHAP accounts or subnets, inherits warns that these are
-// dropped.
-func (w exportRequest) inherits(ctx context.Context, disk string, g *cluster.Guard) *cluster.Guard {
-	if g == nil || !w.open && len(w.initiators) == 0 {
-		return g
+func (w exportRequest) inherits(g *cluster.Guard) *cluster.Guard {
+	if w.open || len(w.initiators) > 0 {
+		return nil
 	}
-	if !w.open && len(g.Accounts)+len(g.Subnets) > 0 {
-		api.Warn(ctx, fmt.Sprintf("disk %s is restricted to the initiators that you gave, and does not inherit the CHAP accounts and subnets of its source; "+
-			"set them with `petal target chap` and `petal target acl`", disk))
+	return g
+}
+
+// warnNotInherited names the protection that a new disk lacks because the initiators in its request have replaced the
+// rules of its source. Either set of rules may be nil.
+func warnNotInherited(ctx context.Context, disk string, initiators []string, source, rules *cluster.Guard) {
+	if source == nil || len(initiators) == 0 {
+		return
 	}
-	return nil
+	var lacks, commands []string
+	if len(source.Accounts) > 0 && (rules == nil || len(rules.Accounts) == 0) {
+		lacks, commands = append(lacks, "CHAP accounts"), append(commands, "`petal target chap`")
+	}
+	if len(source.Subnets) > 0 {
+		lacks, commands = append(lacks, "subnets"), append(commands, "`petal target acl`")
+	}
+	if len(lacks) > 0 {
+		api.Warn(ctx, fmt.Sprintf("disk %s is restricted to the initiators that you gave, and does not inherit the %s of its source; set them with %s",
+			disk, phrase.And(lacks), phrase.And(commands)))
+	}
 }
 
 // inheritGuard gives a clone or a copy the access rules of its source. If the rules admit nobody
 // (Guard.Closed), it removes the default target from spec, so that the disk is not exported.
-func inheritGuard(ctx context.Context, node *cluster.Node, spec *cluster.DiskSpec, d api.NewDisk) error {
+// It returns the rules of the source if the disk is to be exported.
+func inheritGuard(ctx context.Context, node *cluster.Node, spec *cluster.DiskSpec, d api.NewDisk) (*cluster.Guard, error) {
 	if err := checkOpen(d.Open, d.NoExport, d.Initiators); err != nil || spec.FromDisk == "" {
-		return err
+		return nil, err
 	}
 	if err := node.Sync(ctx); err != nil { // the source may have just been restricted through another node
-		return apierr.From(err)
+		return nil, apierr.From(err)
 	}
 	s := node.State()
 	source := s.Disk(spec.FromDisk)
 	if source == nil {
-		return apierr.From(meta.NoDisk(spec.FromDisk))
+		return nil, apierr.From(meta.NoDisk(spec.FromDisk))
 	}
 	g, skipped, err := node.Targets.GuardOf(s, source)
 	if spec.Guard = g; err != nil || spec.Target == "" {
-		return apierr.From(err)
+		return nil, apierr.From(err)
 	}
-	spec.Guard = exportRequest{initiators: spec.ACL, open: d.Open}.inherits(ctx, d.Name, g)
+	spec.Guard = exportRequest{initiators: spec.ACL, open: d.Open}.inherits(g)
 	if spec.Guard != nil && len(skipped) > 0 {
 		api.Warn(ctx, fmt.Sprintf("disk %s is exported by several targets with different access rules; disk %s does not inherit the rules of %s",
 			source.Name, d.Name, phrase.Some(skipped)))
@@ -73,7 +87,7 @@ func inheritGuard(ctx context.Context, node *cluster.Node, spec *cluster.DiskSpe
 	if spec.Guard != nil && g.Closed && d.Target == "" {
 		spec.Target = ""
 	}
-	return nil
+	return g, nil
 }
 
 // exportDisk maps a disk that was received or taken over to a target, unless it is in a target already. g
@@ -86,7 +100,8 @@ func (a *core) exportDisk(ctx context.Context, name string, w exportRequest, g *
 		return nil
 	}
 	target := cmp.Or(targetName(w.target), a.defaultTarget(name))
-	g = w.inherits(ctx, name, g)
+	source := g
+	g = w.inherits(source)
 	rules, err := a.admit.protectHosts(ctx, target, w.initiators, g)
 	switch {
 	case err != nil:
@@ -97,6 +112,7 @@ func (a *core) exportDisk(ctx context.Context, name string, w exportRequest, g *
 	}
 	if err == nil {
 		warnInherited(ctx, name, g)
+		warnNotInherited(ctx, name, w.initiators, source, rules)
 		a.warnAboutExport(ctx, target, name)
 		a.admit.warnWithoutCHAP(ctx, target, name)
 	}

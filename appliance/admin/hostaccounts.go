@@ -160,14 +160,19 @@ func (a admission) addAccounts(ctx context.Context, t *meta.Target, accounts map
 }
 
 // warnWithoutCHAP reports the hosts that the rules of a target admit to a disk, but that have no account of their own
-// there. If the argument disk is not empty, it checks only that disk.
+// there. If the argument disk is not empty, it checks only that disk. The event includes hosts that the caller may not name.
 func (a admission) warnWithoutCHAP(ctx context.Context, target, disk string) {
 	s := a.node.State()
 	t := s.Target(target)
 	if t == nil {
 		return
 	}
-	for _, h := range a.visibleHosts(ctx, s) {
+	var hosts []string
+	visible := a.visibleHosts(ctx, s)
+	for _, h := range s.InitiatorGroups() {
+		if h.System == "" {
+			continue
+		}
 		var disks []string
 		for _, l := range t.LUNs {
 			names := l.Mask
@@ -180,6 +185,9 @@ func (a admission) warnWithoutCHAP(ctx context.Context, target, disk string) {
 			}
 		}
 		if len(disks) > 0 && slices.ContainsFunc(h.Initiators, func(name string) bool { return len(t.AccountsOf(s, name)) == 0 }) {
+			if hosts = append(hosts, h.Name); !slices.Contains(visible, h) {
+				continue
+			}
 			result := "any machine that takes its initiator name can use the data"
 			if t.NeedsCHAP() {
 				result = "it cannot log in"
@@ -187,6 +195,10 @@ func (a admission) warnWithoutCHAP(ctx context.Context, target, disk string) {
 			api.Warn(ctx, fmt.Sprintf("host %s has no CHAP account for %s, so %s; `petal host set %[1]s --add-disk %[4]s` adds one, "+
 				"unless that would lock out other initiators", h.Name, phrase.Named("disk", disks), result, disks[0]))
 		}
+	}
+	if len(hosts) > 0 {
+		a.recordWarning(ctx, "target.host-without-chap", meta.AboutName("target", target),
+			fmt.Sprintf("target %s has disks for %s, but no CHAP account; see `petal host show %s`", target, phrase.Named("host", hosts), hosts[0]))
 	}
 }
 

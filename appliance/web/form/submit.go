@@ -63,6 +63,11 @@ func (f *Form) Submit() (results []Result, err error) {
 }
 
 func (f *Form) send(r *Result) error {
+	if f.Task.prepare != nil {
+		if err := f.Task.prepare(f); err != nil {
+			return err
+		}
+	}
 	path, body, err := f.request()
 	if err != nil {
 		return err

@@ -2,6 +2,7 @@ package form
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -36,18 +37,18 @@ var targetRows = []row{
 		about: "LUN {lun} is the disk {.disk}.\nHosts lose access to the LUN, and any data that they have not flushed to it. The disk keeps its data.",
 		done:  "Disk {.disk} is unmapped from {target}."},
 	{name: "mask-lun", route: "PUT /v1/targets/{name}/luns/{lun}/mask", label: "Mask", title: "Choose the hosts that see {lun} of {target}", button: "Save",
-		command: "petal target mask {target} {lun}", about: "LUN {lun} is the disk {.disk}.",
+		command: "petal target mask {target} {lun}", prepare: nameHosts, about: "LUN {lun} is the disk {.disk}.",
 		fields: []field{{key: "initiators", label: "Hosts that see it", flag: "to", zero: "all",
 			help: hostsHelp + "If you choose none, every host that may log in to the target sees it."}},
 		guard: func(f *Form) { f.guardLogins(f.value("target"), field{}.format(f.object["initiators"])) }, done: "The mask of LUN {lun} was changed."},
 	{name: "share-disk", route: "POST /v1/disks/{name}/share", label: "Share between hosts", title: "Share {disk} between hosts", button: "Share",
-		command: "petal target share {disk}",
+		command: "petal target share {disk}", prepare: nameHosts,
 		about: "This prepares the disk for a cluster file system, such as VMFS or CSV. It exports the disk, makes it write-through, " +
 			"and shows it to exactly these hosts.",
 		fields: []field{{key: "initiators", label: "Hosts", flag: "to", help: hostsHelp}},
 		guard: func(f *Form) {
-			if exports, _ := f.object["exports"].([]any); len(exports) == 1 {
-				f.guardLogins(tree(exports[0].(map[string]any)).fill("{target}"), nil)
+			if target := targetOf(f); target != "" {
+				f.guardLogins(target, nil)
 			}
 		},
 		done: "Disk {disk} is shared.", report: reporting(func(_ *Form, x api.Share, r *Result) {
@@ -55,7 +56,7 @@ var targetRows = []row{
 				{"WWID", x.WWID, false}, {"CHAP", map[bool]string{true: "required", false: "off"}[x.CHAP], false}}
 		})},
 	{name: "set-acl", route: "PUT /v1/targets/{name}/acl", label: "Access list", title: "Choose the hosts that may log in to {target}", button: "Save",
-		primary: true, command: "petal target acl {target} [--clear]",
+		primary: true, command: "petal target acl {target} [--clear]", prepare: nameHosts,
 		fields: []field{{key: "initiators", label: "Hosts that may log in", flag: "add", optional: true,
 			help: hostsHelp + "If you choose none, every host that can reach the nodes may log in."}},
 		guard: func(f *Form) { f.guardLogins(f.value("target"), nil) }, done: "The access list of {target} was changed."},
@@ -113,6 +114,27 @@ var targetRows = []row{
 	{name: "kill-session", route: "DELETE /v1/sessions/{name}", label: "End the session", title: "End {session}", command: "petal session kill {session}",
 		about: "This is the session of {.initiator} at {.target}.\nThe host normally logs in again. To prevent that, change the target's access list. " +
 			"Only the sessions at the node that serves this page can be ended here.", done: "The session has ended."},
+}
+
+// targetOf returns the form's target, or the only target of its disk, or "".
+func targetOf(f *Form) string {
+	if exports, _ := f.object["exports"].([]any); len(exports) == 1 {
+		return tree(exports[0].(map[string]any)).fill("{target}")
+	}
+	return f.value("target")
+}
+
+// nameHosts replaces the initiators of a known host with its name, under which it gets its CHAP account.
+func nameHosts(f *Form) (err error) {
+	var t api.Target
+	if name := targetOf(f); name != "" {
+		if t, err = f.client.Target(f.ctx, name); err != nil {
+			return err
+		}
+	}
+	f.values = maps.Clone(f.values) // the result holds only for this one of the form's objects
+	f.values["initiators"] = f.client.Hosts().Substitute(f.ctx, t, f.values["initiators"])
+	return nil
 }
 
 // guardLogins asks for a confirmation if the submitted list of initiators shuts out a host that is logged in to a

@@ -43,6 +43,7 @@ type row struct {
 	current func(*Form) any           // returns the present values, if they are not those of the subject or the route
 	explain func(*Form)               // adds what depends on the state of the cluster
 	guard   func(*Form)               // calls Form.danger if the values would take something away from hosts
+	prepare func(*Form) error         // adjusts the values as the command does, just before they are sent
 	report  func(*Form, any, *Result) // describes the answer
 }
 

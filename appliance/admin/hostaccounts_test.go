@@ -1,0 +1,30 @@
+package admin
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"petal/appliance/api"
+	"petal/cluster/meta"
+)
+
+// TestHostWithoutCHAPIsRecorded gives disks to the initiator of a host. A token that may not name the host is not told of it.
+func TestHostWithoutCHAPIsRecorded(t *testing.T) {
+	a, ctx, must := loneService(t), t.Context(), succeeds(t)
+	initiators := []string{"iqn.2026-11.host:a"}
+	must(remoteClient(t, a, api.NewAccess{Name: "boss", Role: api.Admin}).Hosts().Add(ctx, api.NewHost{Name: "db1", System: api.Linux, Initiators: initiators}))
+	for name, prefix := range map[string]string{"wide": "", "narrow": "pve."} {
+		c, warnings := remoteClient(t, a, api.NewAccess{Name: name, Role: api.Operator, Prefix: prefix}), ""
+		c.OnWarning = func(text string) { warnings += text }
+		target := a.defaultTarget(prefix + name)
+		must(c.CreateDisk(ctx, api.NewDisk{Name: prefix + name, Size: 1 << 20}))
+		must(c.SetACL(ctx, target, initiators))
+		recorded := slices.ContainsFunc(a.node.State().Events(), func(e *meta.Event) bool {
+			return e.Code == "target.host-without-chap" && e.About.Name == target && strings.Contains(e.Text, "db1")
+		})
+		if !recorded || strings.Contains(warnings, "db1") != (prefix == "") {
+			t.Errorf("%s token: there is an event: %t; the warnings are %q", name, recorded, warnings)
+		}
+	}
+}
