@@ -171,11 +171,11 @@ const (
 
 func (a targets) SetCHAP(ctx context.Context, name string, account api.CHAPAccount) (api.Target, error) {
 	name = targetName(name)
-	if err := checkAccount(account); err != nil {
-		return api.Target{}, err
-	}
 	old, err := a.currentTarget(ctx, name)
 	if err != nil {
+		return api.Target{}, err
+	}
+	if err := a.completeAccount(&account, name, meta.CHAPUser{CHAP: old.CHAP}); err != nil {
 		return api.Target{}, err
 	}
 	t, err := a.afterAccessChange(ctx, name, "chap", a.node.Targets.SetCHAP(ctx, name, cluster.Account(account)))
@@ -199,15 +199,31 @@ func (a targets) DiscoveryCHAP(context.Context) (api.CHAP, error) {
 }
 
 func (a targets) SetDiscoveryCHAP(ctx context.Context, account api.CHAPAccount) error {
-	if err := checkAccount(account); err != nil {
-		return err
+	if err := a.node.Sync(ctx); err != nil {
+		return apierr.From(err)
 	}
 	old := a.node.State().Discovery()
+	if err := a.completeAccount(&account, "", meta.CHAPUser{CHAP: old}); err != nil {
+		return err
+	}
 	err := a.commit(ctx, a.node.Targets.SetCHAP(ctx, "", cluster.Account(account)), "discovery chap changed")
 	if err == nil {
 		a.reportDroppedMutual(ctx, meta.About{}, "the CHAP account of discovery", old, account)
 	}
 	return err
+}
+
+// completeAccount validates an account that replaces old. If it has the same mutual user but no secret for it, it first
+// gets the old secret. The target is empty for discovery.
+func (a targets) completeAccount(c *api.CHAPAccount, target string, old meta.CHAPUser) error {
+	if c.MutualUser != "" && c.MutualUser == old.MutualUser && c.MutualSecret == "" {
+		was, err := a.node.Targets.DecryptCHAPUser(target, old)
+		if err != nil {
+			return apierr.From(err)
+		}
+		c.MutualSecret = was.MutualSecret
+	}
+	return checkAccount(*c)
 }
 
 // checkAccount validates a CHAP account. The cluster state cannot make these checks, because it receives the
@@ -240,15 +256,15 @@ func checkAccount(c api.CHAPAccount) error {
 
 func (a targets) SetCHAPUser(ctx context.Context, name, who string, account api.CHAPAccount) (api.Target, error) {
 	name = targetName(name)
-	if err := checkAccount(account); err != nil {
-		return api.Target{}, err
-	}
 	list, err := accessList([]string{who})
 	if err != nil {
 		return api.Target{}, err
 	}
 	old, err := a.currentTarget(ctx, name)
 	if err != nil {
+		return api.Target{}, err
+	}
+	if err := a.completeAccount(&account, name, old.Account(list[0])); err != nil {
 		return api.Target{}, err
 	}
 	t, err := a.afterChange(ctx, name, "chap for "+list[0], a.node.Targets.SetCHAPUser(ctx, name, list[0], cluster.Account(account)))

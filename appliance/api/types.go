@@ -165,7 +165,7 @@ type CHAPAccount struct {
 	User         string `json:"user" scope:"-"`
 	Secret       string `json:"secret,omitempty" scope:"-" doc:"12 to 255 bytes"`
 	MutualUser   string `json:"mutual_user,omitempty" scope:"-"`
-	MutualSecret string `json:"mutual_secret,omitempty" scope:"-" doc:"12 to 255 bytes, not the same as secret"`
+	MutualSecret string `json:"mutual_secret,omitempty" scope:"-" doc:"12 to 255 bytes, not the same as secret; if it is omitted, an unchanged mutual_user keeps its secret"`
 }
 
 // Session is the session of one initiator.

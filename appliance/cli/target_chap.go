@@ -1,7 +1,7 @@
 package cli
 
 import (
-	"fmt"
+	"context"
 
 	"github.com/urfave/cli/v2"
 
@@ -14,8 +14,8 @@ var targetCHAPCommand = spec{
 from standard input, one on each line. At a terminal the command prompts for them. They
 are never accepted on the command line, where all users of the machine could see them.
 
-The command always sets the initiator's and the target's credentials together. If you omit
---mutual-user, the target stops authenticating itself to initiators.
+If you omit --mutual-user, an account keeps the target's present user and secret. With
+--mutual-user "", the target stops authenticating itself to initiators.
 
 With --for, the account belongs to one initiator or group. An initiator that has its own
 account must use it. Otherwise it must use the account of one of its groups. If it has
@@ -54,6 +54,11 @@ func runTargetCHAP(c *call) error {
 		return err
 	}
 	node, ctx := c.node(), c.ctx()
+	if account.User != "" && !c.IsSet("mutual-user") {
+		if account.MutualUser, err = keptMutualUser(c, node, name); err != nil {
+			return err
+		}
+	}
 	if discovery {
 		if change {
 			if err := node.SetDiscoveryCHAP(ctx, account); err != nil {
@@ -76,6 +81,29 @@ func runTargetCHAP(c *call) error {
 	return c.targetResult(node.SetCHAPUser(ctx, name, who, account))
 }
 
+// keptMutualUser returns the mutual user of the account that the command replaces, or "". The target is empty for discovery.
+func keptMutualUser(c *call, node *api.Client, target string) (string, error) {
+	old, err := current(c, node, func(node *api.Client, ctx context.Context) (api.CHAP, error) {
+		if target == "" {
+			return node.DiscoveryCHAP(ctx)
+		}
+		t, err := node.Target(ctx, target)
+		if !c.IsSet("for") {
+			return t.CHAP, err
+		}
+		for _, u := range t.Users {
+			if sameName(c.String("for"))(u.For) {
+				return u.CHAP, nil
+			}
+		}
+		return api.CHAP{}, err
+	})
+	if old.MutualUser != "" {
+		c.say(`petal: keeping the mutual user %s; --mutual-user "" removes it`, old.MutualUser)
+	}
+	return old.MutualUser, err
+}
+
 func clearCHAP(c *call, target string) error {
 	for _, flag := range []string{"for", "user", "secret-file", "mutual-user", "mutual-secret-file"} {
 		if c.IsSet(flag) {
@@ -95,19 +123,21 @@ func chapAccount(c *call) (a api.CHAPAccount, change bool, err error) {
 		}
 		return a, true, nil
 	}
-	for _, pair := range [][2]string{{"user", "secret-file"}, {"mutual-user", "mutual-secret-file"}} {
-		if (c.String(pair[0]) == "") != (c.String(pair[1]) == "") {
-			return a, false, c.misuse(fmt.Sprintf("--%s and --%s must be given together", pair[0], pair[1]), "give both")
-		}
+	if (user == "") != (c.String("secret-file") == "") {
+		return a, false, c.misuse("--user and --secret-file must be given together", "give both")
+	}
+	mutualFile := c.String("mutual-secret-file")
+	if mutual == "" && mutualFile != "" {
+		return a, false, c.misuse("--mutual-secret-file needs --mutual-user", "give both")
 	}
 	if user == "" {
-		if mutual != "" {
+		if c.IsSet("mutual-user") {
 			return a, false, c.misuse("mutual authentication also needs an account for the initiator", "give --user and --secret-file")
 		}
 		return a, false, nil
 	}
 	a.User, a.MutualUser = user, mutual
-	if a.Secret, err = c.readSecret("secret-file", user, true); err == nil && mutual != "" {
+	if a.Secret, err = c.readSecret("secret-file", user, true); err == nil && mutualFile != "" {
 		a.MutualSecret, err = c.readSecret("mutual-secret-file", mutual, true)
 	}
 	return a, true, err

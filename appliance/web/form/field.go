@@ -59,6 +59,7 @@ type field struct {
 	spelling [2]string // how the command spells false and true; default: no and yes
 	file     bool      // the command reads the value from a file, as it does for every secret
 	blocks   bool      // the size is rounded up to whole blocks
+	sticky   bool      // the command keeps the present value if the flag is omitted
 	rare     bool      // folded away
 	required bool
 	optional bool // not required, although the request must contain the field

@@ -13,8 +13,9 @@ import (
 var chapFields = []field{
 	{key: "user", label: "User", zero: "--off", help: "The name with which the host logs in. If empty, the account is removed."},
 	{key: "secret", label: "Secret", help: "12 to 255 characters; Windows accepts at most 16. It is never shown again, so enter it for every change."},
-	{key: "mutual_user", label: "User of the target", rare: true, help: "For mutual CHAP, in which the target also proves its identity to the host."},
-	{key: "mutual_secret", label: "Secret of the target", rare: true, help: "It must differ from the host's secret."},
+	{key: "mutual_user", label: "User of the target", rare: true, sticky: true,
+		help: "For mutual CHAP, in which the target also proves its identity to the host."},
+	{key: "mutual_secret", label: "Secret of the target", rare: true, help: "It must differ from the host's secret. If empty, the present one stays."},
 }
 
 const hostsHelp = "Initiator names or groups. "

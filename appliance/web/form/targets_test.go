@@ -20,3 +20,16 @@ func TestFormsNameKnownHosts(t *testing.T) {
 		}
 	}
 }
+
+// TestRemovalOfMutualUser checks the command of a form whose mutual user is emptied. Without the flag, it would keep that user.
+func TestRemovalOfMutualUser(t *testing.T) {
+	c, mutual := newRecorder(), api.CHAP{User: "host", MutualUser: "petal"}
+	c.objects["/v1/targets/"+target], c.objects["/v1/discovery/chap"] = api.Target{Name: target, CHAP: mutual}, mutual
+	for _, address := range []string{"set-chap?target=" + target, "set-discovery-chap"} {
+		values := untouched(c.open(t, address, nil))
+		values.Del("mutual_user")
+		if line := c.open(t, address, values).Commands()[0]; !strings.Contains(line, "--mutual-user ''") {
+			t.Errorf("%s shows %s", address, line)
+		}
+	}
+}
