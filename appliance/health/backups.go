@@ -94,6 +94,11 @@ func planCommand(s *meta.State, x *meta.BackupPlan) string {
 	return command
 }
 
+func (c *checker) lacksData(disk meta.ID) bool {
+	d := c.s.DiskByID(disk)
+	return !d.LostSince.IsZero() || slices.ContainsFunc(c.Lost, func(x api.LostData) bool { return x.Disk == d.Name && x.Snapshot == "" })
+}
+
 func checkBackups(c *checker) {
 	for _, x := range SortedBackupPlans(c.s) {
 		b, subject := BackupPlan(c.s, x, c.Now), subjectOf(c.s, x.About(c.s))
@@ -109,6 +114,12 @@ func checkBackups(c *checker) {
 			c.add(backupIncomplete, subject, fmt.Sprintf("the newest backup in store %s lacks data: %s", b.Store, b.Loss),
 				look("restore the lost data from the last whole backup, which is kept if there is one", "petal backup list URL"),
 				look("when the disk is whole again, make a new backup", again))
+		}
+		if !c.s.Supports(meta.TravellingLoss) && slices.ContainsFunc(x.Disks, c.lacksData) {
+			c.add(backupIncomplete, subject, fmt.Sprintf("a disk that is backed up to store %s has lost data, "+
+				"and nodes of petal 0.3 let its last whole backup expire like any other", b.Store),
+				look("restore the lost data, or upgrade all nodes; until then, keep the backups for longer",
+					fmt.Sprintf("petal backup set %s --to %s --keep DURATION", strings.Join(b.Disks, ","), b.Store)))
 		}
 		if b.Damage != "" {
 			c.add(backupDamaged, subject, b.Damage,

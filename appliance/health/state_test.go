@@ -35,7 +35,9 @@ func (nobody) Send(placement.NodeID, []byte) bool { return false }
 func TestHealthOfAState(t *testing.T) { synctest.Test(t, healthOfAState) }
 
 // agreeing returns a function that applies commands to the state of a new cluster.
-func agreeing(t *testing.T) func(...*metapb.Command) *meta.State {
+func agreeing(t *testing.T) func(...*metapb.Command) *meta.State { return agreeingAt(t, meta.Release) }
+
+func agreeingAt(t *testing.T, release uint32) func(...*metapb.Command) *meta.State {
 	g, err := consensus.Open(consensus.Config{FS: vfs.NewMemory(64 << 20), Dir: "meta", Self: 1, Clock: still{time.Now().Add(-time.Hour)},
 		Times: times.Default(), Transport: nobody{}, Rand: rand.New(rand.NewPCG(1, 1)), Wall: time.Now})
 	if err != nil {
@@ -43,7 +45,7 @@ func agreeing(t *testing.T) func(...*metapb.Command) *meta.State {
 	}
 	t.Cleanup(func() { g.Close() })
 	if err := g.Bootstrap(&metapb.Init{ClusterId: append(make([]byte, 15), 1), NodeName: "n1",
-		Release: meta.Release, Addresses: []string{"h1:1"}}); err != nil {
+		Release: release, Addresses: []string{"h1:1"}}); err != nil {
 		t.Fatal(err)
 	}
 	var s *meta.State
