@@ -70,7 +70,7 @@ func following(keys, oldKeys, oldValues []string) []string {
 // empties reports whether the user has removed a value that the form's command would keep if its flag were omitted.
 func (f *Form) empties(x field) bool {
 	if x.sticky && len(f.values[x.name]) == 0 {
-		return f.Task.current == nil || !isZero(treeOf(f.Task.current(f))[x.key])
+		return !isZero(f.present()[x.key])
 	}
 	return f.Task.identity != nil && len(f.values[x.name]) == 0 && len(f.was[x.name]) > 0
 }
