@@ -241,7 +241,7 @@ func (s *Store) Stream(ctx context.Context, b Backup, o ReadOptions, to io.Write
 	begin := func(h stream.Header) (err error) {
 		h.Snapshot = cmp.Or(o.Snapshot, h.Snapshot)
 		if b.Loss != nil { // the first object may be from an attempt before the loss
-			h.Loss = &stream.Loss{Since: b.Loss.Since, Unreadable: b.Loss.Bytes > 0}
+			h.Loss = &stream.Loss{Since: b.Loss.Since, LastWrites: b.Loss.LastWrites, Unreadable: b.Loss.Bytes > 0}
 		}
 		w, err = stream.NewWriter(to, h)
 		return err

@@ -128,6 +128,7 @@ func TestClearedLoss(t *testing.T) {
 			s, dir := startBackedUp(t), t.TempDir()
 			s.want(0, "", "snapshot", "create", "data", "--name", "before")
 			replica := s.replicate()
+			whole := strings.Fields(s.want(0, "", "replicate", "now", "data"))[0]
 			s.want(0, "", "snapshot", "send", "data@before", "-o", dir+"/full")
 			replica.wants(t, 0, "", "snapshot", "receive", dir+"/full", "received")
 			s.loseBrick(silently)
@@ -139,7 +140,12 @@ func TestClearedLoss(t *testing.T) {
 			}
 
 			s.want(0, "incremental", "backup", "now", "data")
-			s.want(0, "", "replicate", "now", "data")
+			for range 3 {
+				s.want(0, "", "replicate", "now", "data")
+			}
+			if !bytes.Equal(replica.export(t, whole), s.contents) {
+				t.Error("the replica lacks its last whole snapshot")
+			}
 			s.want(0, "", "snapshot", "send", "data@before", "data@after", "-o", dir+"/changes")
 			replica.wants(t, 0, "", "snapshot", "receive", dir+"/changes", "received")
 			copies := map[string][]byte{"backup": s.vault.image("data"), "replica": replica.export(t, "data"), "stream": replica.export(t, "received")}
@@ -184,7 +190,7 @@ func TestDataLostTravels(t *testing.T) {
 	s.want(0, "", "replicate", "now", "data")
 	s.want(0, "", "replicate", "now", "data")
 	for _, name := range []string{"restored", "received", "data"} {
-		replica.wants(t, 0, `[data-lost] 100% of disk "`+name, "disk", "show", name)
+		replica.wants(t, 0, `[data-lost] disk "`+name+`" was received from a disk in which an unknown part has permanently lost`, "disk", "show", name)
 	}
 	replica.wants(t, 0, "loss.received", "events", "--json")
 	var last api.Replication

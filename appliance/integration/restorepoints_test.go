@@ -1,0 +1,58 @@
+package integration
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"petal/appliance/stream"
+)
+
+// receiveEmpty gives the disk "logs" a snapshot without data.
+func (s *backedUpNode) receiveEmpty(loss stream.Loss) {
+	var text strings.Builder
+	w, err := stream.NewWriter(&text, stream.Header{Disk: "logs", Snapshot: "s", ID: "c", Size: 1 << 20, BlockSize: 512, Loss: &loss})
+	if err != nil || w.End() != nil {
+		s.t.Fatal("the stream cannot be written:", err)
+	}
+	s.want(0, "", "snapshot", "receive", fileWith(s.t, text.String()), "logs")
+}
+
+// TestLastWritesTravel checks that a disk which may lack only its last writes is not called lost after a transfer or a restore.
+func TestLastWritesTravel(t *testing.T) {
+	const words = "may lack the last writes"
+	s := startBackedUp(t)
+	s.receiveEmpty(stream.Loss{Since: time.Now(), LastWrites: true})
+	s.want(0, words, "disk", "show", "logs")
+	s.want(0, "", "backup", "set", "logs", "--to", "s")
+	s.want(6, words, "backup", "now", "logs")
+	s.want(6, words, s.vault.restore("logs", "restored")...)
+	s.want(0, words, "disk", "show", "restored")
+}
+
+// TestLowerKeepWhileUnreachable sets up a replication again while the other cluster is down. Its disk has no trace of
+// the first one, whose events name another disk.
+func TestLowerKeepWhileUnreachable(t *testing.T) {
+	first, second := startSite(t), startSite(t)
+	first.do("disk create log --size 1MiB")
+	first.do("disk create data --size 1MiB")
+	send := func(name string) {
+		first.do("snapshot create log,data --name " + name)
+		eventually(t, healLimit, "the snapshot is sent", func() bool {
+			list, err := first.client().Replications(t.Context())
+			return err == nil && list[0].Snapshot == name
+		})
+	}
+	first.replicate("log,data", second)
+	for i := range 3 {
+		send(fmt.Sprint("s", i))
+	}
+	first.do("replicate delete log")
+	second.stop()
+	first.replicate("data --keep 1", second)
+	second.start(t)
+	send("later")
+	second.wants(t, 0, "data@s1", "snapshot", "list", "data")
+	first.wants(t, 0, "it will keep 1 snapshots instead of 3", "replicate", "show", "data")
+}
