@@ -236,6 +236,12 @@ func duringLongWork(t *testing.T, f func(*testing.T, *pathHost)) {
 func TestLongCommandsComplete(t *testing.T) {
 	duringLongWork(t, func(t *testing.T, h *pathHost) {
 		began := time.Now()
+		for range 2 * proofWindow / changeTime { // pings take no time here, so only the age shows that proof is renewed early
+			<-time.After(changeTime)
+			if _, _, latest := h.disk.counts(); time.Since(latest) > proofWindow/2 {
+				t.Fatalf("the proof of the change in flight is %v old", time.Since(latest))
+			}
+		}
 		h.wantGood()
 		if started, _, _ := h.disk.counts(); started < 60 || time.Since(began) > time.Duration(started-15)*changeTime {
 			t.Errorf("%d changes, the last after %v", started, time.Since(began))

@@ -144,3 +144,22 @@ func TestWriteAgesBehindLongZero(t *testing.T) {
 		t.Errorf("zero: %v; write: %v", zeroed, written)
 	}
 }
+
+// TestLongZeroCountsItsAge is TestClaimsAgeCounts for the parts of a long Zero, which get their age from Renew.
+func TestLongZeroCountsItsAge(t *testing.T) {
+	b, _, last := slowZeroBench(t)
+	heard, head := b.clock.now-990*time.Millisecond, b.node[2]
+	b.node[2] = func(m *wire.Message) *wire.Message {
+		if m.Kind != wire.Zero {
+			return head(m)
+		}
+		*last = b.clock.now
+		return status(wire.TooOld)(m)
+	}
+	ch, claim := make(chan error, 1), Claim{Renew: func() (time.Duration, error) { return b.clock.now - heard, nil }}
+	b.v.ZeroFor(claim, 0, longZeroChunks*placement.ChunkSize, true, func(err error) { ch <- err })
+	b.run(10 * time.Second)
+	if err := result(b, ch); !errors.Is(err, ErrBusy) || *last-heard > 4*time.Second || *last-heard < 3*time.Second {
+		t.Errorf("%v; last sent %v after the host was heard", err, *last-heard)
+	}
+}
