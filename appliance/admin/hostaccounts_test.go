@@ -7,15 +7,16 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 )
 
 // TestHostWithoutCHAPIsRecorded gives disks to the initiator of a host. A token that may not name the host is not told of it.
 func TestHostWithoutCHAPIsRecorded(t *testing.T) {
 	a, ctx, must := loneService(t), t.Context(), succeeds(t)
 	initiators := []string{"iqn.2026-11.host:a"}
-	must(remoteClient(t, a, api.NewAccess{Name: "boss", Role: api.Admin}).Hosts().Add(ctx, api.NewHost{Name: "db1", System: api.Linux, Initiators: initiators}))
+	must(nil, a.node.Submit(ctx, &metapb.ChangeHost{Name: "db1", Create: true, System: "linux", Add: initiators}))
 	for name, prefix := range map[string]string{"wide": "", "narrow": "pve."} {
-		c, warnings := remoteClient(t, a, api.NewAccess{Name: name, Role: api.Operator, Prefix: prefix}), ""
+		c, warnings := remoteClient(t, a, api.NewAccess{Name: name, Role: api.Operator, AccessLimits: api.AccessLimits{Prefix: prefix}}), ""
 		c.OnWarning = func(text string) { warnings += text }
 		target := a.defaultTarget(prefix + name)
 		must(c.CreateDisk(ctx, api.NewDisk{Name: prefix + name, Size: 1 << 20}))

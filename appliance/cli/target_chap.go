@@ -54,7 +54,7 @@ func runTargetCHAP(c *call) error {
 		return err
 	}
 	node, ctx := c.node(), c.ctx()
-	if account.User != "" && !c.IsSet("mutual-user") {
+	if account.User != "" && c.String("mutual-secret-file") == "" && (account.MutualUser != "" || !c.IsSet("mutual-user")) {
 		if account.MutualUser, err = keptMutualUser(c, node, name); err != nil {
 			return err
 		}
@@ -98,6 +98,9 @@ func keptMutualUser(c *call, node *api.Client, target string) (string, error) {
 		}
 		return api.CHAP{}, err
 	})
+	if err == nil && c.IsSet("mutual-user") && c.String("mutual-user") != old.MutualUser {
+		return "", c.misuse("a new --mutual-user and --mutual-secret-file must be given together", "give both")
+	}
 	if old.MutualUser != "" {
 		c.say(`petal: keeping the mutual user %s; --mutual-user "" removes it`, old.MutualUser)
 	}
