@@ -14,6 +14,7 @@ import (
 	"petal/target/iscsi"
 	"petal/target/lun"
 	"petal/target/scsi"
+	"petal/target/serial"
 )
 
 const (
@@ -85,6 +86,8 @@ type pathHost struct {
 	deaf     atomic.Bool // pings are ignored
 	sent     int         // commands
 	statuses chan scsi.Status
+
+	expStatSN atomic.Uint32
 }
 
 // newPathHost returns a host that is logged in to a server whose sessions have memory for only one command at a time.
@@ -121,6 +124,7 @@ func (h *pathHost) receive() {
 		case err != nil:
 			return
 		case pdu.Opcode() == iscsi.OpSCSIResponse:
+			h.expStatSN.Store(uint32(pdu.SCSIResponse().StatSN()) + 1)
 			h.statuses <- scsi.Status(pdu.SCSIResponse().Status())
 		case pdu.Opcode() == iscsi.OpNOPIn && pdu.NOPIn().TTT() != iscsi.ReservedTag && !h.deaf.Load():
 			var answer iscsi.BHS
@@ -151,6 +155,7 @@ func (h *pathHost) transmit(header *iscsi.BHS, data []byte) {
 func (h *pathHost) submit(cdb commands.CDB, data []byte) {
 	header := h.command(0, len(data), true)
 	copy(header.SCSICommand().CDB(), cdb[:])
+	header.SCSICommand().SetExpStatSN(serial.StatSN(h.expStatSN.Load()))
 	h.sent++
 	h.transmit(header, data)
 }

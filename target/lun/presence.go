@@ -24,8 +24,13 @@ type PresenceConfig struct {
 // The proof is the answer to a ping, and dates from the moment at which the ping was sent. A command is no proof by
 // itself: it may have been held up in the network, and a host's kernel even goes on sending from a closed socket.
 //
-// The boot code of iPXE and UEFI ignores pings. Presence therefore sends one at the start, and until the initiator has
-// answered one, takes anything that arrives as proof.
+// The boot code of iPXE and UEFI ignores pings, and sends nothing while it waits for a command. Presence therefore
+// sends a ping at the start, and tells three kinds of initiators apart:
+//
+//	the initiator                                  its proof
+//	has answered any ping                          the answer to the latest ping
+//	has continued without an answer (PingSeen)     none is needed, so its commands run as long as the session lasts
+//	has done neither yet                           anything that arrives
 //
 // It is safe for concurrent use, and no method blocks. A nil *Presence always has proof.
 type Presence struct {
@@ -34,6 +39,7 @@ type Presence struct {
 	mu       sync.Mutex
 	proven   time.Duration // when the initiator was last known to be present
 	answers  bool          // the initiator has answered a ping
+	seen     bool          // the initiator has received a ping
 	sent     uint32        // the tag of the latest ping; tags count from 1
 	sentAt   time.Duration // when that ping was sent
 	answered bool          // that ping has been answered
@@ -76,10 +82,26 @@ func (p *Presence) Answered(tag uint32) {
 		return
 	}
 	p.mu.Lock()
+	p.answers = p.answers || tag > 0 && tag <= p.sent
 	if tag == p.sent && tag > 0 { // the answer to an earlier ping would be too old
-		p.answers, p.answered, p.proven = true, true, p.sentAt
+		p.answered, p.proven = true, p.sentAt
 	}
 	p.proceed()
+}
+
+// PingSeen records that the initiator has sent a command after it had received a ping. It may resume waiting commands.
+func (p *Presence) PingSeen() {
+	p.mu.Lock()
+	p.seen = true
+	p.proceed()
+}
+
+// ageAt returns the age of the proof. The caller holds mu.
+func (p *Presence) ageAt(now time.Duration) time.Duration {
+	if p.seen && !p.answers {
+		return 0
+	}
+	return now - p.proven
 }
 
 // proceed resumes the waiting commands if there is proof, and otherwise asks for it. It is called with mu held, and
@@ -87,7 +109,7 @@ func (p *Presence) Answered(tag uint32) {
 func (p *Presence) proceed() {
 	now, window := p.cfg.Now(), p.cfg.Window()
 	var resumed []waiter
-	if now-p.proven <= window {
+	if p.ageAt(now) <= window {
 		resumed, p.waiting = p.waiting, nil
 	}
 	p.unlockAndPing(p.sent == 0 || len(p.waiting) > 0, now, window)
@@ -123,7 +145,7 @@ func (p *Presence) Age() (age time.Duration, recent bool) {
 	}
 	p.mu.Lock()
 	now, window := p.cfg.Now(), p.cfg.Window()
-	age = now - p.proven
+	age = p.ageAt(now)
 	p.unlockAndPing(age > window/4, now, window)
 	return age, age <= window
 }
@@ -133,7 +155,7 @@ func (p *Presence) Age() (age time.Duration, recent bool) {
 func (p *Presence) Await(aborted *atomic.Bool, resume func()) {
 	p.mu.Lock()
 	now, window := p.cfg.Now(), p.cfg.Window()
-	if aborted.Load() || now-p.proven <= window {
+	if aborted.Load() || p.ageAt(now) <= window {
 		p.mu.Unlock()
 		resume()
 		return
@@ -169,5 +191,5 @@ func (p *Presence) awaited() bool {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.waiting) > 0 && p.cfg.Now()-p.proven > p.cfg.Window()
+	return len(p.waiting) > 0 && p.ageAt(p.cfg.Now()) > p.cfg.Window()
 }

@@ -22,6 +22,7 @@ func (s *Session) command(c iscsi.SCSICommand) error {
 	if err := s.checkData(c); err != nil {
 		return err
 	}
+	s.acknowledged(c.ExpStatSN())
 	t := s.newTask()
 	if err := s.describe(t, c); err != nil {
 		s.freeTask(t)

@@ -17,7 +17,7 @@ func (s *Session) read() error {
 		s.bursts.Add(1)
 		s.lock()
 		s.now = s.clock()
-		s.presence.Heard()
+		s.heard()
 		err = s.burst(h)
 		if err == nil && s.dead {
 			err = s.err

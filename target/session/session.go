@@ -117,6 +117,7 @@ type Session struct {
 	awaiting  bool // the reader is in await
 	window    window
 	statSN    serial.StatSN
+	firstPing firstPing
 	tasks     taskTable
 	immediate int // number of immediate tasks, which the window does not count
 	heldTasks []*task
