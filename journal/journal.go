@@ -213,7 +213,8 @@ type Journal struct {
 	noSpace    bool       // the last attempt to create a segment found the file system full
 	extend     bool       // the next segment may exceed the capacity
 
-	files atomic.Int64 // number of segment files
+	files      atomic.Int64 // number of segment files
+	usualFiles int          // the most files that the journal has without Extend; never changes after Open
 
 	commit committer
 	task   Task          // runs the committer

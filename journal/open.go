@@ -170,7 +170,7 @@ func (j *Journal) makeSlots(found []uint32) {
 	for _, slot := range found {
 		n = max(n, slot+1)
 	}
-	j.slots = newSlots(min(2*n, slotsMax))
+	j.slots, j.usualFiles = newSlots(min(2*n, slotsMax)), int(n)
 }
 
 // recover scans all segments, analyzes the result, and continues the log.

@@ -110,9 +110,10 @@ func (j *Journal) pick(enough int) (*segment, uint64) {
 	if j.failed != nil || len(j.ready) >= enough && j.toRebuild == 0 || j.preparing {
 		return nil, 0
 	}
+	recycle := j.mayRecycle()
 	j.toRebuild = max(0, j.toRebuild-1)
 	var s *segment
-	if len(j.free) > 0 {
+	if recycle {
 		s = j.free[0]
 		j.free = append(j.free[:0], j.free[1:]...)
 	} else if slot, ok := j.unused(); ok {
@@ -123,6 +124,12 @@ func (j *Journal) pick(enough int) (*segment, uint64) {
 	j.preparing = true
 	j.generation++
 	return s, j.generation
+}
+
+// mayRecycle reports whether a free segment may be made ready. As many segments as Extend has added stay free for its
+// next call. The journal would otherwise fill them too, and grow each time. j.mu is held.
+func (j *Journal) mayRecycle() bool {
+	return len(j.free) > 0 && (j.extend || j.toRebuild > 0 || len(j.free) > int(j.files.Load())-j.usualFiles)
 }
 
 // unused returns a slot without a file, if the capacity allows one more segment.
@@ -146,7 +153,7 @@ func (j *Journal) expectsSegment() bool {
 	if j.failed != nil {
 		return false
 	}
-	if j.preparing || len(j.free) > 0 || len(j.ready) > 0 {
+	if j.preparing || j.mayRecycle() || len(j.ready) > 0 {
 		return true
 	}
 	_, unused := j.unused()
@@ -312,20 +319,29 @@ func (j *Journal) Trim(below LSN) {
 	}
 }
 
-// Extend lets a full journal create one segment beyond its capacity, for an owner that cannot call Trim until a queued
+// errBlocked fails a journal that Extend cannot help.
+var errBlocked = errors.New("it has doubled its size, and is still full behind an unfinished write; no data is lost, and a restart clears this")
+
+// Extend lets a full journal use one segment beyond its capacity, for an owner that cannot call Trim until a queued
 // record is durable. It has no effect unless records wait for a segment and none is expected. It reports whether it
 // has allowed another segment, and does not wait for I/O. If the file system is full, each call tries again.
 //
-// The journal keeps the segment and reuses it, but Fill does not report a greater capacity. Between Open and Close, the
-// journal grows to at most twice its capacity or its size at Open, whichever is greater.
+// The journal keeps the segment for later calls, and Fill does not report a greater capacity. Between Open and Close, the
+// journal grows to at most twice its capacity or its size at Open, whichever is greater. If even that does not hold
+// the queue, Extend fails the journal, because the records would wait forever.
 func (j *Journal) Extend() bool {
 	j.mu.Lock()
-	defer j.mu.Unlock()
-	if !j.starved || j.expectsSegment() || j.files.Load() >= int64(len(j.slots)) {
+	if !j.starved || j.expectsSegment() {
+		j.mu.Unlock()
 		return false
 	}
-	again := j.extend
+	again, exhausted := j.extend, len(j.free) == 0 && j.files.Load() >= int64(len(j.slots))
 	j.extend = true
+	j.mu.Unlock()
+	if exhausted {
+		j.fail(errBlocked)
+		return false
+	}
 	signal(j.need)
 	return !again
 }

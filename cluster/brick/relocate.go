@@ -40,7 +40,7 @@ func (b *Brick) relocate() {
 		return
 	}
 	if b.destager.trimWaitsForQueue(b) && b.journal.Extend() {
-		b.o.Log.Warn("the brick's journal has filled up behind an unfinished write; petal makes it larger by one file")
+		b.o.Log.Warn("the brick's journal has filled up behind an unfinished write; petal lets it use one more file")
 	}
 	bytes := int64(0)
 	for _, p := range b.order.oldUncommitted() {
