@@ -196,6 +196,7 @@ func (l *brickList) status(s *storage) (out []BrickStatus) {
 				journal, capacity := b.JournalFill()
 				stats := b.Stats()
 				x.Number, x.Failed, x.ChecksumErrors, x.WaitsForSpace = b.number, l.outOfService(b), stats.BadBlocks, stats.WaitsForSpace
+				x.ReadErrors = stats.ReadErrors
 				x.Used, x.Available, x.Total = b.Space()
 				x.StateCopyStale, x.Slow, x.Encrypted = b.StateCopyStale(), b.probe.speed.isSlow(), c.env.isEncrypted()
 				x.JournalUsed, x.JournalCapacity, x.JournalDir = uint64(journal), uint64(capacity), brick.JournalDir(b.Brick)

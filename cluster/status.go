@@ -36,7 +36,8 @@ type BrickStatus struct {
 	JournalDir                   string // empty if the journal is in the brick's directory
 	JournalFailed                bool   // the brick has failed because the journal in JournalDir is missing, or its drive has failed
 	JournalUnmoved               error  // why the journal is not where the configuration wants it
-	ChecksumErrors               uint64 // blocks read that failed their checksum, since the start
+	ChecksumErrors               uint64 // blocks that were unreadable or failed their checksum, since the start
+	ReadErrors                   uint64 // those of them that were unreadable
 	DamageOver                   bool   // all blocks that failed their checksum were deleted, or a later scrub found them intact
 	WaitsForSpace                bool   // data stays in the journal until space is freed in the file system
 	StateCopyStale               bool   // the file system has no room for the current cluster state

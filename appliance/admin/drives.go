@@ -137,7 +137,7 @@ func (w *driveWatch) bricks(s *meta.State, own cluster.Status) (all []health.Bri
 			x.Failed = b.Failed
 		}
 		if !b.DamageOver {
-			x.ChecksumErrors = b.ChecksumErrors
+			x.ChecksumErrors, x.ReadErrors = b.ChecksumErrors, b.ReadErrors
 		}
 		all = append(all, x)
 	}

@@ -244,7 +244,7 @@ type Brick struct {
 	JournalDir      string  `json:"journal_dir,omitempty" doc:"the directory of its journal, if that is on another device"`
 	JournalFailed   bool    `json:"journal_failed,omitempty" doc:"it has failed because the journal in journal_dir is missing, or that device has failed"`
 	Drives          []Drive `json:"drives,omitempty" doc:"the physical drives under it, if they are known"`
-	ChecksumErrors  uint64  `json:"checksum_errors" doc:"blocks that failed their checksum when read, since the node started"`
+	ChecksumErrors  uint64  `json:"checksum_errors" doc:"blocks that were unreadable or failed their checksum, since the node started"`
 }
 
 // Cache is the read cache.

@@ -89,7 +89,7 @@ func showStatus(w io.Writer, st statusReport) {
 		if b.Error != "" {
 			state += ": " + b.Error
 		}
-		lines = append(lines, "brick", fmt.Sprintf("%s: %s, %s used, %s available of %s, journal %s of %s, %d checksum errors",
+		lines = append(lines, "brick", fmt.Sprintf("%s: %s, %s used, %s available of %s, journal %s of %s, %d read or checksum errors",
 			b.Path, state, size(b.Used), size(b.Available), size(b.Total), size(b.JournalUsed), size(b.JournalCapacity), b.ChecksumErrors))
 		if b.JournalDir != "" {
 			lines = append(lines, "  journal", b.JournalDir)

@@ -28,9 +28,21 @@ func (b *Brick) Verdict(d Drive, now time.Time) (failing bool, reasons []string)
 			d.ServiceTime.Round(100*time.Microsecond), usual.Round(time.Microsecond)))
 	}
 	if len(reasons) > 0 && b.ChecksumErrors > 0 {
-		reasons = append(reasons, "petal has read "+phrase.Count(b.ChecksumErrors, "block")+" with a wrong checksum from the brick")
+		reasons = append(reasons, "the brick has returned "+b.badReads())
 	}
 	return failing, reasons
+}
+
+// badReads describes what the brick has returned in place of good data.
+func (b *Brick) badReads() string {
+	var kinds []string
+	if b.ReadErrors > 0 {
+		kinds = append(kinds, "read errors for "+phrase.Count(b.ReadErrors, "block"))
+	}
+	if b.ChecksumErrors > b.ReadErrors {
+		kinds = append(kinds, phrase.Count(b.ChecksumErrors-b.ReadErrors, "block")+" with a wrong checksum")
+	}
+	return phrase.And(kinds)
 }
 
 // named returns the path of the brick, followed by its drives if they are known.

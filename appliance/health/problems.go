@@ -50,6 +50,7 @@ type Brick struct {
 	Available, Total uint64
 	Kept             uint64 // the part of Total that is reserved for writes in flight
 	ChecksumErrors   uint64 // damaged blocks that were read and are not known to be repaired
+	ReadErrors       uint64 // those of them for which the drive returned an error
 	StateCopyStale   bool
 	Slow             bool  // its drive takes seconds for a write
 	WaitsForSpace    bool  // data stays in its journal until space is freed in its file system
@@ -240,8 +241,7 @@ func (c *checker) checkBricks() {
 				restartNode(c.self.Name, "after you have mounted that drive, made room on it, or corrected journal_path"))
 		}
 		if b.ChecksumErrors > 0 {
-			c.add(brickChecksums, subject, fmt.Sprintf("brick %s has returned %s with a wrong checksum since the node started",
-				b.named(), phrase.Count(int(b.ChecksumErrors), "block")),
+			c.add(brickChecksums, subject, fmt.Sprintf("brick %s has returned %s since the node started", b.named(), b.badReads()),
 				fix("run a scrub, which repairs the damage and finds what is lost; if the errors return, replace the drive", "petal scrub now"))
 		}
 		if b.WaitsForSpace {

@@ -38,7 +38,7 @@ var (
 	descBrickEncrypted  = desc("petal_brick_encrypted", "1 if all drives of the brick are encrypted; absent while it is out of service.", "brick")
 	descBrickUsed       = desc("petal_brick_used_bytes", "Space that holds data.", "brick")
 	descBrickTotal      = desc("petal_brick_total_bytes", "Space of the brick.", "brick")
-	descBrickErrors     = desc("petal_brick_checksum_errors_total", "Blocks that failed their checksum when they were read.", "brick")
+	descBrickErrors     = desc("petal_brick_checksum_errors_total", "Blocks that were unreadable or failed their checksum.", "brick")
 	descJournalUsed     = desc("petal_journal_used_bytes", "Journal space in use.", "brick")
 	descJournalTotal    = desc("petal_journal_total_bytes", "Space of the journal.", "brick")
 	descCacheUsed       = desc("petal_cache_used_bytes", "Memory that holds cached blocks.")

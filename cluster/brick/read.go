@@ -280,6 +280,9 @@ func (b *Brick) serve(op *ReadOp, fill *cache.Fill) error {
 func (b *Brick) reportBad(k placement.Key, bad placement.Mask, cause error) *MediumError {
 	err := &MediumError{Key: k, Blocks: bad, Cause: cause}
 	b.stats.badBlocks.Add(uint64(bad.Len()))
+	if cause != nil {
+		b.stats.readErrors.Add(uint64(bad.Len()))
+	}
 	b.damage.add(k, b.o.Now())
 	b.badBlockLog.Do(func() {
 		b.o.Log.Error("blocks cannot be read", "family", k.Family, "chunk", k.Chunk, "offset", uint64(k.Chunk)*placement.ChunkSize, "error", err)

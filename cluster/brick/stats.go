@@ -12,6 +12,7 @@ type Stats struct {
 	MapFlushes    uint64
 	MediumErrors  uint64 // reads that failed with a MediumError
 	BadBlocks     uint64 // bad blocks, counted each time they are read
+	ReadErrors    uint64 // those of BadBlocks whose read had an error of the drive, and not just a wrong checksum
 	Relocated     uint64 // records copied to the end of the journal because they were not committed
 	LostBlocks    uint64 // blocks in the journal that the destager has given up
 	PendingBytes  int64  // memory of data that is not destaged yet
@@ -22,7 +23,7 @@ type Stats struct {
 
 type counters struct {
 	reads, extentWrites, destageWrites, destageBlocks, batches, mapFlushes atomic.Uint64
-	mediumErrors, badBlocks, lostBlocks, relocated                         atomic.Uint64
+	mediumErrors, badBlocks, readErrors, lostBlocks, relocated             atomic.Uint64
 }
 
 // Stats returns the current counters.
@@ -32,7 +33,7 @@ func (b *Brick) Stats() Stats {
 		Reads: c.reads.Load(), ExtentWrites: c.extentWrites.Load(), DestageWrites: c.destageWrites.Load(), DestageBlocks: c.destageBlocks.Load(),
 		Batches: c.batches.Load(), MapFlushes: c.mapFlushes.Load(), MediumErrors: c.mediumErrors.Load(), BadBlocks: c.badBlocks.Load(),
 		LostBlocks: c.lostBlocks.Load(), Relocated: c.relocated.Load(), PendingBytes: b.pending.bytes.Load(), PendingMoves: b.moves.len(),
-		WaitsForSpace: b.destager.starved.waits(),
+		WaitsForSpace: b.destager.starved.waits(), ReadErrors: c.readErrors.Load(),
 	}
 	for i := range b.pending.shards {
 		p := &b.pending.shards[i]

@@ -80,7 +80,7 @@ groups:
         expr: (increase(petal_brick_checksum_errors_total[1h]) > 0) * on (job, instance) group_left (node) petal_node_info
         labels: {severity: warning}
         annotations:
-          summary: "Brick {{ $labels.brick }} of node {{ $labels.node }} has returned other data than was written."
+          summary: "Brick {{ $labels.brick }} of node {{ $labels.node }} has returned read errors, or other data than was written."
           description: "Run `petal scrub now --wait`. Replace a drive that does this again."
 
       - alert: PetalNodeFilling
