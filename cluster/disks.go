@@ -211,7 +211,7 @@ func (n *Node) Snapshots() *snapshot.Manager { return n.snapshots }
 
 func snapshotConfig(n *Node) snapshot.Config {
 	return snapshot.Config{
-		Self: n.self, Jobs: n.jobs, Volumes: n.coord, Barriers: n.barriers,
+		Self: n.self, Jobs: n.jobs, Volumes: n.coord, Barriers: n.barriers, Queries: n.queries,
 		Clock: n.env.Clock, Times: n.times, Wall: n.env.Wall, Log: n.opt.Log,
 		State: n.State, NewID: n.env.newID, Propose: n.ProposeAsync,
 		Leads:    func() bool { return n.isFirstUp(n.State()) },

@@ -145,8 +145,8 @@ func repliesToMovesAreLost(t *testing.T) {
 	d.mergedEverywhere()
 }
 
-// TestCorruptBlockInAMoveInDoubt checks the known limit of moves: a block is lost if it is corrupt on all members that commit its move,
-// while the member with the good copy fails. The loss must be listed, and hosts must not read the parent's older data instead.
+// TestCorruptBlockInAMoveInDoubt checks that a block survives if it is corrupt on all members that commit its move, while the
+// member with the good copy fails.
 func TestCorruptBlockInAMoveInDoubt(t *testing.T) { virtual(t, corruptBlockInAMoveInDoubt) }
 
 func corruptBlockInAMoveInDoubt(t *testing.T) {
@@ -177,5 +177,6 @@ func corruptBlockInAMoveInDoubt(t *testing.T) {
 	d.without(good)
 	d.start(good)
 	d.hasEpochs(2)
-	d.listsExactly("data@two 1 [{3 1}];")
+	d.whole(0)
+	d.holds("data", d.want)
 }

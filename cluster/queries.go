@@ -34,6 +34,15 @@ func (n *Node) openQueries() {
 	query.Budget.Answer(q, func(c query.Charge) time.Duration { return n.Pacers.Of(c.Disk).Take(c.Amount) })
 	query.DrivesLag.Answer(q, n.bricks.anyLags)
 	query.Clock.Answer(q, func(query.None) int64 { return n.env.Wall().UnixMilli() })
+	query.Checkpoint.Handle(q, func(number uint32, r query.Reply[query.JournalMarks]) {
+		if n.storage.Load() == nil {
+			return
+		}
+		if b := n.brickAt(number); b != nil {
+			safe, last := b.Checkpoint()
+			r.Send(query.JournalMarks{Safe: safe, Last: last})
+		}
+	})
 	barrier.Handle(q, func(id replica.BarrierID, disks []replica.DiskVer, done func([]replica.LinkVer)) {
 		if st := n.storage.Load(); st != nil { // without storage there is no answer, and the sender repeats the request
 			st.replica.Barrier(id, disks, done)

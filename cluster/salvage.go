@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"math/bits"
 	"slices"
+	"sync"
 	"time"
 
 	"petal/cluster/brick"
 	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/shard"
+	"petal/cluster/times"
 	"petal/cluster/volume"
 	"petal/placement"
 )
@@ -35,8 +37,8 @@ func salvageItems(n *Node) (items []job.Item) {
 		}
 		all := s.KeptOf(k.Link)
 		newer := all[1+slices.IndexFunc(all, func(o meta.KeptCopy) bool { return o.Brick == k.Brick }):]
-		for _, x := range k.Salvages {
-			if slices.ContainsFunc(newer, func(o meta.KeptCopy) bool { return o.Salvaging(x.Disk) }) {
+		for _, disk := range k.Salvages {
+			if slices.ContainsFunc(newer, func(o meta.KeptCopy) bool { return o.Salvaging(disk) }) {
 				continue
 			}
 			type key struct {
@@ -45,11 +47,11 @@ func salvageItems(n *Node) (items []job.Item) {
 			}
 			type lane uint32
 			name := "a deleted disk"
-			if d := s.DiskByID(x.Disk); d != nil {
+			if d := s.DiskByID(disk); d != nil {
 				name = "disk " + d.Name
 			}
-			items = append(items, job.Item{Subject: fmt.Sprintf("%x", x.Disk[:]), Key: key{k.Link, at.Number}, Lane: lane(at.Number),
-				Name: "the filling of the lost blocks of " + name, Run: func(t *job.Task) error { return runSalvage(n, t, k, x.Disk) }})
+			items = append(items, job.Item{Subject: fmt.Sprintf("%x", disk[:]), Key: key{k.Link, at.Number}, Lane: lane(at.Number),
+				Name: "the filling of the lost blocks of " + name, Run: func(t *job.Task) error { return runSalvage(n, t, k, disk) }})
 		}
 	}
 	return items
@@ -58,35 +60,55 @@ func salvageItems(n *Node) (items []job.Item) {
 // salvage is the filling of one disk from one kept copy.
 type salvage struct {
 	n       *Node
+	kept    meta.KeptCopy
 	from    *brick.Brick
 	to      *volume.Volume
-	size    uint64 // of the disk, in bytes
+	disk    *meta.Disk
 	family  *meta.Family
 	lineage []placement.Epoch
+
+	mu        sync.Mutex
+	postponed []source // chunks with read errors, and the older sources of these chunks, in order
 }
 
 func runSalvage(n *Node, t *job.Task, k meta.KeptCopy, disk meta.ID) (err error) {
 	s := n.State()
-	if d := s.DiskByID(disk); d != nil && d.Trash == nil && s.Family(d.Family).GMap == k.Link.GMap {
-		at, _ := k.At(s)
-		x := salvage{n: n, from: n.brickAt(at.Number), size: d.Size, family: s.Family(d.Family)}
-		if x.from == nil {
-			return errors.New("the brick with the older copy is not open")
-		}
-		if x.to, err = n.Volume(disk); err != nil {
-			return err
-		}
-		x.lineage = x.family.Lineage(d.Epoch)
-		g := s.GMap(k.Link.GMap)
-		if err := x.copies(t, g.Chunks(d.Family, k.Link.Position)); err != nil {
-			return err
-		}
-		if err := x.shards(t, g.Scheme, k.Link.Position); err != nil {
-			return err
-		}
+	d := s.DiskByID(disk)
+	at, exists := k.At(s)
+	if !exists || d == nil {
+		return job.ErrInterrupted
+	}
+	x := salvage{n: n, from: n.brickAt(at.Number), disk: d, family: s.Family(d.Family)}
+	if x.from == nil {
+		return errors.New("the brick with the older copy is not open")
+	}
+	if x.to, err = n.Volume(disk); err != nil {
+		return err
+	}
+	x.kept, x.lineage = k, x.family.Lineage(d.Epoch)
+	g := s.GMap(k.Link.GMap)
+	if err := x.copies(t, g.Chunks(d.Family, k.Link.Position)); err != nil {
+		return err
+	}
+	if err := x.shards(t, g.Scheme, k.Link.Position); err != nil {
+		return err
+	}
+	if err := cmp.Or(x.retry(t, 0), x.current()); err != nil {
+		return err
 	}
 	_, err = job.Call(t, func(done func(*meta.State, error)) { n.ProposeAsync(meta.Command(k.Salvaged(disk)), done) })
 	return err
+}
+
+// current returns job.ErrInterrupted if the salvage has been canceled, even if it was requested again.
+func (x *salvage) current() error {
+	s := x.n.State()
+	d := s.DiskByID(x.disk.ID)
+	wanted := slices.ContainsFunc(s.KeptOf(x.kept.Link), func(k meta.KeptCopy) bool { return k.Brick == x.kept.Brick && k.Salvaging(x.disk.ID) })
+	if !wanted || d == nil || d.Family != x.disk.Family || d.Revoked != x.disk.Revoked || s.Family(d.Family).Losses != x.family.Losses {
+		return job.ErrInterrupted
+	}
+	return nil
 }
 
 // reads reports whether the disk reads the blocks that were written in an epoch, which may have been merged since.
@@ -128,7 +150,10 @@ func (x *salvage) copies(t *job.Task, chunks func(placement.Chunk) placement.Chu
 		if more = len(list) == shard.ListMax; more {
 			ready = max(0, ready-1) // the next page may have further epochs of the last chunk
 		}
-		if err := t.Each(ready, salvageChunks, func(t *job.Task, i int) error { return x.fill(t, found[i]) }); err != nil {
+		if err := t.Each(ready, salvageChunks, func(t *job.Task, i int) error { return x.try(t, found[i]) }); err != nil {
+			return err
+		}
+		if err := x.retry(t, postponedMax); err != nil {
 			return err
 		}
 		found = found[ready:]
@@ -154,7 +179,10 @@ func (x *salvage) shards(t *job.Task, scheme placement.Scheme, position uint32) 
 		slices.SortFunc(labels, func(a, b shard.Label) int { return cmp.Or(cmp.Compare(b.Epoch, a.Epoch), cmp.Compare(b.Seal, a.Seal)) })
 		for _, l := range labels {
 			key := placement.ShardKey(x.family.ID, position, l.Seal, place, k)
-			if err := x.fill(t, source{key, []placement.Epoch{key.Node}, l.First + placement.Chunk(place), l.Blocks[place]}); err != nil {
+			if err := x.try(t, source{key, []placement.Epoch{key.Node}, l.First + placement.Chunk(place), l.Blocks[place]}); err != nil {
+				return err
+			}
+			if err := x.retry(t, postponedMax); err != nil {
 				return err
 			}
 		}
@@ -162,11 +190,71 @@ func (x *salvage) shards(t *job.Task, scheme placement.Scheme, position uint32) 
 	return nil
 }
 
-// fill reads a chunk from the brick, and offers its intact blocks to the disk.
-func (x *salvage) fill(t *job.Task, c source) error {
+// postponedMax is the number of postponed chunks at which the salvage waits for them.
+const postponedMax = 1024
+
+// try fills the disk from a chunk, or postpones the chunk if the drive fails to read it or a newer source of it.
+func (x *salvage) try(t *job.Task, c source) (err error) {
+	x.mu.Lock()
+	wait := slices.ContainsFunc(x.postponed, func(o source) bool { return o.chunk == c.chunk })
+	x.mu.Unlock()
+	if !wait {
+		wait, err = x.fill(t, c)
+	}
+	if wait {
+		x.mu.Lock()
+		defer x.mu.Unlock()
+		x.postponed = append(x.postponed, c)
+	}
+	return err
+}
+
+// retry repeats the postponed chunks, if there are more than the given number. The brick erases its copy after the salvage,
+// so a block is left out only if it stays unreadable (see times.Outage).
+func (x *salvage) retry(t *job.Task, most int) error {
+	if len(x.postponed) <= most {
+		return nil
+	}
+	var outage times.Outage
+	for began := t.Now(); outage.Passing(len(x.postponed) > 0, t.Now(), x.n.times.Current()); {
+		if err := t.Sleep(max(time.Second, (t.Now()-began)/8)); err != nil {
+			return err
+		}
+		again := x.postponed
+		x.postponed = nil
+		for _, c := range again {
+			if err := x.try(t, c); err != nil {
+				return err
+			}
+		}
+	}
+	return x.giveUp(t)
+}
+
+// giveUp fills the disk from the readable blocks of the postponed chunks, and reports the others.
+func (x *salvage) giveUp(t *job.Task) error {
+	if len(x.postponed) == 0 {
+		return nil
+	}
+	for _, c := range x.postponed {
+		if _, err := x.fill(t, c); err != nil {
+			return err
+		}
+	}
+	text := fmt.Sprintf("some blocks of the older copy of disk %s on node %s are unreadable, for example near offset %d; "+
+		"they are not used to fill lost blocks", x.disk.Name, x.n.State().NameOf(x.n.self), uint64(x.postponed[0].chunk)*placement.ChunkSize)
+	x.postponed = nil
+	_, err := job.Call(t, func(done func(*meta.State, error)) {
+		x.n.ProposeAsync(meta.Note("loss.salvage", meta.AboutDisk(x.disk), text), done)
+	})
+	return err
+}
+
+// fill reads a chunk from the brick, and offers its intact blocks to the disk. It reports whether the drive has failed to read others.
+func (x *salvage) fill(t *job.Task, c source) (driveFailed bool, err error) {
 	op := &brick.ReadOp{Family: c.read.Family, Lineage: c.epochs, Chunk: c.read.Chunk, Count: placement.BlocksPerChunk, Raw: true}
 	if err := t.Await(func(done func(error)) { op.Done = func(*brick.ReadOp) { done(nil) }; x.from.Read(op) }); err != nil {
-		return err
+		return false, err
 	}
 	var data []byte
 	for _, r := range op.Bufs {
@@ -183,13 +271,16 @@ func (x *salvage) fill(t *job.Task, c source) error {
 		first := bits.TrailingZeros16(uint16(left))
 		count := bits.TrailingZeros16(^uint16(left >> first))
 		off := uint64(c.chunk)*placement.ChunkSize + uint64(first)*placement.BlockSize
-		if off >= x.size {
+		if off >= x.disk.Size {
 			break
 		}
-		run := data[first*placement.BlockSize:][:min(uint64(count)*placement.BlockSize, x.size-off)]
-		var written placement.Mask
-		written, err = job.Call(t, func(done func(placement.Mask, error)) { x.to.WriteIfLost(off, run, done) })
-		left &^= cmp.Or(written, placement.Span(first, count))
+		run := data[first*placement.BlockSize:][:min(uint64(count)*placement.BlockSize, x.disk.Size-off)]
+		if err := x.current(); err != nil {
+			return false, err
+		}
+		var settled placement.Mask
+		settled, err = job.Call(t, func(done func(placement.Mask, error)) { x.to.WriteIfLost(off, run, done) })
+		left &^= settled
 	}
-	return err
+	return op.DriveFailed() && bad&c.blocks != 0, err
 }

@@ -120,6 +120,10 @@ func (a disks) salvage(ctx context.Context, d *meta.Disk) error {
 		case <-time.After(100 * time.Millisecond):
 		}
 	}
+	if now := a.node.State().DiskByID(d.ID); now != nil && now.Loss != (meta.Loss{}) {
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the filling of the lost blocks of disk %q was interrupted, so its loss remains", d.Name),
+			Advice: "`petal events` shows the reason; repeat the command"}
+	}
 	api.Warn(ctx, "the lost blocks were filled from an older copy, which lacks later writes: check the data on a host")
 	return nil
 }

@@ -60,6 +60,8 @@ type destager struct {
 	starved starvation
 	waits   journalWaits
 
+	checkpoint checkpoint
+
 	extentWrites uint64 // value of the extent-write counter when dueAge last returned zero
 	gaveBackAt   int64  // time of the last giveBack, in nanoseconds of Options.Now
 }
@@ -93,6 +95,7 @@ func (b *Brick) flushMap() error {
 	}
 	b.stats.mapFlushes.Add(1)
 	d.flushed, d.flushAt = applied, b.o.Now()
+	d.checkpoint.reached.Store(uint64(applied))
 	defer b.moves.flushed()
 	if err := b.alloc.release(extents, slots); err != nil {
 		return err

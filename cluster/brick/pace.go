@@ -116,12 +116,13 @@ func (b *Brick) dueAge() time.Duration {
 
 // mapFlushDue reports whether the map should be flushed. That is the case if:
 //   - the drop of an epoch is waiting for moves to become durable,
+//   - Checkpoint has asked for it,
 //   - the journal needs room,
 //   - resting extents are needed or have become numerous, or
 //   - there are changes and the last flush was long ago.
 func (b *Brick) mapFlushDue() bool {
 	d := &b.destager
-	if b.moves.needsFlush() {
+	if b.moves.needsFlush() || d.checkpoint.due(&b.order) {
 		return true
 	}
 	used, capacity := b.journal.Fill()

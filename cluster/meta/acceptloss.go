@@ -119,6 +119,7 @@ func acceptLoss(n *State, c *metapb.AcceptLoss) error {
 	}
 	names := someOf(BrickNames(n, bricks))
 	n.event("member.given-up", About{}, "gave up the data on %s", names)
+	var latest []placedCopy
 	for _, id := range n.Links() {
 		l := n.LinkInfo(id)
 		for _, b := range bricks {
@@ -126,9 +127,16 @@ func acceptLoss(n *State, c *metapb.AcceptLoss) error {
 			if n.Keeps(id, b) || member && !l.Blank.Has(m) || n.shards.get(id).holds(b) {
 				n.keep(id, b, true)
 			}
+			if member && l.InSync.Has(m) && l.remainder(l.membersOn(bricks)) >= outdatedCopy {
+				latest = append(latest, placedCopy{id, b})
+			}
 		}
 	}
-	return giveUp(n, bricks, false)
+	if err := giveUp(n, bricks, false); err != nil {
+		return err
+	}
+	n.markLatest(latest)
+	return nil
 }
 
 // emptyBrick records that brick b was replaced by an empty brick, which keeps the link slots and shard places

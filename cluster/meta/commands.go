@@ -277,6 +277,7 @@ func apply(s *State, cmd *metapb.Command) (*State, error) {
 	if err := n.apply(cmd); err != nil {
 		return s, err
 	}
+	n.cancelOutdatedSalvages(s, cmd.UnixMs)
 	if err := checkLocks(s, n, unixMs(cmd.UnixMs)); err != nil {
 		return s, err
 	}

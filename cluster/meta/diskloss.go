@@ -27,6 +27,10 @@ func (n *State) markLost(lastWrites bool, links ...placement.LinkID) {
 	if !n.Supports(LossRecords) { // an older node would not record the loss
 		return
 	}
+	if lastWrites || n.keeps { // only commands of petal 0.4 set these
+		restartWork(n, links)
+		restartOwnMerges(n, links)
+	}
 	with := func(old Loss, family placement.Family) Loss {
 		now, gmap := old, n.families.get(family).GMap
 		for _, l := range links {

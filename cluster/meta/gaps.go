@@ -77,22 +77,9 @@ func addGaps(n *State, links []placement.LinkID) (names []string) {
 	lost := positionsByGMap(links)
 	for _, id := range links {
 		n.lostBlocks.remove(id)
-		n.changeKept(id, func(k *KeptCopy) { k.Checked = false })
+		n.changeKept(id, func(k *KeptCopy) { k.Checked, k.Latest = false, false })
 	}
-	for _, d := range n.Copies() {
-		if _, hit := lost[n.families.get(d.Family).GMap]; hit {
-			n.dropSnapshots(append(n.Snapshots(d.ID), d.asSnapshot())...)
-			n.forgetDisk(d)
-			n.event("disk.copy-lost", AboutDisk(d), "canceled the copy to disk %s, because a part of it was lost; start the copy again", d.Name)
-		}
-	}
-	for _, f := range n.Families() {
-		if _, hit := lost[f.GMap]; hit && !f.Dropped {
-			f = f.clone()
-			f.Losses++
-			n.setFamily(f)
-		}
-	}
+	restartWork(n, links)
 	with := func(d *Disk, old *Gaps, family placement.Family, size uint64) *Gaps {
 		f := n.families.get(family)
 		positions := linksWithin(n.gmaps[f.GMap], family, size, lost[f.GMap])
@@ -120,6 +107,41 @@ func addGaps(n *State, links []placement.LinkID) (names []string) {
 		}
 	}
 	return slices.Compact(names)
+}
+
+// restartWork keeps background work from completing with writes that the links have lost. It deletes the unfinished copies
+// in their placements, and makes the merges that move a child start over.
+func restartWork(n *State, links []placement.LinkID) {
+	lost := positionsByGMap(links)
+	for _, d := range n.Copies() {
+		if _, hit := lost[n.families.get(d.Family).GMap]; hit {
+			n.dropSnapshots(append(n.Snapshots(d.ID), d.asSnapshot())...)
+			n.forgetDisk(d)
+			n.event("disk.copy-lost", AboutDisk(d), "canceled the copy to disk %s, because a part of it was lost; start the copy again", d.Name)
+		}
+	}
+	for _, f := range n.Families() {
+		if _, hit := lost[f.GMap]; hit && !f.Dropped {
+			f = f.clone()
+			f.Losses++
+			n.setFamily(f)
+		}
+	}
+}
+
+// restartOwnMerges makes the merges of an epoch into itself start over, in the placements of some links.
+func restartOwnMerges(n *State, links []placement.LinkID) {
+	lost := positionsByGMap(links)
+	for _, old := range n.Families() {
+		if _, hit := lost[old.GMap]; hit && !old.Dropped {
+			f := old.clone()
+			for x := range old.Referring() {
+				x.Round++
+				f.set(x)
+			}
+			n.setFamily(f)
+		}
+	}
 }
 
 // linksWithin returns the subset of the given links that hold any part of the byte range [0, size) of a family.

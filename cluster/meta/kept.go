@@ -22,15 +22,10 @@ type KeptCopy struct {
 	Link     placement.LinkID
 	Node     placement.NodeID
 	Brick    ID
-	GivenUp  bool          // an administrator has given up the brick, so nothing waits for it
-	Checked  bool          // the link has been scrubbed since the brick returned
-	Salvages []DiskSalvage // oldest first; replaced, not modified
-}
-
-// DiskSalvage is a request to fill the lost blocks of a disk from a kept copy.
-type DiskSalvage struct {
-	Disk   ID
-	losses uint32 // Family.Losses at the time of the request
+	GivenUp  bool // an administrator has given up the brick, so nothing waits for it
+	Checked  bool // the link has been scrubbed since the brick returned
+	Latest   bool // the link got its last gap because this copy was given up, so it is newer than what the gap hides
+	Salvages []ID // the disks that wait for its blocks, oldest request first; replaced, not modified
 }
 
 // At returns the brick of the copy. The result is false if that brick was removed or replaced.
@@ -64,9 +59,7 @@ func (k KeptCopy) Salvaged(disk ID) *metapb.UpdateKept {
 }
 
 // Salvaging reports whether a disk waits for the blocks of the copy.
-func (k KeptCopy) Salvaging(disk ID) bool {
-	return slices.ContainsFunc(k.Salvages, func(x DiskSalvage) bool { return x.Disk == disk })
-}
+func (k KeptCopy) Salvaging(disk ID) bool { return slices.Contains(k.Salvages, disk) }
 
 // KeptOf returns the kept copies of a link, oldest first. The caller must not modify the result.
 func (s *State) KeptOf(id placement.LinkID) []KeptCopy { return s.kept.get(id) }
@@ -113,23 +106,52 @@ func AskToKeep(s *State, cmd *metapb.Command) {
 }
 
 // keep records that a brick has former data of a link, if the command that is being applied asks for that. A salvage
-// from an earlier copy on that brick ends without clearing the loss.
+// from an earlier copy on that brick is canceled.
 func (n *State) keep(id placement.LinkID, at placement.Brick, givenUp bool) {
 	node := n.nodes[at.Server]
 	if !n.keeps || node == nil || node.Brick(at.Number).ID == (ID{}) {
 		return
 	}
-	k, all := KeptCopy{Link: id, Node: at.Server, Brick: node.Brick(at.Number).ID, GivenUp: givenUp}, slices.Clone(n.kept.get(id))
-	n.kept.set(id, append(slices.DeleteFunc(all, func(o KeptCopy) bool { return o.Brick == k.Brick }), k))
+	brick := node.Brick(at.Number).ID
+	if !n.Keeps(id, at) {
+		n.kept.set(id, append(slices.Clip(n.kept.get(id)), KeptCopy{Link: id, Node: at.Server, Brick: brick}))
+	}
+	var waiting []ID
+	n.changeKept(id, func(k *KeptCopy) {
+		if k.Brick == brick {
+			k.GivenUp, k.Checked, waiting = givenUp, false, k.Salvages
+		}
+	})
+	n.cancelSalvages(waiting, "an older copy was given up")
 }
 
-// changeKept calls change with a modifiable copy of each kept copy of a link.
-func (n *State) changeKept(id placement.LinkID, change func(*KeptCopy)) {
-	all := slices.Clone(n.kept.get(id))
-	for i := range all {
-		change(&all[i])
+// placedCopy names the copy of a link on one brick.
+type placedCopy struct {
+	link placement.LinkID
+	at   placement.Brick
+}
+
+// markLatest sets KeptCopy.Latest for those of the copies that are kept.
+func (n *State) markLatest(copies []placedCopy) {
+	for _, x := range copies {
+		n.changeKept(x.link, func(k *KeptCopy) {
+			at, exists := k.At(n)
+			k.Latest = k.Latest || exists && at == x.at
+		})
 	}
-	if len(all) > 0 {
+}
+
+// changeKept calls change with a modifiable copy of each kept copy of a link. Those with Latest then come last.
+func (n *State) changeKept(id placement.LinkID, change func(*KeptCopy)) {
+	var older, latest []KeptCopy
+	for _, k := range n.kept.get(id) {
+		if change(&k); k.Latest {
+			latest = append(latest, k)
+		} else {
+			older = append(older, k)
+		}
+	}
+	if all := append(older, latest...); len(all) > 0 {
 		n.kept.set(id, all)
 	}
 }
@@ -250,7 +272,7 @@ func (n *State) salvageDisk(c *metapb.Salvage) error {
 	for _, x := range needed {
 		n.changeKept(x.Link, func(k *KeptCopy) {
 			if k.Brick == x.Brick && !k.Salvaging(id) {
-				k.Salvages = append(slices.Clip(k.Salvages), DiskSalvage{id, n.families.get(d.Family).Losses})
+				k.Salvages = append(slices.Clip(k.Salvages), id)
 			}
 		})
 	}
@@ -279,8 +301,7 @@ func (n *State) checkSalvage(d *Disk, needed []KeptCopy) error {
 	return checkNoOrphans(n, d)
 }
 
-// updateKept ends a salvage from a kept copy, or releases the copy. A disk's loss is cleared when its last salvage ends,
-// unless the disk has lost more data in the meantime.
+// updateKept ends a salvage from a kept copy, or releases the copy. A disk's loss is cleared when its last salvage ends.
 func (n *State) updateKept(c *metapb.UpdateKept) error {
 	link := linkID(c.Gmap, c.Position)
 	all := slices.Clone(n.kept.get(link))
@@ -289,35 +310,86 @@ func (n *State) updateKept(c *metapb.UpdateKept) error {
 		return refuse(ErrStale, linkThing(link), "that brick keeps no copy of it", "")
 	}
 	k := all[i]
-	switch {
-	case len(c.Salvaged) > 0:
-		all[i].Salvages = slices.DeleteFunc(slices.Clone(k.Salvages), func(x DiskSalvage) bool { return slices.Equal(x.Disk[:], c.Salvaged) })
-	case !c.AcceptLoss && (!k.Checked || len(k.Salvages) > 0 || n.Scrubbed(link).Lost > 0):
+	if len(c.Salvaged) > 0 {
+		disk, err := idOf(c.Salvaged, "disk id")
+		if err == nil && k.Salvaging(disk) {
+			all[i].endSalvage(disk)
+			n.kept.set(link, all)
+			n.clearIfSalvaged(disk)
+		}
+		return err
+	}
+	if !c.AcceptLoss && (!k.Checked || len(k.Salvages) > 0 || n.Scrubbed(link).Lost > 0) {
 		return refuse(ErrStale, linkThing(link), "its kept copy may still be needed", "")
-	default:
-		all = slices.Delete(all, i, i+1)
 	}
-	if n.kept.remove(link); len(all) > 0 {
-		n.kept.set(link, all)
+	if n.kept.remove(link); len(all) > 1 {
+		n.kept.set(link, slices.Delete(all, i, i+1))
 	}
-	for _, x := range k.Salvages {
-		d := n.disks.get(x.Disk)
-		waits := slices.ContainsFunc(n.Kept(), func(o KeptCopy) bool { return o.Salvaging(x.Disk) })
-		if d != nil && !waits && n.families.get(d.Family).Losses == x.losses {
-			d = new(*d)
-			n.event("disk.salvaged", AboutDisk(d), "filled the lost blocks of disk %s from an older copy, as far as that copy had them", d.Name)
-			n.clearLoss(d)
-			n.disks.set(d.ID, d)
+	n.cancelSalvages(k.Salvages, "an older copy was given up")
+	return nil
+}
+
+func (k *KeptCopy) endSalvage(disk ID) {
+	k.Salvages = append([]ID(nil), slices.DeleteFunc(slices.Clone(k.Salvages), func(x ID) bool { return x == disk })...)
+}
+
+// clearIfSalvaged clears the loss of a disk, unless it waits for another copy.
+func (n *State) clearIfSalvaged(disk ID) {
+	if d := n.disks.get(disk); d != nil && !slices.ContainsFunc(n.Kept(), func(k KeptCopy) bool { return k.Salvaging(disk) }) {
+		d = new(*d)
+		n.event("disk.salvaged", AboutDisk(d), "filled the lost blocks of disk %s from an older copy, as far as that copy had them", d.Name)
+		n.clearLoss(d)
+		n.disks.set(d.ID, d)
+	}
+}
+
+// cancelSalvages ends the salvages of some disks from all copies. The disks keep their losses, so the copies stay too.
+func (n *State) cancelSalvages(disks []ID, why string) {
+	for _, disk := range disks {
+		for _, k := range n.Kept() {
+			if k.Salvaging(disk) {
+				n.changeKept(k.Link, func(k *KeptCopy) { k.endSalvage(disk) })
+			}
+		}
+		if d := n.disks.get(disk); d != nil {
+			n.event("disk.salvage-canceled", AboutDisk(d), "stopped filling the lost blocks of disk %s, because %s; "+
+				"`petal disk set --clear-loss` starts again", d.Name, why)
 		}
 	}
-	return nil
+}
+
+// cancelOutdatedSalvages cancels the salvages whose disks have other contents or other losses than in the state before a
+// command. The blocks that were filled so far would not justify clearing the loss.
+func (n *State) cancelOutdatedSalvages(old *State, unixMs int64) {
+	var disks []ID
+	for _, all := range n.kept.all() {
+		for _, k := range all {
+			for _, id := range k.Salvages {
+				if !slices.Contains(disks, id) {
+					disks = append(disks, id)
+				}
+			}
+		}
+	}
+	n.now = unixMs
+	for _, id := range disks {
+		switch was, d := old.disks.get(id), n.disks.get(id); {
+		case d == nil || d.Trash != nil:
+			n.cancelSalvages([]ID{id}, "the disk was deleted")
+		case was == nil || d.Family != was.Family || d.Epoch != was.Epoch && d.Revoked != was.Revoked:
+			n.cancelSalvages([]ID{id}, "the disk was rolled back or converted")
+		case n.families.get(d.Family).Losses != old.families.get(d.Family).Losses:
+			n.cancelSalvages([]ID{id}, "more data was lost")
+		}
+	}
+	n.now = 0
 }
 
 func (s *State) encodeKept(p *metapb.State) {
 	for id, all := range s.kept.all() {
 		p.Kept = append(p.Kept, &metapb.KeptCopies{Gmap: id.GMap, Position: id.Position, Copies: mapAll(all, func(k KeptCopy) *metapb.KeptCopy {
-			return &metapb.KeptCopy{Node: uint32(k.Node), Brick: k.Brick[:], GivenUp: k.GivenUp, Checked: k.Checked,
-				Salvages: mapAll(k.Salvages, func(x DiskSalvage) *metapb.Salvage { return &metapb.Salvage{Disk: x.Disk[:], Losses: x.losses} })}
+			return &metapb.KeptCopy{Node: uint32(k.Node), Brick: k.Brick[:], GivenUp: k.GivenUp, Checked: k.Checked, Latest: k.Latest,
+				Salvages: mapAll(k.Salvages, func(disk ID) *metapb.Salvage { return &metapb.Salvage{Disk: disk[:]} })}
 		})})
 	}
 }
@@ -326,14 +398,11 @@ func (s *State) decodeKept(p *metapb.State) error {
 	for _, x := range p.Kept {
 		id := linkID(x.Gmap, x.Position)
 		all, err := decodeAll(x.Copies, func(c *metapb.KeptCopy) (k KeptCopy, err error) {
-			k = KeptCopy{Link: id, Node: placement.NodeID(c.Node), GivenUp: c.GivenUp, Checked: c.Checked}
+			k = KeptCopy{Link: id, Node: placement.NodeID(c.Node), GivenUp: c.GivenUp, Checked: c.Checked, Latest: c.Latest}
 			if k.Brick, err = idOf(c.Brick, "brick id"); err != nil {
 				return k, err
 			}
-			k.Salvages, err = decodeAll(c.Salvages, func(x *metapb.Salvage) (DiskSalvage, error) {
-				disk, err := idOf(x.Disk, "disk id")
-				return DiskSalvage{disk, x.Losses}, err
-			})
+			k.Salvages, err = decodeAll(c.Salvages, func(x *metapb.Salvage) (ID, error) { return idOf(x.Disk, "disk id") })
 			return k, err
 		})
 		if err != nil || len(all) == 0 || s.initialMembers(id) == nil {

@@ -77,6 +77,7 @@ func TestEncodings(t *testing.T) {
 		"answer 9 010000000000000002000000030000000000000004000000000000000500000006000000000000000700000000000000")
 	checkEncoding(t, &Budget, Charge{meta.ID{3, 15: 9}, qos.Cost{3, 4}},
 		"ask 16 0300000000000000000000000000000903000000000000000400000000000000", 5, "answer 16 0500000000000000")
+	checkEncoding(t, &Checkpoint, 7, "ask 202 07000000", JournalMarks{1, 2}, "answer 202 01000000000000000200000000000000")
 	checkEncoding(t, &DrivesLag, None{}, "ask 105", true, "answer 105 01")
 	checkEncoding(t, &Report, []byte{1, 2}, "ask 180 0102", []byte{3, 4}, "answer 180 0304")
 	checkEncoding(t, &Conditions, None{}, "ask 135", []byte("[]"), "answer 135 5b5d")

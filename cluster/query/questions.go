@@ -67,6 +67,10 @@ var (
 	Space = Question[placement.Family, NodeSpace]{kind: wire.Ask, code: 9, feature: meta.Questions, timeout: twoLeases,
 		argument: fixed[placement.Family](), answer: codec[NodeSpace]{encodeSpace, decodeSpace}}
 
+	// Checkpoint calls brick.Brick.Checkpoint on the brick with the given number. There is no answer while that brick is not open.
+	Checkpoint = Question[uint32, JournalMarks]{kind: wire.Ask, code: 202, feature: meta.Checkpoints, timeout: twoLeases,
+		argument: fixed[uint32](), answer: extensible[JournalMarks]()}
+
 	// Budget charges the I/O budget of a disk at the node that keeps it, and asks how long to wait. A
 	// repetition would charge the budget twice, so the timeout is chosen to expire before the question is
 	// repeated.
@@ -194,3 +198,6 @@ type Charge struct {
 	Disk   meta.ID
 	Amount qos.Cost
 }
+
+// JournalMarks holds the results of brick.Brick.Checkpoint.
+type JournalMarks struct{ Safe, Last uint64 }

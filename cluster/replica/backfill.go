@@ -46,6 +46,8 @@ type backfill struct {
 	driveFailed   bool          // a read error is the reason why some blocks of this pass are absent
 	outage        times.Outage  // of the passes under the link version lastAbsentVer
 
+	lastFill uint64 // the LSN for which awaitsCheckpoint waits; 0 if it does not
+
 	syncPoints  []placement.Bucket // durable sync points not yet reported to the state machine
 	reportTimer bool               // a timer will call reportSyncPoints again
 }
@@ -289,12 +291,29 @@ func (p *backfill) allCopied() {
 	}
 }
 
+// awaitsCheckpoint reports whether this member is about to have the only copy, and would lose some of the copied blocks with
+// a journal on another device. Their source must stay until then.
+func (p *backfill) awaitsCheckpoint() bool {
+	l := p.l
+	if g := l.s.view.Load().gmaps[l.id.GMap]; g == nil || g.Scheme.Copies() > 1 || l.m.Config().InSync.Len() == 1 {
+		return false
+	}
+	safe, last := l.store.Checkpoint()
+	if p.lastFill == 0 {
+		p.lastFill = last
+	}
+	return safe < p.lastFill
+}
+
 // proposeFilled proposes Filled if the cluster state lists this member as filling, and reports whether it
-// did.
+// does. The caller must then try again later.
 func (p *backfill) proposeFilled() bool {
 	l := p.l
 	if !l.filling.Has(l.self) {
 		return false
+	}
+	if p.awaitsCheckpoint() {
+		return true
 	}
 	prop := Proposal{Kind: Filled, Link: l.id, Member: l.self, By: l.self, Ver: l.ver}
 	l.afterUnlock = append(l.afterUnlock, func() { l.s.c.Propose(prop) })

@@ -21,6 +21,7 @@ type fetch struct {
 	mask  placement.Mask
 	raw   bool            // read only the key's epoch, not its ancestors
 	floor placement.Epoch // oldest epoch to read; 0 means the whole lineage
+	child placement.Epoch // with raw: read this epoch first, because the member may have missed a move from it
 	until time.Duration
 	done  func(*fetch)
 
@@ -43,7 +44,7 @@ type fetch struct {
 }
 
 // codeRaw in the Code of a Fetch message stands for fetch.raw. The VVer field of that message carries
-// fetch.floor. The Code also holds fetch.ahead (see AheadCode).
+// fetch.child if it is set, and otherwise fetch.floor. The Code also holds fetch.ahead (see AheadCode).
 const codeRaw = 1
 
 // fetch asks a member for blocks. f.done is called once, without the mutex, and f.refs is released when it
@@ -67,7 +68,7 @@ func (l *linkMember) sendFetch(f *fetch) {
 	m := &l.msg
 	*m = wire.Message{Kind: wire.Fetch, Link: l.id, Ver: l.ver, VVer: uint64(f.floor), Key: f.key, Mask: f.mask, Index: f.tag, Data: m.Data[:0]}
 	if f.raw {
-		m.Code = codeRaw | AheadCode(f.ahead)
+		m.Code, m.VVer = codeRaw|AheadCode(f.ahead), uint64(f.child)
 	}
 	if !l.sendTo(f.to, m) {
 		l.endFetch(f, wire.NoLease)
@@ -162,11 +163,13 @@ type fetchReply struct {
 
 	copies bool // the fetch is for a background copy or a repair, and reads a single epoch
 	floor  placement.Epoch
+	child  placement.Epoch
 	asked  time.Duration // time at which the fetch arrived
 }
 
 // answerFetch handles another member's fetch. It refuses if a record for the blocks is in doubt here, because
-// that record may already be committed, and the older data would then be outdated (R4).
+// that record may already be committed, and the older data would then be outdated (R4). The blocks of a missed move
+// cannot be outdated, so even a member that is out of sync supplies them.
 func (l *linkMember) answerFetch(from placement.Member, m *wire.Message) {
 	x := &fetchReply{l: l, to: from, copies: m.Code&codeRaw != 0, floor: placement.Epoch(m.VVer), asked: l.s.now()}
 	x.m = wire.Message{Kind: wire.Fetched, Link: l.id, Ver: m.Ver, Key: m.Key, Index: m.Index}
@@ -179,11 +182,13 @@ func (l *linkMember) answerFetch(from placement.Member, m *wire.Message) {
 		if i := slices.Index(lineage, x.floor); i >= 0 {
 			lineage = lineage[:i+1]
 		}
+	} else if x.floor > m.Key.Node {
+		x.child, x.floor, lineage = x.floor, 0, []placement.Epoch{x.floor, m.Key.Node}
 	}
 	l.lock()
-	ok := known && m.Ver == l.ver && l.m.State() == link.Open && m.Key.Family != 0 && m.Key.Node != 0 && m.Key.Chunk <= maxChunk && m.Mask != 0
+	ok := known && m.Ver == l.ver && (l.m.State() == link.Open || x.child != 0) && m.Key.Family != 0 && m.Key.Node != 0 && m.Key.Chunk <= maxChunk && m.Mask != 0
 	l.unlockAndRun()
-	if !ok || l.store.Conflict(m.Key.Family, lineage, m.Key.Chunk, m.Mask) {
+	if !ok || x.child == 0 && l.store.Conflict(m.Key.Family, lineage, m.Key.Chunk, m.Mask) {
 		x.fail(wire.NotReady)
 		l.fetchRun.add(l, nil, m)
 		return
@@ -266,7 +271,8 @@ func (x *fetchReply) read() {
 		s.copyOut.leave()
 		s.copyOut.next(s.copyLimit())
 	}
-	if x.floor != 0 && (x.floor != x.rd.Lineage[len(x.rd.Lineage)-1] || !s.reads(x.m.Key, x.floor)) {
+	if x.floor != 0 && (x.floor != x.rd.Lineage[len(x.rd.Lineage)-1] || !s.reads(x.m.Key, x.floor)) ||
+		x.child != 0 && !s.view.Load().merging(x.m.Key, x.child) {
 		x.fail(wire.NotReady)
 		x.rd.Bufs.Release()
 		return

@@ -70,6 +70,8 @@ type linkMember struct {
 	resyncBound    resyncBound
 	earlyMarks     *earlyMarks // lists being sent to a blank member, or nil
 	rejoinProbe    rejoinProbe
+	missedMoves    []missedMove
+	syncStamps     map[syncStamp]func()              // the stamps that are being stored, and what follows each
 	keepBlocks     map[placement.Bucket][]brick.Mark // for each bucket, the blocks that its next sync point must not mark as missing
 
 	now        time.Duration // time of the current step
@@ -116,7 +118,7 @@ func (q *taskList) take() *task {
 
 // newLinkMember is called with s.mu held.
 func newLinkMember(s *Server, st *store, v *linkView) *linkMember {
-	l := &linkMember{s: s, store: st, id: v.id, self: v.self}
+	l := &linkMember{s: s, store: st, id: v.id, self: v.self, syncStamps: map[syncStamp]func(){}}
 	if v.blank() {
 		l.blankVer = v.config.Ver
 	}

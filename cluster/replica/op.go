@@ -54,8 +54,9 @@ type Op struct {
 	Local bool
 	// Lazy allows a write to be acknowledged before it is durable (docs/internals/target.md).
 	Lazy bool
-	// IfLost makes a Write replace only the first run of its blocks that no copy can supply. Result.Bad lists that run,
-	// and is empty if there is none. From must be the start of a block.
+	// IfLost makes a Write replace only the first run of its blocks that no copy can supply. Result.Bad lists the blocks
+	// that need not be offered again: that run, or blocks that stay as they are. It may be empty if the op was resent.
+	// From must be the start of a block.
 	IfLost bool
 
 	// Key identifies the chunk. Key.Family and Key.Node (the disk's first epoch) identify the disk.

@@ -28,6 +28,7 @@ func (s *Server) Repair(link placement.LinkID, brick uint32, key placement.Key, 
 type repair struct {
 	l     *linkMember
 	key   placement.Key
+	child placement.Epoch // see fetch.child
 	bad   placement.Mask
 	toAsk placement.Members
 	watch *Watch
@@ -57,7 +58,7 @@ func (x *repair) next() {
 	}
 	from := x.toAsk.First()
 	x.toAsk = x.toAsk.Without(from)
-	l.sendFetch(&fetch{l: l, to: from, key: x.key, mask: x.bad, raw: true, done: x.receive})
+	l.sendFetch(&fetch{l: l, to: from, key: x.key, child: x.child, mask: x.bad, raw: true, done: x.receive})
 }
 
 func (x *repair) current() bool { return !x.l.closed && x.l.m.State() == link.Open && x.l.ver == x.ver }

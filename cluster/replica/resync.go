@@ -17,6 +17,9 @@ const marksMax = 4096
 // them as excluded. addMarks durably marks the record's blocks for these members (R7, R8).
 func (l *linkMember) addMarks(r link.Record, members placement.Members) {
 	rec := l.tasks[r.Ref-1].rec
+	if rec.Kind == brick.Move {
+		l.noteMissedMove(rec)
+	}
 	l.store.AddMarks(l.id, members, changedBy(rec), l.ver, func(err error) {
 		if err != nil {
 			return // the brick has failed, which will stop this member
@@ -82,11 +85,7 @@ func (l *linkMember) sendSyncPoint(e link.Effect) {
 	// First store durably that the records up to e.Stamp are committed here. Otherwise this member could mistake
 	// them for a tail after a crash. It would then discard them if the rejoining member, which lacks them, had
 	// meanwhile become the head.
-	l.store.AddMissing(l.id, e.Bucket, nil, e.Stamp, func(err error) {
-		if err == nil {
-			l.runLocked(func() { l.afterUnlock = append(l.afterUnlock, func() { l.finishSyncPoint(&e, marks, how) }) })
-		}
-	})
+	l.storeSyncStamp(&e, func() { l.verifyMissedMoves(&e, func() { l.finishSyncPoint(&e, marks, how) }) })
 }
 
 // copyScope selects the blocks that a sync point lists. Each value includes the preceding ones.
@@ -300,7 +299,7 @@ func (l *linkMember) storeSyncPoint(e *link.Effect) { l.addMissing(e.Bucket, l.s
 
 // addMissing records that blocks of a bucket are missing here. The mutex is held.
 func (l *linkMember) addMissing(bucket placement.Bucket, marks []brick.Mark) {
-	l.backfill.left = notListed
+	l.backfill.left, l.backfill.lastFill = notListed, 0
 	for len(marks) > 0 {
 		n := min(len(marks), marksMax)
 		l.store.AddMissing(l.id, bucket, marks[:n], placement.Stamp{}, func(err error) {

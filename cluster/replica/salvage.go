@@ -14,14 +14,16 @@ import (
 // therefore never overwrite what a host has written. See docs/internals/protocol.md, Kept copies.
 
 // nothingLost ends a Write with IfLost whose blocks are all readable.
-func (t *task) nothingLost() { t.reply(wire.OK) }
+func (t *task) nothingLost() {
+	t.op.Bad = t.op.mask()
+	t.reply(wire.OK)
+}
 
 // replaceLost continues a Write with IfLost whose read has failed. It writes the first run of the lost blocks.
 func (t *task) replaceLost() {
 	op, r := t.op, t.rec
 	lost, err := t.lostBlocks()
-	if err != nil || lost == 0 {
-		op.Bad = 0
+	if err != nil || lost == 0 { // op.Bad has the unreadable blocks, which stay as they are
 		t.reply(t.s.statusOf(err))
 		return
 	}
@@ -37,16 +39,16 @@ func (t *task) replaceLost() {
 }
 
 // lostBlocks returns those of the unreadable blocks that may be replaced. It leaves out the blocks that a gap merely
-// hides, because they are newer than any kept copy. It also leaves out the blocks for which a drive has returned an
-// error, unless the last scrub has failed to read them too.
+// hides, because they are newer than a kept copy, unless that is the copy whose loss made the gap. It also leaves out the
+// blocks for which a drive has returned an error, unless the last scrub has failed to read them too.
 func (t *task) lostBlocks() (placement.Mask, error) {
-	op, lost := t.op, t.op.Bad
-	if found := t.s.view.Load().state.Scrubbed(t.l.id).Findings; op.Cause == DriveError && len(found) < meta.MaxFindings &&
+	op, lost, s := t.op, t.op.Bad, t.s.view.Load().state
+	if found := s.Scrubbed(t.l.id).Findings; op.Cause == DriveError && len(found) < meta.MaxFindings &&
 		!slices.ContainsFunc(found, func(f meta.Finding) bool { return f.Family == op.Key.Family && f.Chunk == op.Key.Chunk }) {
 		return 0, nil
 	}
 	above, inGap := t.d.gapAt(op.Key.Family, op.Key.Chunk)
-	if !inGap {
+	if !inGap || slices.ContainsFunc(s.KeptOf(t.l.id), func(k meta.KeptCopy) bool { return k.Latest && k.Readable(s) }) {
 		return lost, nil
 	}
 	hidden, err := t.l.store.Provisioned(op.Key.Family, t.d.lineage[len(above):], op.Key.Chunk, true)

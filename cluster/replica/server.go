@@ -29,6 +29,7 @@ type Store interface {
 	Covered(from placement.Key, over []brick.Over, last placement.Chunk, others bool, f func(placement.Chunk, placement.Mask) bool) error
 	Flush(func(error))
 	Touch(func(error))
+	Checkpoint() (safe, last uint64)
 	Space() (used, avail, total uint64)
 	MergeRoom() uint64
 	Freeing() bool

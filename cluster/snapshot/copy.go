@@ -147,6 +147,11 @@ func (c *copier) copyDisk(t *job.Task) error {
 		if err := c.pass(t, d, d.Copy.Pass, d.Copy.At); err != nil {
 			return err
 		}
+		if f := c.m.c.State().Family(d.Family); f != nil && !c.hurries { // later passes copy only recent writes of hosts
+			if err := newCheckpoint(c.m, f.GMap).await(t); err != nil {
+				return err
+			}
+		}
 		if !d.Copy.Replaces {
 			return c.step(t, &metapb.StepCopy{Whole: true})
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"syscall"
@@ -118,6 +119,10 @@ func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
 	if !fold.Due(s) {
 		return job.ErrInterrupted
 	}
+	maps.DeleteFunc(m.ending, func(x meta.Merge, _ *checkpoint) bool { return !x.Due(s) })
+	if m.ending[fold] != nil {
+		return m.endMerge(t, fold)
+	}
 	v, err := m.c.Volumes.Merge(s, fold)
 	if err != nil {
 		return err
@@ -148,6 +153,23 @@ func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
 		t.Postpone(m.c.Times.Current().Lease)
 		return nil
 	}
+	m.ending[fold] = newCheckpoint(m, gmap)
+	return m.endMerge(t, fold)
+}
+
+// endMerge completes a merge that has processed all its blocks, or postpones it until its checkpoint is reached. Other
+// merges run meanwhile.
+func (m *Manager) endMerge(t *job.Task, x meta.Merge) error {
+	reached, err := m.ending[x].reached(t)
+	if err != nil {
+		return err
+	}
+	// A member that has left during the last moves needs the child too, because it may have the only good copy of a block.
+	if s := m.c.State(); !reached || s.Family(x.Family).MergesPaused(s) || !x.MayComplete(s, m.c.Wall()) {
+		t.Postpone(m.c.Times.Current().Renewal)
+		return nil
+	}
+	delete(m.ending, x)
 	end := &metapb.MergeEpoch{Family: uint32(x.Family), Into: uint32(x.Into), From: uint32(x.From), Round: x.Round}
 	if _, err := m.propose(t, meta.Command(end)); err != nil {
 		return err

@@ -9,6 +9,7 @@
 //	merge.go       job "merge": frees the space of deleted snapshots whose blocks later snapshots or disks may share
 //	copy.go        job "copy": copies disks, also to change their scheme
 //	conversion.go  the part of that job which copies a disk's snapshots
+//	checkpoint.go  the wait before a merge or a copy frees its source
 //	gaps.go        job "gap": makes the lost parts of disks writable
 //	cleanup.go     job "cleanup": deletes the snapshots that petal took for its own use
 //
@@ -28,6 +29,7 @@ import (
 	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/query"
 	"petal/cluster/times"
 	"petal/cluster/volume"
 	"petal/placement"
@@ -50,6 +52,7 @@ type Config struct {
 	Jobs     *job.Runner
 	Volumes  *volume.Coordinator
 	Barriers *barrier.Raiser
+	Queries  *query.Service
 	Clock    times.Clock
 	Times    times.Source
 	Wall     func() time.Time
@@ -74,6 +77,9 @@ type Manager struct {
 	idle     idleSchedules // used only by scheduleItems
 	merged   mergePosition // used only by the merge that is running
 
+	// ending holds the merges that have processed all their blocks. It is used only by the merge that is running.
+	ending map[meta.Merge]*checkpoint
+
 	driveErrors driveErrors
 
 	mu         sync.Mutex
@@ -81,7 +87,9 @@ type Manager struct {
 }
 
 // New returns a Manager whose jobs have not started.
-func New(c Config) *Manager { return &Manager{c: c, sourceCuts: map[meta.ID][]func(){}} }
+func New(c Config) *Manager {
+	return &Manager{c: c, sourceCuts: map[meta.ID][]func(){}, ending: map[meta.Merge]*checkpoint{}}
+}
 
 // Start adds the jobs to Config.Jobs. The node calls it when it begins to serve.
 func (m *Manager) Start() {

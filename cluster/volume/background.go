@@ -44,9 +44,10 @@ func (v *Volume) Lose(off uint64, n int, done func(error)) {
 	v.background(replica.Lose, off, n, func(_ placement.Mask, err error) { done(err) })
 }
 
-// WriteIfLost writes the first run of blocks within the range of data that cannot be read, and passes that run to done. The
-// check and the write are atomic. off must be a multiple of 4 KiB. All nodes must run petal 0.4 or later.
-func (v *Volume) WriteIfLost(off uint64, data []byte, done func(written placement.Mask, err error)) {
+// WriteIfLost writes the first run of blocks within the range of data that cannot be read, and passes to done the blocks that need
+// not be offered again (see replica.Op.IfLost).
+// The check and the write are atomic. off must be a multiple of 4 KiB. All nodes must run petal 0.4 or later.
+func (v *Volume) WriteIfLost(off uint64, data []byte, done func(settled placement.Mask, err error)) {
 	if off%placement.BlockSize != 0 || len(data) == 0 || spansOf(off, uint64(len(data))) != 1 {
 		done(0, syscall.EINVAL)
 		return

@@ -10924,6 +10924,7 @@ type KeptCopy struct {
 	GivenUp       bool                   `protobuf:"varint,3,opt,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"` // by an administrator, so nothing waits for the brick
 	Checked       bool                   `protobuf:"varint,4,opt,name=checked,proto3" json:"checked,omitempty"`                // the link has been scrubbed since the brick returned
 	Salvages      []*Salvage             `protobuf:"bytes,5,rep,name=salvages,proto3" json:"salvages,omitempty"`               // the disks that wait for its blocks
+	Latest        bool                   `protobuf:"varint,6,opt,name=latest,proto3" json:"latest,omitempty"`                  // the link got its last gap because this copy was given up
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10993,11 +10994,17 @@ func (x *KeptCopy) GetSalvages() []*Salvage {
 	return nil
 }
 
+func (x *KeptCopy) GetLatest() bool {
+	if x != nil {
+		return x.Latest
+	}
+	return false
+}
+
 // Salvage fills the lost blocks of a disk from kept copies, and then clears the disk's loss.
 type Salvage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
-	Losses        uint32                 `protobuf:"varint,2,opt,name=losses,proto3" json:"losses,omitempty"` // only in the state: Family.losses at the time of the request
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11037,13 +11044,6 @@ func (x *Salvage) GetDisk() []byte {
 		return x.Disk
 	}
 	return nil
-}
-
-func (x *Salvage) GetLosses() uint32 {
-	if x != nil {
-		return x.Losses
-	}
-	return 0
 }
 
 // UpdateKept ends a salvage from a kept copy, or releases that copy.
@@ -18284,16 +18284,16 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"KeptCopies\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12,\n" +
-	"\x06copies\x18\x03 \x03(\v2\x14.petal.meta.KeptCopyR\x06copies\"\x9a\x01\n" +
+	"\x06copies\x18\x03 \x03(\v2\x14.petal.meta.KeptCopyR\x06copies\"\xb2\x01\n" +
 	"\bKeptCopy\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x14\n" +
 	"\x05brick\x18\x02 \x01(\fR\x05brick\x12\x19\n" +
 	"\bgiven_up\x18\x03 \x01(\bR\agivenUp\x12\x18\n" +
 	"\achecked\x18\x04 \x01(\bR\achecked\x12/\n" +
-	"\bsalvages\x18\x05 \x03(\v2\x13.petal.meta.SalvageR\bsalvages\"5\n" +
+	"\bsalvages\x18\x05 \x03(\v2\x13.petal.meta.SalvageR\bsalvages\x12\x16\n" +
+	"\x06latest\x18\x06 \x01(\bR\x06latest\"\x1d\n" +
 	"\aSalvage\x12\x12\n" +
-	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x16\n" +
-	"\x06losses\x18\x02 \x01(\rR\x06losses\"\xbb\x01\n" +
+	"\x04disk\x18\x01 \x01(\fR\x04disk\"\xbb\x01\n" +
 	"\n" +
 	"UpdateKept\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +

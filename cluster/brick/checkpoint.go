@@ -1,0 +1,34 @@
+package brick
+
+import (
+	"sync/atomic"
+
+	"petal/journal"
+)
+
+// Checkpoint tells which records the brick would keep if it lost a journal on another device: those up to the LSN safe,
+// of the durable records up to last. Both are zero if the journal is on the brick's own drive.
+//
+// Checkpoint also asks for a flush of the map once those records are destaged. A caller that must not free the source of
+// some records remembers last, and calls again until safe has reached it. Checkpoint does not block, and is safe for
+// concurrent use.
+func (b *Brick) Checkpoint() (safe, last uint64) {
+	if b.o.journalAt.Path == "" {
+		return 0, 0
+	}
+	c := &b.destager.checkpoint
+	safe, last = c.reached.Load(), uint64(b.journal.Durable())
+	if c.wanted.Load() <= safe { // a later request must not put off an earlier one
+		c.wanted.Store(last)
+	}
+	return safe, last
+}
+
+// checkpoint holds the LSN for which Checkpoint has asked, and the applied mark of the last flush since the brick was opened.
+type checkpoint struct{ wanted, reached atomic.Uint64 }
+
+// due reports whether a flush of the map would reach the wanted LSN. Only the destager calls it.
+func (c *checkpoint) due(o *order) bool {
+	wanted := c.wanted.Load()
+	return wanted > c.reached.Load() && o.finish(nil) >= journal.LSN(wanted)
+}

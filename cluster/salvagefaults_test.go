@@ -1,0 +1,121 @@
+package cluster
+
+import (
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+// newSalvageable returns a disk with one copy and the snapshot "one". Its node was given up, and has returned.
+func newSalvageable(t *testing.T) (*flaky, *memMachine) {
+	d := newFlaky(t, 3, "stripe")
+	d.snapshot("one")
+	holder := d.members()[0]
+	d.giveUpAndReturn(holder)
+	return d, holder
+}
+
+// giveUpAndReturn kills a node, gives it up, and starts it again.
+func (d *flaky) giveUpAndReturn(x *memMachine) {
+	d.t.Helper()
+	d.kill(int(x.id - 1))
+	d.returnGivenUp(x)
+}
+
+// returnGivenUp gives up a node that is dead, and starts it again.
+func (d *flaky) returnGivenUp(x *memMachine) {
+	d.t.Helper()
+	<-time.After(10 * time.Second) // its lease expires
+	_, err := d.up()[0].Propose(d.t.Context(), meta.Command(meta.AcceptLoss([]placement.Brick{{Server: x.id}})))
+	d.must(err)
+	d.start(int(x.id - 1))
+	d.until("the copy is readable, and the disk writable", func(s *meta.State) bool {
+		disk := s.Disk("data")
+		return len(s.NeededBy(disk)) > 0 && !disk.Gaps.Hide(disk.Epoch)
+	})
+}
+
+func (d *flaky) beginSalvage() {
+	d.propose(&metapb.Salvage{Disk: d.nodes[0].State().Disk("data").ID[:]})
+}
+
+func (d *flaky) salvageEnds() {
+	d.t.Helper()
+	d.until("the salvage has ended", func(s *meta.State) bool {
+		return !slices.ContainsFunc(s.Kept(), func(k meta.KeptCopy) bool { return len(k.Salvages) > 0 })
+	})
+}
+
+// TestSalvageOutlastsReadErrors checks that a salvage skips no block because of an error that passes, and that it reports a
+// bad sector instead of waiting for good.
+func TestSalvageOutlastsReadErrors(t *testing.T) {
+	t.Run("outage", func(t *testing.T) {
+		virtual(t, func(t *testing.T) {
+			d, holder := newSalvageable(t)
+			d.outage(5*time.Second, []*memMachine{holder}, d.beginSalvage)
+			d.salvageEnds()
+			d.holds("data", d.want)
+			if b := holder.Status().Bricks[0]; b.ReadErrors == 0 || b.ReadErrors != b.ChecksumErrors {
+				t.Errorf("%d of %d bad blocks count as read errors", b.ReadErrors, b.ChecksumErrors)
+			}
+		})
+	})
+	t.Run("bad sector", func(t *testing.T) {
+		virtual(t, func(t *testing.T) {
+			d, holder := newSalvageable(t)
+			d.spoil(holder)
+			d.beginSalvage()
+			<-time.After(holder.opt.Times.GiveUp())
+			d.salvageEnds()
+			clear(d.block(1, 3))
+			d.holds("data", d.want)
+			if codes := lossEvents(d.nodes[0].State()); !slices.Contains(codes, "loss.salvage") {
+				t.Errorf("the events are %v", codes)
+			}
+		})
+	})
+}
+
+// TestSalvageReplyIsLost checks that the second run of lost blocks in a chunk is filled, if the write of the first is resent.
+func TestSalvageReplyIsLost(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		d, holder := newSalvageable(t)
+		d.write(5*placement.BlockSize, placement.BlockSize)
+		var lost atomic.Int64
+		d.net.lose(func(_, _ placement.NodeID, m *wire.Message) bool {
+			return m.Kind == wire.Reply && m.Bad == placement.Span(0, 5) && lost.Add(1) == 1
+		})
+		d.beginSalvage()
+		d.until("a reply is lost", func(*meta.State) bool { return lost.Load() > 0 })
+		head := d.members()[0]
+		d.net.cut(holder.id, head.id, true)
+		d.net.cut(holder.id, head.id, false)
+		d.salvageEnds()
+		d.holds("data", d.want)
+	})
+}
+
+// TestSalvagePrefersTheLatestCopy lets the only current copy of a mirror return, after the link has continued with an
+// outdated one.
+func TestSalvagePrefersTheLatestCopy(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		d := newFlaky(t, 3, "mirror")
+		both := d.members()
+		slices.SortFunc(both, func(a, b *memMachine) int { return int(a.id) - int(b.id) })
+		current, outdated := int(both[0].id-1), int(both[1].id-1)
+		d.die(outdated)
+		d.write(0, len(d.want))
+		d.kill(current)
+		d.start(outdated)
+		d.returnGivenUp(both[0])
+		d.write(0, placement.BlockSize)
+		d.useOlderData()
+		d.holds("data", d.want)
+	})
+}
