@@ -8,6 +8,7 @@ import (
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/query"
 	"petal/cluster/snapshot"
 	"petal/cluster/volume"
 	"petal/placement"
@@ -211,10 +212,13 @@ func (n *Node) Snapshots() *snapshot.Manager { return n.snapshots }
 
 func snapshotConfig(n *Node) snapshot.Config {
 	return snapshot.Config{
-		Self: n.self, Jobs: n.jobs, Volumes: n.coord, Barriers: n.barriers, Queries: n.queries,
+		Self: n.self, Jobs: n.jobs, Volumes: n.coord, Barriers: n.barriers,
 		Clock: n.env.Clock, Times: n.times, Wall: n.env.Wall, Log: n.opt.Log,
 		State: n.State, NewID: n.env.newID, Propose: n.ProposeAsync,
 		Leads:    func() bool { return n.isFirstUp(n.State()) },
 		Throttle: func(bytes int) time.Duration { return n.storage.Load().replica.Throttle(bytes) },
+		Checkpoint: func(b placement.Brick, done func(query.JournalMarks, error)) {
+			query.Checkpoint.AskOneAsync(n.ctx, n.queries, b.Server, b.Number, done)
+		},
 	}
 }

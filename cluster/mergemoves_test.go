@@ -147,9 +147,13 @@ func repliesToMovesAreLost(t *testing.T) {
 
 // TestCorruptBlockInAMoveInDoubt checks that a block survives if it is corrupt on all members that commit its move, while the
 // member with the good copy fails.
-func TestCorruptBlockInAMoveInDoubt(t *testing.T) { virtual(t, corruptBlockInAMoveInDoubt) }
+func TestCorruptBlockInAMoveInDoubt(t *testing.T) {
+	for _, head := range []bool{false, true} {
+		t.Run(fmt.Sprint("head-", head), func(t *testing.T) { virtual(t, func(t *testing.T) { corruptBlockInAMoveInDoubt(t, head) }) })
+	}
+}
 
-func corruptBlockInAMoveInDoubt(t *testing.T) {
+func corruptBlockInAMoveInDoubt(t *testing.T, head bool) {
 	const size = placement.ChunkSize
 	d := newModelled(t, 3, "mirror3", size, 0)
 	d.snapshot("one")
@@ -158,7 +162,9 @@ func corruptBlockInAMoveInDoubt(t *testing.T) {
 	d.takes(3*2*size, 0)
 	l := d.nodes[0].State().LinkInfo(d.link())
 	good := 2
-	if l.Nodes[l.Head] == 3 {
+	if head {
+		good = int(l.Nodes[l.Head] - 1)
+	} else if l.Nodes[l.Head] == 3 {
 		good = 1
 	}
 	for i, n := range d.nodes {
@@ -168,7 +174,7 @@ func corruptBlockInAMoveInDoubt(t *testing.T) {
 	}
 	var moves atomic.Int64
 	d.net.lose(func(_, to placement.NodeID, m *wire.Message) bool {
-		return isMove(m) && int(to) == good+1 && moves.Add(1) > 0
+		return (isMove(m) || head && m.Kind == wire.Ack) && int(to) == good+1 && moves.Add(1) > 0
 	})
 	d.deleteSnapshots("one")
 	d.reaches("nodes, once the move is sent", 3, func(*memMachine) int { return int(min(1, moves.Load())) })

@@ -200,4 +200,4 @@ type Charge struct {
 }
 
 // JournalMarks holds the results of brick.Brick.Checkpoint.
-type JournalMarks struct{ Safe, Last uint64 }
+type JournalMarks = struct{ Safe, Last uint64 }

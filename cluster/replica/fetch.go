@@ -186,7 +186,8 @@ func (l *linkMember) answerFetch(from placement.Member, m *wire.Message) {
 		x.child, x.floor, lineage = x.floor, 0, []placement.Epoch{x.floor, m.Key.Node}
 	}
 	l.lock()
-	ok := known && m.Ver == l.ver && (l.m.State() == link.Open || x.child != 0) && m.Key.Family != 0 && m.Key.Node != 0 && m.Key.Chunk <= maxChunk && m.Mask != 0
+	ok := known && m.Ver == l.ver && (l.m.State() == link.Open || x.child != 0) &&
+		m.Key.Family != 0 && m.Key.Node != 0 && m.Key.Chunk <= maxChunk && m.Mask != 0
 	l.unlockAndRun()
 	if !ok || x.child == 0 && l.store.Conflict(m.Key.Family, lineage, m.Key.Chunk, m.Mask) {
 		x.fail(wire.NotReady)

@@ -84,7 +84,7 @@ var mutations = []mutation{
 	{"flush-ignores-silence", "WriteBack", "cluster/volume/flush.go", "	case status == wire.OK:\n",
 		"	case status == wire.OK || status == wire.NotReady:\n"},
 	{"zero-outlives-its-path", "Paths", "cluster/volume/zero.go", "	if z.renew == nil {", "	if true {"},
-	{"silence-is-proof", "Paths", "target/lun/presence.go", "	age = now - p.proven\n", "	age = 0\n"},
+	{"silence-is-proof", "Paths", "target/lun/presence.go", "	age = p.ageAt(now)\n", "	age = 0\n"},
 	{"revoked-but-resent", "B", "cluster/volume/chunkop.go", "	if st.revoked > p.VVer {", "	if false {"},
 	{"failed-journal-write-counts", "D.4", "journal/commit.go", "	if c.err != nil {\n		j.fail(c.err)", "	if false {\n		j.fail(c.err)"},
 	{"failed-destage-write-counts", "D.4", "cluster/brick/workers.go", "b.writeMany); err != nil {", "b.writeMany); err != nil && false {"},

@@ -1,20 +1,21 @@
 package snapshot
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"time"
 
 	"petal/cluster/job"
 	"petal/cluster/meta"
-	"petal/cluster/query"
 	"petal/placement"
 )
 
 // checkpointWaitMax is the time after which the wait for a brick counts as a failure, so that it is reported. A hard disk
 // can need many minutes to catch up with its journal.
 const checkpointWaitMax = 30 * time.Minute
+
+// JournalMarks holds the results of brick.Brick.Checkpoint. It is the same type as query.JournalMarks.
+type JournalMarks = struct{ Safe, Last uint64 }
 
 // checkpoint is the wait until the writes of a merge or a copy would survive the loss of a journal on another device.
 // Their source must not be freed sooner, because that loss would then cost old data, and not only the last writes of hosts.
@@ -39,9 +40,7 @@ func (c *checkpoint) reached(t *job.Task) (bool, error) {
 	}
 	var behind []placement.Brick
 	for _, b := range bricksInSync(s, c.gmap) {
-		got, err := job.Call(t, func(done func(query.JournalMarks, error)) {
-			query.Checkpoint.AskOneAsync(context.Background(), c.m.c.Queries, b.Server, b.Number, done)
-		})
+		got, err := job.Call(t, func(done func(JournalMarks, error)) { c.m.c.Checkpoint(b, done) })
 		if err == job.ErrInterrupted {
 			return false, err
 		} else if err != nil {

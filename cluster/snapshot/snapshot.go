@@ -29,7 +29,6 @@ import (
 	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
-	"petal/cluster/query"
 	"petal/cluster/times"
 	"petal/cluster/volume"
 	"petal/placement"
@@ -52,7 +51,6 @@ type Config struct {
 	Jobs     *job.Runner
 	Volumes  *volume.Coordinator
 	Barriers *barrier.Raiser
-	Queries  *query.Service
 	Clock    times.Clock
 	Times    times.Source
 	Wall     func() time.Time
@@ -62,6 +60,8 @@ type Config struct {
 	NewID func() meta.ID
 	// Propose proposes a command, and calls done when this node has applied it or the proposal has failed.
 	Propose func(cmd *metapb.Command, done func(*meta.State, error))
+	// Checkpoint calls brick.Brick.Checkpoint on a brick of any node. done gets an error if there is no answer in time.
+	Checkpoint func(b placement.Brick, done func(JournalMarks, error))
 	// Leads reports whether this node runs the jobs of the whole cluster.
 	Leads func() bool
 	// Throttle charges bytes to the node's limit on copying and returns 0, or returns how long to wait before asking
