@@ -21,7 +21,7 @@ const (
 	Chromium    Tool = "Chromium"
 	Compiler    Tool = "Compiler"
 	Debootstrap Tool = "Debootstrap"
-	Guest       Tool = "Guest" // the root file system of a Linux host
+	Guest       Tool = "Guest"      // the root file system of a Linux host
 	Kubernetes  Tool = "Kubernetes" // the directory that kubelet.sh describes
 	Libiscsi    Tool = "Libiscsi"
 	Libvirt     Tool = "Libvirt" // like Guest, with libvirtd
