@@ -47,16 +47,18 @@ cluster/blocklock         > placement
 cluster/cache             > cluster/slab, placement
 cluster/wire              > cluster/cache, cluster/slab, placement
 cluster/link              > placement
+cluster/atomicfile        > journal/vfs
 cluster/credential
 cluster/dmcrypt
 cluster/mounts
-cluster/peer/pki          > cluster/credential, placement
+cluster/peer/pki          > cluster/credential, placement, cluster/atomicfile
 cluster/peer              > cluster/peer/pki, cluster/cache, cluster/loop, cluster/wire, cluster/slab, cluster/times, placement
 cluster/brick             > journal, journal/vfs, journal/record, cluster/slab, cluster/cache, cluster/loop, cluster/mounts, placement
+                          > cluster/atomicfile
 cluster/phrase
 cluster/meta/metapb
 cluster/meta              > cluster/meta/metapb, cluster/times, placement
-cluster/consensus         > cluster/meta, cluster/meta/metapb, cluster/times, journal, journal/vfs, placement
+cluster/consensus         > cluster/meta, cluster/meta/metapb, cluster/times, journal, journal/vfs, placement, cluster/atomicfile
 cluster/shard             > cluster/brick, cluster/cache, cluster/meta, cluster/slab, cluster/times, cluster/wire, placement, placement/erasure
 cluster/replica           > cluster/blocklock, cluster/brick, cluster/cache, cluster/link, cluster/meta, cluster/shard, cluster/slab
                           > cluster/times, cluster/wire, placement
@@ -70,7 +72,7 @@ cluster/snapshot          > cluster/barrier, cluster/job, cluster/meta, cluster/
 cluster                   > cluster/barrier, cluster/query, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper
                           > cluster/shard, cluster/meta, cluster/meta/metapb, cluster/peer, cluster/peer/pki, cluster/qos, cluster/replica
                           > cluster/slab, cluster/times, cluster/volume, cluster/wire, journal, journal/vfs, placement, cluster/snapshot, cluster/loop
-                          > cluster/credential, cluster/dmcrypt, cluster/mounts
+                          > cluster/credential, cluster/dmcrypt, cluster/mounts, cluster/atomicfile
 cluster/sim               > cluster, cluster/volume, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper, cluster/link
                           > cluster/meta, cluster/meta/metapb, cluster/replica, cluster/slab, cluster/times, cluster/wire, journal, journal/vfs
                           > placement, placement/erasure
@@ -82,9 +84,9 @@ appliance/api             > appliance/api/internal/protocol
 appliance/api/server      > appliance/api, appliance/api/internal/protocol
 appliance/stream
 appliance/image           > appliance/stream
-appliance/backup          > appliance/api, appliance/stream, cluster/mounts
+appliance/backup          > appliance/api, appliance/stream, cluster/mounts, cluster/atomicfile
 appliance/backup/s3test
-appliance/drive           > cluster/dmcrypt
+appliance/drive           > cluster/dmcrypt, cluster/atomicfile
 appliance/health          > appliance/drive, appliance/api, appliance/config, cluster/meta, cluster/meta/metapb, cluster/times, placement
 appliance/apierr          > cluster, cluster/meta, cluster/volume, appliance/api
 appliance/people          > cluster/meta, cluster/meta/metapb, appliance/api, appliance/apierr
@@ -92,7 +94,7 @@ appliance/people/providertest
 appliance/notify          > cluster/job, appliance/api, appliance/config, appliance/health
 appliance/logging         > appliance/api, appliance/config
 appliance/audit           > appliance/api
-appliance/history
+appliance/history         > cluster/atomicfile
 appliance/hostscript      >
 appliance/keypair         > appliance/config
 appliance/export          > cluster, cluster/meta, cluster/query, cluster/volume, placement, target, target/lun, appliance/config
@@ -100,6 +102,7 @@ appliance/export          > cluster, cluster/meta, cluster/query, cluster/volume
 appliance/doctor          > placement, cluster/meta, cluster/peer, appliance/api, appliance/config, appliance/export, appliance/keypair
 appliance/offline         > cluster, cluster/brick, cluster/meta, cluster/slab, cluster/times, journal/vfs, placement, appliance/api
                           > appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging, cluster/credential, cluster/mounts
+                          > cluster/atomicfile
 appliance/telemetry       > cluster, cluster/job, cluster/meta, cluster/query, placement, target, target/scsi, appliance/api, appliance/config
                           > appliance/export, appliance/health, appliance/apierr, appliance/audit, appliance/history
 appliance/transfer        > cluster, cluster/job, cluster/meta, cluster/volume, placement, appliance/api, appliance/apierr, appliance/health
@@ -114,11 +117,11 @@ appliance/web             > appliance/admin, appliance/api, appliance/api/server
 appliance                 > cluster, cluster/meta, target, appliance/admin, appliance/api, appliance/api/server, appliance/config
                           > appliance/people
                           > appliance/export, appliance/keypair, appliance/logging, appliance/offline, appliance/telemetry, appliance/transfer
-                          > appliance/web, cluster/loop
+                          > appliance/web, cluster/loop, cluster/atomicfile
 appliance/setup           > appliance/drive, appliance/api, appliance/config, appliance/offline, cluster/credential
 appliance/demo            > appliance/api, appliance/config, target/initiator
-appliance/attach/host     > target/scsi
-appliance/attach          > appliance/attach/host, appliance/api, appliance/config
+appliance/attach/host     > target/scsi, cluster/atomicfile
+appliance/attach          > appliance/attach/host, appliance/api, appliance/config, cluster/atomicfile
 appliance/cli             > appliance/doctor, appliance/setup, appliance/demo, cluster/meta, target/initiator, target/initiator/load, target/iscsi
                           > appliance, appliance/api, appliance/config, appliance/attach, appliance/drive, placement
                           > appliance/health, appliance/image, appliance/offline, appliance/stream, appliance/transfer, appliance/backup
@@ -127,7 +130,7 @@ appliance/benchtab        > target/initiator, target/initiator/load, appliance/a
 appliance/operator        > appliance/api, cluster/brick, cluster/slab, journal/vfs
 appliance/integration     > appliance/api, appliance/stream, target/initiator, target/initiator/load
 appliance/csi/filesystem  > appliance/attach/host
-appliance/csi             > appliance/attach/host, appliance/csi/filesystem, appliance/api, appliance/config, placement
+appliance/csi             > appliance/attach/host, appliance/csi/filesystem, appliance/api, appliance/config, placement, cluster/atomicfile
 appliance/csi/cmd/petal-csi > appliance/csi, appliance/config
 target/peers/gotgt
 

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
+
+	"petal/cluster/atomicfile"
 )
 
 // notifySystemd sends a message to the service manager, if there is one (sd_notify(3)).
@@ -61,11 +63,7 @@ func feedWatchdog(ctx context.Context, alive func()) {
 func writePID(dir string) (remove func(), err error) {
 	path := filepath.Join(dir, "pid")
 	self := strconv.Itoa(os.Getpid())
-	next := fmt.Sprintf("%s.%s", path, self)
-	if err := os.WriteFile(next, []byte(self+"\n"), 0o644); err != nil {
-		return nil, err
-	}
-	if err := os.Rename(next, path); err != nil {
+	if err := atomicfile.Write(path, []byte(self+"\n"), atomicfile.Options{Perm: 0o644, Temp: path + "." + self, NoSync: true}); err != nil {
 		return nil, err
 	}
 	return func() {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"testing"
 
+	"petal/cluster/atomicfile"
 	"petal/journal/vfs"
 )
 
@@ -23,7 +24,7 @@ func FuzzIdentity(f *testing.F) {
 	f.Add([]byte(`{"cluster":"00","server":1}`))
 	f.Add(bytes.Replace(good, []byte(`"server": 3`), []byte(`"server": -1`), 1))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if err := writeFile(fsys, identityName, b); err != nil {
+		if err := atomicfile.WriteFS(fsys, identityName, b); err != nil {
 			t.Fatal(err)
 		}
 		got, err := readIdentity(fsys)

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"encoding/hex"
 	"encoding/json"
@@ -12,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"petal/cluster/atomicfile"
 	"petal/cluster/brick"
 	"petal/cluster/meta"
 	"petal/journal/vfs"
@@ -78,7 +78,7 @@ func (id *identity) write(fsys vfs.FS) error {
 	if err != nil {
 		return err
 	}
-	return writeFile(fsys, identityName, append(b, '\n'))
+	return atomicfile.WriteFS(fsys, identityName, append(b, '\n'))
 }
 
 // refuseWithoutState decides whether a member that has no cluster state may start. A member that has never served is
@@ -126,29 +126,6 @@ func readFile(fsys vfs.FS, name string, most int64) ([]byte, error) {
 		return nil, err
 	}
 	return b, nil
-}
-
-// writeFile replaces a file atomically. The new content is durable on return.
-func writeFile(fsys vfs.FS, name string, b []byte) error {
-	temp := name + ".new"
-	if err := fsys.Remove(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	f, err := fsys.Create(temp, 0)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteAt(b, 0)
-	if err == nil {
-		err = f.Sync()
-	}
-	if err := cmp.Or(err, f.Close()); err != nil {
-		return err
-	}
-	if err := fsys.Rename(temp, name); err != nil {
-		return err
-	}
-	return fsys.SyncDir(filepath.Dir(name))
 }
 
 // A node that was removed while it was down is still a member according to its own state, and several such

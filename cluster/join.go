@@ -12,6 +12,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"petal/cluster/atomicfile"
 	"petal/cluster/credential"
 	"petal/cluster/job"
 	"petal/cluster/meta"
@@ -114,7 +115,7 @@ func peersOf(s *meta.State, self placement.NodeID) (out []Peer) {
 // SaveMembership durably writes the answer to a join request into the new node's directory. It wraps the
 // cluster key with the given key, unless that is nil.
 func SaveMembership(env Env, wrapping *credential.Key, a JoinAnswer) error {
-	if err := writeFile(env.FS, keyFile, wrapping.Wrap(a.Key[:])); err != nil {
+	if err := atomicfile.WriteFS(env.FS, keyFile, wrapping.Wrap(a.Key[:])); err != nil {
 		return err
 	}
 	if err := writeGeneration(env.FS, a.Generation); err != nil {

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"petal/cluster/atomicfile"
 	"petal/cluster/credential"
 	"petal/cluster/meta"
 	"petal/cluster/peer/pki"
@@ -76,7 +77,7 @@ func wrapKeyFile(opt *Options, dir vfs.FS, name string, content []byte) error {
 		return err
 	}
 	defer old.Close()
-	if err := writeFile(dir, name, opt.Credential.Wrap(content)); err != nil || shared {
+	if err := atomicfile.WriteFS(dir, name, opt.Credential.Wrap(content)); err != nil || shared {
 		return err
 	}
 	_, err = old.WriteAt(make([]byte, len(content)), 0)

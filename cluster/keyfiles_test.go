@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/atomicfile"
 	"petal/cluster/credential"
 	"petal/cluster/meta"
 	"petal/cluster/peer/pki"
@@ -144,7 +145,7 @@ func TestWrappingIsInterrupted(t *testing.T) {
 	dir := vfs.NewMemory(1 << 20)
 	err := dir.MkdirAll("tls")
 	for _, name := range keyFiles {
-		err = errors.Join(err, writeFile(dir, name, []byte("key in "+name)))
+		err = errors.Join(err, atomicfile.WriteFS(dir, name, []byte("key in "+name)))
 	}
 	var crashed []*vfs.Memory
 	dir.OnOp(func(vfs.Op) {
@@ -176,7 +177,7 @@ func TestClearKeyIsOverwritten(t *testing.T) {
 		t.Fatal(err)
 	}
 	key, backup := []byte("key"), filepath.Join(opt.Dir, "backup")
-	err = errors.Join(writeFile(dir, keyFile, key), writeFile(dir, nextKeyFile, key), os.Link(filepath.Join(opt.Dir, nextKeyFile), backup))
+	err = errors.Join(atomicfile.WriteFS(dir, keyFile, key), atomicfile.WriteFS(dir, nextKeyFile, key), os.Link(filepath.Join(opt.Dir, nextKeyFile), backup))
 	old, opening := dir.Open(keyFile, 0)
 	if err := errors.Join(err, opening, wrapKeyFiles(opt, dir)); err != nil {
 		t.Fatal(err)

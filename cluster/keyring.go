@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"sync/atomic"
 
+	"petal/cluster/atomicfile"
 	"petal/cluster/credential"
 	"petal/cluster/meta"
 	"petal/cluster/peer/pki"
@@ -119,5 +120,5 @@ func loadKey(env *Env, wrapping *credential.Key, name string) (secretKey, error)
 		return key, err
 	}
 	env.Rand(key[:])
-	return key, writeFile(env.FS, name, wrapping.Wrap(key[:]))
+	return key, atomicfile.WriteFS(env.FS, name, wrapping.Wrap(key[:]))
 }

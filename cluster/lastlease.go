@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petal/cluster/atomicfile"
 	"petal/journal/vfs"
 )
 
@@ -47,7 +48,8 @@ func (l *lastLease) write() {
 	l.writing.Lock()
 	defer l.writing.Unlock()
 	over := max(0, l.env.Clock.Now()-time.Duration(l.end.Load())) // time since the lease ended; a node that was suspended notices the end late
-	if err := writeFile(l.env.FS, lastLeaseName, l.env.Wall().Add(-over).UTC().AppendFormat(nil, time.RFC3339)); err != nil && l.ctx.Err() == nil {
+	text := l.env.Wall().Add(-over).UTC().AppendFormat(nil, time.RFC3339)
+	if err := atomicfile.WriteFS(l.env.FS, lastLeaseName, text); err != nil && l.ctx.Err() == nil {
 		l.opt.Log.Info("could not record when this node last took part in the cluster", "error", err)
 	}
 }

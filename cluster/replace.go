@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"petal/cluster/atomicfile"
 	"petal/cluster/brick"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
@@ -153,7 +154,7 @@ func readGeneration(fsys vfs.FS) (uint64, error) {
 
 func writeGeneration(fsys vfs.FS, generation uint64) error {
 	if generation > 0 {
-		return writeFile(fsys, generationFile, fmt.Appendln(nil, generation))
+		return atomicfile.WriteFS(fsys, generationFile, fmt.Appendln(nil, generation))
 	}
 	if err := fsys.Remove(generationFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

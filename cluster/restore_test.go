@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/atomicfile"
 	"petal/cluster/meta"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
@@ -146,7 +147,7 @@ func (x *restoreTest) saveCopies(s *memMachine) (restore func()) {
 	}
 	return func() {
 		for name, old := range files {
-			x.must(writeFile(s.disk, name, old))
+			x.must(atomicfile.WriteFS(s.disk, name, old))
 		}
 	}
 }

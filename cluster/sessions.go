@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petal/cluster/atomicfile"
 	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/query"
@@ -106,7 +107,9 @@ const movedName = "moved-sessions.json"
 const maxMoved = 16 << 20
 
 // StoreMoved durably replaces the target's record of moved sessions. Calls must not overlap.
-func (x *Sessions) StoreMoved(notes []byte) error { return writeFile(x.env.FS, movedName, notes) }
+func (x *Sessions) StoreMoved(notes []byte) error {
+	return atomicfile.WriteFS(x.env.FS, movedName, notes)
+}
 
 // Moved returns the record that StoreMoved last stored, or nil.
 func (x *Sessions) Moved() ([]byte, error) {

@@ -13,6 +13,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/attach/host"
 	"petal/appliance/config"
+	"petal/cluster/atomicfile"
 )
 
 // A note is what a host remembers about a disk. It is written before each change that Detach must undo, and it is
@@ -99,34 +100,16 @@ func (d notes) write(name string, n note) error {
 	if err := os.MkdirAll(string(d), 0o755); err != nil {
 		return err
 	}
-	f, err := os.Create(d.file(name) + ".new")
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(text)
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(f.Name(), d.file(name)); err != nil {
-		return err
-	}
-	return d.sync()
+	return atomicfile.Write(d.file(name), text, atomicfile.Options{Perm: 0o666})
 }
 
 // remove durably removes a note, if there is one.
 func (d notes) remove(name string) error {
-	if err := errors.Join(os.RemoveAll(d.file(name)+".new"), os.RemoveAll(d.file(name))); err != nil {
+	if err := errors.Join(os.RemoveAll(d.file(name)+atomicfile.Suffix), os.RemoveAll(d.file(name))); err != nil {
 		return err
 	}
-	return d.sync()
-}
-
-func (d notes) sync() error {
-	dir, err := os.Open(string(d))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	} else if err != nil {
+	if err := atomicfile.SyncDir(string(d)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return nil
 }

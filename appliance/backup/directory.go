@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/cluster/atomicfile"
 	"petal/cluster/mounts"
 )
 
@@ -93,40 +93,13 @@ func makeDirectory(root *os.Root, name string) error {
 	if err := root.Mkdir(name, 0o777); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return syncDirectory(root, path.Dir(name))
+	return atomicfile.SyncDirIn(root, path.Dir(name))
 }
 
 // writeFile writes a file atomically and durably. If the process is killed, a temporary file remains. Its name begins
 // like the final one, so it is deleted like any other abandoned file.
 func writeFile(root *os.Root, name string, body io.Reader) error {
-	temporary := name + ".tmp-" + rand.Text()
-	f, err := root.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666)
-	if err != nil {
-		return err
-	}
-	if _, err = io.CopyBuffer(struct{ io.Writer }{f}, body, make([]byte, 256<<10)); err == nil { // hide ReadFrom, which uses a small buffer
-		err = f.Sync()
-	}
-	if err = cmp.Or(err, f.Close()); err == nil {
-		err = root.Rename(temporary, name)
-	}
-	if err != nil {
-		root.Remove(temporary)
-		return err
-	}
-	return syncDirectory(root, path.Dir(name))
-}
-
-func syncDirectory(root *os.Root, name string) error {
-	dir, err := root.Open(name)
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-	if err := dir.Sync(); !errors.Is(err, syscall.EINVAL) { // some network file systems cannot synchronize a directory
-		return err
-	}
-	return nil
+	return atomicfile.WriteIn(root, name, body, atomicfile.Options{Perm: 0o666, Temp: name + ".tmp-" + rand.Text()})
 }
 
 func (d directory) get(_ context.Context, v version) (body io.ReadCloser, err error) {
@@ -171,7 +144,7 @@ func (d directory) remove(_ context.Context, v version) error {
 		}
 		dir := path.Dir(v.key)
 		if strings.HasPrefix(v.key, manifestsTree) { // a crash must not bring back a manifest whose data is deleted next
-			return syncDirectory(root, dir)
+			return atomicfile.SyncDirIn(root, dir)
 		}
 		for dir != "." && root.Remove(dir) == nil { // this fails for a directory that is not empty
 			dir = path.Dir(dir)

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"petal/appliance/attach/host"
+	"petal/cluster/atomicfile"
 )
 
 // A note is the record that the node service keeps about a volume while the volume is staged. It is needed
@@ -57,16 +58,13 @@ func (n notes) read(volume string) (out note, found bool, err error) {
 	return out, true, nil
 }
 
-// write replaces a note atomically, even across a power failure.
+// write replaces a note atomically and durably.
 func (n notes) write(volume string, x note) error {
-	f, err := os.Create(n.file(volume) + ".new")
+	text, err := json.Marshal(x)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(json.NewEncoder(f).Encode(x), f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), n.file(volume))
+	return atomicfile.Write(n.file(volume), append(text, '\n'), atomicfile.Options{Perm: 0o666})
 }
 
 func (n notes) remove(volume string) error { return os.Remove(n.file(volume)) }

@@ -1,7 +1,6 @@
 package drive
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,6 +13,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"petal/cluster/atomicfile"
 )
 
 // ReportFile is where petal-smart.service stores its findings. Only root may write it.
@@ -195,15 +196,11 @@ func ReadReport(file string) (report []Health, err error) {
 	return report, nil
 }
 
-// WriteReport replaces a file atomically by the results of Examine, readable by everyone. After a power failure the file
-// may be damaged until the next check.
+// WriteReport replaces a file atomically and durably by the results of Examine, readable by everyone.
 func WriteReport(file string, report []Health) error {
 	text, err := json.Marshal(report)
-	if err == nil {
-		err = cmp.Or(os.WriteFile(file+".new", text, 0o644), os.Chmod(file+".new", 0o644))
-	}
 	if err != nil {
 		return err
 	}
-	return os.Rename(file+".new", file)
+	return atomicfile.Write(file, text, atomicfile.Exactly(0o644))
 }

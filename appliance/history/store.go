@@ -14,6 +14,8 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"petal/cluster/atomicfile"
 )
 
 // Range is a period that ends now, and is divided into equal intervals. The intervals are aligned to UTC.
@@ -239,22 +241,13 @@ func (s *Store) save(t *tier, f *frame) error {
 	return nil
 }
 
-// replaceFile syncs the contents before the rename, so that a power failure leaves the old or the new file.
+// replaceFile replaces a file atomically, and creates its directory if necessary.
 func replaceFile(path string, contents []byte) error {
 	dir := filepath.Dir(path)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(filepath.Join(dir, temporary), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(contents)
-	if err = cmp.Or(err, f.Sync(), f.Close()); err != nil {
-		os.Remove(f.Name())
-		return err
-	}
-	return os.Rename(f.Name(), path)
+	return atomicfile.Write(path, contents, atomicfile.Options{Perm: 0o600, Temp: filepath.Join(dir, temporary)})
 }
 
 // victim chooses the file to delete, among those that the range does not show at the current time.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"petal/appliance/config"
+	"petal/cluster/atomicfile"
 	"petal/cluster/brick"
 	"petal/cluster/meta"
 	"petal/cluster/phrase"
@@ -114,7 +115,9 @@ func (n *DiskNames) Flush(s *meta.State) {
 	for _, d := range meta.AllDisks(s) {
 		notes = append(notes, diskNote{d.Name, d.Family, d.BlockSize})
 	}
-	err := ReplaceJSON(filepath.Join(n.Dir, disksFile), notes)
+	text, _ := json.MarshalIndent(notes, "", "  ") // it cannot fail
+	// The calling goroutine also closes the portals when the lease ends, so it must not wait for a sync.
+	err := atomicfile.Write(filepath.Join(n.Dir, disksFile), text, atomicfile.Options{Perm: 0o600, NoSync: true})
 	if n.attempted = time.Now(); err != nil {
 		n.Log.Warn("cannot save the names of the disks for `petal brick check`", "err", err)
 		return
@@ -180,16 +183,4 @@ func oneOf(disks []diskNote) string {
 		names = append(names, d.Disk)
 	}
 	return "disk " + phrase.Or(phrase.First(4, names))
-}
-
-// ReplaceJSON replaces a file atomically with v as JSON. The file is not durable on return.
-func ReplaceJSON(path string, v any) error {
-	text, err := json.MarshalIndent(v, "", "  ")
-	if err == nil {
-		err = os.WriteFile(path+".new", text, 0o600)
-	}
-	if err == nil {
-		err = os.Rename(path+".new", path)
-	}
-	return err
 }

@@ -1,6 +1,7 @@
 package offline
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -11,6 +12,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/cluster/atomicfile"
 	"petal/cluster/brick"
 	"petal/cluster/mounts"
 	"petal/cluster/phrase"
@@ -87,28 +89,13 @@ func sameFileSystem(a, b string) bool {
 
 // ReplaceFile replaces a file atomically and durably. The new file gets the owner and the mode that the last
 // argument describes.
-func ReplaceFile(name, text string, like fs.FileInfo) (err error) {
-	next, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*")
-	if err != nil {
-		return err
-	}
-	defer func() {
-		if err != nil {
-			os.Remove(next.Name())
-		}
-	}()
+func ReplaceFile(name, text string, like fs.FileInfo) error {
 	owner := like.Sys().(*syscall.Stat_t)
-	_, err = next.WriteString(text)
-	err = errors.Join(err, next.Chown(int(owner.Uid), int(owner.Gid)), next.Chmod(like.Mode()), next.Sync(), next.Close())
-	if err != nil {
-		return err
-	}
-	if err := os.Rename(next.Name(), name); err != nil {
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(name))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return atomicfile.Write(name, []byte(text), atomicfile.Options{
+		Perm: 0o600,
+		Temp: name + "." + rand.Text(), // petal.toml.new could be a file of the administrator
+		Prepare: func(f *os.File) error {
+			return errors.Join(f.Chown(int(owner.Uid), int(owner.Gid)), f.Chmod(like.Mode()))
+		},
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"slices"
 
+	"petal/cluster/atomicfile"
 	"petal/journal"
 	"petal/journal/vfs"
 )
@@ -146,7 +147,7 @@ func (o *Options) clearParts() error {
 			}
 		}
 	}
-	for _, name := range append(stateNames[:], bookmarkName, superName+".new", placeFile+".new") {
+	for _, name := range append(stateNames[:], bookmarkName, superName+".new", placeFile+atomicfile.Suffix) {
 		if err := o.FS.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"petal/cluster/atomicfile"
 	"petal/cluster/mounts"
 	"petal/journal/vfs"
 )
@@ -138,19 +139,7 @@ func parsePlaces(text []byte) (p journalPlaces, err error) {
 // writePlaces replaces journal.json atomically and durably.
 func writePlaces(fsys vfs.FS, p journalPlaces) error {
 	text, _ := json.Marshal(p) // it cannot fail
-	fsys.Remove(placeFile + ".new")
-	f, err := fsys.Create(placeFile+".new", 0)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteAt(append(text, '\n'), 0)
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := fsys.Rename(placeFile+".new", placeFile); err != nil {
-		return err
-	}
-	return fsys.SyncDir(".")
+	return atomicfile.WriteFS(fsys, placeFile, append(text, '\n'))
 }
 
 // fsOf returns the file system that holds a journal.

@@ -1,7 +1,6 @@
 package consensus
 
 import (
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -9,6 +8,7 @@ import (
 	"io/fs"
 	"path"
 
+	"petal/cluster/atomicfile"
 	"petal/cluster/meta"
 	"petal/journal/vfs"
 )
@@ -38,7 +38,6 @@ const (
 	stateFileFormat = 2 // the format of petal 0.1
 	stateFileHeader = 24
 	stateFileName   = "snapshot"
-	stateFileTemp   = "snapshot.new"
 	maxStateBytes   = 1 << 30
 )
 
@@ -56,30 +55,7 @@ func writeStateFile(fsys vfs.FS, dir string, s *meta.State, format uint32) error
 	binary.LittleEndian.PutUint64(buf[16:], uint64(len(msg)))
 	buf = append(buf, msg...)
 	binary.LittleEndian.PutUint32(buf[12:], crc32.Checksum(buf[16:], castagnoli))
-	return replaceStateFile(fsys, dir, buf)
-}
-
-// replaceStateFile performs steps 1 to 4 above.
-func replaceStateFile(fsys vfs.FS, dir string, data []byte) error {
-	temp := path.Join(dir, stateFileTemp)
-	if err := fsys.Remove(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	f, err := fsys.Create(temp, 0)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteAt(data, 0)
-	if err == nil {
-		err = f.Sync()
-	}
-	if err := cmp.Or(err, f.Close()); err != nil {
-		return err
-	}
-	if err := fsys.Rename(temp, path.Join(dir, stateFileName)); err != nil {
-		return err
-	}
-	return fsys.SyncDir(dir)
+	return atomicfile.WriteFS(fsys, path.Join(dir, stateFileName), buf) // steps 1 to 4 above
 }
 
 // readStateFile returns the stored state and the file's format, or the zero State and 0 if there is no file.

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"petal/cluster/atomicfile"
 )
 
 // open-iscsi keeps a node record for each portal of a target, in TARGET/ADDRESS,PORT or in
@@ -181,18 +183,17 @@ func (d Disk) draft(root string) string { return root + "." + d.WWID }
 // stored nowhere else.
 func (h Host) writeRecord(d Disk, r record) error {
 	root, _, _ := strings.Cut(r.file, "/"+d.Target+"/")
-	f, err := os.OpenFile(d.draft(root), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
+	o := atomicfile.Options{Perm: 0o600, Temp: d.draft(root), NoSync: r.account() == Account{}}
+	if err := atomicfile.Write(r.file, []byte(strings.Join(r.lines, "\n")+"\n"), o); err != nil || o.NoSync {
 		return err
 	}
-	_, err = f.WriteString(strings.Join(r.lines, "\n") + "\n")
-	if err == nil && r.account() != (Account{}) {
-		err = f.Sync()
+	// iscsiadm may just have created the directories from root down, and does not sync their names.
+	for dir := filepath.Dir(r.file); len(dir) >= len(root); dir = filepath.Dir(dir) {
+		if err := atomicfile.SyncDir(filepath.Dir(dir)); err != nil {
+			return err
+		}
 	}
-	if err := errors.Join(err, f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), r.file)
+	return nil
 }
 
 // deleteRecords removes the records of the disk's target.

@@ -1,14 +1,13 @@
 package pki
 
 import (
-	"cmp"
 	"crypto/ecdsa"
 	"encoding/pem"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 
+	"petal/cluster/atomicfile"
 	"petal/cluster/credential"
 )
 
@@ -31,10 +30,10 @@ func (id *Identity) Store(dir string, wrapping *credential.Key) error {
 	}
 	// A crash between the two writes may leave a certificate signed by the previous authority. Load accepts
 	// that, because a node that has the cluster state can issue itself a new certificate.
-	if err := replace(filepath.Join(dir, fileAuthority), id.AuthorityPEM(), 0o644); err != nil {
+	if err := atomicfile.Write(filepath.Join(dir, fileAuthority), id.AuthorityPEM(), atomicfile.Exactly(0o644)); err != nil {
 		return err
 	}
-	return replace(filepath.Join(dir, KeyFile), wrapping.Wrap(append(certPEM(current.Leaf), key...)), 0o600)
+	return atomicfile.Write(filepath.Join(dir, KeyFile), wrapping.Wrap(append(certPEM(current.Leaf), key...)), atomicfile.Exactly(0o600))
 }
 
 // Load reads what Store wrote. The error is fs.ErrNotExist if nothing was stored.
@@ -68,35 +67,4 @@ func Load(dir string, wrapping *credential.Key) (*Identity, error) {
 		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, KeyFile), err)
 	}
 	return id, nil
-}
-
-// replace writes a file durably and atomically.
-func replace(name string, content []byte, mode fs.FileMode) error {
-	f, err := os.OpenFile(name+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, mode)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(content)
-	if err == nil {
-		err = f.Chmod(mode) // override the umask
-	}
-	if err == nil {
-		err = f.Sync()
-	}
-	if err := cmp.Or(err, f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(name+".new", name); err != nil {
-		return err
-	}
-	return syncDir(filepath.Dir(name))
-}
-
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	defer d.Close()
-	return d.Sync()
 }

@@ -83,7 +83,7 @@ func saveState(path string, r *region, m *model) error {
 }
 
 // replaceFile replaces the file at path with data. After a crash, path has either the old or the
-// complete new content.
+// complete new content. It cannot use cluster/atomicfile, because target never imports cluster.
 func replaceFile(path string, data []byte) error {
 	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*")
 	if err != nil {
