@@ -118,7 +118,7 @@ func (a *core) exportDisk(ctx context.Context, name string, w exportRequest, g *
 	}
 	err = a.publish(ctx, err)
 	if e, ok := errors.AsType[*api.Error](err); ok {
-		return &api.Error{Kind: e.Kind, Message: fmt.Sprintf("disk %q is complete, but not exported: %s", name, e.Message),
+		return &api.Error{Kind: e.Kind, Code: e.Code, Message: fmt.Sprintf("disk %q is complete, but not exported: %s", name, e.Message),
 			Advice: e.Advice + "; `petal target map` exports it"}
 	}
 	return err

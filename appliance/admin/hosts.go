@@ -187,15 +187,17 @@ func (a hosts) checkLogins(ctx context.Context, disk, target string, loses func(
 	}
 	slices.Sort(losers)
 	var why string
+	code := api.HasSessions
 	switch losers = slices.Compact(losers); {
 	case len(losers) > 0:
 		why = fmt.Sprintf("%s %s logged in to its target, and would lose the disk", someNames(losers), phrase.Pick(len(losers), "is", "are"))
 	case len(in.Silent) > 0:
+		code = api.NodeSilent
 		why, advice = "it may be in use at "+nodeList(a.node.State(), in.Silent)+", which did not answer", "check that with `petal node list`"
 	default:
 		return nil
 	}
-	return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q: %s", disk, why), Advice: advice + ", or use --force: " + harmOfRemoval}
+	return &api.Error{Kind: api.InUse, Code: code, Message: fmt.Sprintf("disk %q: %s", disk, why), Advice: advice + ", or use --force: " + harmOfRemoval}
 }
 
 // someNames lists initiators and groups in a message. An initiator chooses its name, so the name is quoted, and cannot

@@ -116,7 +116,9 @@ func inUse(members []*meta.Node, thing, harm string, targets []string, count clu
 		return nil
 	}
 	var what, advice []string
+	code := api.NodeSilent
 	if total > 0 {
+		code = api.HasSessions
 		used, list := "in use by "+phrase.Count(total, "session"), "`petal session list` shows them"
 		if len(members) > 1 {
 			used, list = used+", "+strings.Join(at, ", "), "`petal session list` on "+phrase.And(nodes)+" shows them"
@@ -127,6 +129,6 @@ func inUse(members []*meta.Node, thing, harm string, targets []string, count clu
 		who := phrase.And(silent)
 		what, advice = append(what, "it may be in use at "+who+", which did not answer"), append(advice, "check "+who+" with `petal node list`")
 	}
-	return &api.Error{Kind: api.InUse, Message: thing + ": " + strings.Join(what, "; and "),
+	return &api.Error{Kind: api.InUse, Code: code, Message: thing + ": " + strings.Join(what, "; and "),
 		Advice: strings.Join(advice, ", and ") + ", or use --force: " + harm}
 }

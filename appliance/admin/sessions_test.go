@@ -46,6 +46,8 @@ func TestInUse(t *testing.T) {
 		var e *api.Error
 		if !errors.As(err, &e) || e.Kind != api.InUse || e.Message != c.problem || e.Advice != c.advice+advice {
 			t.Errorf("%s: %+v", c.name, e)
+		} else if want := map[bool]api.Code{false: api.HasSessions, true: api.NodeSilent}[c.name == "no answer"]; e.Code != want {
+			t.Errorf("%s: the code is %q, want %q", c.name, e.Code, want)
 		}
 	}
 }

@@ -170,6 +170,7 @@ func answeredError(resp *http.Response, text []byte) *Error {
 		e = &Error{Kind: Internal, Message: fmt.Sprintf("the node answered %s", resp.Status),
 			Advice: "it may run a different version; compare `petal version` with `petal status`"}
 	}
+	e.Code = codeOf(e)
 	return e
 }
 
@@ -188,7 +189,7 @@ func restore(e *Error, body any) *Error {
 		}
 	}
 	r := strings.NewReplacer(pairs...)
-	return &Error{Kind: e.Kind, Message: r.Replace(e.Message), Advice: r.Replace(e.Advice)}
+	return &Error{Kind: e.Kind, Code: e.Code, Message: r.Replace(e.Message), Advice: r.Replace(e.Advice)}
 }
 
 func get[T any](ctx context.Context, c *Client, method, path string, body any) (answer T, err error) {

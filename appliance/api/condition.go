@@ -26,6 +26,9 @@ type Fix struct {
 	Node        string `json:"node,omitempty" doc:"the node on whose machine to run the command; absent if any node will do"`
 	Needs       string `json:"needs,omitempty" doc:"what the operator must supply, if anything: machine, drive, addresses or backup"`
 	LosesData   bool   `json:"loses_data" doc:"the fix can lose data that hosts have written"`
+
+	Suggested string `json:"suggested,omitempty" doc:"commands for a person to consider or complete, one on each line; never run them automatically"`
+	Replaces  string `json:"replaces,omitempty" doc:"the node whose place the new machine takes, if the fix needs a machine"`
 }
 
 // The values of Fix.Needs.

@@ -34,11 +34,21 @@ var kindStatus = map[Kind]int{
 	Unauthorized: http.StatusUnauthorized, Forbidden: http.StatusForbidden,
 }
 
+// Code tells errors of one kind apart, where programs need that. Most errors have none, and later versions may add codes.
+type Code string
+
+// The codes. All belong to the kind InUse.
+const (
+	HasSessions Code = "has_sessions" // the disk or target has iSCSI sessions
+	NodeSilent  Code = "node_silent"  // no session is known, but a node that may have one has not answered
+)
+
 // Error is the body of every response that reports a failure.
 type Error struct {
 	Kind    Kind   `json:"kind"`
 	Message string `json:"message" doc:"what happened, and to which object"`
 	Advice  string `json:"hint,omitempty" doc:"what to do about it"`
+	Code    Code   `json:"code,omitempty" doc:"the cause, for programs: has_sessions or node_silent; most errors have none"`
 }
 
 func (e *Error) Error() string { return e.Message }

@@ -157,7 +157,8 @@ func (op *operation) checkAlone(ctx context.Context, r rules) error {
 		}
 	}
 	if len(others) > 0 {
-		return &api.Error{Kind: api.InUse, Message: "it is in use by " + phrase.Some(others), Advice: "detach it there first; " + sharedAdvice}
+		return &api.Error{Kind: api.InUse, Code: api.HasSessions, Message: "it is in use by " + phrase.Some(others),
+			Advice: "detach it there first; " + sharedAdvice}
 	}
 	return err
 }

@@ -2,6 +2,7 @@ package attach
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -54,6 +55,20 @@ func (m *Machine) Detach(ctx context.Context, name string, keep Keep) (_ Status,
 	return op.note.status(name), true, err
 }
 
+// DeviceBusy is the code of a failure to detach a disk that something on this host uses.
+const DeviceBusy api.Code = "device_busy"
+
+// CodeOf returns the code of an error of a Machine or of a node, or "" if it has none.
+func CodeOf(err error) api.Code {
+	if errors.Is(err, host.ErrBusy) {
+		return DeviceBusy
+	}
+	if e, ok := errors.AsType[*api.Error](err); ok {
+		return e.Code
+	}
+	return ""
+}
+
 // checkUnused looks several times, because programs that udev starts open the device for a moment.
 func (op *operation) checkUnused(ctx context.Context) error {
 	for tries := 5; ; tries-- {
@@ -62,7 +77,7 @@ func (op *operation) checkUnused(ctx context.Context) error {
 			return nil
 		}
 		if tries == 1 || pause(ctx, 250*time.Millisecond) != nil {
-			return &api.Error{Kind: api.InUse, Message: api.OneLine("it is in use by " + phrase.Some(users)),
+			return &api.Error{Kind: api.InUse, Code: DeviceBusy, Message: api.OneLine("it is in use by " + phrase.Some(users)),
 				Advice: "unmount or stop whatever uses " + host.LinkTo(op.name) + ", and try again"}
 		}
 	}

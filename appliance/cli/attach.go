@@ -134,7 +134,7 @@ func runDetach(c *call) error {
 	return c.eachDisk(names, func(io.Writer, []attach.Status) {}, func(ctx context.Context, name string) (attach.Status, bool, error) {
 		s, found, err := m.Detach(ctx, name, keep)
 		if err == nil && !found {
-			m.Warn("disk " + name + " is not attached")
+			c.sayCoded(noteNotAttached, "petal: disk "+name+" is not attached")
 		}
 		return s, found, err
 	})

@@ -169,7 +169,7 @@ func (c *call) within(limit time.Duration) (context.Context, context.CancelFunc)
 func (c *call) node() *api.Client {
 	client := c.client()
 	client.OnStale = sync.OnceFunc(func() {
-		c.say("petal: this node has no quorum, so its view of the cluster may be out of date; ask another node")
+		c.sayCoded(noteNoQuorum, "petal: this node has no quorum, so its view of the cluster may be out of date; ask another node")
 	})
 	client.OnWarning = func(text string) { c.say("petal: %s", text) }
 	return client

@@ -16,6 +16,7 @@ import (
 	"github.com/jedib0t/go-pretty/v6/text"
 
 	"petal/appliance/api"
+	"petal/appliance/attach"
 	"petal/appliance/config"
 	"petal/cluster/phrase"
 )
@@ -173,7 +174,7 @@ const (
 )
 
 func failureOf(err error) failure {
-	f := failure{Error: api.Error{Kind: kindFailed, Message: err.Error(), Advice: config.HintOf(err)}, ExitStatus: exitCode(err)}
+	f := failure{Error: api.Error{Kind: kindFailed, Code: attach.CodeOf(err), Message: err.Error(), Advice: config.HintOf(err)}, ExitStatus: exitCode(err)}
 	switch f.ExitStatus {
 	case exitUsage:
 		f.Kind = kindUsage
@@ -205,11 +206,25 @@ func wantsJSON(args []string) bool {
 	return slices.ContainsFunc(args, func(a string) bool { return a == "--json" || a == "-json" || a == "--json=true" })
 }
 
+// note is the form of a message with --json: one line on standard error.
+type note struct {
+	Text string `json:"note"`
+	Code string `json:"code,omitempty"`
+}
+
+// The codes of the notes on which programs act.
+const (
+	noteNoQuorum    = "no_quorum"
+	noteNotAttached = "not_attached"
+)
+
 // say prints a message for the user. With --json it prints a note in JSON.
-func (c *call) say(format string, args ...any) {
-	text := fmt.Sprintf(format, args...)
+func (c *call) say(format string, args ...any) { c.sayCoded("", fmt.Sprintf(format, args...)) }
+
+// sayCoded is like say, and gives the note a code.
+func (c *call) sayCoded(code, text string) {
 	if c.Bool("json") {
-		writeLine(c.err, map[string]string{"note": strings.TrimPrefix(text, "petal: ")})
+		writeLine(c.err, note{strings.TrimPrefix(text, "petal: "), code})
 		return
 	}
 	fmt.Fprintln(c.err, text)

@@ -10,6 +10,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -86,7 +87,9 @@ func (r *report) findings() []api.Condition {
 	return Sorted(r.found)
 }
 
-func advice(text string) api.Fix { return api.Fix{Description: text} }
+func advice(text string, suggested ...string) api.Fix {
+	return api.Fix{Description: text, Suggested: strings.Join(suggested, "\n")}
+}
 
 // Sorted joins lists of findings, and puts the most severe first. The result is not nil.
 func Sorted(lists ...[]api.Condition) []api.Condition {

@@ -164,7 +164,8 @@ func (r *report) judgeDrives(system drive, bricks []drive) {
 	}
 	for device, paths := range users {
 		if device != "" && len(paths) > 1 {
-			r.add(driveShared, advice("keep one brick for each drive, and remove the others with `petal brick drain` and `petal brick remove`"),
+			r.add(driveShared, advice("keep one brick for each drive, and remove the others with `petal brick drain` and `petal brick remove`",
+				"petal brick drain", "petal brick remove"),
 				"the bricks %s are on one file system, so its free space is counted more than once", phrase.Some(paths))
 		}
 	}

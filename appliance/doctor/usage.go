@@ -140,7 +140,8 @@ func (r *report) checkCommitment(s *meta.State) {
 	}
 	for _, class := range meta.Classes(s) {
 		if capacity[class] > 0 && promised[class] > capacity[class] {
-			r.add(overcommitted, advice("watch the line `room` of `petal status`, and make sure that alerts reach you: `petal notify test`"),
+			r.add(overcommitted, advice("watch the line `room` of `petal status`, and make sure that alerts reach you: `petal notify test`",
+				"petal notify test"),
 				"if hosts filled all disks, the data would need %.1f times the capacity of the bricks%s (%s)",
 				promised[class]/capacity[class], meta.InClass(s, class), phrase.Size(uint64(capacity[class])))
 		}

@@ -41,12 +41,24 @@ func troubleCondition(s *meta.State, t *meta.Trouble) api.Condition {
 	return c
 }
 
+// FixOfHint returns the hint of an error as a fix. A hint is one text, also in the cluster state, and marks its commands
+// with backquotes.
+func FixOfHint(hint string) api.Fix {
+	var commands []string
+	for i, part := range strings.Split(hint, "`") {
+		if i%2 == 1 {
+			commands = append(commands, part)
+		}
+	}
+	return api.Fix{Description: hint, Suggested: strings.Join(commands, "\n")}
+}
+
 // advice returns a hint as a fix, unless it is empty.
 func advice(hint string) []api.Fix {
 	if hint == "" {
 		return nil
 	}
-	return []api.Fix{fix(hint, "")}
+	return []api.Fix{FixOfHint(hint)}
 }
 
 // checkJobs reports background work that fails or is late.

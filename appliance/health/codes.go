@@ -159,10 +159,10 @@ func fixOn(node, description, command string) api.Fix {
 }
 
 // look returns a fix whose command only displays information, or is incomplete until a person adds arguments.
-// The command goes into the description instead of Fix.Command, because a program would gain nothing by
-// running it.
+// The command goes into the description and Fix.Suggested instead of Fix.Command, because a program would gain
+// nothing by running it.
 func look(description, command string) api.Fix {
-	return api.Fix{Description: description + ": `" + command + "`"}
+	return api.Fix{Description: description + ": `" + command + "`", Suggested: command}
 }
 
 // newNode returns the fix that sets up one more node. purpose is the beginning of its description.

@@ -153,7 +153,7 @@ func (m memberView) outage(source, spare bool) api.Condition {
 
 // replaceFix returns the fix that puts another machine in the place of a member's node, which is down.
 func (m memberView) replaceFix() api.Fix {
-	return api.Fix{Command: m.replace, Needs: api.NeedsMachine, Description: "if " + m.name + " or its system drive is lost, " +
+	return api.Fix{Command: m.replace, Needs: api.NeedsMachine, Replaces: m.name, Description: "if " + m.name + " or its system drive is lost, " +
 		"replace it with a new or reinstalled machine, and attach any remaining drives of " + m.name + " there" + OnNewMachine}
 }
 

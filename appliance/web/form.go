@@ -114,7 +114,7 @@ func (v *view) showForm(f *form.Form, err error) {
 	if err != nil {
 		data.Refusal = asError(err)
 		p.status = data.Refusal.GetStatus()
-		data.Links = append(data.Links, remedies(v.who.Role, api.Fix{Description: data.Refusal.Advice})...)
+		data.Links = append(data.Links, remedies(v.who.Role, health.FixOfHint(data.Refusal.Advice))...)
 	}
 	p.Data = data
 	v.show(p)

@@ -292,7 +292,7 @@ func asError(err error) *api.Error {
 	if !ok {
 		e = &api.Error{Kind: api.Internal, Message: err.Error()}
 	}
-	return &api.Error{Kind: e.Kind, Message: api.Excerpt(e.Message, maxMessage), Advice: api.Excerpt(e.Advice, maxMessage)}
+	return &api.Error{Kind: e.Kind, Code: e.Code, Message: api.Excerpt(e.Message, maxMessage), Advice: api.Excerpt(e.Advice, maxMessage)}
 }
 
 // client returns a client of the API that has the rights of the person who is logged in.

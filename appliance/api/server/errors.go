@@ -21,7 +21,7 @@ import (
 
 // bounded returns a copy of e that is safe to send and to log: shortened, and without tokens.
 func bounded(e *api.Error) *api.Error {
-	return &api.Error{Kind: e.Kind, Message: api.Excerpt(e.Message, maxMessage), Advice: api.Excerpt(e.Advice, maxMessage)}
+	return &api.Error{Kind: e.Kind, Code: e.Code, Message: api.Excerpt(e.Message, maxMessage), Advice: api.Excerpt(e.Advice, maxMessage)}
 }
 
 func asError(err error) *api.Error {

@@ -244,7 +244,7 @@ func (c *call) end(err error) *api.Error {
 		e = cause
 	}
 	if c.secret {
-		e = &api.Error{Kind: e.Kind, Message: redact(e.Message, c.request[bodyKey]), Advice: redact(e.Advice, c.request[bodyKey])}
+		e = &api.Error{Kind: e.Kind, Code: e.Code, Message: redact(e.Message, c.request[bodyKey]), Advice: redact(e.Advice, c.request[bodyKey])}
 	}
 	e = bounded(e)
 	c.record.Err = e

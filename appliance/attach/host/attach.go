@@ -165,6 +165,9 @@ func (h Host) Disconnect(ctx context.Context, d Disk) error {
 	return h.removeMap(ctx, d) // multipathd recreates the map for a path that appeared late
 }
 
+// ErrBusy means that a device cannot be removed, because something on this host keeps it open.
+var ErrBusy = errors.New("still in use")
+
 // removeMap removes the disk's multipath map. It retries, because udev briefly opens a device after each
 // change, and an open map cannot be removed.
 func (h Host) removeMap(ctx context.Context, d Disk) error {
@@ -179,7 +182,7 @@ func (h Host) removeMap(ctx context.Context, d Disk) error {
 		h.flush(dev)
 		err := h.run("multipath", "-f", dev.mapName())
 		if _, found := d.Device(); found {
-			return fmt.Errorf("device %s is still in use: %w", dev.Path(), cmp.Or(err, errors.New("its multipath map was not removed")))
+			return fmt.Errorf("device %s is %w: %w", dev.Path(), ErrBusy, cmp.Or(err, errors.New("its multipath map was not removed")))
 		}
 		return nil
 	})

@@ -260,8 +260,8 @@ func (c *Catalog) Remedy(fix api.Fix) (steps []Step) {
 	switch {
 	case fix.Needs == api.NeedsMachine:
 		name, query := "add-node", url.Values{}
-		if _, node, replaces := strings.Cut(fix.Command, " --replace "); replaces {
-			name, query = "replace-node", url.Values{"node": {node}}
+		if fix.Replaces != "" {
+			name, query = "replace-node", url.Values{"node": {fix.Replaces}}
 		}
 		if t := c.Task(name); t != nil {
 			steps = append(steps, Step{t, query})
@@ -269,11 +269,9 @@ func (c *Catalog) Remedy(fix api.Fix) (steps []Step) {
 	case fix.Node != "":
 	case fix.Command != "":
 		return c.Match(fix.Command)
-	default: // a fix that needs a decision has its command in the description
-		for i, part := range strings.Split(fix.Description, "`") {
-			if i%2 == 1 {
-				steps = append(steps, c.Match(part)...)
-			}
+	default:
+		for command := range strings.Lines(fix.Suggested) {
+			steps = append(steps, c.Match(command)...)
 		}
 	}
 	return steps

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/appliance/health"
 	"petal/appliance/web/form"
 )
 
@@ -47,9 +48,10 @@ func TestFixesBecomeForms(t *testing.T) {
 			"PUT /v1/targets/" + target + `/acl {"initiators":["web","iqn.2026-11.example:b"]}`},
 		{api.Fix{Command: "petal replicate delete data && petal backup delete data --to s3 && petal snapshot delete data@old data@new"},
 			"delete-replication?disk=data delete-backup-plan?disk=data&store=s3 delete-snapshot?snapshot=data%40old&snapshot=data%40new", ""},
-		{api.Fix{Description: "see `petal events`, then `petal lock dismiss data`"}, "dismiss-alarm?disk=data", "POST /v1/disks/data/auto-lock/dismiss {}"},
+		{api.Fix{Description: "do not run `petal lock dismiss data`"}, "", ""},
+		{health.FixOfHint("see `petal events`, then `petal lock dismiss data`"), "dismiss-alarm?disk=data", "POST /v1/disks/data/auto-lock/dismiss {}"},
 		{api.Fix{Command: "petal setup --token -", Needs: api.NeedsMachine}, "add-node", `POST /v1/tokens {"seconds":3600,"uses":1}`},
-		{api.Fix{Command: "petal witness --token TOKEN --replace n2", Needs: api.NeedsMachine}, "replace-node?node=n2",
+		{api.Fix{Command: "petal witness --token TOKEN --replace n2", Needs: api.NeedsMachine, Replaces: "n2"}, "replace-node?node=n2",
 			`POST /v1/tokens {"seconds":3600,"uses":1}`},
 		{api.Fix{Command: "petal brick remove n1 /srv/a", Node: "n1"}, "", ""},
 		{api.Fix{Command: "petal scrub now && systemctl restart petal"}, "", ""},

@@ -189,7 +189,7 @@ func (f *Form) inFormWords(err error) error {
 	if !ok {
 		return err
 	}
-	return &api.Error{Kind: e.Kind, Message: e.Message, Advice: codeOrFlag.ReplaceAllStringFunc(e.Advice, func(word string) string {
+	return &api.Error{Kind: e.Kind, Code: e.Code, Message: e.Message, Advice: codeOrFlag.ReplaceAllStringFunc(e.Advice, func(word string) string {
 		if i := slices.IndexFunc(f.Task.inputs, func(x field) bool { return "--"+x.flag == word }); i >= 0 {
 			return `"` + f.Task.inputs[i].label + `"`
 		}

@@ -35,7 +35,7 @@ sub new {
 #   limit   seconds for the command and its repetitions
 #   once    never repeat the command
 #   done    see below
-#   warn    a function that receives petal's warnings, instead of the task's log
+#   warn    a function that receives the text and the code of each warning, instead of the task's log
 #
 # If petal is killed or loses its node, the change may have been made. run then repeats the command once, so every
 # command must be safe to repeat. A command that fails the second time because the first has succeeded needs the
@@ -44,16 +44,17 @@ sub run {
     my ($self, $arguments, %options) = @_;
     my ($began, $lost) = (now(), 0);
     my $end = $began + ($options{limit} // $LIMIT);
+    $self->{code} = '';
     while (1) {
         my ($result, $error) = $self->attempt($arguments, $end, $options{warn} // sub { warn "$_[0]\n" });
         return $result if !$error;
 
-        my ($kind, $message) = $error->@{qw(kind message)};
+        my ($kind, $message, $code) = ($error->@{qw(kind message)}, $error->{code} // '');
         return undef if grep { $_ eq $kind } ($options{accept} // [])->@*;
         return undef if $lost && $options{done} && $kind =~ /^(exists|not_found)$/ && $options{done}->();
         if (!$options{once} && now() + 1 < $end) {
             next if $kind =~ /^(killed|unreachable)$/ && !$lost++;
-            my $passing = $kind eq 'unavailable' || $kind eq 'in_use' && $message =~ /in use (by \d+ session|at )/;
+            my $passing = $kind eq 'unavailable' || $code eq 'has_sessions' || $code eq 'node_silent';
             if ($passing && now() < $began + $PATIENCE) {
                 $lost ||= $kind eq 'unavailable'; # a node may lose its quorum after it has proposed the change
                 sleep 0.5;
@@ -62,10 +63,14 @@ sub run {
         }
         # Petal's hint would be --force, which Proxmox VE does not offer.
         $error->{hint} = 'if no guest uses the disk, run `petal detach` on the host that `petal attach --list` shows it on'
-            if $message =~ /in use by \d+ session/;
+            if $code eq 'has_sessions';
+        $self->{code} = $code;
         die "petal: $message" . ($error->{hint} ? " ($error->{hint})" : '') . "\n";
     }
 }
+
+# code returns the code of the error with which the last run has died, or ''. Proxmox VE expects errors to be plain text.
+sub code { my ($self) = @_; return $self->{code} // '' }
 
 # attempt runs the command once, and returns its result or undef and an error.
 sub attempt {
@@ -79,7 +84,7 @@ sub attempt {
     my $error;
     for my $line (split(/\n/, $log)) {
         my $report = $line =~ /^\{/ && eval { $json->decode($line) } || { note => $line };
-        $report->{kind} ? ($error = $report) : $warn->('petal: ' . ($report->{note} // $line));
+        $report->{kind} ? ($error = $report) : $warn->('petal: ' . ($report->{note} // $line), $report->{code} // '');
     }
     return (undef, $error) if $status && $error;
 

@@ -124,7 +124,7 @@ sub find_disk {
 sub space {
     my ($self) = @_;
     my $stale;
-    my $classes = $self->petal([qw(class list)], limit => 1.9, once => 1, warn => sub { $stale ||= $_[0] =~ /no quorum/ });
+    my $classes = $self->petal([qw(class list)], limit => 1.9, once => 1, warn => sub { $stale ||= $_[1] eq 'no_quorum' });
     die "petal: the cluster has no quorum\n" if $stale;
     my ($scheme, $wanted, $sealed) = $self->{placement}->@{qw(scheme class sealed-class)};
     $wanted = $sealed // $wanted;
@@ -191,7 +191,7 @@ sub remove_views {
         my $disk = checked('disk name', $view->{name});
         my $here = $disk eq $self->disk($volume, $view->{labels}{'pve-snapshot'} // '');
         next if eval { $self->remove_disk($disk, once => !$here); 1 };
-        die $@ if $@ !~ /in use/;
+        die $@ if $self->{petal}->code !~ /^(has_sessions|node_silent|device_busy)$/;
         warn "the read-only clone $disk of volume $volume is left: $@";
     }
 }
@@ -256,7 +256,7 @@ sub deactivate {
 
 sub detach {
     my ($self, $disk, @flags) = @_;
-    $self->petal(['detach', $disk, qw(--timeout 40s), @flags], warn => sub { warn "$_[0]\n" if $_[0] !~ /is not attached/ });
+    $self->petal(['detach', $disk, qw(--timeout 40s), @flags], warn => sub { warn "$_[0]\n" if $_[1] ne 'not_attached' });
 }
 
 # resize returns when this host's device, if it has one, has the new size.

@@ -1,0 +1,35 @@
+package integration
+
+import (
+	"testing"
+
+	"petal/tools/testenv"
+)
+
+// TestProxmoxCodes checks that the plugin decides by the codes of errors and notes, whatever their wording is.
+func TestProxmoxCodes(t *testing.T) {
+	testenv.Need(t, testenv.Perl)
+	newLocalProxmox(t).do(`
+		my (@answers, @warnings);
+		no warnings 'redefine';
+		local *Petal::Command::capture = sub { @{ shift(@answers) // die "one command too many\n" } };
+		local *Petal::Command::now = sub { 0 };
+		local *Petal::Command::sleep = sub (;@) { };
+		local $SIG{__WARN__} = sub { push @warnings, @_ };
+		my $refusal = sub { [5 << 8, '', qq({"kind":"in_use","message":"other words","code":"$_[0]"})] };
+		my $note = sub { [0, '[]', qq({"note":"other words","code":"$_[0]"})] };
+		my ($done, $views) = ([0, '[]', ''], [0, '[{"name":"pve-view.1"}]', '']);
+		my $storage = Petal::Storage->new({ 'petal-nodes' => '127.0.0.1', 'petal-prefix' => 'pve-' }, token => 'none');
+
+		@answers = ($note->('not_attached'), $refusal->('has_sessions'), $refusal->('node_silent'), $done);
+		$storage->remove_disk('pve-a');
+		is_deeply([@answers, @warnings], []);
+
+		@answers = ($note->('no_quorum'));
+		refused(sub { $storage->space }, qr/no quorum/);
+
+		@answers = ($views, $done, $refusal->('has_sessions'), $views, $refusal->('device_busy'), $views, $done, $refusal->(''));
+		$storage->remove_views('vm-1-a') for 1, 2;
+		like("@warnings", qr/is left.*petal detach.*is left/s);
+		refused(sub { $storage->remove_views('vm-1-a') }, qr/other words/);`)
+}
