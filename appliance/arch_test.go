@@ -100,6 +100,7 @@ appliance/keypair         > appliance/config
 appliance/export          > cluster, cluster/meta, cluster/query, cluster/volume, placement, target, target/lun, appliance/config
                           > cluster/loop, target/session
 appliance/doctor          > placement, cluster/meta, cluster/peer, appliance/api, appliance/config, appliance/export, appliance/keypair
+                          > appliance/drive, cluster/mounts
 appliance/offline         > cluster, cluster/brick, cluster/meta, cluster/slab, cluster/times, journal/vfs, placement, appliance/api
                           > appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging, cluster/credential, cluster/mounts
                           > cluster/atomicfile
@@ -197,7 +198,7 @@ var modules = map[string]string{
 	"github.com/prometheus/client_golang": "metrics",
 	"github.com/urfave/cli/v2":            "command line, completion, manual page",
 	"go.etcd.io/raft/v3":                  "agreement",
-	"github.com/moby/sys/mountinfo":       "finding the mounts of an attached disk",
+	"github.com/moby/sys/mountinfo":       "reading the mount table",
 	"golang.org/x/sys":                    "O_DIRECT, preadv, fallocate",
 	"golang.org/x/time":                   "throttles",
 	"google.golang.org/protobuf":          "the cluster state",

@@ -21,6 +21,7 @@ import (
 	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/mounts"
 	"petal/cluster/peer"
 	"petal/cluster/snapshot"
 	"petal/cluster/times"
@@ -55,26 +56,26 @@ const mountTable = `21 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw
 
 // TestDrives checks how file systems and the times of durable writes are judged.
 func TestDrives(t *testing.T) {
-	at := func(path string, sync time.Duration) drive {
-		return drive{path: path, mount: mountOf(path, parseMounts(mountTable)), sync: sync}
+	at := func(path string, sync time.Duration) measured {
+		return measured{path: path, mount: mounts.Parse(mountTable).Holding(path), sync: sync}
 	}
 	const usual = 300 * time.Microsecond
 	hardDisk, full := at("/mnt/x", usual), at("/mnt/x", 0)
 	hardDisk.rotating, full.err = true, syscall.ENOSPC
 	for what, c := range map[string]struct {
-		bricks []drive
+		bricks []measured
 		want   []code
 	}{
-		"sound":              {[]drive{at("/mnt/x/brick", usual), at("/mnt/ab", usual)}, nil},
-		"no barriers":        {[]drive{at("/mnt/old drive", usual)}, []code{notDurable}},
-		"memory":             {[]drive{at("/run/brick", time.Microsecond)}, []code{notDurable}},
-		"the later mount":    {[]drive{at("/mnt/a/brick", usual)}, []code{fileSystemUnusual}},
-		"journalled data":    {[]drive{at("/mnt/j", usual)}, []code{fileSystemUnusual}},
-		"two on one":         {[]drive{at("/mnt/x/1", usual), at("/mnt/x/2", usual)}, []code{driveShared}},
-		"too fast":           {[]drive{at("/mnt/x", 3*time.Microsecond)}, []code{syncTooFast}},
-		"a cached hard disk": {[]drive{hardDisk}, []code{syncTooFast}},
-		"slow":               {[]drive{at("/mnt/x", time.Second)}, []code{syncSlow}},
-		"full":               {[]drive{full}, []code{notChecked}},
+		"sound":              {[]measured{at("/mnt/x/brick", usual), at("/mnt/ab", usual)}, nil},
+		"no barriers":        {[]measured{at("/mnt/old drive", usual)}, []code{notDurable}},
+		"memory":             {[]measured{at("/run/brick", time.Microsecond)}, []code{notDurable}},
+		"the later mount":    {[]measured{at("/mnt/a/brick", usual)}, []code{fileSystemUnusual}},
+		"journalled data":    {[]measured{at("/mnt/j", usual)}, []code{fileSystemUnusual}},
+		"two on one":         {[]measured{at("/mnt/x/1", usual), at("/mnt/x/2", usual)}, []code{driveShared}},
+		"too fast":           {[]measured{at("/mnt/x", 3*time.Microsecond)}, []code{syncTooFast}},
+		"a cached hard disk": {[]measured{hardDisk}, []code{syncTooFast}},
+		"slow":               {[]measured{at("/mnt/x", time.Second)}, []code{syncSlow}},
+		"full":               {[]measured{full}, []code{notChecked}},
 	} {
 		expect(t, what, func(r *report) { r.judgeDrives(at("/var/lib/petal", usual), c.bricks) }, c.want...)
 	}
@@ -99,8 +100,8 @@ func TestMeasure(t *testing.T) {
 func FuzzMounts(f *testing.F) {
 	f.Add(mountTable, "/mnt/a")
 	f.Fuzz(func(t *testing.T, table, path string) {
-		if m := mountOf(path, parseMounts(table)); !strings.HasPrefix(path+"/", m.point) {
-			t.Errorf("%q is not below %q", path, m.point)
+		if m := mounts.Parse(table).Holding(path); !strings.HasPrefix(path+"/", m.Point) {
+			t.Errorf("%q is not below %q", path, m.Point)
 		}
 	})
 }

@@ -7,13 +7,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"petal/appliance/config"
+	"petal/appliance/drive"
+	"petal/cluster/mounts"
 	"petal/cluster/phrase"
 )
 
@@ -28,21 +29,13 @@ const (
 	syncSamples = 15
 )
 
-// drive holds the measurements of the file system that holds a directory.
-type drive struct {
+// measured holds the measurements of the file system that holds a directory.
+type measured struct {
 	path     string
-	mount    mount
-	rotating bool          // the kernel knows it to be a hard disk
+	mount    mounts.Mount
+	rotating bool          // all drives below it are hard disks
 	sync     time.Duration // median time of a durable write
 	err      error         // why sync is unknown
-}
-
-// mount is a line of /proc/self/mountinfo.
-type mount struct {
-	device  string // major:minor
-	point   string
-	kind    string
-	options []string
 }
 
 // measuring holds the paths whose measurement has not returned yet. They are not measured again meanwhile, so
@@ -51,27 +44,26 @@ var measuring sync.Map
 
 // checkDrives checks the file systems of the node's directory and its bricks.
 func (r *report) checkDrives(ctx context.Context, conf *config.Config) {
-	table, _ := os.ReadFile("/proc/self/mountinfo") // without the mount table, only the write latency is checked
-	mounts := parseMounts(string(table))
+	table := mounts.Current() // without the mount table, only the write latency is checked
 	paths := []string{conf.Node.Dir}
 	for _, b := range conf.Bricks {
 		paths = append(paths, b.Path)
 	}
-	drives := make([]drive, len(paths))
+	drives := make([]measured, len(paths))
 	var wg sync.WaitGroup
 	for i, path := range paths {
-		wg.Go(func() { drives[i] = measureWithin(ctx, path, mounts) })
+		wg.Go(func() { drives[i] = measureWithin(ctx, path, table) })
 	}
 	wg.Wait()
 	r.judgeDrives(drives[0], drives[1:])
 }
 
 // measureWithin is like measure, but returns when ctx ends.
-func measureWithin(ctx context.Context, path string, mounts []mount) drive {
-	result := make(chan drive, 1)
+func measureWithin(ctx context.Context, path string, table mounts.Table) measured {
+	result := make(chan measured, 1)
 	if _, busy := measuring.LoadOrStore(path, true); !busy {
 		go func() {
-			d := measure(ctx, path, mounts)
+			d := measure(ctx, path, table)
 			measuring.Delete(path)
 			result <- d
 		}()
@@ -80,18 +72,19 @@ func measureWithin(ctx context.Context, path string, mounts []mount) drive {
 	case d := <-result:
 		return d
 	case <-ctx.Done():
-		return drive{path: path, sync: Timeout}
+		return measured{path: path, sync: Timeout}
 	}
 }
 
-func measure(ctx context.Context, path string, mounts []mount) drive {
-	d := drive{path: path}
+func measure(ctx context.Context, path string, table mounts.Table) measured {
+	d := measured{path: path}
 	resolved, err := filepath.EvalSymlinks(path)
 	if d.err = err; err != nil {
 		return d
 	}
-	d.mount = mountOf(resolved, mounts)
-	d.rotating = isHardDisk(d.mount.device)
+	d.mount = table.Holding(resolved)
+	below := drive.Under(resolved) // an SSD among them may be a durable cache
+	d.rotating = len(below) > 0 && !slices.ContainsFunc(below, func(x drive.Drive) bool { return !x.HardDisk() })
 	d.sync, d.err = timeSync(ctx, path)
 	return d
 }
@@ -117,49 +110,15 @@ func timeSync(ctx context.Context, dir string) (time.Duration, error) {
 	return took[len(took)/2], nil
 }
 
-// isHardDisk reports whether a block device rotates. Virtual drives often claim to rotate even if they do not, so
-// isHardDisk ignores that claim and relies on the rotation rate in the device's SCSI page B1h.
-func isHardDisk(device string) bool {
-	for _, dir := range []string{"/", "/../"} { // a partition is below its drive
-		if page, err := os.ReadFile("/sys/dev/block/" + device + dir + "device/vpd_pgb1"); err == nil && len(page) >= 6 {
-			return int(page[4])<<8|int(page[5]) > 0x400 // SBC-4, medium rotation rate
-		}
-	}
-	return false
-}
-
-var unescapeMount = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-
-// parseMounts parses /proc/self/mountinfo, and skips lines that it does not understand.
-func parseMounts(table string) (all []mount) {
-	for line := range strings.Lines(table) {
-		before, after, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " - ")
-		if own, shared := strings.Split(before, " "), strings.Split(after, " "); len(own) >= 6 && len(shared) >= 3 {
-			all = append(all, mount{own[2], unescapeMount.Replace(own[4]), shared[0], strings.Split(own[5]+","+shared[2], ",")})
-		}
-	}
-	return all
-}
-
-// mountOf returns the mount that holds a path. A later mount hides an earlier one at the same place.
-func mountOf(path string, mounts []mount) (found mount) {
-	for _, m := range mounts {
-		if strings.HasPrefix(path+"/", strings.TrimSuffix(m.point, "/")+"/") && len(m.point) >= len(found.point) {
-			found = m
-		}
-	}
-	return found
-}
-
-func (r *report) judgeDrives(system drive, bricks []drive) {
+func (r *report) judgeDrives(system measured, bricks []measured) {
 	users := map[string][]string{} // paths of the bricks on each device
 	for _, d := range bricks {
-		users[d.mount.device] = append(users[d.mount.device], d.path)
-		if len(users[d.mount.device]) == 1 || d.mount.device == "" {
+		users[d.mount.Device] = append(users[d.mount.Device], d.path)
+		if len(users[d.mount.Device]) == 1 || d.mount.Device == "" {
 			r.judgeDrive(d)
 		}
 	}
-	if system.mount.device == "" || users[system.mount.device] == nil {
+	if system.mount.Device == "" || users[system.mount.Device] == nil {
 		r.judgeDrive(system)
 	}
 	for device, paths := range users {
@@ -171,13 +130,13 @@ func (r *report) judgeDrives(system drive, bricks []drive) {
 	}
 }
 
-func (r *report) judgeDrive(d drive) {
-	has := func(option string) bool { return slices.Contains(d.mount.options, option) }
+func (r *report) judgeDrive(d measured) {
+	has := func(option string) bool { return slices.Contains(d.mount.Options, option) }
 	remount := func(option string) string {
-		return fmt.Sprintf("remove the option %s from the line for %s in /etc/fstab, and restart the machine", option, d.mount.point)
+		return fmt.Sprintf("remove the option %s from the line for %s in /etc/fstab, and restart the machine", option, d.mount.Point)
 	}
 	const move = "move it to XFS or ext4 on a local drive"
-	switch kind := d.mount.kind; {
+	switch kind := d.mount.Kind; {
 	case kind == "tmpfs" || kind == "ramfs":
 		r.add(notDurable, advice(move), "%s is in memory (%s), so a restart of the machine loses it", d.path, kind)
 		return

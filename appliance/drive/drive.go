@@ -2,6 +2,7 @@ package drive
 
 import (
 	"cmp"
+	"encoding/binary"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -19,9 +20,10 @@ type Drive struct {
 	Path    string `json:"path"` // such as /dev/sda; it can change at a reboot
 	Model   string `json:"model,omitempty"`
 	Serial  string `json:"serial,omitempty"`
-	Rotates bool   `json:"rotates,omitempty"` // according to the kernel
+	Rotates bool   `json:"rotates,omitempty"` // according to the kernel, which assumes it of unknown drives; see HardDisk
 
-	sysfs string // its directory
+	sysfs  string // its directory
+	hasRPM bool   // the drive itself reports a rotation rate
 }
 
 // String returns the path, the model and the serial number, as far as they are known.
@@ -46,13 +48,17 @@ func (d Drive) identity() string { return d.Model + " " + cmp.Or(d.Serial, d.Pat
 // rotate or not, whatever they are stored on.
 var virtualModel = regexp.MustCompile(`(?i)^$|qemu|virtual|vmware|vbox|persistentdisk|elastic block|logical|raid|perc|petal`)
 
-// ClassOf returns the class that suits a brick on the drives: "hdd" if any of them rotates, and otherwise "ssd". It
+// HardDisk reports whether a drive that Under has returned is known to be a hard disk. A virtual drive counts only if it
+// reports a rotation rate.
+func (d Drive) HardDisk() bool { return d.hasRPM || d.Rotates && !virtualModel.MatchString(d.Model) }
+
+// ClassOf returns the class that suits a brick on the drives: "hdd" if any of them is a hard disk, and otherwise "ssd". It
 // returns "" if the kind of a drive is unknown.
 func ClassOf(drives []Drive) string {
 	switch {
-	case len(drives) == 0 || slices.ContainsFunc(drives, func(d Drive) bool { return virtualModel.MatchString(d.Model) }):
+	case len(drives) == 0 || slices.ContainsFunc(drives, func(d Drive) bool { return !d.HardDisk() && virtualModel.MatchString(d.Model) }):
 		return ""
-	case slices.ContainsFunc(drives, func(d Drive) bool { return d.Rotates }):
+	case slices.ContainsFunc(drives, Drive.HardDisk):
 		return "hdd"
 	}
 	return "ssd"
@@ -81,7 +87,7 @@ func below(device string) (all []Drive) {
 	parts, _ := os.ReadDir(filepath.Join(dir, "slaves"))
 	if len(parts) == 0 {
 		return []Drive{{Path: "/dev/" + filepath.Base(dir), Model: attribute(dir, "device/model"), Serial: serialOf(dir),
-			Rotates: attribute(dir, "queue/rotational") == "1", sysfs: dir}}
+			Rotates: attribute(dir, "queue/rotational") == "1", hasRPM: hasRPM(dir), sysfs: dir}}
 	}
 	for _, part := range parts {
 		for _, d := range below(filepath.Join(dir, "slaves", part.Name())) {
@@ -91,6 +97,12 @@ func below(device string) (all []Drive) {
 		}
 	}
 	return all
+}
+
+// hasRPM reports whether a drive's SCSI page B1h has a medium rotation rate (SBC-4).
+func hasRPM(dir string) bool {
+	page, _ := os.ReadFile(filepath.Join(dir, "device/vpd_pgb1"))
+	return len(page) >= 6 && binary.BigEndian.Uint16(page[4:]) > 0x400
 }
 
 // serialOf returns the serial number of an NVMe, virtio, SCSI or ATA drive.

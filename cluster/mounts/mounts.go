@@ -1,6 +1,6 @@
-// Package mounts finds directories whose drive is not mounted. Data that is written to such a bare mount point fills the
-// wrong drive, and is hidden when the right one is mounted. The package reads only /etc and /proc, so it needs no
-// privileges, and does not wait for drives that are not concerned.
+// Package mounts reads the mount table, and finds directories whose drive is not mounted. Data that is written to such a
+// bare mount point fills the wrong drive, and is hidden when the right one is mounted. The package reads only /etc and
+// /proc, so it needs no privileges, and does not wait for drives that are not concerned.
 package mounts
 
 import (
@@ -37,11 +37,11 @@ func Check(path string) error {
 	for _, unit := range units {
 		listed = append(listed, parseUnit(unit, read(unit)))
 	}
-	return check(path, listed, parseMounts(read("/proc/self/mountinfo")))
+	return check(path, listed, Current())
 }
 
 // Of returns the mount point of the file system that holds an absolute path.
-func Of(path string) string { return parseMounts(read("/proc/self/mountinfo")).of(resolved(path)) }
+func Of(path string) string { return Current().of(resolved(path)) }
 
 // Above reports whether the directory dir contains path, and is not path itself.
 func Above(dir, path string) bool { return dir != path && within(path, dir) }
@@ -94,39 +94,7 @@ func parseUnit(file, text string) entry {
 	return e
 }
 
-// mount is a line of mountinfo. root is the directory of the device's file system that appears at point.
-type mount struct{ device, root, point string }
-
-type table []mount
-
-func parseMounts(text string) (t table) {
-	for line := range strings.Lines(text) {
-		if f := strings.Fields(line); len(f) > 4 {
-			t = append(t, mount{f[2], unescape(f[3]), unescape(f[4])})
-		}
-	}
-	return t
-}
-
-// repeats reports whether a mount only shows a directory at its own place again. The sandbox of systemd does that
-// for each writable directory, even for a bare mount point.
-func (t table) repeats(m mount) bool {
-	return slices.ContainsFunc(t, func(o mount) bool {
-		return o.device == m.device && Above(o.point, m.point) && filepath.Join(o.root, strings.TrimPrefix(m.point, o.point)) == m.root
-	})
-}
-
-func (t table) of(path string) string {
-	point := "/"
-	for _, m := range t {
-		if within(path, m.point) && Above(point, m.point) && !t.repeats(m) {
-			point = m.point
-		}
-	}
-	return point
-}
-
-func check(path string, listed []entry, t table) error {
+func check(path string, listed []entry, t Table) error {
 	real := resolved(path)
 	for _, e := range listed {
 		// Only an entry above the path is resolved, because another one may be on a drive that hangs.
@@ -135,7 +103,7 @@ func check(path string, listed []entry, t table) error {
 			continue
 		}
 		point, mayRepeat := resolved(at), strings.Contains(e.options, "bind") || strings.Contains(e.options, "subvol")
-		if !slices.ContainsFunc(t, func(m mount) bool { return m.point == point && (mayRepeat || !t.repeats(m)) }) {
+		if !slices.ContainsFunc(t, func(m Mount) bool { return m.Point == point && (mayRepeat || !t.repeats(m)) }) {
 			return &Error{at, e.source}
 		}
 	}

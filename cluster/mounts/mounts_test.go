@@ -10,7 +10,7 @@ import (
 const root = "22 1 8:1 / / rw - ext4 /dev/sda1 rw\n"
 
 func unmounted(path string, listed []entry, mounts string) string {
-	if e, ok := errors.AsType[*Error](check(path, listed, parseMounts(mounts))); ok {
+	if e, ok := errors.AsType[*Error](check(path, listed, Parse(mounts))); ok {
 		return e.Point
 	}
 	return ""
@@ -37,7 +37,7 @@ func TestSandbox(t *testing.T) {
 		{"UUID=2 /srv/a xfs", root + ssd + "41 30 8:2 /j /srv/a/j rw - xfs /dev/sdb rw\n", "", "/srv/a"},
 		{"UUID=1 /srv/a btrfs subvol=/srv/a", root + bare, "", "/"},
 	} {
-		if got, of := unmounted("/srv/a/j", parseFstab("fstab", x.fstab), x.mounts), parseMounts(x.mounts).of("/srv/a/j"); got != x.unmounted || of != x.of {
+		if got, of := unmounted("/srv/a/j", parseFstab("fstab", x.fstab), x.mounts), Parse(x.mounts).of("/srv/a/j"); got != x.unmounted || of != x.of {
 			t.Errorf("%+v: %q is not mounted, and the path is on %q", x, got, of)
 		}
 	}
@@ -60,7 +60,7 @@ func TestUnmountedBehindLink(t *testing.T) {
 func FuzzParse(f *testing.F) {
 	f.Add("UUID=2 /srv/a xfs\n", "Where=/srv/u\n", root)
 	f.Fuzz(func(t *testing.T, fstab, unit, mounts string) {
-		if of := parseMounts(mounts).of("/srv/a/x"); !within("/srv/a/x", of) {
+		if of := Parse(mounts).of("/srv/a/x"); !within("/srv/a/x", of) {
 			t.Errorf("the path is said to be on %q", of)
 		}
 		unmounted("/srv/a/x", append(parseFstab("", fstab), parseUnit("", unit)), mounts)
