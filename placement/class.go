@@ -37,6 +37,7 @@ func ParseClass(name string) (Class, error) {
 func (c Class) String() string { return cmp.Or(string(c), defaultClassName) }
 
 // HardDisks reports whether the name of the class begins with "hdd". Petal then assumes that its drives seek slowly.
+// Nodes ask the cluster state instead, which also knows the classes that have been renamed.
 func (c Class) HardDisks() bool { return strings.HasPrefix(string(c), "hdd") }
 
 // Classes says on which bricks a GMap keeps its data. Without parity, both fields are equal.

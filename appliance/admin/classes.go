@@ -89,9 +89,16 @@ func (a classes) RenameClass(ctx context.Context, name string, to api.ClassChoic
 	if err := cmp.Or(errFrom, errNext); err != nil {
 		return err
 	}
-	merges := from != next && slices.Contains(meta.Classes(a.node.State()), next)
-	err := a.commit(ctx, a.node.Submit(ctx, &metapb.RenameClass{From: from.String(), To: next.String()}),
-		"class renamed", "from", from.String(), "to", next.String())
+	s := a.node.State()
+	merges := from != next && slices.Contains(meta.Classes(s), next)
+	// A name that begins with hdd or ssd decides by itself. The latter is the way to correct a class that has no hard disks.
+	inherits := (s.HardDisks(from) || merges && s.HardDisks(next)) && !next.HardDisks() && !strings.HasPrefix(string(next), "ssd")
+	cmd := &metapb.RenameClass{From: from.String(), To: next.String(), HardDisks: inherits && s.Supports(meta.HardDiskClasses)}
+	err := a.commit(ctx, a.node.Submit(ctx, cmd), "class renamed", "from", from.String(), "to", next.String())
+	if err == nil && inherits && !cmd.HardDisks {
+		api.Warn(ctx, fmt.Sprintf("reads of class %s are no longer ordered for hard disks; until all nodes run petal 0.4, "+
+			"that needs a name that begins with hdd", next))
+	}
 	if err == nil && merges {
 		api.Warn(ctx, fmt.Sprintf("class %s existed already, so the disks of both classes will be spread over the bricks of both", next))
 	}

@@ -44,6 +44,12 @@ func DefaultClass(s *State) placement.Class {
 	return append(all, "")[0]
 }
 
+// HardDisks reports whether the drives of a class seek slowly, so that reads should be ordered for them. That holds if the
+// class's name says so, or did before it was renamed.
+func (s *State) HardDisks(class placement.Class) bool {
+	return class.HardDisks() || slices.Contains(s.hardDiskClasses, string(class))
+}
+
 // NodesWith returns those of the nodes that have a brick of the class.
 func NodesWith(nodes []*Node, class placement.Class) []*Node {
 	return slices.DeleteFunc(slices.Clone(nodes), func(v *Node) bool { return len(v.BricksIn(class)) == 0 })
@@ -227,6 +233,11 @@ func renameClass(n *State, c *metapb.RenameClass) error {
 	}
 	if !used {
 		return checkClassExists(n, from)
+	}
+	n.hardDiskClasses = slices.DeleteFunc(slices.Clone(n.hardDiskClasses), func(name string) bool { return name == string(from) || name == string(to) })
+	if c.HardDisks {
+		n.hardDiskClasses = append(n.hardDiskClasses, string(to))
+		slices.Sort(n.hardDiskClasses)
 	}
 	n.event("class.renamed", About{}, "the bricks and disks of class %s are now in class %s", from, to)
 	return nil

@@ -148,6 +148,8 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in4 = hasLimits(c) || c.Role == ReplicaRole
 	case *metapb.Schedule:
 		in4, in5 = c.AtS != 0 || c.Zone != "" || c.LockS != 0, c.Charged || c.Shortens
+	case *metapb.RenameClass:
+		in5 = c.HardDisks
 	case *metapb.LockSnapshot:
 		in5 = c.Charged
 	case *metapb.SetAcl:

@@ -16,6 +16,7 @@ func (s *State) encodeCluster(p *metapb.State) {
 	p.Name, p.TimesPermille, p.NextNode, p.NextGmap, p.NextEvent = s.name, s.times, uint32(s.nextNode), s.nextGMap, s.nextEvent
 	p.NextTimesPermille, p.FormerTimesPermille, p.TimesStep = uint32(s.scale.next), uint32(s.scale.former), s.scale.step
 	p.Encrypted = s.encrypted
+	p.HardDiskClasses = s.hardDiskClasses
 	p.CaCertificate, p.EncryptedCaKey = s.caCert, s.caKey
 	p.Conf, p.Trust, p.NoRebalance, p.Rebalancing = s.conf.encode(), s.trust.encode(), s.noRebalance, s.rebalancing
 	for _, r := range s.recovered {
@@ -83,6 +84,7 @@ func (s *State) decodeCluster(p *metapb.State) error {
 	s.name, s.times, s.nextNode, s.nextGMap, s.nextEvent = p.Name, p.TimesPermille, placement.NodeID(p.NextNode), p.NextGmap, p.NextEvent
 	s.scale = scaleChange{times.Permille(p.NextTimesPermille), times.Permille(p.FormerTimesPermille), p.TimesStep}
 	s.encrypted = p.Encrypted
+	s.hardDiskClasses = p.HardDiskClasses
 	s.caCert, s.caKey, s.conf = p.CaCertificate, p.EncryptedCaKey, confOf(p.Conf)
 	for _, r := range p.Recovered {
 		s.recovered = append(s.recovered, Recovered{Term: r.Term, Index: r.Index, Time: unixMs(r.UnixMs)})

@@ -115,6 +115,7 @@ const (
 	ChargedLocks     Feature = 5 // the locks that a token sets count against its quota
 	DelayedRetention Feature = 5 // a shorter retention of a schedule or a replication waits for WeakeningDelay
 	ListVersions     Feature = 5 // a change of an access list or a mask can depend on the version of its target
+	HardDiskClasses  Feature = 5 // a class of hard disks stays one when it is renamed
 )
 
 // In reports whether a release has the feature.

@@ -54,6 +54,8 @@ type State struct {
 	rebalancing bool // a requested rebalancing is in progress
 	encrypted   bool // bricks must be encrypted
 
+	hardDiskClasses []string // see HardDisks; sorted; replaced, not modified
+
 	people    People
 	receivers []Destination // oldest first; replaced, not modified
 

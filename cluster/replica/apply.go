@@ -91,6 +91,7 @@ func (v *view) describe(family placement.Family, first placement.Epoch, old *dis
 	}
 	d := &diskView{vver: disk.VVer, held: disk.Held, readsHeld: disk.ReadsHeld, lowPriority: disk.Copy != nil || meta.IsPart(disk.Name),
 		family: v.family(family), gmap: v.gmaps[f.GMap], routes: v.routes[f.GMap], gaps: disk.Gaps, size: disk.Size}
+	d.hardDisks = v.state.HardDisks(d.gmap.Classes.Copies)
 	if old != nil && old.lineage[0] == disk.Epoch {
 		d.lineage = old.lineage
 	} else {

@@ -82,7 +82,7 @@ func (d *diskView) prefetch(key placement.Key, n int, awaited bool) {
 		}
 		if to != nil && !to.withheld.Load() {
 			to.Prefetch(brick.Prefetch{Family: key.Family, Lineage: d.lineage, First: first, Count: int(c - first), Awaited: awaited,
-				HardDisk: d.gmap.Classes.Copies.HardDisks()})
+				HardDisk: d.hardDisks})
 		}
 	}
 }

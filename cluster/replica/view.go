@@ -95,6 +95,8 @@ type diskView struct {
 	family      *familyView
 	gmap        *placement.GMap
 	routes      routeTable
+
+	hardDisks bool // the copies are on drives that seek slowly
 }
 
 // target returns the epoch that receives the disk's writes.

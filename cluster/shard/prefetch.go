@@ -61,7 +61,7 @@ func (r *request) prefetchShards(first placement.Key, n int) {
 
 // onHardDisks reports whether the link has shards, and they belong on drives that seek slowly.
 func (l Link) onHardDisks() bool {
-	return l.Shards != nil && l.state.GMap(l.ID.GMap).Classes.Shards.HardDisks()
+	return l.Shards != nil && l.state.HardDisks(l.state.GMap(l.ID.GMap).Classes.Shards)
 }
 
 // lateOnHardDisks is the multiple of Times.Renewal after which the read of a whole shard from a hard disk is late.

@@ -84,6 +84,7 @@ func newRoutes(s *meta.State, g *placement.GMap) *routes {
 	}
 	r := routesOf(g, links)
 	r.setCachers(s)
+	r.setStream(s)
 	return r
 }
 
@@ -102,7 +103,7 @@ func routesOf(g *placement.GMap, links []route) *routes {
 			r.sole = 0
 		}
 	}
-	r.cacher, r.stream = r.sole, newStreamRing(g, r.slots)
+	r.cacher = r.sole
 	return r
 }
 

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petal/cluster/meta"
 	"petal/placement"
 )
 
@@ -33,18 +34,18 @@ const (
 // streamRing lists the nodes of a gmap in the order in which they take turns to serve sequential reads.
 type streamRing []placement.NodeID
 
-// newStreamRing returns nil unless the gmap is a mirror on hard disks. Nodes that have received links since the gmap
+// setStream gives the routes a ring if their gmap is a mirror on hard disks. Nodes that have received links since the gmap
 // was created come last.
-func newStreamRing(g *placement.GMap, slots map[placement.NodeID]int) (ring streamRing) {
-	if g == nil || g.Copies < 2 || g.Scheme.Seals() || !g.Classes.Copies.HardDisks() {
-		return nil
+func (r *routes) setStream(s *meta.State) {
+	g := r.gmap
+	if g.Copies < 2 || g.Scheme.Seals() || !s.HardDisks(g.Classes.Copies) {
+		return
 	}
-	for _, id := range slices.Concat(g.Ring, slices.Sorted(maps.Keys(slots))) {
-		if id != 0 && slots[id] > 0 && !slices.Contains(ring, id) {
-			ring = append(ring, id)
+	for _, id := range slices.Concat(g.Ring, slices.Sorted(maps.Keys(r.slots))) {
+		if id != 0 && r.slots[id] > 0 && !slices.Contains(r.stream, id) {
+			r.stream = append(r.stream, id)
 		}
 	}
-	return ring
 }
 
 // reader returns the node in sync that should serve chunk c of link l to a sequential reader, or 0 if there is none.

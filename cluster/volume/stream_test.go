@@ -5,7 +5,10 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -22,6 +25,7 @@ func TestStreamReadsFromFewNodes(t *testing.T) {
 	}{
 		{"hard disks", "hdd", 0, [][]placement.NodeID{{2, 4}, {3, 5}, {2, 4}}},
 		{"a node is down", "hdd-archive", 2, [][]placement.NodeID{{3, 4, 5}, {3, 5}, {3, 4, 5}}},
+		{"renamed from hdd", "archive", 0, [][]placement.NodeID{{2, 4}, {3, 5}, {2, 4}}},
 		{"other drives", "ssd", 0, [][]placement.NodeID{nodes, nodes, nodes}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -42,7 +46,9 @@ func TestStreamReadsFromFewNodes(t *testing.T) {
 				t.Fatal(err)
 			}
 			g.Classes = placement.OneClass(c.class)
-			b.v.update(&meta.Disk{Size: 1 << 30, Family: 3, Epoch: 1, FirstEpoch: 1, VVer: 5}, routesAtFirst(g))
+			r := routesAtFirst(g)
+			r.setStream(withRenamedHardDisks(t))
+			b.v.update(&meta.Disk{Size: 1 << 30, Family: 3, Epoch: 1, FirstEpoch: 1, VVer: 5}, r)
 			for off := uint64(0); off < uint64(len(got))*stretchChunks*placement.ChunkSize; off += 1 << 20 {
 				b.v.Read(off, 2*placement.ChunkSize, func(_ [][]byte, loan any, err error) {
 					if err != nil {
@@ -57,4 +63,27 @@ func TestStreamReadsFromFewNodes(t *testing.T) {
 			}
 		})
 	}
+}
+
+// withRenamedHardDisks returns a state in which the class hdd has been renamed to archive, as a restarted node reads it.
+func withRenamedHardDisks(t *testing.T) *meta.State {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	s, err := meta.FirstState(meta.Command(&metapb.Init{ClusterId: append(make([]byte, 15), 1), NodeName: "n1", Release: meta.Release}))
+	must(err)
+	for _, c := range []*metapb.RenameClass{{From: "default", To: "hdd"}, {From: "hdd", To: "archive", HardDisks: true}} {
+		data, err := proto.Marshal(&metapb.Proposal{Origin: 1, Session: 1, Number: s.Index() + 1, Command: meta.Command(c)})
+		must(err)
+		s, _, err = s.ApplyEntry(1, s.Index()+1, data)
+		must(err)
+	}
+	data, err := s.Marshal()
+	must(err)
+	s, err = meta.Unmarshal(data)
+	must(err)
+	return s
 }

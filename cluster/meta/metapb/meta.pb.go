@@ -779,13 +779,14 @@ type State struct {
 	Scrubbed            []*Scrubbed            `protobuf:"bytes,152,rep,name=scrubbed,proto3" json:"scrubbed,omitempty"`                                         // by link
 	Deliveries          []*Delivery            `protobuf:"bytes,170,rep,name=deliveries,proto3" json:"deliveries,omitempty"`                                     // by receiver
 	People              *People                `protobuf:"bytes,460,opt,name=people,proto3" json:"people,omitempty"`
-	Destinations        []*Destination         `protobuf:"bytes,461,rep,name=destinations,proto3" json:"destinations,omitempty"`               // oldest first
-	Troubles            []*Trouble             `protobuf:"bytes,260,rep,name=troubles,proto3" json:"troubles,omitempty"`                       // by kind and subject
-	Trash               *Trash                 `protobuf:"bytes,410,opt,name=trash,proto3" json:"trash,omitempty"`                             // absent if it has never been set
-	Guards              []*Guard               `protobuf:"bytes,261,rep,name=guards,proto3" json:"guards,omitempty"`                           // by disk
-	LostBlocks          []*LostBlocks          `protobuf:"bytes,320,rep,name=lost_blocks,json=lostBlocks,proto3" json:"lost_blocks,omitempty"` // by link
-	Encrypted           bool                   `protobuf:"varint,440,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                    // bricks must be encrypted
-	Kept                []*KeptCopies          `protobuf:"bytes,740,rep,name=kept,proto3" json:"kept,omitempty"`                               // by link
+	Destinations        []*Destination         `protobuf:"bytes,461,rep,name=destinations,proto3" json:"destinations,omitempty"`                                // oldest first
+	Troubles            []*Trouble             `protobuf:"bytes,260,rep,name=troubles,proto3" json:"troubles,omitempty"`                                        // by kind and subject
+	Trash               *Trash                 `protobuf:"bytes,410,opt,name=trash,proto3" json:"trash,omitempty"`                                              // absent if it has never been set
+	Guards              []*Guard               `protobuf:"bytes,261,rep,name=guards,proto3" json:"guards,omitempty"`                                            // by disk
+	LostBlocks          []*LostBlocks          `protobuf:"bytes,320,rep,name=lost_blocks,json=lostBlocks,proto3" json:"lost_blocks,omitempty"`                  // by link
+	Encrypted           bool                   `protobuf:"varint,440,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                                     // bricks must be encrypted
+	Kept                []*KeptCopies          `protobuf:"bytes,740,rep,name=kept,proto3" json:"kept,omitempty"`                                                // by link
+	HardDiskClasses     []string               `protobuf:"bytes,760,rep,name=hard_disk_classes,json=hardDiskClasses,proto3" json:"hard_disk_classes,omitempty"` // see RenameClass.hard_disks; sorted
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -1201,6 +1202,13 @@ func (x *State) GetEncrypted() bool {
 func (x *State) GetKept() []*KeptCopies {
 	if x != nil {
 		return x.Kept
+	}
+	return nil
+}
+
+func (x *State) GetHardDiskClasses() []string {
+	if x != nil {
+		return x.HardDiskClasses
 	}
 	return nil
 }
@@ -13709,6 +13717,7 @@ type RenameClass struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	From          string                 `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
 	To            string                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
+	HardDisks     bool                   `protobuf:"varint,3,opt,name=hard_disks,json=hardDisks,proto3" json:"hard_disks,omitempty"` // the class "to" has hard disks, although its name does not say so. Since petal 0.4.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -13755,6 +13764,13 @@ func (x *RenameClass) GetTo() string {
 		return x.To
 	}
 	return ""
+}
+
+func (x *RenameClass) GetHardDisks() bool {
+	if x != nil {
+		return x.HardDisks
+	}
+	return false
 }
 
 // RequireEncryption keeps new data off bricks that are not encrypted.
@@ -17344,7 +17360,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12'\n" +
-	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xdc\x13\n" +
+	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\x89\x14\n" +
 	"\x05State\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
@@ -17412,7 +17428,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\vlost_blocks\x18\xc0\x02 \x03(\v2\x16.petal.meta.LostBlocksR\n" +
 	"lostBlocks\x12\x1d\n" +
 	"\tencrypted\x18\xb8\x03 \x01(\bR\tencrypted\x12+\n" +
-	"\x04kept\x18\xe4\x05 \x03(\v2\x16.petal.meta.KeptCopiesR\x04keptB\x0f\n" +
+	"\x04kept\x18\xe4\x05 \x03(\v2\x16.petal.meta.KeptCopiesR\x04kept\x12+\n" +
+	"\x11hard_disk_classes\x18\xf8\x05 \x03(\tR\x0fhardDiskClassesB\x0f\n" +
 	"\r_lock_limit_s\"\xb6\x01\n" +
 	"\bDelivery\x12\x1a\n" +
 	"\breceiver\x18\x01 \x01(\tR\breceiver\x12\x12\n" +
@@ -18520,10 +18537,12 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\rSetBrickClass\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
 	"\x05brick\x18\x02 \x01(\rR\x05brick\x12\x14\n" +
-	"\x05class\x18\x03 \x01(\tR\x05class\"1\n" +
+	"\x05class\x18\x03 \x01(\tR\x05class\"P\n" +
 	"\vRenameClass\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
-	"\x02to\x18\x02 \x01(\tR\x02to\"%\n" +
+	"\x02to\x18\x02 \x01(\tR\x02to\x12\x1d\n" +
+	"\n" +
+	"hard_disks\x18\x03 \x01(\bR\thardDisks\"%\n" +
 	"\x11RequireEncryption\x12\x10\n" +
 	"\x03off\x18\x01 \x01(\bR\x03off\"&\n" +
 	"\x10AdvanceTimeScale\x12\x12\n" +
