@@ -199,7 +199,7 @@ func (l *brickList) status(s *storage) (out []BrickStatus) {
 				x.ReadErrors = stats.ReadErrors
 				x.Used, x.Available, x.Total = b.Space()
 				x.StateCopyStale, x.Slow, x.Encrypted = b.StateCopyStale(), b.probe.speed.isSlow(), c.env.isEncrypted()
-				x.JournalUsed, x.JournalCapacity, x.JournalDir = uint64(journal), uint64(capacity), brick.JournalDir(b.Brick)
+				x.JournalUsed, x.JournalCapacity, x.JournalDir = uint64(journal), uint64(capacity), b.Brick.JournalDir()
 				x.DamageOver = scrubbedSince(l.State(), b.Damage())
 				x.Kept = x.Total - min(x.Total, b.space(l.State()).Total)
 			}

@@ -171,7 +171,7 @@ func newMixedCluster(t *testing.T, journal journalDrive) *mixedCluster {
 	}
 	eventually(t, c.nodes[0].Node, func(s *meta.State) bool { return len(meta.NodesWith(s.Nodes(), "hdd")) == mixedNodes })
 	for _, s := range c.nodes {
-		if got := brick.JournalDir(s.brickAt(hddNumber)) != ""; got != journalOnSSD {
+		if got := s.brickAt(hddNumber).JournalDir() != ""; got != journalOnSSD {
 			t.Fatalf("node %d: the journal is on the SSD: %t", s.id, got)
 		}
 	}

@@ -30,7 +30,7 @@ func TestJournalWaitsForItsDrive(t *testing.T) {
 				o.OpenPath = func(string) (vfs.FS, error) { return ssd, nil }
 			}
 			c.start(0)
-			if dir := brick.JournalDir(s.brickAt(0)); (dir == "") != (refusal != nil) {
+			if dir := s.brickAt(0).JournalDir(); (dir == "") != (refusal != nil) {
 				t.Errorf("the check returns %v, and the journal is in %q", refusal, dir)
 			}
 		}

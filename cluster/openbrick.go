@@ -260,7 +260,7 @@ func (x *openingBrick) open(number uint32) error {
 		Encrypted: encryptionNews(n.State(), placement.Brick{Server: n.self, Number: number}, &x.env), Class: x.classNews(n.State(), n.self, number)}
 	n.proposeUntilDecided(meta.Command(confirm), func(_ *meta.State, err error) {
 		if err != nil {
-			brick.Fail(b, err) // if the brick was replaced meanwhile, this lets closeRemoved close it
+			b.Fail(err) // if the brick was replaced meanwhile, this lets closeRemoved close it
 			x.fail(err)
 			return
 		}

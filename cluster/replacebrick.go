@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"petal/cluster/brick"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
@@ -94,7 +93,7 @@ func planBrickReplacement(n *Node, r BrickReplacement) (cmds []*metapb.Command, 
 	}
 	self, incarnation := uint32(n.self), n.incarnation.Load()
 	if open.Brick != nil { // the brick must not resume serving if its drive responds again (R6)
-		brick.Fail(open.Brick, errBeingReplaced)
+		open.Brick.Fail(errBeingReplaced)
 		cmds = append(cmds, meta.Command(&metapb.BrickFailed{Node: self, Incarnation: incarnation, Brick: old.Number, Why: errBeingReplaced.Error()}))
 	}
 	replace := &metapb.ReplaceBrick{Node: self, Incarnation: incarnation, Brick: old.Number, Path: r.New, AcceptLoss: r.AcceptLoss}

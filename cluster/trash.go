@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"petal/cluster/brick"
 	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
@@ -92,7 +91,7 @@ func sizesOn(b openBrick) func(placement.Family, placement.Epoch) uint64 {
 
 // deletedBytes returns the space on a brick that belongs to deleted disks and snapshots, and has not been freed yet.
 func deletedBytes(s *meta.State, b openBrick) uint64 {
-	return uint64(brick.UsageOf(b.Brick, func(id placement.Family, at placement.Epoch) bool {
+	return uint64(b.Brick.UsageOf(func(id placement.Family, at placement.Epoch) bool {
 		if s.FamilyGone(id.Disks()) {
 			return at == 0 && id != id.Disks().Seals() // sealed blocks take no space of their own
 		}

@@ -133,7 +133,7 @@ func (b *Brick) accept(r *Record, journalled bool) (*pendingRecord, error) {
 	}
 	b.progress.addStale(p)
 	if p.typ == typeMove {
-		addTwin(b, p, r.Child)
+		b.addTwin(p, r.Child)
 	}
 	if r.Kind == Write {
 		b.pending.holdBuffer(p, r.Buf)
@@ -417,10 +417,10 @@ func (b *Brick) Abandon(r *Record, done func(error)) {
 func (b *Brick) removeAbandoned(p *pendingRecord) {
 	b.order.undoDurable(p)
 	if p.typ == typeMove {
-		removeOpen(b, p.twin)
+		b.removeOpen(p.twin)
 		defer b.moves.leave(p)
 	}
-	removeOpen(b, p)
+	b.removeOpen(p)
 	if p.typ == typeExtent {
 		b.alloc.rest(p.extent, false)
 	}
@@ -428,7 +428,7 @@ func (b *Brick) removeAbandoned(p *pendingRecord) {
 }
 
 // removeOpen takes an open record out of the pending index and the stale index.
-func removeOpen(b *Brick, p *pendingRecord) {
+func (b *Brick) removeOpen(p *pendingRecord) {
 	b.progress.removeStale(p)
 	s := b.pending.shard(p.key)
 	s.mu.Lock()

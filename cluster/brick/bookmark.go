@@ -30,7 +30,7 @@ func (x *bookmark) load(b *Brick) {
 }
 
 // TakeBookmark returns the bookmark that the brick had when it was opened, or nil. Later calls return nil. It does not block.
-func TakeBookmark(b *Brick) []byte {
+func (b *Brick) TakeBookmark() []byte {
 	if data := b.bookmark.found.Swap(nil); data != nil {
 		return *data
 	}
@@ -39,7 +39,7 @@ func TakeBookmark(b *Brick) []byte {
 
 // SaveBookmark durably replaces the brick's bookmark. It waits for the drive, and is safe for concurrent use. A failure
 // is logged, and does not fail the brick.
-func SaveBookmark(b *Brick, data []byte) {
+func (b *Brick) SaveBookmark(data []byte) {
 	if b.pmap.beginRead() != nil { // Close must not release the directory during the write
 		return
 	}
@@ -47,14 +47,14 @@ func SaveBookmark(b *Brick, data []byte) {
 	x := &b.bookmark
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	err := writeBookmark(b, data)
+	err := b.writeBookmark(data)
 	if err != nil && !x.failed {
 		b.o.Log.Warn("cannot store the position of the scrub; a restart would repeat its reading", "error", err)
 	}
 	x.failed = err != nil
 }
 
-func writeBookmark(b *Brick, data []byte) error {
+func (b *Brick) writeBookmark(data []byte) error {
 	if len(data) > MaxBookmark {
 		return fmt.Errorf("it has %d bytes, and the limit is %d", len(data), MaxBookmark)
 	}

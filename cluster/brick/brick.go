@@ -274,7 +274,7 @@ func (b *Brick) fail(cause error) {
 }
 
 // Fail takes a brick out of service permanently, as an error of its drive would. It does not wait for the drive.
-func Fail(b *Brick, cause error) { b.fail(cause) }
+func (b *Brick) Fail(cause error) { b.fail(cause) }
 
 // Close stops the brick. It destages all committed records and flushes the map, so that the next Open is
 // fast. No Append or Read may be in flight. If the brick has failed, Close only releases its resources.

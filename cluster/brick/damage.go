@@ -46,7 +46,7 @@ func (b *Brick) Damage() map[placement.Key]time.Time {
 // MayBeDamaged reports whether a read may have found a bad block in a chunk since Open. It ignores the epoch,
 // because a merge moves damaged blocks too. Once Damage has overflowed, the result is true for every key, including the
 // zero key.
-func MayBeDamaged(b *Brick, k placement.Key) bool {
+func (b *Brick) MayBeDamaged(k placement.Key) bool {
 	b.damage.mu.Lock()
 	defer b.damage.mu.Unlock()
 	return b.damage.chunks[WithoutEpoch(k)] || b.damage.chunks[placement.Key{}]

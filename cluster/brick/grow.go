@@ -26,14 +26,14 @@ const ampleBytes = 8 << 30
 // because using them would take a map flush.
 func (a *allocator) growAhead() error {
 	a.ballast.take()
-	if err := renewRows(a); err != nil {
+	if err := a.renewRows(); err != nil {
 		return err
 	}
-	return topUp(a)
+	return a.topUp()
 }
 
 // topUp is the part of growAhead that preallocates extents. It may be called concurrently.
-func topUp(a *allocator) error {
+func (a *allocator) topUp() error {
 	for a.unclaimed() < 2*stepExtents {
 		want := int64(2 * stepExtents)
 		if spare, err := a.spare(); err == nil && spare >= ampleBytes {
@@ -249,7 +249,7 @@ func (a *allocator) spare() (int64, error) {
 }
 
 // roomToGrow returns how many more bytes the file system and the brick's limit allow for extents, or 0 if that is unknown.
-func roomToGrow(a *allocator) int64 {
+func (a *allocator) roomToGrow() int64 {
 	spare, err := a.spare()
 	if err != nil {
 		return 0

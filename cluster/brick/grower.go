@@ -26,10 +26,10 @@ func (g *grower) run(b *Brick) {
 			return
 		case <-g.kick:
 		}
-		if g.ample.Store(roomToGrow(&b.alloc) >= ampleBytes); !g.ample.Load() || b.Failed() != nil {
+		if g.ample.Store(b.alloc.roomToGrow() >= ampleBytes); !g.ample.Load() || b.Failed() != nil {
 			continue
 		}
-		if err := topUp(&b.alloc); err != nil {
+		if err := b.alloc.topUp(); err != nil {
 			b.fail(err)
 		}
 	}

@@ -85,7 +85,7 @@ func TestBlameJournal(t *testing.T) {
 	for path, want := range map[string]bool{"/a/journal-0-1/000001.seg": true, "/a/journal-0-1": true, "/a/journal-0-12": false, "/hdd/state.0": false} {
 		g := rigWithDevices(t, 1, "/a")
 		g.b.o.journalAt.Dir = "journal-0-1"
-		Fail(g.b, &fs.PathError{Op: "write", Path: path, Err: syscall.EIO})
+		g.b.Fail(&fs.PathError{Op: "write", Path: path, Err: syscall.EIO})
 		if lost := (*JournalError)(nil); errors.As(g.b.Failed(), &lost) != want {
 			t.Errorf("an error of %s: %v", path, g.b.Failed())
 		}

@@ -188,7 +188,7 @@ func (o *Options) findJournal() error {
 }
 
 // JournalDir returns the directory of a brick's journal, or "" if the journal is in the brick's own directory.
-func JournalDir(b *Brick) string { return b.o.journalAt.external() }
+func (b *Brick) JournalDir() string { return b.o.journalAt.external() }
 
 // MoveJournal moves the journal of a closed brick into the existing directory path, or back into the brick's own
 // directory if path is empty. It does nothing if the journal is there already. If the journal's drive is merely mounted

@@ -91,7 +91,7 @@ func (a *allocator) repay() {
 }
 
 // prefersSlots reports whether the brick is so full that a merge must not turn slots into extents.
-func prefersSlots(b *Brick) bool {
+func (b *Brick) prefersSlots() bool {
 	_, avail, total := b.Space()
 	return avail <= total/5+scarceExtents*extentSize
 }
@@ -105,7 +105,7 @@ func (b *Brick) mergesIntoSlots(p *chunkPlan, alone bool) bool {
 	if !p.records[0].merge || p.after.Valid == placement.Full {
 		return false
 	}
-	if !prefersSlots(b) {
+	if !b.prefersSlots() {
 		return false
 	}
 	if alone {

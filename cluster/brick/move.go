@@ -37,7 +37,7 @@ func (r *Record) ChildKey() placement.Key {
 }
 
 // addTwin adds the child's half of a move to the indexes.
-func addTwin(b *Brick, move *pendingRecord, child placement.Epoch) {
+func (b *Brick) addTwin(move *pendingRecord, child placement.Epoch) {
 	twin := b.recordPool.get()
 	twin.key, twin.mask, twin.typ, twin.created = move.key, placement.Full, typeErase, move.created
 	twin.key.Node, twin.stamp, twin.excluded, twin.progress = child, move.stamp, move.excluded, move.progress

@@ -105,7 +105,7 @@ func (m movePlan) place(kept, moved placement.Mask) (err error) {
 		e.Kind, e.Extent = kindExtent, child.Extent
 	case kept != 0:
 		e.Kind, e.Extent = kindExtent, parent.Extent
-	case e.Valid.Len() > fragsMax && !prefersSlots(m.b) && m.b.alloc.reserve(1) == nil:
+	case e.Valid.Len() > fragsMax && !m.b.prefersSlots() && m.b.alloc.reserve(1) == nil:
 		e.Kind = kindExtent
 		e.Extent, err = m.b.takeExtent(true)
 	default:

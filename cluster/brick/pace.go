@@ -135,7 +135,7 @@ func (b *Brick) mapFlushDue() bool {
 	}
 	since := b.o.Now().Sub(d.flushAt)
 	return used >= capacity/2 || resting+slots/placement.BlocksPerChunk > 0 && b.alloc.unclaimed() < scarceExtents ||
-		since >= mapFlushInterval || resting > stepExtents && since >= mapFlushPause && (since >= mapFlushPauseMax || !mayKeepResting(&b.alloc))
+		since >= mapFlushInterval || resting > stepExtents && since >= mapFlushPause && (since >= mapFlushPauseMax || !b.alloc.mayKeepResting())
 }
 
 // The resting extents may take one of restingParts parts of the room to grow, and at most restingMax extents.
@@ -146,8 +146,8 @@ const (
 
 // mayKeepResting reports whether space is so ample that the resting extents can wait for a later flush. The space of
 // unmapped data does not wait, because the administrator expects it back in the file system.
-func mayKeepResting(a *allocator) bool {
-	room := roomToGrow(a)
+func (a *allocator) mayKeepResting() bool {
+	room := a.roomToGrow()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if room < ampleBytes || int64(len(a.resting)) >= min(room/extentSize/restingParts, restingMax) {

@@ -60,12 +60,12 @@ func (b *Brick) Prefetch(p Prefetch) {
 		}
 		b.reads.push(&r.entry)
 	case !p.Awaited:
-		prefetchChunk(b, p.Family, p.Lineage, p.First)
+		b.prefetchChunk(p.Family, p.Lineage, p.First)
 	}
 }
 
 // prefetchChunk queues an ordinary read whose only effect is to fill the cache.
-func prefetchChunk(b *Brick, f placement.Family, lineage []placement.Epoch, c placement.Chunk) {
+func (b *Brick) prefetchChunk(f placement.Family, lineage []placement.Epoch, c placement.Chunk) {
 	op, _ := b.prefetches.Get().(*ReadOp)
 	if op == nil {
 		op = &ReadOp{prefetch: true}
@@ -123,7 +123,7 @@ func (r *rowRead) run(b *Brick) {
 		op.Seals.Mask = 0
 		switch {
 		case fill == nil:
-		case b.Failed() == nil && findWhole(b, op) && !op.cachedAtAncestor(b.o.Cache):
+		case b.Failed() == nil && b.findWhole(op) && !op.cachedAtAncestor(b.o.Cache):
 			whole = append(whole, op)
 		default:
 			others[i], r.fills[i] = fill, nil
@@ -133,7 +133,7 @@ func (r *rowRead) run(b *Brick) {
 	for i, fill := range others[:r.count] {
 		if op := &r.chunks[i]; fill != nil {
 			if fill.End(); !r.awaited {
-				prefetchChunk(b, op.Family, op.Lineage, op.Chunk)
+				b.prefetchChunk(op.Family, op.Lineage, op.Chunk)
 			}
 		}
 	}
@@ -143,7 +143,7 @@ func (r *rowRead) run(b *Brick) {
 		r.readWithAhead(b, whole)
 		b.sweep.leave(at)
 	} else {
-		readWhole(b, whole)
+		b.readWhole(whole)
 	}
 	for i, fill := range r.fills {
 		if op := &r.chunks[i]; fill != nil {

@@ -159,7 +159,7 @@ func (b *Brick) runRead(op *ReadOp) {
 		return
 	}
 	if op.together != nil {
-		serveTogether(b, op.together)
+		b.serveTogether(op.together)
 		return
 	}
 	if op.several != nil {

@@ -51,12 +51,12 @@ func (r *rowRead) readWithAhead(b *Brick, whole []*ReadOp) {
 	requested, end := len(whole), min(len(r.fills), r.count+aheadShared/(1+b.sweep.len()))
 	for i := r.count; i < end && r.fills[i] != nil; i++ {
 		op, last := &r.chunks[i], whole[len(whole)-1]
-		if !findWhole(b, op) || op.place[0].slot != last.place[placement.BlocksPerChunk-1].slot+1 {
+		if !b.findWhole(op) || op.place[0].slot != last.place[placement.BlocksPerChunk-1].slot+1 {
 			break
 		}
 		whole = append(whole, op)
 	}
-	readWhole(b, whole)
+	b.readWhole(whole)
 	if len(whole) > requested && len(whole[0].Bufs) == 0 {
 		// A drive takes seconds to report an unreadable sector. Make the read-ahead start over, or else every request
 		// would include that sector until the reader has passed it.

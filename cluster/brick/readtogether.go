@@ -6,22 +6,22 @@ import "petal/placement"
 // Raw and unused. Unlike in ReadRun, the other chunks are read concurrently, and each op completes by itself.
 func (b *Brick) ReadTogether(ops []*ReadOp) {
 	if b.Failed() != nil {
-		serveTogether(b, ops) // fails each op
+		b.serveTogether(ops) // fails each op
 		return
 	}
 	b.reads.push(&ReadOp{together: ops})
 }
 
-func serveTogether(b *Brick, ops []*ReadOp) {
+func (b *Brick) serveTogether(ops []*ReadOp) {
 	var whole []*ReadOp
 	for _, op := range ops {
-		if op.b = b; b.Failed() == nil && op.Count == placement.BlocksPerChunk && findWhole(b, op) {
+		if op.b = b; b.Failed() == nil && op.Count == placement.BlocksPerChunk && b.findWhole(op) {
 			whole = append(whole, op)
 		} else {
 			b.Read(op)
 		}
 	}
-	readWhole(b, whole)
+	b.readWhole(whole)
 	for _, op := range whole {
 		if len(op.Bufs) > 0 {
 			op.Done(op)

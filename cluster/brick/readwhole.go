@@ -10,7 +10,7 @@ import (
 )
 
 // findWhole locates the blocks of a whole chunk, and reports whether they are all in the data files.
-func findWhole(b *Brick, op *ReadOp) bool {
+func (b *Brick) findWhole(op *ReadOp) bool {
 	err := b.find(op, &op.place)
 	op.place.release()
 	for i := 0; err == nil && i < len(op.place); i++ {
@@ -25,13 +25,13 @@ func findWhole(b *Brick, op *ReadOp) bool {
 // readWhole reads the chunks for which findWhole has returned true, with as few concurrent requests as possible. Each
 // intact chunk is added to its op's Bufs. readWhole reports no errors. It leaves Bufs empty if the chunk fails its
 // checksums or if any request fails, and the chunk must then be read by itself.
-func readWhole(b *Brick, ops []*ReadOp) {
+func (b *Brick) readWhole(ops []*ReadOp) {
 	bufs, pieces := make([]*slab.Buf, len(ops)), make([]piece, 0, len(ops))
 	for i, op := range ops {
 		bufs[i] = b.o.Pool.Get(extentSize)
 		pieces = op.place.appendPieces(pieces, bufs[i].Bytes())
 	}
-	err := readPieces(b, pieces)
+	err := b.readPieces(pieces)
 	for i, op := range ops {
 		intact := err == nil
 		for k := range op.place {
@@ -70,7 +70,7 @@ const maxGap = 4
 
 // readPieces reads the pieces concurrently. Pieces that are at most maxGap blocks apart share one request. It fails
 // instead of waiting if too many files are open.
-func readPieces(b *Brick, pieces []piece) error {
+func (b *Brick) readPieces(pieces []piece) error {
 	if len(pieces) == 0 {
 		return nil
 	}

@@ -483,7 +483,7 @@ func (b *Brick) restoreRecord(r *loggedRecord, known journal.LSN, rec *Recovery)
 	p.state.Store(stateDurable | stateSettled)
 	c.addOpen(p)
 	if p.typ == typeMove {
-		addTwin(b, p, h.childKey().Node)
+		b.addTwin(p, h.childKey().Node)
 		b.moves.restore(p)
 	}
 	if !r.committed {

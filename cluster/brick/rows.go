@@ -155,7 +155,7 @@ func (t *rowTable) held(k placement.Key) (extent uint64, ok bool) {
 // takeRun takes n free extents in rows of a whole group, and a shorter row for the rest. The rows are adjacent wherever
 // the free groups are. It stops at the first row that it cannot find. The caller must reserve n extents before the call
 // and unreserve them afterwards.
-func takeRun(a *allocator, n int) (row []uint64) {
+func (a *allocator) takeRun(n int) (row []uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for len(row) < n {
@@ -177,16 +177,16 @@ func takeRun(a *allocator, n int) (row []uint64) {
 // singly between used ones and would never form a row again. renewRows allocates whole groups, and returns as many
 // scattered extents to the file system, so the brick takes no more space than it would without rows. renewRows does
 // nothing unless space is ample.
-func renewRows(a *allocator) error {
+func (a *allocator) renewRows() error {
 	a.mu.Lock()
 	wanted := a.rows.wanted
 	a.rows.wanted = false
 	due := wanted && (a.rows.count[groupExtents]*groupExtents < stepExtents || a.unclaimedLocked() < 2*stepExtents)
 	a.mu.Unlock()
-	if !due || a.usedUnknown.Load() || roomToGrow(a) < ampleBytes {
+	if !due || a.usedUnknown.Load() || a.roomToGrow() < ampleBytes {
 		return nil
 	}
-	got, err := backGroups(a)
+	got, err := a.backGroups()
 	if err != nil {
 		return err
 	}
@@ -207,7 +207,7 @@ func renewRows(a *allocator) error {
 
 // backGroups allocates space for up to stepExtents extents in whole groups, and returns their number. It adds a file
 // only while the files are less than about twice as large as the space that they take, because each file needs memory.
-func backGroups(a *allocator) (got int64, err error) {
+func (a *allocator) backGroups() (got int64, err error) {
 	a.growMu.Lock()
 	defer a.growMu.Unlock()
 	for i := 0; got < stepExtents; {

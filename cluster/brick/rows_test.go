@@ -197,7 +197,7 @@ func TestOverwritesRestWhileSpaceIsAmple(t *testing.T) {
 	} {
 		r := newRegion(t, c.avail)
 		r.resting = slices.Repeat([]restingExtent{{punch: c.punch}}, c.resting)
-		if mayKeepResting(r.allocator) != c.want {
+		if r.allocator.mayKeepResting() != c.want {
 			t.Errorf("%+v: the result is %t", c, !c.want)
 		}
 	}

@@ -34,11 +34,11 @@ func (b *Brick) ReadRun(ops []ReadOp, done func()) {
 func (b *Brick) serveRun(ops []ReadOp) {
 	var whole []*ReadOp
 	for i := range ops {
-		if op := &ops[i]; findWhole(b, op) {
+		if op := &ops[i]; b.findWhole(op) {
 			whole = append(whole, op)
 		}
 	}
-	readWhole(b, whole)
+	b.readWhole(whole)
 	for i := range ops {
 		if op := &ops[i]; len(op.Bufs) == 0 {
 			op.Err = b.serve(op, nil)
@@ -116,10 +116,10 @@ func (b *Brick) takeRow(records []*Record) []uint64 {
 	if n < 2 || n > LongRunChunks || b.Failed() != nil || b.alloc.reserve(int64(n)) != nil {
 		return nil
 	}
-	row := takeRun(&b.alloc, n)
+	row := b.alloc.takeRun(n)
 	if len(row) < n {
 		if grew, _ := b.alloc.grow(b.alloc.slack()+RunChunks, true); grew { // the next write that needs space reports any error
-			row = append(row, takeRun(&b.alloc, n-len(row))...)
+			row = append(row, b.alloc.takeRun(n-len(row))...)
 		}
 	}
 	b.alloc.unreserve(int64(n))

@@ -36,7 +36,7 @@ func (b *Brick) Usage(f placement.Family, n placement.Epoch) int64 {
 
 // UsageOf returns the sum of Usage over the epochs that selected accepts. selected is also called with the epoch 0 for each
 // whole family.
-func UsageOf(b *Brick, selected func(placement.Family, placement.Epoch) bool) (bytes int64) {
+func (b *Brick) UsageOf(selected func(placement.Family, placement.Epoch) bool) (bytes int64) {
 	b.usageMu.Lock()
 	all := maps.Clone(b.usage)
 	b.usageMu.Unlock()

@@ -139,7 +139,7 @@ func (w *readWatch) check(b *Brick) error {
 	if at == nil {
 		return nil
 	}
-	switch err := probeReads(b, at); {
+	switch err := b.probeReads(at); {
 	case err == nil:
 		w.since = time.Time{}
 		w.failed.CompareAndSwap(at, nil)
@@ -153,7 +153,7 @@ func (w *readWatch) check(b *Brick) error {
 
 // probeReads reads a few scattered blocks from files of the same kind as a place, and returns nil if one of them is
 // readable. A data file may have holes there, which are read without the drive, so the superblock must be readable too.
-func probeReads(b *Brick, at *place) error {
+func (b *Brick) probeReads(at *place) error {
 	buf := b.o.Pool.Get(placement.BlockSize)
 	defer buf.Release()
 	var err error

@@ -177,8 +177,8 @@ func TestJournalMoveIsDurableBeforeUse(t *testing.T) {
 		g.b = reopen(t, g.o)
 		g.write(parentKey, 1)
 		for seed := range uint64(8) {
-			if p, err := readPlaces(g.mem.Crash(seed)); err != nil || p.Now.external() != JournalDir(g.b) {
-				t.Errorf("sync %d fails: the brick uses journal %q, and after a crash %q: %v", nth, JournalDir(g.b), p.Now.external(), err)
+			if p, err := readPlaces(g.mem.Crash(seed)); err != nil || p.Now.external() != g.b.JournalDir() {
+				t.Errorf("sync %d fails: the brick uses journal %q, and after a crash %q: %v", nth, g.b.JournalDir(), p.Now.external(), err)
 			}
 		}
 		g.b.Kill()

@@ -12,7 +12,7 @@ import (
 	"petal/placement"
 )
 
-// A pass over a large hard disk takes days. The passes of a brick are therefore stored in its bookmark (brick.SaveBookmark),
+// A pass over a large hard disk takes days. The passes of a brick are therefore stored in its bookmark (Brick.SaveBookmark),
 // as a JSON array of savedPass, and continue from there after a restart.
 
 const (

@@ -23,7 +23,7 @@ type pass struct {
 	began    time.Duration
 	saved    time.Duration                  // when the pass was last stored, or when it was created
 	families map[placement.Family]*progress // by the family of the disks
-	// damaged holds the chunks in which the pass may have read a bad block, without their epochs. brick.MayBeDamaged
+	// damaged holds the chunks in which the pass may have read a bad block, without their epochs. Brick.MayBeDamaged
 	// knows them too, but only until a restart.
 	damaged map[placement.Key]bool
 }

@@ -58,11 +58,11 @@ func (h *holder) verify(from placement.NodeID, m *wire.Message) {
 		r.reply(wire.Invalid, nil)
 	case !r.allowed(m) || g == nil || int(r.link.Position) >= g.NumLinks:
 		r.reply(wire.NotReady, nil)
-	case brick.MayBeDamaged(r.b, placement.Key{}): // Recall would refuse every chunk
+	case r.b.MayBeDamaged(placement.Key{}): // Recall would refuse every chunk
 		r.sendVerified(Verified{Done: true})
 	default:
 		h.passes.mu.Lock()
-		h.passes.resume(r, s, brick.TakeBookmark(r.b))
+		h.passes.resume(r, s, r.b.TakeBookmark())
 		if !h.passes.serves(r.part(), r.b, step.Round) {
 			h.passes.begin(r, s, g, step)
 		}
@@ -98,7 +98,7 @@ const waitingMax = 4 * passLinks
 func (r *request) advance(p *pass, at *progress, chunks int) {
 	if _, between := at.order.Position(); between {
 		if bookmark := r.h.passes.bookmark(&r.h.s.c, p); bookmark != nil {
-			brick.SaveBookmark(r.b, bookmark)
+			r.b.SaveBookmark(bookmark)
 		}
 	}
 	if !r.tryEnter(chunks * placement.BlocksPerChunk) {
@@ -132,7 +132,7 @@ func (r *request) advance(p *pass, at *progress, chunks int) {
 func (r *request) endStep(p *pass, at *progress, read []placement.Key, bytes int, st wire.Status) {
 	r.h.passes.mu.Lock()
 	for _, k := range read {
-		if brick.MayBeDamaged(r.b, k) {
+		if r.b.MayBeDamaged(k) {
 			p.damaged[brick.WithoutEpoch(k)] = true
 		}
 	}
@@ -162,7 +162,7 @@ func (r *request) sendVerified(v Verified) {
 
 // recall handles Link.Recall.
 func (r *request) recall() {
-	doubtful := func(m wire.Mark) bool { return m.Key.Family != r.key.Family || brick.MayBeDamaged(r.b, m.Key) }
+	doubtful := func(m wire.Mark) bool { return m.Key.Family != r.key.Family || r.b.MayBeDamaged(m.Key) }
 	if !r.h.passes.vouches(r) || slices.ContainsFunc(r.marks, doubtful) {
 		r.reply(wire.Medium, nil)
 		return
