@@ -53,8 +53,11 @@ cluster/dmcrypt
 cluster/mounts
 cluster/peer/pki          > cluster/credential, placement, cluster/atomicfile
 cluster/peer              > cluster/peer/pki, cluster/cache, cluster/loop, cluster/wire, cluster/slab, cluster/times, placement
+cluster/brick/defect
+cluster/brick/extent      > cluster/brick/defect, journal/vfs, placement
+cluster/brick/pmap        > cluster/brick/defect, cluster/brick/extent, journal, journal/vfs, placement
 cluster/brick             > journal, journal/vfs, journal/record, cluster/slab, cluster/cache, cluster/loop, cluster/mounts, placement
-                          > cluster/atomicfile
+                          > cluster/atomicfile, cluster/brick/defect, cluster/brick/extent, cluster/brick/pmap
 cluster/phrase
 cluster/meta/metapb
 cluster/meta              > cluster/meta/metapb, cluster/times, placement

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
+	"petal/cluster/brick/pmap"
 	"petal/cluster/slab"
 	"petal/journal"
 	"petal/placement"
@@ -56,7 +57,7 @@ type Record struct {
 	Merge bool
 
 	// Ahead is the number of whole chunks that directly follow this whole chunk in the same command, and are about
-	// to be appended too. They get adjacent extents if possible (rows.go). Ahead is only a hint, and is not stored.
+	// to be appended too. They get adjacent extents if possible (extent/rows.go). Ahead is only a hint, and is not stored.
 	Ahead int
 
 	// Done is called once for each record that Append accepted. A nil error means that the record is durable
@@ -84,7 +85,7 @@ func (r *Record) Stamp() placement.Stamp { return placement.Stamp{Ver: r.Ver, Se
 // valid reports whether the record is well-formed.
 func (r *Record) valid() bool {
 	k := r.Key
-	if r.Mask == 0 || k.Family == 0 || k.Node == 0 || k.Chunk > maxChunk || r.Bucket >= placement.Buckets || r.Done == nil {
+	if r.Mask == 0 || k.Family == 0 || k.Node == 0 || k.Chunk > pmap.MaxChunk || r.Bucket >= placement.Buckets || r.Done == nil {
 		return false
 	}
 	n := bits.OnesCount16(uint16(r.Mask)) * placement.BlockSize
@@ -209,7 +210,7 @@ func (b *Brick) encode(r *Record, p *pendingRecord) {
 	}
 }
 
-// scarceExtents is a threshold for allocator.slack. While the slack is above it, every write simply reserves
+// scarceExtents is a threshold for Allocator.Slack. While the slack is above it, every write simply reserves
 // an extent. Below it, a write first consults the map to see whether it needs one, unless it is a whole chunk
 // and more extents are about to be allocated (see grower).
 const scarceExtents = 1024
@@ -221,10 +222,10 @@ func (b *Brick) setWatermarks(h *header) {
 // reserveSpace reserves space so that the record can always be destaged once it is acknowledged. It also adds
 // the record to its chunk's list of open (uncommitted) records in the pending index.
 func (b *Brick) reserveSpace(p *pendingRecord, ahead int) error {
-	tight := b.alloc.slack() < scarceExtents
+	tight := b.alloc.Slack() < scarceExtents
 	if tight {
 		b.kickDestage() // destaging releases unneeded reservations
-		tight = !p.mayBypassJournal() || !b.alloc.grower.ample.Load()
+		tight = !p.mayBypassJournal() || !b.alloc.Ample()
 	}
 	s := b.pending.shard(p.key)
 	s.mu.Lock()
@@ -243,7 +244,7 @@ func (b *Brick) reserveSpace(p *pendingRecord, ahead int) error {
 	case p.typ == typeExtent:
 		c.extentWrites++
 	case reserved && c.reserved:
-		b.alloc.unreserve(1)
+		b.alloc.Unreserve(1)
 	case reserved:
 		c.reserved = true
 	}
@@ -265,7 +266,7 @@ func (p *pendingRecord) mayBypassJournal() bool {
 // tryReserveSpace takes or reserves an extent if that needs no waiting. The caller holds the shard's lock.
 func (b *Brick) tryReserveSpace(p *pendingRecord, c *pendingChunk, ahead int) bool {
 	if p.mayBypassJournal() {
-		e, ok := b.alloc.takeFor(p.key, ahead, false)
+		e, ok := b.alloc.TakeFor(p.key, ahead, false)
 		if ok {
 			p.typ, p.extent = typeExtent, e
 			c.extentWrites++
@@ -275,7 +276,7 @@ func (b *Brick) tryReserveSpace(p *pendingRecord, c *pendingChunk, ahead int) bo
 	if c.reserved || c.extentWrites > 0 {
 		return true
 	}
-	c.reserved = b.alloc.tryReserve(1)
+	c.reserved = b.alloc.TryReserve(1)
 	return c.reserved
 }
 
@@ -284,21 +285,21 @@ func (b *Brick) tryReserveSpace(p *pendingRecord, c *pendingChunk, ahead int) bo
 // necessary. The argument "kept" is true if no pending record frees the chunk's slots. The call may wait for
 // the drive, so the caller must hold no lock.
 func (b *Brick) reserveScarceSpace(p *pendingRecord, kept bool, ahead int) (reserved bool, err error) {
-	var e entry
-	if err := b.pmap.lookup(p.key, &e); err != nil {
+	var e pmap.Entry
+	if err := b.pmap.Lookup(p.key, &e); err != nil {
 		return false, err
 	}
-	if e.Kind == kindExtent || kept && e.Kind == kindFrags && p.mask&^e.Valid == 0 {
+	if e.Kind == pmap.KindExtent || kept && e.Kind == pmap.KindFrags && p.mask&^e.Valid == 0 {
 		return false, nil
 	}
-	if err = b.alloc.reserve(1); err == syscall.ENOSPC && p.merge {
-		err = b.alloc.borrow()
+	if err = b.alloc.Reserve(1); err == syscall.ENOSPC && p.merge {
+		err = b.alloc.Borrow()
 	}
 	if err != nil {
 		return false, err
 	}
 	if p.mayBypassJournal() {
-		if x, ok := b.alloc.takeFor(p.key, ahead, true); ok {
+		if x, ok := b.alloc.TakeFor(p.key, ahead, true); ok {
 			p.typ, p.extent = typeExtent, x
 			return false, nil
 		}
@@ -422,7 +423,7 @@ func (b *Brick) removeAbandoned(p *pendingRecord) {
 	}
 	b.removeOpen(p)
 	if p.typ == typeExtent {
-		b.alloc.rest(p.extent, false)
+		b.alloc.Rest(p.extent, false)
 	}
 	b.order.skip(p.LSN())
 }
@@ -442,7 +443,7 @@ func (b *Brick) removeOpen(p *pendingRecord) {
 	b.pending.dropBuffer(p)
 	if c.idle() {
 		if c.reserved {
-			b.alloc.unreserve(1)
+			b.alloc.Unreserve(1)
 		}
 		delete(s.chunks, p.key)
 	}

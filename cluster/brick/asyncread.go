@@ -32,9 +32,6 @@ type asyncReads struct {
 // asyncDepth is the number of requests that asyncReads keeps in flight. Further requests wait in its queue.
 const asyncDepth = 256
 
-// errNotInMemory means that a lookup which must not wait would have to consult the map.
-var errNotInMemory = errors.New("brick: the location of the blocks is not in memory")
-
 // open starts the task, if the brick has a loop and can use AIO.
 func (a *asyncReads) open(o *Options) {
 	if o.Loop == nil || !o.FS.Direct() {

@@ -15,6 +15,7 @@ import (
 
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 
+	"petal/cluster/brick/extent"
 	"petal/cluster/loop"
 	"petal/cluster/slab"
 	"petal/journal/vfs"
@@ -98,12 +99,12 @@ func TestAsyncReads(t *testing.T) {
 	if err := b.find(&ReadOp{Family: 1, Lineage: []placement.Epoch{1}, Chunk: 2, First: 5, Count: 1}, &at); err != nil {
 		t.Fatal(err)
 	}
-	file, err := os.OpenFile(filepath.Join(o.Path, dataName(0)), os.O_RDWR, 0)
+	file, err := os.OpenFile(filepath.Join(o.Path, extent.FileName(0)), os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer file.Close()
-	if _, err := file.WriteAt([]byte("damage"), int64(at[5].slot.offset())); err != nil {
+	if _, err := file.WriteAt([]byte("damage"), at[5].slot.Offset()); err != nil {
 		t.Fatal(err)
 	}
 	if err := file.Sync(); err != nil {
@@ -135,7 +136,7 @@ func TestConcurrentReadsOfBadBlock(t *testing.T) {
 	if b.async.queue == nil {
 		testenv.Lacks(t, "the temporary directory does not support O_DIRECT, or the kernel lacks AIO")
 	}
-	if err := os.Truncate(filepath.Join(o.Path, dataName(0)), 0); err != nil {
+	if err := os.Truncate(filepath.Join(o.Path, extent.FileName(0)), 0); err != nil {
 		t.Fatal(err)
 	}
 	results, before := make(chan error, reads), b.stats.reads.Load()

@@ -51,7 +51,7 @@ func BenchmarkWrite(b *testing.B) {
 				unit string
 				n    float64
 			}{{"homewrites/op", float64(st.DestageWrites)}, {"homeblocks/op", float64(st.DestageBlocks)}, {"reads/op", float64(st.Reads)},
-				{"written/op", float64(written(b) - before)}, {"extents/op", float64(k.alloc.used)}} {
+				{"written/op", float64(written(b) - before)}, {"extents/op", float64(k.alloc.Counts().Used)}} {
 				b.ReportMetric(m.n/float64(b.N), m.unit)
 			}
 			b.ReportMetric(float64(b.N)/took.Seconds(), "iops")

@@ -40,10 +40,10 @@ func (b *Brick) TakeBookmark() []byte {
 // SaveBookmark durably replaces the brick's bookmark. It waits for the drive, and is safe for concurrent use. A failure
 // is logged, and does not fail the brick.
 func (b *Brick) SaveBookmark(data []byte) {
-	if b.pmap.beginRead() != nil { // Close must not release the directory during the write
+	if b.pmap.BeginRead() != nil { // Close must not release the directory during the write
 		return
 	}
-	defer b.pmap.endRead()
+	defer b.pmap.EndRead()
 	x := &b.bookmark
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -11,6 +11,8 @@ import (
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/time/rate"
 
+	"petal/cluster/brick/extent"
+	"petal/cluster/brick/pmap"
 	"petal/cluster/cache"
 	"petal/cluster/loop"
 	"petal/cluster/slab"
@@ -103,7 +105,7 @@ func (o *Options) setDefaults() {
 	def(&o.MapCacheBytes, 64<<20)
 	def(&o.fullScanMax, fullScanMax)
 	if o.OpenFiles == 0 {
-		o.OpenFiles = openFilesDefault()
+		o.OpenFiles = extent.DefaultOpenFiles()
 	}
 	if o.Readers == 0 {
 		o.Readers = asyncDepth
@@ -129,7 +131,7 @@ func (o *Options) setDefaults() {
 		o.OnGiveUp = func([]Mark) {}
 	}
 	if o.MapFS == nil {
-		o.MapFS = realMapFS{pebblefs.Default}
+		o.MapFS = pmap.RealFS()
 	}
 	if o.Now == nil { // do not use the plain wall clock: if it were set back, destaging would stop until it caught up
 		began := time.Now()
@@ -146,9 +148,9 @@ type Brick struct {
 	o          Options
 	lock       interface{ Close() error }
 	journal    *journal.Journal
-	pmap       *pmap
+	pmap       *pmap.Map
 	mapOpen    atomic.Bool // the map is open for writing
-	alloc      allocator
+	alloc      extent.Allocator
 	pending    pendingIndex
 	discards   discards
 	moves      moveGate
@@ -187,7 +189,6 @@ type Brick struct {
 	rebuildInventory bool                // Open must rewrite the whole inventory
 
 	failure     atomic.Pointer[error]
-	spare       spareMeter
 	damage      damageLog
 	readWatch   readWatch
 	bookmark    bookmark
@@ -200,10 +201,14 @@ type Brick struct {
 
 func (o *Options) mapDir() string { return o.MapFS.PathJoin(o.Path, "map") }
 
+func (o *Options) openMap(fsys pebblefs.FS, readOnly bool) (*pmap.Map, error) {
+	return pmap.Open(pmap.Options{FS: fsys, Dir: o.mapDir(), ReadOnly: readOnly, CacheBytes: o.MapCacheBytes, OpenFiles: o.OpenFiles / 4, Log: o.Log})
+}
+
 func (b *Brick) journalOptions() journal.Options {
 	o := b.o.journalOptions(b.id.Brick)
 	if o.BeforeWrite = b.updateStateCopy; b.o.journalAt.Path == "" {
-		o.Allocate = b.alloc.allocateFor
+		o.Allocate = b.alloc.AllocateFor
 	}
 	if b.o.Loop != nil {
 		o.Task = b.o.Loop.NewTask(loop.Store)
@@ -240,11 +245,9 @@ func (b *Brick) start() {
 	b.async.open(&b.o)
 	b.reads.serve(b.o.Readers, &b.wg, b.runRead)
 	run(b.o.Writers, func() { new(extentWriter).run(b) })
-	run(1, b.spare.prepare(&b.alloc, b.stop))
+	b.alloc.Start(&b.wg, b.stop, b)
 	run(1, b.destageLoop)
 	run(1, func() { b.marker.run(b) })
-	run(1, b.punchInBackground)
-	run(1, func() { b.alloc.grower.run(b) })
 }
 
 // Failed returns the cause of the brick's failure, ErrClosed after Close, and otherwise nil. A failure is
@@ -301,7 +304,7 @@ func (b *Brick) Close() error {
 		b.noteCleanClose()
 	}
 	b.pending.releaseBuffers()
-	return errors.Join(err, b.pmap.close(), b.closeFiles())
+	return errors.Join(err, b.pmap.Close(), b.closeFiles())
 }
 
 // Kill stops a Manual brick and its Pebble database without writing to the drive, as if the process had died.
@@ -310,11 +313,11 @@ func (b *Brick) Kill() {
 	closed := error(ErrClosed)
 	b.closed.Store(true)
 	b.failure.CompareAndSwap(nil, &closed)
-	b.pmap.close()
+	b.pmap.Close()
 }
 
 func (b *Brick) closeFiles() error {
-	return errors.Join(b.alloc.open.close(), b.stateCopy.Load().close(), b.superFile.Close(), b.lock.Close())
+	return errors.Join(b.alloc.Files.Close(), b.stateCopy.Load().close(), b.superFile.Close(), b.lock.Close())
 }
 
 // Super returns a copy of the superblock.

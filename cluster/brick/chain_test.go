@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"petal/cluster/brick/pmap"
 	"petal/placement"
 )
 
@@ -29,7 +30,7 @@ func TestChainsAreCurrent(t *testing.T) {
 			var want places
 			var none *overlay
 			left := placement.Full
-			must(g.b.pmap.lookupAlong(key, lineage, func(_ placement.Epoch, e *entry) bool {
+			must(g.b.pmap.LookupAlong(key, lineage, func(_ placement.Epoch, e *pmap.Entry) bool {
 				left = none.fromMap(e, left, &want)
 				return true
 			}))
@@ -39,7 +40,7 @@ func TestChainsAreCurrent(t *testing.T) {
 				t.Fatalf("write %d, lineage %v: block %d is at %+v, want %+v", i, lineage, op.First, got, want[op.First])
 			}
 			op.First, op.Count, op.noWait = 0, placement.BlocksPerChunk, true
-			if err := g.b.find(&op, &op.place); !errors.Is(err, errNotInMemory) {
+			if err := g.b.find(&op, &op.place); !errors.Is(err, pmap.ErrNotInMemory) {
 				must(err)
 				cached++
 				for k, got := range op.place {

@@ -12,6 +12,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"petal/cluster/brick/defect"
+	"petal/cluster/brick/extent"
+	"petal/cluster/brick/pmap"
 	"petal/journal"
 	"petal/placement"
 )
@@ -70,7 +73,7 @@ func Check(o Options, report func(Problem)) (s Summary, err error) {
 	defer lock.Close()
 	err = c.run()
 	s.Blocks = c.blocks.Load()
-	if fe := (*FormatError)(nil); errors.As(err, &fe) && fe.Kind == ErrCorrupt { // the damage prevents all further checks
+	if fe := (*defect.Error)(nil); errors.As(err, &fe) && fe.Kind == ErrCorrupt { // the damage prevents all further checks
 		c.report(Problem{Thing: fe.Thing, Why: fe.Why})
 		err = nil
 	}
@@ -80,7 +83,7 @@ func Check(o Options, report func(Problem)) (s Summary, err error) {
 
 // run performs all checks. It returns an error if damage prevents it from continuing.
 func (c *checker) run() (err error) {
-	defer recoverFatal(&err)
+	defer pmap.RecoverFatal(&err)
 	o := &c.o
 	if err := c.super(); err != nil {
 		return err
@@ -94,11 +97,11 @@ func (c *checker) run() (err error) {
 	if err := b.openData(); err != nil {
 		return err
 	}
-	defer b.alloc.open.close()
+	defer b.alloc.Files.Close()
 	if b.pmap, err = o.openMap(o.MapFS, true); err != nil {
 		return err
 	}
-	defer b.pmap.close()
+	defer b.pmap.Close()
 	c.b, c.pmap = b, b.pmap
 	c.work = make(chan chunkEntry, checkReaders)
 	var readers sync.WaitGroup
@@ -113,7 +116,7 @@ func (c *checker) run() (err error) {
 type checker struct {
 	o          Options
 	b          *Brick // not open; used only for access to the data files
-	pmap       *pmap
+	pmap       *pmap.Map
 	sum        *Summary
 	report     func(Problem)
 	work       chan chunkEntry                  // entries for the readers to verify
@@ -137,7 +140,7 @@ func (c *checker) super() error {
 
 // journal checks the records that the map does not have yet.
 func (c *checker) journal() error {
-	applied, err := c.pmap.applied()
+	applied, err := c.pmap.Applied()
 	if err != nil {
 		return err
 	}
@@ -188,7 +191,7 @@ func (c *checker) pending(log []loggedRecord) {
 			continue
 		}
 		if left := h.Mask &^ c.inJournal[h.Key]; h.Type.extent() && left != 0 {
-			e := entry{Kind: kindExtent, Extent: h.Target, Valid: left}
+			e := pmap.Entry{Kind: pmap.KindExtent, Extent: h.Target, Valid: left}
 			copy(e.Sum[:], h.Sum[:])
 			c.compare(h.Key, &e)
 		}
@@ -203,24 +206,24 @@ func (c *checker) pending(log []loggedRecord) {
 
 // entries reads the whole map and every block that it references.
 func (c *checker) entries() error {
-	it, err := c.pmap.db.NewIter(&pebble.IterOptions{LowerBound: []byte{keyData}, UpperBound: []byte{keyData + 1}})
+	it, err := c.pmap.DB.NewIter(&pebble.IterOptions{LowerBound: []byte{pmap.KeyData}, UpperBound: []byte{pmap.KeyData + 1}})
 	if err != nil {
-		return mapError(err)
+		return pmap.WrapError(err)
 	}
 	defer it.Close()
-	var e entry
+	var e pmap.Entry
 	for it.First(); it.Valid(); it.Next() {
 		c.sum.Entries++
-		k, err := parseKey(it.Key())
+		k, err := pmap.ParseKey(it.Key())
 		if err != nil {
 			c.report(Problem{Thing: "map", Why: err.Error()})
 			continue
 		}
 		v, err := it.ValueAndErr()
 		if err != nil {
-			return mapError(err)
+			return pmap.WrapError(err)
 		}
-		if err := parseEntry(v, &e); err != nil {
+		if err := pmap.ParseEntry(v, &e); err != nil {
 			c.report(Problem{Thing: "map", Key: k, Blocks: placement.Full, Why: err.Error()})
 			continue
 		}
@@ -232,9 +235,9 @@ func (c *checker) entries() error {
 	return nil
 }
 
-func (c *checker) entry(k placement.Key, e *entry) {
-	e.count(k, c.b.usage.add)
-	if fe := (*FormatError)(nil); errors.As(c.b.alloc.readEntry(k, e), &fe) {
+func (c *checker) entry(k placement.Key, e *pmap.Entry) {
+	countUsage(e, k, c.b.usage.add)
+	if fe := (*defect.Error)(nil); errors.As(c.b.alloc.LoadEntry(k, e.Ref()), &fe) {
 		c.report(Problem{Thing: "map", Key: k, Blocks: e.Valid, Why: fe.Why})
 	}
 	if e.Valid &^= c.inJournal[k]; !c.gone.has(k) && !c.gone.hasEpoch(k) {
@@ -246,12 +249,12 @@ func (c *checker) entry(k placement.Key, e *entry) {
 // the inventory is out of date (see inventoryValid). An outdated inventory is not a defect, because the brick
 // never uses it.
 func (c *checker) inventory() error {
-	c.b.alloc.useMapped()
-	c.sum.Extents = c.b.alloc.used
+	c.b.alloc.UseMapped()
+	c.sum.Extents = c.b.alloc.Counts().Used
 	if c.b.journal == nil || c.mapDamaged {
 		return nil
 	}
-	applied, err := c.pmap.applied()
+	applied, err := c.pmap.Applied()
 	if err != nil {
 		return err
 	}
@@ -271,7 +274,7 @@ func (c *checker) inventory() error {
 }
 
 // compare queues the blocks of an entry for verification.
-func (c *checker) compare(k placement.Key, e *entry) {
+func (c *checker) compare(k placement.Key, e *pmap.Entry) {
 	if e.Valid != 0 {
 		c.work <- chunkEntry{k, *e}
 	}
@@ -279,7 +282,7 @@ func (c *checker) compare(k placement.Key, e *entry) {
 
 type chunkEntry struct {
 	key placement.Key
-	entry
+	pmap.Entry
 }
 
 // checkReaders is the number of concurrent readers, enough to keep the drive busy.
@@ -294,17 +297,17 @@ func (c *checker) read() {
 	for e := range c.work {
 		var at places
 		for i := range at {
-			at[i] = place{kind: placeExtent, slot: e.place(i), sum: e.Sum[i]}
+			at[i] = place{kind: placeExtent, slot: e.Place(i), sum: e.Sum[i]}
 		}
 		bad, cause := c.b.fetch(&at, e.Valid, &to)
 		c.blocks.Add(int64(blocks(e.Valid)))
 		if bad == 0 {
 			continue
 		}
-		extent := e.place(bits.TrailingZeros16(uint16(bad))).extent()
-		why := fmt.Sprintf("checksum mismatch in extent %d", extent)
+		number := e.Place(bits.TrailingZeros16(uint16(bad))).Extent()
+		why := fmt.Sprintf("checksum mismatch in extent %d", number)
 		if cause != nil {
-			why = fmt.Sprintf("%s: %v", dataName(int(extent/extentsPerFile)), cause)
+			why = fmt.Sprintf("%s: %v", extent.FileName(int(number/extent.PerFile)), cause)
 		}
 		c.report(Problem{Thing: "data", Key: e.key, Blocks: bad, Why: why})
 	}
@@ -312,13 +315,13 @@ func (c *checker) read() {
 
 // space computes Summary.Unnamed.
 func (c *checker) space() error {
-	for i := range c.b.alloc.files {
-		info, err := c.o.FS.Stat(dataName(i))
+	for i := range c.b.alloc.Counts().Files {
+		info, err := c.o.FS.Stat(extent.FileName(i))
 		if err != nil {
 			return fmt.Errorf("brick: %w", err)
 		}
 		c.sum.Unnamed += uint64(info.Size())
 	}
-	c.sum.Unnamed -= min(c.sum.Unnamed, uint64(c.sum.Extents)*extentSize)
+	c.sum.Unnamed -= min(c.sum.Unnamed, uint64(c.sum.Extents)*extent.Size)
 	return nil
 }

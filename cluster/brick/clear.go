@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 
+	"petal/cluster/brick/extent"
 	"petal/journal/vfs"
 )
 
@@ -46,7 +47,7 @@ func Erase(o Options) error {
 		return fmt.Errorf("brick: %w", err)
 	}
 	defer lock.Close()
-	if err := o.FS.Remove(ballastName); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := o.FS.Remove(extent.BallastName); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("brick: %w", err)
 	}
 	return o.prepareDirectory()

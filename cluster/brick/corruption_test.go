@@ -8,6 +8,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"petal/cluster/brick/defect"
+	"petal/cluster/brick/pmap"
 	"petal/journal/vfs"
 	"petal/placement"
 )
@@ -37,15 +39,15 @@ func TestFlippedBit(t *testing.T) {
 	g := filled(t, 5)
 	for range 200 {
 		k := placement.Key{Family: 1, Node: 1, Chunk: placement.Chunk(g.rng.IntN(6))}
-		var e entry
-		if err := g.b.pmap.lookup(k, &e); err != nil {
+		var e pmap.Entry
+		if err := g.b.pmap.Lookup(k, &e); err != nil {
 			t.Fatal(err)
 		}
 		i := g.rng.IntN(placement.BlocksPerChunk)
 		if e.Valid>>i&1 == 0 {
 			continue
 		}
-		off := int64(e.place(i).offset()) + g.rng.Int64N(placement.BlockSize)
+		off := e.Place(i).Offset() + g.rng.Int64N(placement.BlockSize)
 		bit := byte(1) << g.rng.IntN(8)
 		flip := func() {
 			if err := g.mem.Damage("data/00000000", off, func(p []byte) { p[0] ^= bit }, 1); err != nil {
@@ -126,11 +128,11 @@ func TestUnreadableSector(t *testing.T) {
 		t.Fatal(err)
 	}
 	g.o.Cache.DropFamily(1)
-	var e entry
-	if err := g.b.pmap.lookup(k, &e); err != nil {
+	var e pmap.Entry
+	if err := g.b.pmap.Lookup(k, &e); err != nil {
 		t.Fatal(err)
 	}
-	plan, err := vfs.ParsePlan(fmt.Sprintf("read data/* at=%d+512 fail EIO", e.place(5).offset()))
+	plan, err := vfs.ParsePlan(fmt.Sprintf("read data/* at=%d+512 fail EIO", e.Place(5).Offset()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -199,7 +201,7 @@ func TestCorruptHeaders(t *testing.T) {
 		}
 	}
 	g.crash()
-	g.b.pmap.close()
+	g.b.pmap.Close()
 	g.mem, g.peb, g.crashed, g.open = g.crashed.mem, g.crashed.peb, nil, nil
 	g.options(nil)
 	at := int64(first.r.Position.Block-1) * placement.BlockSize // the header of its group
@@ -212,7 +214,7 @@ func TestCorruptHeaders(t *testing.T) {
 			b.Close()
 			t.Fatal("opened in spite of lost writes")
 		}
-		var fe *FormatError
+		var fe *defect.Error
 		if !errors.Is(err, ErrCorrupt) || !errors.As(err, &fe) || fe.Hint() == "" {
 			t.Fatalf("error %v without its kind or hint", err)
 		}
@@ -288,9 +290,9 @@ func TestCheck(t *testing.T) {
 	for g.b.Step() {
 	}
 	var some, other placement.Key
-	var e entry
-	g.b.pmap.scan([]byte{keyData}, []byte{keyData + 1}, func(k placement.Key, x *entry) error {
-		if x.Kind == kindExtent {
+	var e pmap.Entry
+	g.b.pmap.Scan([]byte{pmap.KeyData}, []byte{pmap.KeyData + 1}, func(k placement.Key, x *pmap.Entry) error {
+		if x.Kind == pmap.KindExtent {
 			some, other, e = k, some, *x
 		}
 		return nil
@@ -299,21 +301,23 @@ func TestCheck(t *testing.T) {
 	pristine := g.crashed
 	block := bits.TrailingZeros16(uint16(e.Valid))
 	for name, c := range map[string]struct {
-		damage func(m *vfs.Memory, p *pmap)
+		damage func(m *vfs.Memory, p *pmap.Map)
 		want   string
 		n      int64
 	}{
-		"nothing": {func(*vfs.Memory, *pmap) {}, "", 0},
-		"super":   {func(m *vfs.Memory, _ *pmap) { m.Damage("super", 70, func(p []byte) { p[0]++ }, 1) }, "super", 1},
-		"data": {func(m *vfs.Memory, _ *pmap) {
-			m.Damage("data/00000000", int64(e.place(block).offset())+9, func(p []byte) { p[0]++ }, 1)
+		"nothing": {func(*vfs.Memory, *pmap.Map) {}, "", 0},
+		"super":   {func(m *vfs.Memory, _ *pmap.Map) { m.Damage("super", 70, func(p []byte) { p[0]++ }, 1) }, "super", 1},
+		"data": {func(m *vfs.Memory, _ *pmap.Map) {
+			m.Damage("data/00000000", e.Place(block).Offset()+9, func(p []byte) { p[0]++ }, 1)
 		}, "data", 1},
-		"value": {func(_ *vfs.Memory, p *pmap) { p.db.Set(appendKey(nil, some), []byte("rubbish"), pebble.NoSync) }, "map", 1},
-		"key":   {func(_ *vfs.Memory, p *pmap) { p.db.Set([]byte("dull"), e.append(nil), pebble.NoSync) }, "map", 1},
-		"twice": {func(_ *vfs.Memory, p *pmap) {
+		"value": {func(_ *vfs.Memory, p *pmap.Map) {
+			p.DB.Set(pmap.AppendKey(nil, some), []byte("rubbish"), pebble.NoSync)
+		}, "map", 1},
+		"key": {func(_ *vfs.Memory, p *pmap.Map) { p.DB.Set([]byte("dull"), e.Append(nil), pebble.NoSync) }, "map", 1},
+		"twice": {func(_ *vfs.Memory, p *pmap.Map) {
 			k := other
 			k.Chunk = 999
-			p.db.Set(appendKey(nil, k), e.append(nil), pebble.NoSync)
+			p.DB.Set(pmap.AppendKey(nil, k), e.Append(nil), pebble.NoSync)
 		}, "map", 1},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -325,7 +329,7 @@ func TestCheck(t *testing.T) {
 				t.Fatal(err)
 			}
 			c.damage(g.mem, p)
-			if err := errors.Join(p.db.Flush(), p.close()); err != nil {
+			if err := errors.Join(p.DB.Flush(), p.Close()); err != nil {
 				t.Fatal(err)
 			}
 			var found []Problem

@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"petal/cluster/brick/pmap"
 	"petal/placement"
 )
 
@@ -57,11 +58,11 @@ func (b *Brick) Covered(from placement.Key, over []Over, last placement.Chunk, o
 // holds the epochs of "over", followed by the examined epoch.
 func (b *Brick) coveredAt(k placement.Key, epochs []placement.Epoch, over []Over, others bool) (placement.Mask, error) {
 	has, extent := make([]placement.Mask, len(epochs)), false
-	err := b.pmap.lookupAlong(k, epochs, func(n placement.Epoch, e *entry) bool {
+	err := b.pmap.LookupAlong(k, epochs, func(n placement.Epoch, e *pmap.Entry) bool {
 		has[indexOfEpoch(epochs, n)] = e.Valid | e.Sealed | e.Zero
-		extent = extent || n == epochs[0] && (e.Kind == kindExtent || e.Sealed != 0)
+		extent = extent || n == epochs[0] && (e.Kind == pmap.KindExtent || e.Sealed != 0)
 		if n == k.Node {
-			has[len(over)] = e.held()
+			has[len(over)] = e.Held()
 		}
 		return true
 	})
@@ -91,13 +92,13 @@ func indexOfEpoch(epochs []placement.Epoch, epoch placement.Epoch) int {
 // scanEpochs calls f, in order, for each chunk from from.Chunk to last that the map has in any of the epochs,
 // until f returns false. The keys passed to f have the epoch from.Node.
 func (b *Brick) scanEpochs(from placement.Key, epochs []placement.Epoch, last placement.Chunk, f func(placement.Key) (more bool, err error)) error {
-	if err := b.pmap.beginRead(); err != nil {
+	if err := b.pmap.BeginRead(); err != nil {
 		return err
 	}
-	defer b.pmap.endRead()
+	defer b.pmap.EndRead()
 	lists, at := make([]*pebble.Iterator, len(epochs)), make([]placement.Chunk, len(epochs))
 	arrive := func(i int, ok bool) error {
-		if at[i] = maxChunk + 1; !ok {
+		if at[i] = pmap.MaxChunk + 1; !ok {
 			return lists[i].Error()
 		}
 		k, err := parseEpochKey(lists[i].Key())
@@ -107,20 +108,20 @@ func (b *Brick) scanEpochs(from placement.Key, epochs []placement.Epoch, last pl
 	for i, n := range epochs {
 		k := placement.Key{Family: from.Family, Node: n, Chunk: from.Chunk}
 		o := &pebble.IterOptions{LowerBound: appendEpochKey(nil, k)}
-		k.Chunk = min(last, maxChunk) + 1
+		k.Chunk = min(last, pmap.MaxChunk) + 1
 		o.UpperBound = appendEpochKey(nil, k)
-		it, err := b.pmap.db.NewIter(o)
+		it, err := b.pmap.DB.NewIter(o)
 		if err != nil {
-			return mapError(err)
+			return pmap.WrapError(err)
 		}
 		defer it.Close()
 		lists[i] = it
 		if err := arrive(i, it.First()); err != nil {
-			return mapError(err)
+			return pmap.WrapError(err)
 		}
 	}
 	for {
-		if from.Chunk = slices.Min(at); from.Chunk > maxChunk {
+		if from.Chunk = slices.Min(at); from.Chunk > pmap.MaxChunk {
 			return nil
 		}
 		if more, err := f(from); err != nil || !more {
@@ -131,7 +132,7 @@ func (b *Brick) scanEpochs(from placement.Key, epochs []placement.Epoch, last pl
 				continue
 			}
 			if err := arrive(i, it.Next()); err != nil {
-				return mapError(err)
+				return pmap.WrapError(err)
 			}
 		}
 	}

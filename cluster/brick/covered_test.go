@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"petal/cluster/brick/pmap"
 	"petal/placement"
 )
 
@@ -49,7 +50,7 @@ func (g *rig) eraseCovered() error {
 			continue // it can be dropped
 		}
 		var found []*modelRecord
-		err := g.b.Covered(placement.Key{Family: 1, Node: n}, over, maxChunk, false, func(c placement.Chunk, m placement.Mask) bool {
+		err := g.b.Covered(placement.Key{Family: 1, Node: n}, over, pmap.MaxChunk, false, func(c placement.Chunk, m placement.Mask) bool {
 			k := placement.Key{Family: 1, Node: n, Chunk: c}
 			found = append(found, &modelRecord{r: &Record{Key: k, Bucket: placement.BucketOf(1, c), Kind: Zero}, mask: m})
 			g.tree.covered[k] |= m
@@ -184,7 +185,7 @@ func TestCoveredWhileRead(t *testing.T) {
 	for g.b.Step() {
 	}
 	g.o.Cache.DropFamily(1)
-	if err := g.b.pmap.close(); err != nil {
+	if err := g.b.pmap.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if g.b.pmap, err = g.openMap(); err != nil { // it has nothing in memory

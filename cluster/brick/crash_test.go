@@ -3,11 +3,14 @@ package brick
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"testing"
 
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 
+	"petal/cluster/brick/extent"
+	"petal/cluster/brick/pmap"
 	"petal/placement"
 )
 
@@ -19,16 +22,16 @@ func (g *rig) audit() error {
 		return err
 	}
 	named := map[uint64]bool{}
-	slots := map[slot]bool{}
-	err := b.pmap.scan([]byte{keyData}, []byte{keyData + 1}, func(k placement.Key, e *entry) error {
-		if e.Kind == kindExtent {
+	slots := map[extent.Slot]bool{}
+	err := b.pmap.Scan([]byte{pmap.KeyData}, []byte{pmap.KeyData + 1}, func(k placement.Key, e *pmap.Entry) error {
+		if e.Kind == pmap.KindExtent {
 			if named[e.Extent] {
 				return errors.New("an extent is mapped twice")
 			}
 			named[e.Extent] = true
 		}
 		for i := range e.Slot {
-			if e.Kind == kindFrags && e.Valid>>i&1 != 0 {
+			if e.Kind == pmap.KindFrags && e.Valid>>i&1 != 0 {
 				if slots[e.Slot[i]] {
 					return errors.New("a slot is mapped twice")
 				}
@@ -37,18 +40,20 @@ func (g *rig) audit() error {
 		}
 		return nil
 	})
-	a := &b.alloc
-	frags := a.fragExtents()
+	used, errAudit := b.alloc.Audit()
+	frags := maps.Clone(used)
+	maps.DeleteFunc(frags, func(_ uint64, m placement.Mask) bool { return m == 0 })
+	restingExtents, restingSlots := b.alloc.Resting()
 	switch {
-	case err != nil:
-		return err
-	case a.used != int64(len(named)+len(frags)):
-		return fmt.Errorf("%d extents are used, %d named, %d hold frags", a.used, len(named), len(frags))
-	case len(a.frags.resting) != 0:
+	case err != nil || errAudit != nil:
+		return errors.Join(err, errAudit)
+	case len(used) != len(named)+len(frags):
+		return fmt.Errorf("%d extents are used, %d named, %d hold frags", len(used), len(named), len(frags))
+	case restingSlots != 0:
 		return errors.New("slots are still resting")
-	case a.reserved != 0:
+	case b.alloc.Counts().Reserved != 0:
 		return errors.New("reservations are left")
-	case len(a.resting) != 0:
+	case restingExtents != 0:
 		return errors.New("extents are still resting")
 	case b.order.n != 0:
 		return errors.New("records are left in order")
@@ -57,34 +62,18 @@ func (g *rig) audit() error {
 	}
 	for x, m := range frags {
 		for i := range placement.BlocksPerChunk {
-			if slots[slot(x<<4|uint64(i))] != (m>>i&1 != 0) {
+			if slots[extent.Slot(x<<4|uint64(i))] != (m>>i&1 != 0) {
 				return fmt.Errorf("slot %d of extent %d: used and named differ", i, x)
 			}
 		}
 		named[x] = true
 	}
 	for e := range named {
-		w, m := bit(e)
-		if a.files[e/extentsPerFile].used[w]&m == 0 {
+		if _, ok := used[e]; !ok {
 			return errors.New("the map references a free extent")
 		}
 	}
-	return checkRows(a)
-}
-
-// fragExtents returns the frag extents with their used slots.
-func (a *allocator) fragExtents() map[uint64]placement.Mask {
-	all := map[uint64]placement.Mask{}
-	for i, d := range a.files {
-		for piece, uses := range d.slots {
-			for k := 0; uses != nil && k < len(uses); k++ {
-				if m := uses[k].used; m != 0 {
-					all[uint64(i*extentsPerFile+piece*pieceExtents+k)] = m
-				}
-			}
-		}
-	}
-	return all
+	return nil
 }
 
 // destageAll completes and destages all appended records.

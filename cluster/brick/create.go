@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"petal/cluster/atomicfile"
+	"petal/cluster/brick/defect"
 	"petal/journal"
 	"petal/journal/vfs"
 )
@@ -63,7 +64,8 @@ func Create(o Options, id Identity) error {
 func (o *Options) prepareDirectory() error {
 	if _, _, err := readSuper(o.FS); !errors.Is(err, ErrNoBrick) {
 		if err == nil {
-			err = &FormatError{ErrForeign, "super", "the directory already contains a brick", "use that brick, or specify an empty directory"}
+			err = &defect.Error{Kind: ErrForeign, Thing: "super", Why: "the directory already contains a brick",
+				Advice: "use that brick, or specify an empty directory"}
 		}
 		return err
 	}
@@ -79,8 +81,8 @@ func (o *Options) prepareDirectory() error {
 	}
 	for _, n := range names {
 		if n != "lost+found" && n != "lock" {
-			return &FormatError{ErrForeign, "directory", fmt.Sprintf("the directory is not empty: it contains %q", n),
-				"specify an empty directory; if this directory was a brick, its superblock is missing: run `petal brick check` for details"}
+			return &defect.Error{Kind: ErrForeign, Thing: "directory", Why: fmt.Sprintf("the directory is not empty: it contains %q", n),
+				Advice: "specify an empty directory; if this directory was a brick, its superblock is missing: run `petal brick check` for details"}
 		}
 	}
 	f, err := o.FS.Create(CreateMarker, 0)
@@ -114,7 +116,7 @@ func (o *Options) makeParts(id Identity) error {
 	if err != nil {
 		return err
 	}
-	if err := m.close(); err != nil {
+	if err := m.Close(); err != nil {
 		return fmt.Errorf("brick: map: %w", err)
 	}
 	jo := o.journalOptions(id.Brick)

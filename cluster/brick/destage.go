@@ -8,6 +8,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"petal/cluster/brick/extent"
+	"petal/cluster/brick/pmap"
 	"petal/cluster/cache"
 	"petal/journal"
 	"petal/journal/vfs"
@@ -22,7 +24,7 @@ import (
 //  3. Write the blocks to their extents, sorted and coalesced.
 //  4. Sync the data files that were written.
 //  5. Commit one Pebble batch with the entries and the applied mark (the LSN up to which the map is complete).
-//  6. Remove the records from the pending index, and mark freed extents as resting (see allocator).
+//  6. Remove the records from the pending index, and mark freed extents as resting (see package extent).
 //
 // Several workers share the lookups of step 2 and the writes of step 3 (workers.go).
 //
@@ -45,11 +47,11 @@ type destager struct {
 	writes  []blockWrite
 	rereads []reread
 	runs    []vfs.Request
-	parts   [][]byte    // memory of the runs
-	dirty   []*openFile // the files that the runs are written to
-	writers int         // number of workers that write the next runs
-	marked  journal.LSN // the applied mark in the map
-	flushed journal.LSN // the applied mark at the last map flush
+	parts   [][]byte       // memory of the runs
+	dirty   []*extent.File // the files that the runs are written to
+	writers int            // number of workers that write the next runs
+	marked  journal.LSN    // the applied mark in the map
+	flushed journal.LSN    // the applied mark at the last map flush
 	flushAt time.Time
 	value   []byte
 	refs    cache.Refs             // scratch space for cached
@@ -63,7 +65,7 @@ type destager struct {
 	checkpoint checkpoint
 
 	extentWrites uint64 // value of the extent-write counter when dueAge last returned zero
-	gaveBackAt   int64  // time of the last giveBack, in nanoseconds of Options.Now
+	gaveBackAt   int64  // time of the last GiveBack, in nanoseconds of Options.Now
 }
 
 // Limits of a batch.
@@ -85,19 +87,19 @@ func (b *Brick) flushMap() error {
 	if err := b.finishScan(); err != nil {
 		return err
 	}
-	extents, slots := b.alloc.restingCount()
+	extents, slots := b.alloc.Resting()
 	applied := b.order.finish(nil) // also advances past markers at the end of the journal, which belong to no batch
 	if err := b.checkpointProgress(applied); err != nil {
 		return err
 	}
-	if err := b.pmap.flush(b.stop); err != nil {
+	if err := b.pmap.Flush(b.stop); err != nil {
 		return err
 	}
 	b.stats.mapFlushes.Add(1)
 	d.flushed, d.flushAt = applied, b.o.Now()
 	d.checkpoint.reached.Store(uint64(applied))
 	defer b.moves.flushed()
-	if err := b.alloc.release(extents, slots); err != nil {
+	if err := b.alloc.Release(extents, slots); err != nil {
 		return err
 	}
 	b.journal.Trim(applied + 1)
@@ -112,13 +114,13 @@ func (b *Brick) flushAndGiveBack() error {
 	if err := b.flushMap(); err != nil {
 		return err
 	}
-	return b.alloc.giveBack()
+	return b.alloc.GiveBack()
 }
 
 // drain destages all committed records and flushes the map. If the brick is closed before its map has been
 // scanned, drain does nothing and the journal keeps all records.
 func (b *Brick) drain() error {
-	if b.alloc.usedUnknown.Load() && b.stopping() {
+	if b.alloc.ScanDeferred() && b.stopping() {
 		return nil
 	}
 	for {
@@ -267,7 +269,7 @@ func (b *Brick) writeBlocks() error {
 		if rest, err = b.buildRuns(rest); err == nil {
 			err = b.writeRuns()
 		}
-		d.releaseRuns(&b.alloc.open)
+		d.releaseRuns(&b.alloc.Files)
 		if err != nil {
 			return fmt.Errorf("brick: destage: %w", err)
 		}
@@ -291,8 +293,8 @@ func (b *Brick) writeMany(runs []vfs.Request) error {
 func (b *Brick) buildRuns(w []blockWrite) (rest []blockWrite, err error) {
 	d := &b.destager
 	for len(w) > 0 {
-		index := int(w[0].to.extent() / extentsPerFile)
-		if n := len(d.dirty); n == 0 || d.dirty[n-1].id.index != index {
+		index := w[0].to.File()
+		if n := len(d.dirty); n == 0 || d.dirty[n-1].Index() != index {
 			f, err := b.tryFile(index, n)
 			if f == nil {
 				return w, err
@@ -300,13 +302,13 @@ func (b *Brick) buildRuns(w []blockWrite) (rest []blockWrite, err error) {
 			d.dirty = append(d.dirty, f)
 		}
 		n := 1
-		for n < len(w) && n < writePartsMax && w[n].to == w[n-1].to+1 && w[n].to.extent()%extentsPerFile >= w[0].to.extent()%extentsPerFile {
+		for n < len(w) && n < writePartsMax && w[n].to == w[n-1].to+1 && w[n].to.Extent()%extent.PerFile >= w[0].to.Extent()%extent.PerFile {
 			n++
 		}
 		first := len(d.parts)
 		d.addParts(w[:n])
 		vec := d.parts[first:len(d.parts):len(d.parts)]
-		d.runs = append(d.runs, vfs.Request{File: d.dirty[len(d.dirty)-1].File, Vec: vec, Off: int64(w[0].to.offset() % fileBytes)})
+		d.runs = append(d.runs, vfs.Request{File: d.dirty[len(d.dirty)-1].File, Vec: vec, Off: w[0].to.Offset()})
 		b.stats.destageWrites.Add(1)
 		b.stats.destageBlocks.Add(uint64(n))
 		w = w[n:]
@@ -316,14 +318,14 @@ func (b *Brick) buildRuns(w []blockWrite) (rest []blockWrite, err error) {
 
 // tryFile opens a data file. The argument "others" is the number of files that the caller already holds.
 // tryFile returns nil if the caller must release those files first.
-func (b *Brick) tryFile(index, others int) (*openFile, error) {
+func (b *Brick) tryFile(index, others int) (*extent.File, error) {
 	if others == 0 {
 		return b.awaitFile(index, vfs.Direct)
 	}
 	if others >= writeFilesMax {
 		return nil, nil
 	}
-	f, err := b.alloc.open.get(index, vfs.Direct)
+	f, err := b.alloc.Files.Get(index, vfs.Direct)
 	if vfs.Full(err) {
 		err = nil
 	}
@@ -345,9 +347,9 @@ func (d *destager) addParts(run []blockWrite) {
 	}
 }
 
-func (d *destager) releaseRuns(x *openFiles) {
+func (d *destager) releaseRuns(x *extent.Files) {
 	for _, f := range d.dirty {
-		x.put(f)
+		x.Put(f)
 	}
 	clear(d.dirty)
 	clear(d.parts)
@@ -359,9 +361,9 @@ func (d *destager) releaseRuns(x *openFiles) {
 // order, a reader always finds a record's effect in the index, in the map, or in both.
 func (b *Brick) applyBatch() error {
 	d := &b.destager
-	batch := b.pmap.db.NewBatch()
+	batch := b.pmap.DB.NewBatch()
 	defer batch.Close()
-	var key [keySize]byte
+	var key [pmap.KeySize]byte
 	d.done = d.done[:0]
 	stale := newStaleBatch(b, batch)
 	for _, p := range d.batch {
@@ -371,12 +373,12 @@ func (b *Brick) applyBatch() error {
 		if err := stale.add(p); err != nil {
 			return err
 		}
-		if err := listEntry(batch, p.key, !p.before.empty(), !p.after.empty()); err != nil {
+		if err := listEntry(batch, p.key, !p.before.Empty(), !p.after.Empty()); err != nil {
 			return err
 		}
-		k := appendKey(key[:0], p.key)
-		if p.after.empty() {
-			if p.before.empty() {
+		k := pmap.AppendKey(key[:0], p.key)
+		if p.after.Empty() {
+			if p.before.Empty() {
 				continue
 			}
 			if err := batch.Delete(k, nil); err != nil {
@@ -384,22 +386,24 @@ func (b *Brick) applyBatch() error {
 			}
 			continue
 		}
-		d.value = p.after.append(d.value[:0])
+		d.value = p.after.Append(d.value[:0])
 		if err := batch.Set(k, d.value, nil); err != nil {
 			return err
 		}
 	}
 	stale.end()
 	for _, p := range slices.Backward(d.batch) { // go backwards, so that in a move the child gives up its space before the parent takes it
-		b.addUsage(epochOf(p.key), p.after.blocks()-p.before.blocks())
-		b.addUsage(sealsOf(p.key), p.after.sealedBlocks(p.key)-p.before.sealedBlocks(p.key))
-		b.alloc.replaceMapped(&p.before, &p.after)
+		b.addUsage(epochOf(p.key), p.after.Blocks()-p.before.Blocks())
+		b.addUsage(sealsOf(p.key), p.after.SealedBlocks(p.key)-p.before.SealedBlocks(p.key))
+		if !p.before.SamePlaces(&p.after) {
+			b.alloc.Remap(p.before.Ref(), p.after.Ref())
+		}
 	}
 	if err := b.commitDone(batch, d.done); err != nil {
 		return err
 	}
 	for _, p := range d.batch {
-		b.pmap.hot.set(p.key, &p.after)
+		b.pmap.Changed(p.key, &p.after)
 		if p.child != nil {
 			b.moves.leave(p.records[0])
 		}
@@ -422,7 +426,7 @@ func (b *Brick) commitDone(batch *pebble.Batch, done []*pendingRecord) error {
 // must already have updated the counts for the batch.
 func (b *Brick) commitBatch(batch *pebble.Batch, applied journal.LSN) error {
 	_, err := b.writeInventory(batch, 1<<62)
-	if err := errors.Join(err, b.setInventoryOwner(batch, applied), setApplied(batch, applied)); err != nil {
+	if err := errors.Join(err, b.setInventoryOwner(batch, applied), pmap.SetApplied(batch, applied)); err != nil {
 		return err
 	}
 	if err := batch.Commit(pebble.NoSync); err != nil {
@@ -435,7 +439,7 @@ func (b *Brick) commitBatch(batch *pebble.Batch, applied journal.LSN) error {
 // checkpointProgress writes each bucket's progress, the recently completed operations and the applied mark to
 // the map.
 func (b *Brick) checkpointProgress(applied journal.LSN) error {
-	batch := b.pmap.db.NewBatch()
+	batch := b.pmap.DB.NewBatch()
 	defer batch.Close()
 	if err := b.saveProgress(batch, applied); err != nil {
 		return err
@@ -449,10 +453,10 @@ func (b *Brick) checkpointProgress(applied journal.LSN) error {
 // finishChunk removes a plan's records from the pending index, and adjusts the chunk's reservation.
 func (b *Brick) finishChunk(p *chunkPlan) {
 	for _, f := range p.freed {
-		b.alloc.rest(f.extent, f.punch)
+		b.alloc.Rest(f.Extent, f.Punch)
 	}
 	for _, x := range p.slots {
-		b.alloc.restSlot(x)
+		b.alloc.RestSlot(x)
 	}
 	s := b.pending.shard(p.key)
 	s.mu.Lock()
@@ -462,14 +466,14 @@ func (b *Brick) finishChunk(p *chunkPlan) {
 	switch {
 	case c.idle():
 		if c.reserved {
-			b.alloc.unreserve(1)
+			b.alloc.Unreserve(1)
 		}
 		delete(s.chunks, p.key)
-	case p.after.Kind != kindExtent && (p.divided || len(p.freed)+len(p.slots) > 0 || p.after.blocks() < p.before.blocks()) && !c.reserved:
+	case p.after.Kind != pmap.KindExtent && (p.divided || len(p.freed)+len(p.slots) > 0 || p.after.Blocks() < p.before.Blocks()) && !c.reserved:
 		// A later record of the chunk may have no reservation, because it was going to overwrite blocks in
 		// place. This batch has freed the space of those blocks, so the record needs a reservation after all.
 		c.reserved = true
-		b.alloc.forceReserve(1)
+		b.alloc.ForceReserve(1)
 	}
 	s.mu.Unlock()
 	for _, r := range p.records {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"petal/cluster/brick/pmap"
 	"petal/placement"
 )
 
@@ -132,15 +133,15 @@ func (x *discardCall) familyDone(f placement.Family, err error) {
 // scanBuckets calls the function "do", in key order, for each of a family's map entries whose bucket is in
 // the set. It stops when that function returns an error. It seeks past the other buckets.
 func (b *Brick) scanBuckets(f placement.Family, set *bucketSet, do func(*pebble.Iterator, placement.Key) error) error {
-	lo, hi := familyBounds(f)
-	return b.pmap.iterate(lo, hi, func(it *pebble.Iterator) error {
+	lo, hi := pmap.FamilyBounds(f)
+	return b.pmap.Iterate(lo, hi, func(it *pebble.Iterator) error {
 		for ok := it.SeekGE(binary.BigEndian.AppendUint64(lo[:5:5], uint64(set.next(f, 0)))); ok; {
-			k, err := parseKey(it.Key())
+			k, err := pmap.ParseKey(it.Key())
 			if err != nil {
 				return err
 			}
 			at := set.next(f, k.Chunk)
-			if at > maxChunk {
+			if at > pmap.MaxChunk {
 				break
 			} else if at != k.Chunk {
 				ok = it.SeekGE(binary.BigEndian.AppendUint64(lo[:5:5], uint64(at)))
@@ -156,7 +157,7 @@ func (b *Brick) scanBuckets(f placement.Family, set *bucketSet, do func(*pebble.
 }
 
 // next returns the family's first chunk at or after from whose bucket is in the set, or a chunk beyond
-// maxChunk if there is none.
+// pmap.MaxChunk if there is none.
 func (s *bucketSet) next(f placement.Family, from placement.Chunk) placement.Chunk {
 	first := placement.BucketOf(f, from)
 	for i := placement.Bucket(0); i < placement.Buckets; {
@@ -170,7 +171,7 @@ func (s *bucketSet) next(f placement.Family, from placement.Chunk) placement.Chu
 		}
 		i++
 	}
-	return maxChunk + 1
+	return pmap.MaxChunk + 1
 }
 
 // redoDiscards completes, during Open, the discards that are in the journal but not in the map. It must do so
@@ -237,16 +238,16 @@ func (b *Brick) destageDiscard(p *pendingRecord) (more bool, err error) {
 // limit. It reports whether more may remain.
 func (x *erasure) buckets(f placement.Family, set *bucketSet, most uint64) (more bool, err error) {
 	n := uint64(0)
-	var e entry
+	var e pmap.Entry
 	err = x.b.scanBuckets(f, set, func(it *pebble.Iterator, k placement.Key) error {
 		if n++; n > most && most > 0 {
 			return errStop
 		}
 		v, err := it.ValueAndErr()
 		if err != nil {
-			return mapError(err)
+			return pmap.WrapError(err)
 		}
-		if err := parseEntry(v, &e); err != nil {
+		if err := pmap.ParseEntry(v, &e); err != nil {
 			return err
 		}
 		x.entry(k, &e)

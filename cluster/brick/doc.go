@@ -1,6 +1,6 @@
 // Package brick stores the data of one drive. New writes go to a journal. Later they are destaged to extents
 // of 64 KiB. A map records which extent holds each chunk, and the checksum of each 4 KiB block. A chunk with
-// only a few blocks uses 4 KiB slots in shared extents instead (frags.go).
+// only a few blocks uses 4 KiB slots in shared extents instead (extent/frags.go).
 //
 //	Append ---> journal -----------------> Done: durable, still invisible
 //	   |  (whole chunks: data goes directly
@@ -17,9 +17,9 @@
 //	super      identity, incarnation, links, router; four copies   super.go
 //	lock       held while the brick is open
 //	journal/   see package journal; the headers of its records     header.go
-//	map/       Pebble without a write-ahead log; keys and values   value.go
-//	data/      files of 1 GiB, 16384 extents each                  alloc.go, rows.go
-//	ballast    space for the map when the file system is full      ballast.go
+//	map/       Pebble without a write-ahead log; keys and values   package pmap
+//	data/      files of 1 GiB, 16384 extents each                  package extent
+//	ballast    space for the map when the file system is full      extent/ballast.go
 //	state.0    a copy of the cluster state                         statefiles.go
 //	state.1    the same; the brick alternates between the two      statefiles.go
 //	scrub      how far a scrub has read the brick                  bookmark.go
@@ -44,6 +44,6 @@
 //   - "The shard's lock" is the lock of one part of the pending index. It has nothing to do with parity.
 //
 // Package vfs lists the assumptions about the drive. The comments in super.go, destage.go, replay.go and
-// alloc.go describe the states that a crash can leave, and those in unreadable.go what a read error causes.
+// package extent describe the states that a crash can leave, and those in unreadable.go what a read error causes.
 // Rules R1 to R14 are in docs/internals/protocol.md.
 package brick

@@ -6,6 +6,9 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"petal/cluster/brick/defect"
+	"petal/cluster/brick/pmap"
 )
 
 // DoneOp identifies an operation that took effect at a link.
@@ -151,19 +154,19 @@ func appendDoneOps(ops []DoneOp, v []byte) []DoneOp {
 }
 
 // load returns the stored operations, oldest first. Their age is not stored, so they are treated as new.
-func (d *doneOps) load(m *pmap, now int64) (ops []DoneOp, err error) {
+func (d *doneOps) load(m *pmap.Map, now int64) (ops []DoneOp, err error) {
 	var newest []DoneOp
-	err = m.scanRaw(keyDoneOps, keyAfter(keyDoneOps), func(k, v []byte) error {
+	err = m.ScanRaw(keyDoneOps, keyAfter(keyDoneOps), func(k, v []byte) error {
 		switch number := k[len(keyDoneOps):]; {
 		case len(v)%doneOpBytes != 0 || len(v) > doneOpBytes*doneOpsPerValue || len(ops) > doneOpsMax+doneOpsPerValue:
-			return corrupt("map", "has a list of operations with an invalid length of %d bytes", len(v))
+			return defect.Corrupt("map", "has a list of operations with an invalid length of %d bytes", len(v))
 		case len(number) == 0:
 			newest = appendDoneOps(nil, v)
 		case len(number) == 8:
 			ops = appendDoneOps(ops, v)
 			d.overflow = append(d.overflow, doneOverflow{binary.BigEndian.Uint64(number), len(v) / doneOpBytes, now})
 		default:
-			return corrupt("map key", "%x is malformed", k)
+			return defect.Corrupt("map key", "%x is malformed", k)
 		}
 		return nil
 	})

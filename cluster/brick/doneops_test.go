@@ -7,16 +7,18 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
+
+	"petal/cluster/brick/pmap"
 )
 
 // TestDoneOpsOverflow checks that a brick which receives more operations than fit in one value still knows all of them
 // after a restart, and that it deletes them from the map when they have expired.
 func TestDoneOpsOverflow(t *testing.T) {
-	m, err := openMap(pebblefs.NewMem(), "map", false, 1<<20, 100, slog.New(slog.DiscardHandler))
+	m, err := pmap.Open(pmap.Options{FS: pebblefs.NewMem(), Dir: "map", CacheBytes: 1 << 20, OpenFiles: 100, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer m.close()
+	defer m.Close()
 	var d doneOps
 	var added uint64
 	// restartAfter adds n operations and saves them. It then loads them into a new doneOps, and checks that these are the
@@ -27,7 +29,7 @@ func TestDoneOpsOverflow(t *testing.T) {
 			added++
 			d.list = append(d.list, destagedOp{DoneOp{Op: OpID{Number: added}}, int64(at)})
 		}
-		batch := m.db.NewBatch()
+		batch := m.DB.NewBatch()
 		defer batch.Close()
 		if err := d.save(batch, int64(at)); err != nil {
 			t.Fatal(err)

@@ -8,6 +8,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"petal/cluster/brick/extent"
+	"petal/cluster/brick/pmap"
 	"petal/placement"
 )
 
@@ -37,8 +39,8 @@ type DrivePosition struct {
 
 type locatedChunk struct {
 	key   placement.Key
-	first slot // 0 if the chunk has pending records
-	whole bool // the chunk fills an extent
+	first extent.Slot // 0 if the chunk has pending records
+	whole bool        // the chunk fills an extent
 }
 
 // driveOrderBatch is the number of map entries that are sorted together. They describe up to 256 MiB.
@@ -76,7 +78,7 @@ func (o *DriveOrder) Next(most int) (run []placement.Key, err error) {
 	}
 	ranges := 0
 	for i, c := range o.batch[:min(most, len(o.batch))] {
-		if i == 0 || !c.whole || !o.batch[i-1].whole || c.first.extent() != o.batch[i-1].first.extent()+1 {
+		if i == 0 || !c.whole || !o.batch[i-1].whole || c.first.Extent() != o.batch[i-1].first.Extent()+1 {
 			if ranges++; ranges > RunChunks {
 				break
 			}
@@ -131,13 +133,13 @@ func (o *DriveOrder) add(k placement.Key, it *pebble.Iterator) error {
 	}
 	v, err := it.ValueAndErr()
 	if err != nil {
-		return mapError(err)
+		return pmap.WrapError(err)
 	}
-	var e entry
-	if err := parseEntry(v, &e); err != nil || e.Valid == 0 {
+	var e pmap.Entry
+	if err := pmap.ParseEntry(v, &e); err != nil || e.Valid == 0 {
 		return err
 	}
-	first := e.place(bits.TrailingZeros16(uint16(e.Valid)))
-	o.batch = append(o.batch, locatedChunk{k, first, e.Kind == kindExtent && e.Valid == placement.Full})
+	first := e.Place(bits.TrailingZeros16(uint16(e.Valid)))
+	o.batch = append(o.batch, locatedChunk{k, first, e.Kind == pmap.KindExtent && e.Valid == placement.Full})
 	return nil
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"petal/cluster/brick/defect"
+	"petal/cluster/brick/pmap"
 	"petal/placement"
 )
 
@@ -30,7 +32,7 @@ func appendEpochKey(b []byte, k placement.Key) []byte {
 
 func parseEpochKey(b []byte) (k placement.Key, err error) {
 	if len(b) != epochKeySize {
-		return k, corrupt("map", "has a malformed epoch key %x", b)
+		return k, defect.Corrupt("map", "has a malformed epoch key %x", b)
 	}
 	k.Family = placement.Family(binary.BigEndian.Uint32(b[1:]))
 	k.Node = placement.Epoch(binary.BigEndian.Uint32(b[5:]))
@@ -56,7 +58,7 @@ func (b *Brick) Epochs(f placement.Family, dst []placement.Epoch) ([]placement.E
 	first := len(dst)
 	dst = b.pending.epochs(f, dst)
 	lo := appendEpochKey(nil, placement.Key{Family: f})
-	err := b.pmap.iterate(lo, keyAfter(lo[:5]), func(it *pebble.Iterator) error {
+	err := b.pmap.Iterate(lo, keyAfter(lo[:5]), func(it *pebble.Iterator) error {
 		for ok := it.First(); ok; {
 			k, err := parseEpochKey(it.Key())
 			if err != nil {
@@ -125,7 +127,7 @@ func (b *Brick) DropEpoch(f placement.Family, epoch placement.Epoch, done func(e
 // that were deleted before the piece was chosen. Replaying the piece's record must erase those entries too.
 func (b *Brick) dropChunks(from placement.Key, last placement.Chunk, done func(error)) {
 	b.appendControl(header{Type: typeDropEpoch, Key: from, Target: uint64(last)}, func(err error) {
-		if err != nil || last == maxChunk {
+		if err != nil || last == pmap.MaxChunk {
 			done(err)
 			return
 		}
@@ -142,8 +144,8 @@ func (b *Brick) dropChunks(from placement.Key, last placement.Chunk, done func(e
 
 // endOfPiece returns the last chunk of the piece that starts at from.
 func (b *Brick) endOfPiece(from placement.Key) (last placement.Chunk, err error) {
-	last, n := maxChunk, 0
-	err = b.scanEpoch(from, maxChunk, func(k placement.Key) error {
+	last, n := pmap.MaxChunk, 0
+	err = b.scanEpoch(from, pmap.MaxChunk, func(k placement.Key) error {
 		if n++; n > dropEpochEntries {
 			last = k.Chunk - 1
 			return errStop
@@ -160,7 +162,7 @@ func (b *Brick) endOfPiece(from placement.Key) (last placement.Chunk, err error)
 func (b *Brick) scanEpoch(from placement.Key, last placement.Chunk, f func(placement.Key) error) error {
 	hi := from
 	hi.Chunk = last + 1
-	return b.pmap.scanRaw(appendEpochKey(nil, from), appendEpochKey(nil, hi), func(k, _ []byte) error {
+	return b.pmap.ScanRaw(appendEpochKey(nil, from), appendEpochKey(nil, hi), func(k, _ []byte) error {
 		key, err := parseEpochKey(k)
 		if err != nil {
 			return err
@@ -174,15 +176,15 @@ func (b *Brick) scanEpoch(from placement.Key, last placement.Chunk, f func(place
 func (b *Brick) destageDropEpoch(p *pendingRecord) error {
 	x := b.erase(p)
 	defer x.batch.Close()
-	var e entry
+	var e pmap.Entry
 	err := b.scanEpoch(p.key, placement.Chunk(p.extent), func(k placement.Key) error {
-		if err := b.pmap.lookup(k, &e); err != nil {
+		if err := b.pmap.Lookup(k, &e); err != nil {
 			return err
 		}
 		x.entry(k, &e)
-		return errors.Join(x.batch.Delete(appendKey(nil, k), nil), listEntry(x.batch, k, true, false))
+		return errors.Join(x.batch.Delete(pmap.AppendKey(nil, k), nil), listEntry(x.batch, k, true, false))
 	})
-	if err == nil && p.extent == maxChunk {
+	if err == nil && p.extent == pmap.MaxChunk {
 		err = x.stale(func(k placement.Key) bool { return k.Family == p.key.Family && k.Node == p.key.Node })
 	}
 	if err != nil {

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"testing"
 
+	"petal/cluster/brick/extent"
+	"petal/cluster/brick/pmap"
 	"petal/placement"
 	"petal/tools/testenv"
 )
@@ -193,11 +195,11 @@ func (g *rig) auditDropped() error {
 		return err
 	}
 	b := g.b
-	if !over || b.alloc.used != 0 || len(b.counts()) != 0 {
-		return fmt.Errorf("dropped: %v; %d extents are used, counts are %v", over, b.alloc.used, b.counts())
+	if !over || b.alloc.Counts().Used != 0 || len(b.counts()) != 0 {
+		return fmt.Errorf("dropped: %v; %d extents are used, counts are %v", over, b.alloc.Counts().Used, b.counts())
 	}
-	return b.pmap.scanRaw([]byte{0}, []byte{0xff}, func(k, _ []byte) error {
-		if slices.Contains([]byte{keyData, keyEpoch, keyMissing, keyMarks, keyPiece, keyCount}, k[0]) {
+	return b.pmap.ScanRaw([]byte{0}, []byte{0xff}, func(k, _ []byte) error {
+		if slices.Contains([]byte{pmap.KeyData, keyEpoch, keyMissing, keyMarks, extent.KeyPiece, keyCount}, k[0]) {
 			return fmt.Errorf("the map has %x", k)
 		}
 		return nil
@@ -207,7 +209,7 @@ func (g *rig) auditDropped() error {
 // compareLists checks that the epochs' chunk lists match the entries.
 func (b *Brick) compareLists() error {
 	entries := map[placement.Key]bool{}
-	err := b.pmap.scan([]byte{keyData}, []byte{keyData + 1}, func(k placement.Key, _ *entry) error {
+	err := b.pmap.Scan([]byte{pmap.KeyData}, []byte{pmap.KeyData + 1}, func(k placement.Key, _ *pmap.Entry) error {
 		if !root(k) {
 			entries[k] = true
 		}
@@ -216,7 +218,7 @@ func (b *Brick) compareLists() error {
 	if err != nil {
 		return err
 	}
-	err = b.pmap.scanRaw([]byte{keyEpoch}, []byte{keyEpoch + 1}, func(raw, _ []byte) error {
+	err = b.pmap.ScanRaw([]byte{keyEpoch}, []byte{keyEpoch + 1}, func(raw, _ []byte) error {
 		k, err := parseEpochKey(raw)
 		if err == nil && !entries[k] {
 			err = fmt.Errorf("%+v is listed, and has no entry", k)

@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"math/bits"
 
+	"petal/cluster/brick/defect"
+	"petal/cluster/brick/pmap"
 	"petal/journal"
 	"petal/placement"
 )
@@ -13,9 +15,9 @@ import (
 // Test for these errors with errors.Is. The concrete error names the affected object and usually has a Hint.
 var (
 	ErrFailed  = errors.New("brick: out of service because of an earlier failure")
-	ErrClosed  = errors.New("brick: closed")
-	ErrNewer   = errors.New("written by a newer version")
-	ErrCorrupt = errors.New("damaged")
+	ErrClosed  = pmap.ErrClosed
+	ErrNewer   = defect.ErrNewer
+	ErrCorrupt = defect.ErrCorrupt
 	ErrForeign = errors.New("belongs to another node or cluster")
 	ErrNoBrick = errors.New("no brick here")
 
@@ -26,31 +28,8 @@ var (
 	ErrBlocksSealed = errors.New("brick: blocks are erasure-coded and must be read from their shards")
 )
 
-// FormatError describes a defect in something that was read from the drive. It wraps ErrNewer, ErrCorrupt,
-// ErrForeign or ErrNoBrick.
-type FormatError struct {
-	Kind  error  // one of those four errors
-	Thing string // what was read, such as "super"
-	Why   string
-	hint  string
-}
-
-func (e *FormatError) Error() string { return fmt.Sprintf("brick: %s: %v: %s", e.Thing, e.Kind, e.Why) }
-func (e *FormatError) Unwrap() error { return e.Kind }
-
-// Hint returns advice for the administrator.
-func (e *FormatError) Hint() string { return e.hint }
-
-// hintRefill is the advice for any damaged brick whose data has other copies.
-const hintRefill = "if the disks are mirrored, replace the brick with an empty directory and run `petal serve --accept-loss`: " +
-	"petal refills the brick from the other copies; "
-
 // HintReplace is the advice for a brick that is too damaged to be opened.
-const HintReplace = hintRefill + "otherwise restore the node from a backup. `petal brick check` shows the extent of the damage"
-
-func corrupt(thing, format string, a ...any) error {
-	return &FormatError{ErrCorrupt, thing, thing + " " + fmt.Sprintf(format, a...), HintReplace}
-}
+const HintReplace = defect.HintReplace
 
 // unreadableError means that read errors keep a brick from opening. The data may well be intact.
 type unreadableError struct {
@@ -74,21 +53,16 @@ func journalError(err error) error {
 	case unreadable:
 		return unreadableError{fmt.Errorf("brick: %w", err), HintReplace}
 	case errors.Is(err, journal.ErrGone):
-		return &FormatError{ErrCorrupt, "journal", err.Error(), HintLoss}
+		return &defect.Error{Kind: ErrCorrupt, Thing: "journal", Why: err.Error(), Advice: HintLoss}
 	case errors.Is(err, fs.ErrNotExist):
-		return corrupt("journal", "has no segments: %v", err)
+		return defect.Corrupt("journal", "has no segments: %v", err)
 	}
 	return fmt.Errorf("brick: %w", err)
 }
 
 // HintLoss is the advice for a damaged brick that can still be opened.
-const HintLoss = hintRefill + "otherwise restore the disks from a backup, " +
+const HintLoss = defect.HintRefill + "otherwise restore the disks from a backup, " +
 	"or run `petal serve --accept-loss` on this brick to continue without the lost writes; the affected blocks then have their older contents"
-
-func newer(thing string, found, known int) error {
-	return &FormatError{ErrNewer, thing, fmt.Sprintf("%s has format %d, but this version of petal supports only formats up to %d", thing, found, known),
-		"upgrade petal on this node; the data is untouched"}
-}
 
 // MediumError reports blocks of a chunk that cannot be read, because of a checksum mismatch or a read error.
 // The other blocks of the chunk are not affected.

@@ -7,6 +7,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"petal/cluster/brick/defect"
+	"petal/cluster/brick/extent"
+	"petal/cluster/brick/pmap"
 	"petal/journal"
 	"petal/placement"
 )
@@ -155,8 +158,8 @@ func (b *Brick) destageControl(p *pendingRecord) error {
 type erasure struct {
 	b       *Brick
 	batch   *pebble.Batch
-	rest    []restingExtent
-	slots   []slot
+	rest    []extent.Freed
+	slots   []extent.Slot
 	seen    map[uint64]bool // the extents in rest
 	done    []*pendingRecord
 	freed   map[placement.Key]int64 // freed blocks, keyed by epochOf
@@ -166,15 +169,15 @@ type erasure struct {
 
 func (b *Brick) erase(control *pendingRecord) *erasure {
 	return &erasure{
-		b: b, batch: b.pmap.db.NewBatch(), done: []*pendingRecord{control},
+		b: b, batch: b.pmap.DB.NewBatch(), done: []*pendingRecord{control},
 		seen: map[uint64]bool{}, freed: map[placement.Key]int64{}, marks: map[memberKey]int64{}, missing: map[LinkID]int64{},
 	}
 }
 
 // entries erases the entries of a family.
 func (x *erasure) entries(f placement.Family) error {
-	lo, hi := familyBounds(f)
-	if err := x.b.pmap.scan(lo, hi, func(k placement.Key, e *entry) error { x.entry(k, e); return nil }); err != nil {
+	lo, hi := pmap.FamilyBounds(f)
+	if err := x.b.pmap.Scan(lo, hi, func(k placement.Key, e *pmap.Entry) error { x.entry(k, e); return nil }); err != nil {
 		return err
 	}
 	listed := appendEpochKey(nil, placement.Key{Family: f})[:5]
@@ -182,22 +185,22 @@ func (x *erasure) entries(f placement.Family) error {
 }
 
 // entry frees the extent or slots of a chunk's entry.
-func (x *erasure) entry(k placement.Key, e *entry) {
-	if e.Kind == kindExtent {
+func (x *erasure) entry(k placement.Key, e *pmap.Entry) {
+	if e.Kind == pmap.KindExtent {
 		x.extent(e.Extent)
 	}
 	for i := range e.Slot {
-		if e.Kind == kindFrags && e.Valid>>i&1 != 0 {
+		if e.Kind == pmap.KindFrags && e.Valid>>i&1 != 0 {
 			x.slots = append(x.slots, e.Slot[i])
 		}
 	}
-	e.count(k, func(epoch placement.Key, n int64) { x.freed[epoch] += n })
+	countUsage(e, k, func(epoch placement.Key, n int64) { x.freed[epoch] += n })
 }
 
 func (x *erasure) extent(e uint64) {
 	if !x.seen[e] {
 		x.seen[e] = true
-		x.rest = append(x.rest, restingExtent{e, true})
+		x.rest = append(x.rest, extent.Freed{Extent: e, Punch: true})
 	}
 }
 
@@ -207,9 +210,9 @@ func (x *erasure) stale(of func(placement.Key) bool) error {
 }
 
 func (x *erasure) staleUnder(prefix byte, size int, of func(placement.Key) bool) error {
-	return x.b.pmap.scanRaw([]byte{prefix}, []byte{prefix + 1}, func(k, v []byte) error {
+	return x.b.pmap.ScanRaw([]byte{prefix}, []byte{prefix + 1}, func(k, v []byte) error {
 		if len(k) != size {
-			return corrupt("map", "has a malformed stale index key %x", k)
+			return defect.Corrupt("map", "has a malformed stale index key %x", k)
 		}
 		key, m, _, err := parseStale(k[size-chunkSuffixSize:], v)
 		if err != nil || !of(key) {
@@ -231,16 +234,16 @@ func (x *erasure) apply() error {
 		b.addUsage(epoch, -n)
 	}
 	b.addCounts(x.missing, x.marks)
-	b.alloc.unmap(x.rest, x.slots)
+	b.alloc.Unmap(x.rest, x.slots)
 	if err := b.commitDone(x.batch, x.done); err != nil {
 		return err
 	}
-	b.pmap.hot.clear()
+	b.pmap.ForgetAll()
 	for _, r := range x.rest {
-		b.alloc.rest(r.extent, r.punch)
+		b.alloc.Rest(r.Extent, r.Punch)
 	}
 	for _, s := range x.slots {
-		b.alloc.restSlot(s)
+		b.alloc.RestSlot(s)
 	}
 	return nil
 }
@@ -292,7 +295,7 @@ func (s *pendingShard) dropFamily(b *Brick, f placement.Family) (gone []*pending
 		c.newest = nil
 		if c.idle() {
 			if c.reserved {
-				b.alloc.unreserve(1)
+				b.alloc.Unreserve(1)
 			}
 			delete(s.chunks, k)
 		}

@@ -5,6 +5,8 @@ import (
 	"math/bits"
 	"sync"
 
+	"petal/cluster/brick/defect"
+	"petal/cluster/brick/extent"
 	"petal/cluster/slab"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -76,20 +78,20 @@ func (b *Brick) readRun(at *places, run placement.Mask, to *target) error {
 	if p.kind == placeJournal {
 		return b.journal.ReadBlocks(p.pos, p.rank, dst)
 	}
-	if b.alloc.file(p.slot.extent()) == nil {
-		return corrupt("map", "refers to extent %d, which does not exist", p.slot.extent())
+	if !b.alloc.Exists(p.slot.Extent()) {
+		return defect.Corrupt("map", "refers to extent %d, which does not exist", p.slot.Extent())
 	}
 	return b.readExtents(p.slot, dst)
 }
 
 // readExtents fills dst, starting at a slot. The range must lie within one file.
-func (b *Brick) readExtents(at slot, dst []byte) error {
-	f, err := b.awaitFile(int(at.extent()/extentsPerFile), vfs.Direct)
+func (b *Brick) readExtents(at extent.Slot, dst []byte) error {
+	f, err := b.awaitFile(at.File(), vfs.Direct)
 	if err != nil {
 		return err
 	}
-	defer b.alloc.open.put(f)
-	_, err = f.ReadAt(dst, int64(at.offset()%fileBytes))
+	defer b.alloc.Files.Put(f)
+	_, err = f.ReadAt(dst, at.Offset())
 	return err
 }
 
@@ -98,7 +100,7 @@ type gather struct {
 	n        int // number of requests
 	requests [placement.BlocksPerChunk]vfs.Request
 	parts    [placement.BlocksPerChunk][1][]byte
-	files    [placement.BlocksPerChunk]*openFile
+	files    [placement.BlocksPerChunk]*extent.File
 }
 
 var gathers = sync.Pool{New: func() any { return new(gather) }}
@@ -111,17 +113,17 @@ func (g *gather) add(b *Brick, at *places, run placement.Mask, to *target, noWai
 	if p.kind != placeExtent {
 		return false
 	}
-	index := int(p.slot.extent() / extentsPerFile)
-	f := b.alloc.open.getOpen(index, vfs.Direct)
-	if f == nil && !noWait && b.alloc.file(p.slot.extent()) != nil {
-		f, _ = b.alloc.open.get(index, vfs.Direct) // readRun reports the error
+	index := p.slot.File()
+	f := b.alloc.Files.GetOpen(index, vfs.Direct)
+	if f == nil && !noWait && b.alloc.Exists(p.slot.Extent()) {
+		f, _ = b.alloc.Files.Get(index, vfs.Direct) // readRun reports the error
 	}
 	if f == nil {
 		return false
 	}
 	g.files[g.n] = f
 	g.parts[g.n][0] = to[i][:blocks(run)*placement.BlockSize]
-	g.requests[g.n] = vfs.Request{File: f.File, Vec: g.parts[g.n][:], Off: int64(p.slot.offset() % fileBytes)}
+	g.requests[g.n] = vfs.Request{File: f.File, Vec: g.parts[g.n][:], Off: p.slot.Offset()}
 	g.n++
 	return true
 }
@@ -129,7 +131,7 @@ func (g *gather) add(b *Brick, at *places, run placement.Mask, to *target, noWai
 // release releases the files, and empties g.
 func (g *gather) release(b *Brick) {
 	for _, f := range g.files[:g.n] {
-		b.alloc.open.put(f)
+		b.alloc.Files.Put(f)
 	}
 	clear(g.files[:g.n])
 	clear(g.requests[:g.n])
@@ -168,7 +170,7 @@ func (p *place) follows(q *place) bool {
 	if p.kind == placeJournal {
 		return p.pos == q.pos && p.rank == q.rank+1
 	}
-	return p.slot == q.slot+1 && p.slot.extent() == q.slot.extent()
+	return p.slot == q.slot+1 && p.slot.Extent() == q.slot.Extent()
 }
 
 func blockSum(b []byte) uint32 {

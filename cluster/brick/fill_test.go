@@ -5,6 +5,7 @@ import (
 	"syscall"
 	"testing"
 
+	"petal/cluster/brick/extent"
 	"petal/journal/vfs"
 	"petal/placement"
 	"petal/tools/testenv"
@@ -29,7 +30,7 @@ func TestReserveHolds(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { g.b.Kill() }()
-	const chunks = size / extentSize
+	const chunks = size / extent.Size
 	for round := range 2 {
 		for _, kind := range []Kind{Write, Zero} {
 			last := 0
@@ -132,7 +133,7 @@ func TestOpensOnFullFileSystem(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := errors.Join(g.destageAll(), g.b.Close(), g.mem.Remove(ballastName)); err != nil {
+	if err := errors.Join(g.destageAll(), g.b.Close(), g.mem.Remove(extent.BallastName)); err != nil {
 		t.Fatal(err)
 	}
 	other, err := g.mem.Create("other", 0)

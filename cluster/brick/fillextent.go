@@ -3,6 +3,7 @@ package brick
 import (
 	"sync"
 
+	"petal/cluster/brick/pmap"
 	"petal/placement"
 )
 
@@ -31,8 +32,8 @@ func (b *Brick) fillExtent(r *Record) bool {
 	s.mu.Lock()
 	destages, missing := s.destages, s.chunks[r.Key].allMissing(placement.Full)
 	s.mu.Unlock()
-	var e entry
-	if !missing || b.pmap.lookup(r.Key, &e) != nil {
+	var e pmap.Entry
+	if !missing || b.pmap.Lookup(r.Key, &e) != nil {
 		return false // not all blocks are missing, or the lookup failed; the fill then goes through the journal, and the destager reports the error
 	}
 	b.discards.RLock() // a discard that begins now enters the journal after this fill
@@ -88,7 +89,7 @@ func (b *Brick) appendExtent(r *Record, s *pendingShard, destages uint64, missin
 	if s.destages != destages || !s.chunks[r.Key].allMissing(missing) {
 		return false
 	}
-	x, ok := b.alloc.takeFor(r.Key, r.Ahead, false)
+	x, ok := b.alloc.TakeFor(r.Key, r.Ahead, false)
 	if !ok {
 		return false
 	}

@@ -14,6 +14,7 @@ import (
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"petal/cluster/brick/extent"
 	"petal/placement"
 )
 
@@ -41,7 +42,7 @@ func TestFillIsWrittenOnce(t *testing.T) {
 	if err := g.b.drain(); err != nil {
 		t.Fatal(err)
 	}
-	if s := g.b.Stats(); !o.done || s.ExtentWrites != 1 || s.DestageBlocks != 0 || before >= extentSize {
+	if s := g.b.Stats(); !o.done || s.ExtentWrites != 1 || s.DestageBlocks != 0 || before >= extent.Size {
 		t.Errorf("done %v, %d extents and %d blocks written, the journal has %d bytes", o.done, s.ExtentWrites, s.DestageBlocks, before)
 	}
 	if err := g.verify(k); err != nil {
@@ -141,9 +142,9 @@ func TestTornWriteOverFill(t *testing.T) {
 	if !o.done {
 		t.Fatal("the fill does not complete")
 	}
-	at := int64(slot(o.r.p.extent<<4 | 5).offset())
+	at := extent.Slot(o.r.p.extent<<4 | 5).Offset()
 	g.crash()
-	g.crashed.mem.Damage(dataName(0), at, func(p []byte) { p[0]++ }, 1)
+	g.crashed.mem.Damage(extent.FileName(0), at, func(p []byte) { p[0]++ }, 1)
 	for range 2 {
 		if err := g.reopen(hold); err != nil {
 			t.Fatal(err)
@@ -249,7 +250,7 @@ func TestDestageDuringFill(t *testing.T) {
 		t.Fatal(err)
 	}
 	b = reopen(t, o)
-	defer b.pmap.cache.Reserve(1 << 40)() // keep the tables out of the cache
+	defer b.pmap.Cache.Reserve(1 << 40)() // keep the tables out of the cache
 
 	rng := rand.New(rand.NewPCG(1, 2))
 	w, f := record(b, rng, k, 1<<5, Write), record(b, rng, k, placement.Full, Write)
@@ -269,7 +270,7 @@ func TestDestageDuringFill(t *testing.T) {
 	if err := b.writeBlocks(); err != nil {
 		t.Fatal(err)
 	}
-	b.pmap.hot.clear()
+	b.pmap.ForgetAll()
 	destage := sync.OnceFunc(func() {
 		if err := b.applyBatch(); err != nil {
 			t.Error(err)

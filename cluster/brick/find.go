@@ -3,6 +3,8 @@ package brick
 import (
 	"math/bits"
 
+	"petal/cluster/brick/extent"
+	"petal/cluster/brick/pmap"
 	"petal/placement"
 )
 
@@ -96,9 +98,9 @@ func (x *pendingIndex) busy(k placement.Key, lineage []placement.Epoch) (n int) 
 
 // findInMap looks up blocks at epochs that had no pending records a moment ago, and returns the blocks that
 // none of them has. A record that was committed since then is seen entirely or not at all, because it belongs
-// to a single epoch. With noWait, it returns errNotInMemory instead of reading the map.
+// to a single epoch. With noWait, it returns pmap.ErrNotInMemory instead of reading the map.
 func (b *Brick) findInMap(k placement.Key, lineage []placement.Epoch, want placement.Mask, at *places, noWait bool) (placement.Mask, error) {
-	err := b.pmap.lookupChain(k, lineage, noWait, func(epoch placement.Epoch, e *entry) (more bool) {
+	err := b.pmap.LookupChain(k, lineage, noWait, func(epoch placement.Epoch, e *pmap.Entry) (more bool) {
 		var none *overlay
 		left := none.fromMap(e, want, at)
 		at.found(epoch, want&^left)
@@ -119,7 +121,7 @@ func (at *places) ofKind(k placeKind) (m placement.Mask) {
 }
 
 // findAt searches one epoch, and returns the blocks that must be looked up at older epochs. With noWait, it returns
-// errNotInMemory instead of reading the map.
+// pmap.ErrNotInMemory instead of reading the map.
 func (b *Brick) findAt(key placement.Key, want placement.Mask, at *places, noWait bool) (placement.Mask, error) {
 	s := b.pending.shard(key)
 	for {
@@ -128,7 +130,7 @@ func (b *Brick) findAt(key placement.Key, want placement.Mask, at *places, noWai
 		move, destages := search.from(s.newest(key), at), s.destages
 		s.mu.Unlock()
 		if move != nil && noWait {
-			return 0, errNotInMemory
+			return 0, pmap.ErrNotInMemory
 		}
 		if move != nil {
 			at.forget(want)
@@ -137,12 +139,12 @@ func (b *Brick) findAt(key placement.Key, want placement.Mask, at *places, noWai
 		if search.left == 0 {
 			return search.gone, nil
 		}
-		var e entry
+		var e pmap.Entry
 		if noWait {
-			if _, ok := b.pmap.hot.get(key, &e); !ok {
-				return 0, errNotInMemory
+			if !b.pmap.Cached(key, &e) {
+				return 0, pmap.ErrNotInMemory
 			}
-		} else if err := b.pmap.lookup(key, &e); err != nil {
+		} else if err := b.pmap.Lookup(key, &e); err != nil {
 			return 0, err
 		}
 		s.mu.Lock()
@@ -200,14 +202,14 @@ func (p *pendingRecord) place(i int) place {
 	case typeMissing:
 		return place{kind: placeMissing}
 	case typeSeal, typeFillSeal:
-		return place{kind: placeSealed, slot: slot(p.seals.Seal[i]), sum: p.seals.Sum[i]}
+		return place{kind: placeSealed, slot: extent.Slot(p.seals.Seal[i]), sum: p.seals.Sum[i]}
 	}
 	k := rank(p.mask, i)
 	switch {
 	case p.buf != nil:
 		return place{kind: placeMemory, buf: p.buf.Retain(), rank: k, sum: p.sums()[k]}
 	case p.typ.extent():
-		return place{kind: placeExtent, slot: slot(p.extent<<4 | uint64(i)), sum: p.sums()[k]}
+		return place{kind: placeExtent, slot: extent.Slot(p.extent<<4 | uint64(i)), sum: p.sums()[k]}
 	}
 	return place{kind: placeJournal, pos: p.pos, rank: k, sum: p.sums()[k]}
 }

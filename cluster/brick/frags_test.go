@@ -4,6 +4,8 @@ import (
 	"syscall"
 	"testing"
 
+	"petal/cluster/brick/extent"
+	"petal/cluster/brick/pmap"
 	"petal/placement"
 	"petal/tools/testenv"
 )
@@ -28,8 +30,8 @@ func TestFrags(t *testing.T) {
 		if err := g.audit(); err != nil {
 			t.Fatalf("%s: %v", when, err)
 		}
-		if g.b.alloc.used != extents || g.b.Usage(1, 0) != bytes {
-			t.Errorf("%s: %d extents and %d bytes are used, want %d and %d", when, g.b.alloc.used, g.b.Usage(1, 0), extents, bytes)
+		if g.b.alloc.Counts().Used != extents || g.b.Usage(1, 0) != bytes {
+			t.Errorf("%s: %d extents and %d bytes are used, want %d and %d", when, g.b.alloc.Counts().Used, g.b.Usage(1, 0), extents, bytes)
 		}
 	}
 	for c := range 40 {
@@ -44,11 +46,11 @@ func TestFrags(t *testing.T) {
 	for i := range 4 * 5 {
 		put(i/5, i%5)
 	}
-	used("four chunks have 5", 7, 40<<12+4*extentSize)
+	used("four chunks have 5", 7, 40<<12+4*extent.Size)
 	for c := 40; c < 44; c++ {
 		put(c, 0)
 	}
-	used("four slots used again", 7, 44<<12+4*extentSize)
+	used("four slots used again", 7, 44<<12+4*extent.Size)
 	for c := range 44 {
 		if err := g.verify(2, placement.Chunk(c)); err != nil {
 			t.Fatal(err)
@@ -58,7 +60,7 @@ func TestFrags(t *testing.T) {
 	if err := g.restart(nil); err != nil {
 		t.Fatal(err)
 	}
-	used("after a crash", 7, 44<<12+4*extentSize)
+	used("after a crash", 7, 44<<12+4*extent.Size)
 }
 
 // TestFragsOfEpochs checks that each epoch has its own frag extents, which are freed with it, and that the
@@ -80,8 +82,8 @@ func TestFragsOfEpochs(t *testing.T) {
 		t.Fatal(err)
 	}
 	epochs := map[uint64]placement.Epoch{}
-	err := g.b.pmap.scan([]byte{keyData}, []byte{keyData + 1}, func(k placement.Key, e *entry) error {
-		if x := e.Slot[3].extent(); epochs[x] != 0 && epochs[x] != k.Node {
+	err := g.b.pmap.Scan([]byte{pmap.KeyData}, []byte{pmap.KeyData + 1}, func(k placement.Key, e *pmap.Entry) error {
+		if x := e.Slot[3].Extent(); epochs[x] != 0 && epochs[x] != k.Node {
 			t.Errorf("extent %d has slots of epochs %d and %d", x, epochs[x], k.Node)
 		} else {
 			epochs[x] = k.Node
@@ -147,13 +149,13 @@ func TestGiveBack(t *testing.T) {
 	if err := g.start(); err != nil {
 		t.Fatal(err)
 	}
-	const chunks = 4 * stepExtents
+	const chunks = 4 * extent.Step
 	for c := range placement.Chunk(chunks) {
 		if err := g.append(&modelRecord{r: &Record{Key: placement.Key{Family: 1, Node: 1, Chunk: c}}, mask: 1}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	backed := g.b.alloc.free + g.b.alloc.used
+	backed := g.b.alloc.Counts().Free + g.b.alloc.Counts().Used
 	if backed < chunks {
 		t.Fatalf("%d chunks have only %d extents", chunks, backed)
 	}
@@ -162,8 +164,8 @@ func TestGiveBack(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if a := &g.b.alloc; a.used != chunks/16 || a.free < 2*stepExtents || a.free > 3*stepExtents {
-		t.Errorf("of %d extents %d are used and %d free", backed, a.used, a.free)
+	if a := g.b.alloc.Counts(); a.Used != chunks/16 || a.Free < 2*extent.Step || a.Free > 3*extent.Step {
+		t.Errorf("of %d extents %d are used and %d free", backed, a.Used, a.Free)
 	}
 	if err := g.verify(1, 7); err != nil {
 		t.Error(err)

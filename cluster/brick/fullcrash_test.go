@@ -4,6 +4,7 @@ import (
 	"syscall"
 	"testing"
 
+	"petal/cluster/brick/extent"
 	"petal/journal/vfs"
 	"petal/placement"
 )
@@ -125,14 +126,14 @@ func TestDestageWaitsForSpace(t *testing.T) {
 			}
 		}
 		st := g.b.Stats()
-		if st.WaitsForSpace != waits || (st.PendingChunks > 0) != waits || g.b.alloc.reserved != int64(st.PendingChunks) {
-			t.Fatalf("%d extents are reserved, and the brick reports %+v", g.b.alloc.reserved, st)
+		if st.WaitsForSpace != waits || (st.PendingChunks > 0) != waits || g.b.alloc.Counts().Reserved != int64(st.PendingChunks) {
+			t.Fatalf("%d extents are reserved, and the brick reports %+v", g.b.alloc.Counts().Reserved, st)
 		}
 		return st.PendingChunks
 	}
 	before := destage(true)
 	greedy = false
-	if err := other.Punch(0, 3*extentSize); err != nil {
+	if err := other.Punch(0, 3*extent.Size); err != nil {
 		t.Fatal(err)
 	}
 	if left := destage(true); left >= before {

@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"math"
 
+	"petal/cluster/brick/defect"
+	"petal/cluster/brick/extent"
+	"petal/cluster/brick/pmap"
 	"petal/journal"
 	"petal/placement"
 )
@@ -256,7 +259,7 @@ func (h *header) append(b []byte) []byte {
 // any other defect.
 func parseHeader(b []byte, h *header) error {
 	if len(b) < headerSizeV1 {
-		return corrupt("record header", "of %d bytes is shorter than %d", len(b), headerSizeV1)
+		return defect.Corrupt("record header", "of %d bytes is shorter than %d", len(b), headerSizeV1)
 	}
 	le := binary.LittleEndian
 	size := headerSize
@@ -265,20 +268,20 @@ func parseHeader(b []byte, h *header) error {
 		size = headerSizeV1
 	case 2, 3, headerVersion:
 		if len(b) < headerSize {
-			return corrupt("record header", "of %d bytes is shorter than %d", len(b), headerSize)
+			return defect.Corrupt("record header", "of %d bytes is shorter than %d", len(b), headerSize)
 		}
 	default:
-		return newer("record header", int(b[0]), headerVersion)
+		return defect.Newer("record header", int(b[0]), headerVersion)
 	}
 	if t := recordType(b[1]); b[0] != 1 && b[0] != t.version() {
-		return corrupt("record header", "of type %s has version %d", t, b[0])
+		return defect.Corrupt("record header", "of type %s has version %d", t, b[0])
 	}
 	flags := le.Uint16(b[14:])
 	if flags > flagRelocated || flags != 0 && b[0] == 1 {
-		return corrupt("record header", "has unknown flags %#x", flags)
+		return defect.Corrupt("record header", "has unknown flags %#x", flags)
 	}
 	if x := le.Uint64(b[56:]); x > 1<<8-1 {
-		return corrupt("record header", "excludes members %#x", x)
+		return defect.Corrupt("record header", "excludes members %#x", x)
 	}
 	*h = header{
 		Type: recordType(b[1]),
@@ -304,7 +307,7 @@ func parseHeader(b []byte, h *header) error {
 	}
 	if b = b[size:]; flags&flagRelocated != 0 {
 		if len(b) < 8 || le.Uint64(b[len(b)-8:]) == 0 || !h.Type.ordered() {
-			return corrupt("record header", "of type %s is relocated but has no valid origin", h.Type)
+			return defect.Corrupt("record header", "of type %s is relocated but has no valid origin", h.Type)
 		}
 		h.Origin = journal.LSN(le.Uint64(b[len(b)-8:]))
 		b = b[:len(b)-8]
@@ -328,9 +331,9 @@ func (h *header) parseRest(b []byte) error {
 	}
 	switch {
 	case len(b) != want:
-		return corrupt("record header", "of type %s has %d bytes after its fixed part, not %d", h.Type, len(b), want)
+		return defect.Corrupt("record header", "of type %s has %d bytes after its fixed part, not %d", h.Type, len(b), want)
 	case h.v1 && h.Type > typeMarker:
-		return corrupt("record header", "has format version 1, in which its type %s does not exist", h.Type)
+		return defect.Corrupt("record header", "has format version 1, in which its type %s does not exist", h.Type)
 	case h.Type.extent():
 		for i := range h.Sum {
 			h.Sum[i] = binary.LittleEndian.Uint32(b[4*i:])
@@ -340,7 +343,7 @@ func (h *header) parseRest(b []byte) error {
 		h.Buckets = &set
 	case h.Type.seals():
 		if h.Seals = new(placement.Seals); !h.Seals.Parse(b) || h.Seals.Mask != h.Mask {
-			return corrupt("record header", "has invalid seals")
+			return defect.Corrupt("record header", "has invalid seals")
 		}
 	}
 	return nil
@@ -352,48 +355,45 @@ func (h *header) check() error {
 	case typeWrite, typeZero, typeExtent, typeMarks, typeMissing, typeFill, typeFillZero, typeFillAbsent, typeRepair,
 		typeFillExtent, typeSeal, typeFillSeal, typeErase, typeMove:
 		if h.Mask == 0 || h.Key.Family == 0 || h.Key.Node == 0 {
-			return corrupt("record header", "of type %s has a zero field: family %d epoch %d mask %#x", h.Type, h.Key.Family, h.Key.Node, h.Mask)
+			return defect.Corrupt("record header", "of type %s has a zero field: family %d epoch %d mask %#x", h.Type, h.Key.Family, h.Key.Node, h.Mask)
 		}
-		if h.Key.Chunk > maxChunk || h.Bucket >= placement.Buckets {
-			return corrupt("record header", "is out of range: chunk %d, bucket %d", h.Key.Chunk, h.Bucket)
+		if h.Key.Chunk > pmap.MaxChunk || h.Bucket >= placement.Buckets {
+			return defect.Corrupt("record header", "is out of range: chunk %d, bucket %d", h.Key.Chunk, h.Bucket)
 		}
 		if h.Type == typeMarks && h.Excluded == 0 {
-			return corrupt("record header", "has resync marks but names no member for them")
+			return defect.Corrupt("record header", "has resync marks but names no member for them")
 		}
-		if h.Type.extent() && (h.Mask != placement.Full || h.Target > maxExtent) {
-			return corrupt("record header", "of an extent-write has mask %#x and extent %d", h.Mask, h.Target)
+		if h.Type.extent() && (h.Mask != placement.Full || h.Target > extent.Max) {
+			return defect.Corrupt("record header", "of an extent-write has mask %#x and extent %d", h.Mask, h.Target)
 		}
 		if child := h.Type == typeMove; child && (h.Target <= uint64(h.Key.Node) || h.Target > math.MaxUint32) || !child && !h.Type.extent() && h.Target != 0 {
-			return corrupt("record header", "of type %s has target %d", h.Type, h.Target)
+			return defect.Corrupt("record header", "of type %s has target %d", h.Type, h.Target)
 		}
 	case typeAbort:
 		if h.Target == 0 {
-			return corrupt("record header", "of type abort does not name the record to abort")
+			return defect.Corrupt("record header", "of type abort does not name the record to abort")
 		}
 	case typeDiscard: // family 0 is valid and means the link's own state
 	case typeDrop:
 		if h.Key.Family == 0 {
-			return corrupt("record header", "of type %s names no family", h.Type)
+			return defect.Corrupt("record header", "of type %s names no family", h.Type)
 		}
 	case typeDropEpoch:
-		if h.Key.Family == 0 || h.Key.Node == 0 || root(h.Key) || uint64(h.Key.Chunk) > h.Target || h.Target > maxChunk {
-			return corrupt("record header", "of type %s is invalid: family %d epoch %d chunks %d to %d",
+		if h.Key.Family == 0 || h.Key.Node == 0 || root(h.Key) || uint64(h.Key.Chunk) > h.Target || h.Target > pmap.MaxChunk {
+			return defect.Corrupt("record header", "of type %s is invalid: family %d epoch %d chunks %d to %d",
 				h.Type, h.Key.Family, h.Key.Node, h.Key.Chunk, h.Target)
 		}
 	case typeDropMarks:
 		if h.Bucket != 0 || h.Excluded == 0 {
-			return corrupt("record header", "has an invalid request to drop the resync marks of members %#x in bucket %d", h.Excluded, h.Bucket)
+			return defect.Corrupt("record header", "has an invalid request to drop the resync marks of members %#x in bucket %d", h.Excluded, h.Bucket)
 		}
 	case typeSyncPoint, typeHistory:
 		if h.Bucket >= placement.Buckets || h.stamp() == (placement.Stamp{}) {
-			return corrupt("record header", "is out of range: bucket %d, stamp %v", h.Bucket, h.stamp())
+			return defect.Corrupt("record header", "is out of range: bucket %d, stamp %v", h.Bucket, h.stamp())
 		}
 	case typeMarker:
 	default:
-		return newer("record header", int(h.Type), int(typeMove))
+		return defect.Newer("record header", int(h.Type), int(typeMove))
 	}
 	return nil
 }
-
-// maxChunk is the greatest chunk: offsets are below 2^64 bytes.
-const maxChunk = 1<<48 - 1

@@ -7,6 +7,8 @@ import (
 	"reflect"
 	"testing"
 
+	"petal/cluster/brick/extent"
+	"petal/cluster/brick/pmap"
 	"petal/placement"
 )
 
@@ -16,14 +18,14 @@ func headerCases() []header {
 	op := OpID{Coordinator: 0x11121314, Incarnation: 0x15161718, Number: 0x191a1b1c1d1e1f20}
 	h := header{Type: typeWrite, Mask: 0x8001, Key: k, Bucket: 0x0fff, Ver: 21, Seq: 22, Op: op, Excluded: 23, Committed: 24, Settled: 25,
 		Link: LinkID{GMap: 0x21222324, Position: 0x25262728}}
-	zero, extent := h, h
+	zero, whole := h, h
 	zero.Type = typeZero
-	extent.Type, extent.Mask, extent.Target = typeExtent, placement.Full, maxExtent
-	for i := range extent.Sum {
-		extent.Sum[i] = 0xf0f0f000 + uint32(i)
+	whole.Type, whole.Mask, whole.Target = typeExtent, placement.Full, extent.Max
+	for i := range whole.Sum {
+		whole.Sum[i] = 0xf0f0f000 + uint32(i)
 	}
 	var local []header
-	for _, c := range []header{h, zero, extent} {
+	for _, c := range []header{h, zero, whole} {
 		c.Origin = 0x3132333435
 		local = append(local, c)
 	}
@@ -39,11 +41,11 @@ func headerCases() []header {
 	fillSeal := seal
 	fillSeal.Type, fillSeal.Ver, fillSeal.Seq = typeFillSeal, 0, 0
 	local = append(local, seal, fillSeal)
-	return append([]header{h, zero, extent,
+	return append([]header{h, zero, whole,
 		{Type: typeAbort, Target: 77, Committed: 1, Settled: 2},
 		{Type: typeDrop, Key: placement.Key{Family: 9}, Committed: 3},
 		{Type: typeMarker, Committed: 4, Settled: 5},
-		{Type: typeDropEpoch, Key: placement.Key{Family: 9, Node: 2, Chunk: 7}, Target: maxChunk, Committed: 3},
+		{Type: typeDropEpoch, Key: placement.Key{Family: 9, Node: 2, Chunk: 7}, Target: pmap.MaxChunk, Committed: 3},
 		{Type: typeDropMarks, Ver: 8, Excluded: 2, Link: h.Link},
 		{Type: typeSyncPoint, Bucket: 4095, Ver: 8, Seq: 9, Link: h.Link},
 		{Type: typeHistory, Bucket: 4095, Ver: 8, Seq: 9, Target: 3, Link: h.Link},

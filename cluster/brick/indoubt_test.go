@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/brick/extent"
 	"petal/placement"
 )
 
@@ -74,7 +75,7 @@ func TestRelocatedReplayedInOrder(t *testing.T) {
 	if err := g.b.StepFlushMap(); err != nil {
 		t.Fatal(err)
 	}
-	if applied, err := g.b.pmap.applied(); err != nil || applied >= first.r.LSN {
+	if applied, err := g.b.pmap.Applied(); err != nil || applied >= first.r.LSN {
 		t.Fatalf("the mark is at %d: %v", applied, err)
 	}
 	for range 2 {
@@ -157,7 +158,7 @@ func TestTornBelowSyncPoint(t *testing.T) {
 	issue(placement.Full, 2)
 	issue(0x00f0, 3)
 	g.b.StepJournal()
-	at := int64(slot(first.r.p.extent<<4 | 5).offset())
+	at := extent.Slot(first.r.p.extent<<4 | 5).Offset()
 	g.mem.Damage("data/00000000", at, func(p []byte) { p[0]++ }, 1)
 	g.crashAndReopen(t)
 	if n := len(g.recovery.Prepared); n != 0 {

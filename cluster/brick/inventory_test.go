@@ -16,6 +16,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 
+	"petal/cluster/brick/extent"
+	"petal/cluster/brick/pmap"
 	"petal/cluster/cache"
 	"petal/cluster/slab"
 	"petal/journal"
@@ -26,15 +28,18 @@ import (
 // scanEntries computes the inventory from the entries of a brick's map.
 func scanEntries(b *Brick) (*Brick, error) {
 	c := &Brick{o: b.o, pmap: b.pmap, usage: usage{}, missingBlocks: map[LinkID]int64{}, markedChunks: map[memberKey]int64{}}
-	for i := range b.alloc.files {
-		c.alloc.files = append(c.alloc.files, &dataFile{index: i})
+	// The copy gets files of its own, so that it makes no call that a test counts or lets fail.
+	fsys := vfs.NewMemory(1 << 20)
+	err := fsys.MkdirAll("data")
+	for i := 0; i < b.alloc.Counts().Files && err == nil; i++ {
+		_, err = fsys.Create(extent.FileName(i), 0)
 	}
-	return c, errors.Join(c.readEntries(), c.countStale())
+	return c, errors.Join(err, c.alloc.Open(extent.Options{FS: fsys}), c.readEntries(), c.countStale())
 }
 
 // recount checks that the inventory and the allocator agree with the map's entries.
 func (g *rig) recount() error {
-	if g.b.alloc.usedUnknown.Load() {
+	if g.b.alloc.ScanDeferred() {
 		return nil // the scan is still deferred
 	}
 	c, err := scanEntries(g.b)
@@ -47,15 +52,11 @@ func (g *rig) recount() error {
 	if !maps.Equal(g.b.usage, c.usage) {
 		return fmt.Errorf("the epochs take %v blocks, and are counted with %v", c.usage, g.b.usage)
 	}
-	for i, d := range g.b.alloc.files {
-		if d.mapped != c.alloc.files[i].mapped {
-			return errors.New("the map names other extents than the allocator thinks")
-		}
-		for w := range d.mapped {
-			if d.mapped[w]&^d.used[w] != 0 {
-				return errors.New("an extent that the map names is free")
-			}
-		}
+	if !maps.Equal(maps.Collect(g.b.alloc.Pieces()), maps.Collect(c.alloc.Pieces())) {
+		return errors.New("the map names other extents than the allocator thinks")
+	}
+	if _, err := g.b.alloc.Audit(); err != nil {
+		return err
 	}
 	if g.recovery != nil && g.recovery.InventoryWrong {
 		return errors.New("at the start the inventory was wrong")
@@ -121,23 +122,23 @@ func olderPetal(t *testing.T, opens bool) {
 		t.Fatal(err)
 	}
 	if !opens {
-		v, c, err := m.db.Get(keyInventory) // make the inventory older than the map
+		v, c, err := m.DB.Get(keyInventory) // make the inventory older than the map
 		if err != nil {
 			t.Fatal(err)
 		}
 		v = binary.LittleEndian.AppendUint64(slices.Clone(v[:8]), binary.LittleEndian.Uint64(v[8:])-1)
-		if err := errors.Join(c.Close(), m.db.Set(keyInventory, v, pebble.NoSync)); err != nil {
+		if err := errors.Join(c.Close(), m.DB.Set(keyInventory, v, pebble.NoSync)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	var gone []byte
-	err = m.scan([]byte{keyData}, []byte{keyData + 1}, func(k placement.Key, e *entry) error {
-		if e.Kind == kindExtent {
-			gone = appendKey(nil, k)
+	err = m.Scan([]byte{pmap.KeyData}, []byte{pmap.KeyData + 1}, func(k placement.Key, e *pmap.Entry) error {
+		if e.Kind == pmap.KindExtent {
+			gone = pmap.AppendKey(nil, k)
 		}
 		return nil
 	})
-	if err := errors.Join(err, m.db.Delete(gone, pebble.NoSync), m.flush(nil), m.close()); err != nil || gone == nil {
+	if err := errors.Join(err, m.DB.Delete(gone, pebble.NoSync), m.Flush(nil), m.Close()); err != nil || gone == nil {
 		t.Fatal(err)
 	}
 	if rec, err := g.crashAndReopen(); err != nil || !rec.ScanDeferred {
@@ -154,10 +155,7 @@ func TestDamagedInventory(t *testing.T) {
 	if _, err := g.crashAndReopen(); err != nil {
 		t.Fatal(err)
 	}
-	var want [][fileWords]uint64
-	for _, d := range g.b.alloc.files {
-		want = append(want, d.mapped)
-	}
+	want := maps.Collect(g.b.alloc.Pieces())
 	g.b.Kill()
 	rng := rand.New(rand.NewPCG(3, 3))
 	names, err := whole.List(g.o.mapDir())
@@ -185,10 +183,8 @@ func TestDamagedInventory(t *testing.T) {
 				continue
 			}
 			opened++
-			for i, d := range b.alloc.files {
-				if d.mapped != want[i] {
-					t.Errorf("byte %d of %s changed: other extents count as used (counted %v)", at, name, rec.EntriesRead)
-				}
+			if !maps.Equal(maps.Collect(b.alloc.Pieces()), want) {
+				t.Errorf("byte %d of %s changed: other extents count as used (counted %v)", at, name, rec.EntriesRead)
 			}
 			b.Kill()
 		}
@@ -306,4 +302,11 @@ func TestWritesWhileTheMapIsRead(t *testing.T) {
 	if _, err := Check(o, func(p Problem) { t.Error(p) }); err != nil {
 		t.Error(err)
 	}
+}
+
+// openMap opens the map of a brick that is closed.
+func (g *rig) openMap() (*pmap.Map, error) {
+	o := g.o
+	o.setDefaults()
+	return o.openMap(o.MapFS, false)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"petal/cluster/brick/pmap"
 	"petal/journal"
 )
 
@@ -106,7 +107,7 @@ func (b *Brick) noteCleanClose() {
 // After an error or a crash, the call can be repeated.
 func GiveUpJournal(o Options, path string) (err error) {
 	o.setDefaults()
-	defer recoverFatal(&err)
+	defer pmap.RecoverFatal(&err)
 	lock, err := o.FS.Lock("lock")
 	if err != nil {
 		return fmt.Errorf("brick: %w", err)
@@ -149,14 +150,14 @@ func (o *Options) forgetRelocated() (applied journal.LSN, err error) {
 	if err != nil {
 		return 0, err
 	}
-	defer func() { err = errors.Join(err, m.close()) }()
-	if err := m.db.DeleteRange([]byte{keyRelocated}, []byte{keyRelocated + 1}, pebble.NoSync); err != nil {
-		return 0, mapError(err)
+	defer func() { err = errors.Join(err, m.Close()) }()
+	if err := m.DB.DeleteRange([]byte{keyRelocated}, []byte{keyRelocated + 1}, pebble.NoSync); err != nil {
+		return 0, pmap.WrapError(err)
 	}
 	noWait := make(chan struct{}) // for space in the file system
 	close(noWait)
-	if err := m.flush(noWait); err != nil {
+	if err := m.Flush(noWait); err != nil {
 		return 0, err
 	}
-	return m.applied()
+	return m.Applied()
 }

@@ -32,11 +32,11 @@ func TestGiveUpJournal(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		applied, err := m.applied()
+		applied, err := m.Applied()
 		for l := applied + 1; l < applied+100; l++ { // as if the lost journal had relocated these records
-			err = errors.Join(err, m.db.Set(relocatedKey(l), nil, pebble.NoSync))
+			err = errors.Join(err, m.DB.Set(relocatedKey(l), nil, pebble.NoSync))
 		}
-		if err := errors.Join(err, m.flush(nil), m.close()); err != nil {
+		if err := errors.Join(err, m.Flush(nil), m.Close()); err != nil {
 			t.Fatal(err)
 		}
 		g.crash()
@@ -55,7 +55,7 @@ func TestGiveUpJournal(t *testing.T) {
 		if err := errors.Join(err, again, restarted); err != nil {
 			t.Fatalf("crash at call %d: %v", at, err)
 		}
-		if left, err := g.b.pmap.loadRelocated(); len(left) > 0 || err != nil {
+		if left, err := g.b.loadRelocated(); len(left) > 0 || err != nil {
 			t.Fatalf("crash at call %d: a recovery would skip %d records (%v)", at, len(left), err)
 		}
 		if err := g.runActs(10); err != nil {

@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"petal/cluster/atomicfile"
+	"petal/cluster/brick/defect"
 	"petal/cluster/mounts"
 	"petal/journal/vfs"
 )
@@ -129,9 +130,9 @@ func parsePlaces(text []byte) (p journalPlaces, err error) {
 	}
 	switch err := json.Unmarshal(text, &p); {
 	case p.Format > placeFormat:
-		return p, newer(placeFile, p.Format, placeFormat)
+		return p, defect.Newer(placeFile, p.Format, placeFormat)
 	case err != nil || !valid(&p.Now) || p.Former != nil && (!valid(p.Former) || p.Former.Dir == p.Now.Dir):
-		return p, corrupt(placeFile, "does not say where the journal is")
+		return p, defect.Corrupt(placeFile, "does not say where the journal is")
 	}
 	return p, nil
 }

@@ -82,7 +82,7 @@ func TestMoveJournalCrash(t *testing.T) {
 				t.Fatal(err)
 			}
 			first := g.remains()
-			g.b.pmap.close()
+			g.b.pmap.Close()
 			g.mem, g.peb, g.devices, g.crashed, g.b = first.mem, first.peb, first.devices, nil, nil
 			g.options(nil)
 			g.crashAtCall(at)

@@ -6,6 +6,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"petal/cluster/brick/extent"
+	"petal/cluster/brick/pmap"
 	"petal/placement"
 )
 
@@ -69,54 +71,54 @@ func (b *Brick) List(f placement.Family, next func(placement.Chunk) placement.Ch
 		dst := &list[len(list)-1]
 		if it == nil {
 			err := b.Sums(k, &dst.Sums)
-			if dst.Takes = dst.Valid.Len(); dst.Takes > fragsMax {
+			if dst.Takes = dst.Valid.Len(); dst.Takes > extent.FragsMax {
 				dst.Takes = placement.BlocksPerChunk
 			}
 			return err
 		}
 		v, err := it.ValueAndErr()
 		if err != nil {
-			return mapError(err)
+			return pmap.WrapError(err)
 		}
-		var e entry
-		err = parseEntry(v, &e)
-		dst.Takes = int(e.blocks())
-		dst.Sums = Sums{Valid: e.Valid, Zero: e.Zero, Missing: e.Missing, Sum: e.Sum, Seals: e.seals()}
+		var e pmap.Entry
+		err = pmap.ParseEntry(v, &e)
+		dst.Takes = int(e.Blocks())
+		dst.Sums = Sums{Valid: e.Valid, Zero: e.Zero, Missing: e.Missing, Sum: e.Sum, Seals: e.Seals()}
 		return err
 	})
 	return list, err
 }
 
 // NoChunk is greater than any valid chunk.
-const NoChunk = maxChunk + 1
+const NoChunk = pmap.MaxChunk + 1
 
 // walk calls visit for the keys that List lists, from both the map and the pending index. The iterator is
 // positioned at the key's entry, or is nil if the key has pending records.
 func (b *Brick) walk(f placement.Family, next func(placement.Chunk) placement.Chunk, from placement.Key, most int,
 	visit func(placement.Key, *pebble.Iterator) error) error {
 	waiting := b.pending.keys(f, next, from)
-	lo, hi := familyBounds(f)
-	if err := b.pmap.beginRead(); err != nil {
+	lo, hi := pmap.FamilyBounds(f)
+	if err := b.pmap.BeginRead(); err != nil {
 		return err
 	}
-	defer b.pmap.endRead()
-	it, err := b.pmap.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
+	defer b.pmap.EndRead()
+	it, err := b.pmap.DB.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
 	if err != nil {
-		return mapError(err)
+		return pmap.WrapError(err)
 	}
 	defer it.Close()
 	if from.Family != 0 {
-		lo = append(appendKey(nil, from), 0)
+		lo = append(pmap.AppendKey(nil, from), 0)
 	}
 	ok := it.SeekGE(lo)
 	for most > 0 && err == nil && (ok || len(waiting) > 0) {
 		k := placement.Key{Family: f, Chunk: NoChunk}
 		if ok {
-			if k, err = parseKey(it.Key()); err != nil {
+			if k, err = pmap.ParseKey(it.Key()); err != nil {
 				return err
 			}
 			if at := next(k.Chunk); at != k.Chunk {
-				ok = at <= maxChunk && it.SeekGE(binary.BigEndian.AppendUint64(lo[:5:5], uint64(at)))
+				ok = at <= pmap.MaxChunk && it.SeekGE(binary.BigEndian.AppendUint64(lo[:5:5], uint64(at)))
 				continue
 			}
 		}
@@ -132,7 +134,7 @@ func (b *Brick) walk(f placement.Family, next func(placement.Chunk) placement.Ch
 		err, waiting = visit(waiting[0], nil), waiting[1:]
 	}
 	if err == nil && it.Error() != nil {
-		return mapError(it.Error())
+		return pmap.WrapError(it.Error())
 	}
 	return err
 }
@@ -164,14 +166,14 @@ func (b *Brick) Families(dst []placement.Family) ([]placement.Family, error) {
 	for f := range b.pending.families() {
 		dst = append(dst, f)
 	}
-	err := b.pmap.iterate([]byte{keyData}, []byte{keyData + 1}, func(it *pebble.Iterator) error {
+	err := b.pmap.Iterate([]byte{pmap.KeyData}, []byte{pmap.KeyData + 1}, func(it *pebble.Iterator) error {
 		for ok := it.First(); ok; {
-			k, err := parseKey(it.Key())
+			k, err := pmap.ParseKey(it.Key())
 			if err != nil {
 				return err
 			}
 			dst = append(dst, k.Family)
-			_, next := familyBounds(k.Family)
+			_, next := pmap.FamilyBounds(k.Family)
 			ok = it.SeekGE(next)
 		}
 		return nil

@@ -14,6 +14,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 
+	"petal/cluster/brick/extent"
+	"petal/cluster/brick/pmap"
 	"petal/journal/vfs"
 	"petal/placement"
 )
@@ -32,7 +34,7 @@ const largeFamilies = 10
 // returns how many chunks each family has.
 func makeLarge(t testing.TB, o Options, terabytes float64) (chunks int) {
 	t.Helper()
-	chunks = int(terabytes*1e12/extentSize) / largeFamilies
+	chunks = int(terabytes*1e12/extent.Size) / largeFamilies
 	if _, err := Peek(o.FS); err == nil {
 		return chunks
 	}
@@ -40,12 +42,12 @@ func makeLarge(t testing.TB, o Options, terabytes float64) (chunks int) {
 		t.Fatal(err)
 	}
 	total := uint64(chunks * largeFamilies)
-	for i := range int((total + extentsPerFile - 1) / extentsPerFile) {
-		name := filepath.Join(o.Path, dataName(i))
+	for i := range int((total + extent.PerFile - 1) / extent.PerFile) {
+		name := filepath.Join(o.Path, extent.FileName(i))
 		if err := os.WriteFile(name, nil, 0o640); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.Truncate(name, fileBytes); err != nil {
+		if err := os.Truncate(name, (extent.PerFile * extent.Size)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -54,8 +56,8 @@ func makeLarge(t testing.TB, o Options, terabytes float64) (chunks int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer m.close()
-	e := entry{Kind: kindExtent, Valid: placement.Full}
+	defer m.Close()
+	e := pmap.Entry{Kind: pmap.KindExtent, Valid: placement.Full}
 	for i := range e.Sum {
 		e.Sum[i] = checksum(make([]byte, placement.BlockSize))
 	}
@@ -66,7 +68,7 @@ func makeLarge(t testing.TB, o Options, terabytes float64) (chunks int) {
 			t.Fatal(err)
 		}
 	}
-	var key [keySize]byte
+	var key [pmap.KeySize]byte
 	var value []byte
 	for n := range total {
 		if n%190_000 == 0 { // 16 MB, as compaction leaves them
@@ -79,17 +81,18 @@ func makeLarge(t testing.TB, o Options, terabytes float64) (chunks int) {
 				t.Fatal(err)
 			}
 			w = sstable.NewWriter(objstorageprovider.NewFileWritable(f), sstable.WriterOptions{
-				BlockSize: 8 << 10, Compression: sstable.NoCompression, FilterPolicy: bloom.FilterPolicy(10), TableFormat: mapFormat.MaxTableFormat()})
+				BlockSize: 8 << 10, Compression: sstable.NoCompression, FilterPolicy: bloom.FilterPolicy(10),
+				TableFormat: m.DB.FormatMajorVersion().MaxTableFormat()})
 		}
 		k := placement.Key{Family: 1 + placement.Family(n/uint64(chunks)), Node: 1, Chunk: placement.Chunk(n % uint64(chunks))}
 		e.Extent = n * 1000003 % total // a prime that does not divide it
-		value = e.append(value[:0])
-		if err := w.Set(appendKey(key[:0], k), value); err != nil {
+		value = e.Append(value[:0])
+		if err := w.Set(pmap.AppendKey(key[:0], k), value); err != nil {
 			t.Fatal(err)
 		}
 	}
 	finish()
-	if err := m.db.Ingest(t.Context(), tables); err != nil {
+	if err := m.DB.Ingest(t.Context(), tables); err != nil {
 		t.Fatal(err)
 	}
 	return chunks
@@ -137,7 +140,7 @@ func BenchmarkLargeMap(b *testing.B) {
 			}
 			began, tick := time.Now(), time.NewTicker(time.Millisecond)
 			defer tick.Stop()
-			for k.alloc.usedUnknown.Load() {
+			for k.alloc.ScanDeferred() {
 				<-tick.C
 			}
 			b.ReportMetric(time.Since(began).Seconds(), "s/behind")

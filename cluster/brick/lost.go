@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"petal/cluster/brick/defect"
 	"petal/journal"
 	"petal/placement"
 )
@@ -128,10 +129,11 @@ func (b *Brick) findLost(applied journal.LSN, jr *journal.Recovery, log []logged
 	if b.o.AcceptLoss {
 		return nil
 	}
-	return &FormatError{ErrCorrupt, "journal",
-		fmt.Sprintf("%d acknowledged writes are lost because the journal is corrupt (records %d to %d, in %s); petal cannot tell which blocks they were for",
+	return &defect.Error{Kind: ErrCorrupt, Thing: "journal",
+		Why: fmt.Sprintf("%d acknowledged writes are lost because the journal is corrupt (records %d to %d, in %s); "+
+			"petal cannot tell which blocks they were for",
 			count, rec.Lost[0].From, rec.Lost[len(rec.Lost)-1].To, strings.Join(jr.Where, ", ")),
-		HintLoss}
+		Advice: HintLoss}
 }
 
 // findGaps deduces the stamps of lost records from the records that remain, and returns a lower bound on

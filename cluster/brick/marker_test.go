@@ -3,6 +3,7 @@ package brick
 import (
 	"testing"
 
+	"petal/cluster/brick/extent"
 	"petal/placement"
 )
 
@@ -40,7 +41,7 @@ func TestCorruptLastWriteIsNotUndone(t *testing.T) {
 	if err := g.append(&modelRecord{r: r, mask: placement.Full}); err != nil {
 		t.Fatal(err)
 	}
-	offset := int64(r.p.extent) * extentSize
+	offset := int64(r.p.extent) * extent.Size
 	g.b.StepJournal()
 	g.b.Touch(func(error) {})
 	for range 2 {
@@ -49,7 +50,7 @@ func TestCorruptLastWriteIsNotUndone(t *testing.T) {
 		g.b.StepMarker()
 	}
 	g.b.StepJournal()
-	if err := g.mem.Damage(dataName(0), offset, func(p []byte) { p[0]++ }, 1); err != nil {
+	if err := g.mem.Damage(extent.FileName(0), offset, func(p []byte) { p[0]++ }, 1); err != nil {
 		t.Fatal(err)
 	}
 	g.crash()

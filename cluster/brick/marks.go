@@ -3,6 +3,7 @@ package brick
 import (
 	"encoding/binary"
 
+	"petal/cluster/brick/defect"
 	"petal/placement"
 )
 
@@ -68,7 +69,7 @@ func (b *Brick) MarkCount(link LinkID, m placement.Member) (n int64) {
 
 // destageDropMarks removes marks from the map, in a separate batch.
 func (b *Brick) destageDropMarks(p *pendingRecord) error {
-	batch := b.pmap.db.NewBatch()
+	batch := b.pmap.DB.NewBatch()
 	defer batch.Close()
 	less := map[memberKey]int64{}
 	for s := p.excluded; s != 0; s = s.Without(s.First()) {
@@ -78,9 +79,9 @@ func (b *Brick) destageDropMarks(p *pendingRecord) error {
 			return err
 		}
 		prefix := space.key(keyMarks)
-		err := b.pmap.scanRaw(prefix, keyAfter(prefix), func(k, v []byte) error {
+		err := b.pmap.ScanRaw(prefix, keyAfter(prefix), func(k, v []byte) error {
 			if len(k) != marksKeySize {
-				return corrupt("map", "has a malformed stale index key %x", k)
+				return defect.Corrupt("map", "has a malformed stale index key %x", k)
 			}
 			_, _, ver, err := parseStale(k[marksKeySize-chunkSuffixSize:], v)
 			if err != nil || ver >= void {

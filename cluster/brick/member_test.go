@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"petal/cluster/brick/pmap"
 	"petal/cluster/cache"
 	"petal/cluster/slab"
 	"petal/journal"
@@ -338,11 +339,11 @@ func TestRepair(t *testing.T) {
 		name, off := "journal/000000.seg", int64(o.r.Position.Block+1)*placement.BlockSize
 		if destaged {
 			g.b.StepDestage(0)
-			var e entry
-			if err := g.b.pmap.lookup(k, &e); err != nil {
+			var e pmap.Entry
+			if err := g.b.pmap.Lookup(k, &e); err != nil {
 				t.Fatal(err)
 			}
-			name, off = "data/00000000", int64(e.place(5).offset())
+			name, off = "data/00000000", e.Place(5).Offset()
 		}
 		if err := g.mem.Damage(name, off+5, func(p []byte) { p[0]++ }, 1); err != nil {
 			t.Fatal(err)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"petal/cluster/brick/pmap"
 	"petal/placement"
 )
 
@@ -54,7 +55,7 @@ func TestMergedWhileRead(t *testing.T) {
 	g.b.Commit(g.prepare(t, 2, 1, Write).r) // epoch 2 has a pending record, and epoch 1 has none
 	written, erased := g.prepare(t, 1, 5, Write), g.prepare(t, 2, 5, Absent)
 	g.o.Cache.DropFamily(1)
-	if err := g.b.pmap.close(); err != nil {
+	if err := g.b.pmap.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if g.b.pmap, err = g.openMap(); err != nil { // it has nothing in memory
@@ -87,8 +88,8 @@ func TestEraseWaitsForTheParent(t *testing.T) {
 		t.Helper()
 		for g.b.StepDestage(0) {
 		}
-		var e entry
-		if err := g.b.pmap.lookup(placement.Key{Family: 1, Node: n}, &e); err != nil {
+		var e pmap.Entry
+		if err := g.b.pmap.Lookup(placement.Key{Family: 1, Node: n}, &e); err != nil {
 			t.Fatal(err)
 		}
 		return e.Valid>>5&1 != 0

@@ -171,7 +171,7 @@ func (b *Brick) nextMissingBucket(link LinkID, from placement.Bucket) (next plac
 	}
 	next, ok = b.progress.nextMissing(link, from)
 	_, hi := linkBounds(keyMissing, link)
-	err = b.pmap.scanRaw(missingPrefix(link, from), hi, func(k, _ []byte) error {
+	err = b.pmap.ScanRaw(missingPrefix(link, from), hi, func(k, _ []byte) error {
 		if found := placement.Bucket(binary.BigEndian.Uint16(k[9:])); !ok || found < next {
 			next, ok = found, true
 		}

@@ -509,7 +509,7 @@ func (g *rig) restart(change func(*Options)) error {
 func (g *rig) reopen(change func(*Options)) error {
 	c := g.remains()
 	if g.b != nil {
-		g.b.pmap.close()
+		g.b.pmap.Close()
 	}
 	g.crashMu.Lock() // the old map's goroutines may not have ended yet
 	g.mem, g.peb, g.crashed, g.crashAt, g.calls, g.open = c.mem, c.peb, nil, 0, 0, nil
@@ -591,10 +591,3 @@ func (g *rig) entryAt(k placement.Key) (s state, mask placement.Mask, err error)
 }
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
-
-// openMap opens the map of a brick that is closed.
-func (g *rig) openMap() (*pmap, error) {
-	o := g.o
-	o.setDefaults()
-	return o.openMap(o.MapFS, false)
-}

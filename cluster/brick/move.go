@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sync"
 
+	"petal/cluster/brick/pmap"
 	"petal/placement"
 )
 
@@ -58,13 +59,13 @@ func (p *pendingRecord) isTwin() bool { return p.twin != nil && p.typ != typeMov
 // entries of all the epochs involved in one consistent lookup. The entries may already include the effect of
 // some pending records. That is harmless as long as all those records are still in the index, so findMoved
 // starts over if any was removed in the meantime.
-func (s *pendingShard) findMoved(m *pmap, key placement.Key, want placement.Mask, at *places) (gone placement.Mask, err error) {
+func (s *pendingShard) findMoved(m *pmap.Map, key placement.Key, want placement.Mask, at *places) (gone placement.Mask, err error) {
 	for {
 		s.mu.Lock()
 		epochs, finished := s.movedEpochs(key), s.finished
 		s.mu.Unlock()
-		entries := map[placement.Epoch]entry{}
-		err := m.lookupAlong(key, epochs, func(n placement.Epoch, e *entry) bool {
+		entries := map[placement.Epoch]pmap.Entry{}
+		err := m.LookupAlong(key, epochs, func(n placement.Epoch, e *pmap.Entry) bool {
 			entries[n] = *e
 			return true
 		})
@@ -110,7 +111,7 @@ func (s *pendingShard) movedEpochs(k placement.Key) []placement.Epoch {
 
 // followMoves locates blocks in one epoch, ignoring the records that are newer than p, and returns the blocks
 // that are absent. Where it meets a move, it continues in the child epoch. The caller holds the shard's lock.
-func followMoves(epoch placement.Epoch, p *pendingRecord, entries map[placement.Epoch]entry, want placement.Mask, at *places) placement.Mask {
+func followMoves(epoch placement.Epoch, p *pendingRecord, entries map[placement.Epoch]pmap.Entry, want placement.Mask, at *places) placement.Mask {
 	search := pendingSearch{left: want}
 	for move := search.from(p, at); move != nil; move = search.from(move.older, at) {
 		var child places

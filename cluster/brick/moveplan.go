@@ -1,6 +1,8 @@
 package brick
 
 import (
+	"petal/cluster/brick/extent"
+	"petal/cluster/brick/pmap"
 	"petal/journal"
 	"petal/placement"
 )
@@ -55,8 +57,8 @@ func (m movePlan) plan() error {
 	}
 	// The move is planned as usual even if its family was dropped, because destaging the drop erases the entries.
 	m.dropped, m.child.dropped = m.b.isDropped(m.key), m.b.isDropped(m.key)
-	moved := m.records[0].mask & (child.held() | child.Zero)
-	*e = entry{
+	moved := m.records[0].mask & (child.Held() | child.Zero)
+	*e = pmap.Entry{
 		Valid:   m.before.Valid&^moved | child.Valid&moved,
 		Zero:    m.before.Zero&^moved | child.Zero&moved,
 		Missing: m.before.Missing&^moved | child.Missing&moved,
@@ -68,48 +70,48 @@ func (m movePlan) plan() error {
 			from = child
 		}
 		if e.Sum[i], e.Slot[i] = from.Sum[i], from.Slot[i]; e.Valid>>i&1 != 0 {
-			e.Slot[i] = from.place(i)
+			e.Slot[i] = from.Place(i)
 		}
 	}
 	if err := m.place(e.Valid&^moved, e.Valid&moved); err != nil {
 		return err
 	}
-	if e.Kind == kindExtent {
+	if e.Kind == pmap.KindExtent {
 		m.queueCopies()
 	}
 	m.freeUnused(e)
 	m.child.freeUnused(e)
-	m.b.alloc.frags.closeEpoch(&m.b.alloc, epochOf(m.child.key))
+	m.b.alloc.CloseFrags(epochOf(m.child.key))
 	return nil
 }
 
 // place chooses where the parent's blocks are stored after a move. The mask "kept" holds the valid
 // blocks that come from the parent, and "moved" holds those from the child. If either epoch has an extent,
 // the parent gets the extent that already holds more of these blocks. Otherwise the parent takes over the
-// slots. If that would give the parent more than fragsMax slots and the brick has room, the parent gets a new
+// slots. If that would give the parent more than extent.FragsMax slots and the brick has room, the parent gets a new
 // extent instead.
 func (m movePlan) place(kept, moved placement.Mask) (err error) {
 	parent, child, e := &m.before, &m.child.before, &m.after
-	if parent.Kind != kindExtent {
+	if parent.Kind != pmap.KindExtent {
 		kept = 0
 	}
-	if child.Kind != kindExtent {
+	if child.Kind != pmap.KindExtent {
 		moved = 0
 	}
 	switch {
 	case e.Valid == 0:
-		if e.Kind = kindZero; root(m.key) {
+		if e.Kind = pmap.KindZero; root(m.key) {
 			e.Zero = 0
 		}
 	case moved.Len() > kept.Len():
-		e.Kind, e.Extent = kindExtent, child.Extent
+		e.Kind, e.Extent = pmap.KindExtent, child.Extent
 	case kept != 0:
-		e.Kind, e.Extent = kindExtent, parent.Extent
-	case e.Valid.Len() > fragsMax && !m.b.prefersSlots() && m.b.alloc.reserve(1) == nil:
-		e.Kind = kindExtent
+		e.Kind, e.Extent = pmap.KindExtent, parent.Extent
+	case e.Valid.Len() > extent.FragsMax && !m.b.prefersSlots() && m.b.alloc.Reserve(1) == nil:
+		e.Kind = pmap.KindExtent
 		e.Extent, err = m.b.takeExtent(true)
 	default:
-		e.Kind = kindFrags
+		e.Kind = pmap.KindFrags
 	}
 	return err
 }
@@ -120,7 +122,7 @@ func (m movePlan) queueCopies() {
 	e := &m.after
 	var copies placement.Mask
 	for i := range e.Valid.All() {
-		if e.Slot[i] != e.place(i) {
+		if e.Slot[i] != e.Place(i) {
 			if m.copyFrom == nil {
 				m.copyFrom = new(places)
 			}
@@ -134,12 +136,12 @@ func (m movePlan) queueCopies() {
 
 // freeUnused frees the extent or the slots of the plan's old entry, except for those that the parent uses after
 // the move.
-func (p *chunkPlan) freeUnused(parent *entry) {
-	if p.before.Kind == kindExtent && !parent.in(p.before.Extent) {
-		p.freed = append(p.freed, restingExtent{p.before.Extent, true})
+func (p *chunkPlan) freeUnused(parent *pmap.Entry) {
+	if p.before.Kind == pmap.KindExtent && !parent.In(p.before.Extent) {
+		p.freed = append(p.freed, extent.Freed{Extent: p.before.Extent, Punch: true})
 	}
 	for i := range p.before.Valid.All() {
-		if p.before.Kind == kindFrags && (parent.Valid>>i&1 == 0 || parent.place(i) != p.before.Slot[i]) {
+		if p.before.Kind == pmap.KindFrags && (parent.Valid>>i&1 == 0 || parent.Place(i) != p.before.Slot[i]) {
 			p.slots = append(p.slots, p.before.Slot[i])
 		}
 	}

@@ -1,6 +1,9 @@
 package brick
 
-import "petal/placement"
+import (
+	"petal/cluster/brick/pmap"
+	"petal/placement"
+)
 
 // overlay holds the fills and repairs that are newer than a block's last unconditional record. A search
 // collects them as it goes from the newest record to the oldest. Fills and repairs are conditional: their
@@ -64,15 +67,15 @@ func (o *overlay) over(i int, below place) place {
 
 // fromMap looks up the blocks of the mask "left" in a map entry, and returns those that are absent at this
 // epoch. The caller holds the shard's lock.
-func (o *overlay) fromMap(e *entry, left placement.Mask, at *places) placement.Mask {
-	gone := left&^(e.held()|e.Zero) | o.absent(left&e.Missing)
+func (o *overlay) fromMap(e *pmap.Entry, left placement.Mask, at *places) placement.Mask {
+	gone := left&^(e.Held()|e.Zero) | o.absent(left&e.Missing)
 	for i := range at {
 		if left>>i&1 == 0 {
 			continue
 		}
 		switch {
 		case e.Valid>>i&1 != 0:
-			at[i] = o.over(i, place{kind: placeExtent, slot: e.place(i), sum: e.Sum[i]})
+			at[i] = o.over(i, place{kind: placeExtent, slot: e.Place(i), sum: e.Sum[i]})
 		case e.Sealed>>i&1 != 0:
 			at[i] = place{kind: placeSealed, slot: e.Slot[i], sum: e.Sum[i]}
 		case e.Missing>>i&1 != 0:
@@ -96,9 +99,9 @@ func (o *overlay) absent(m placement.Mask) (gone placement.Mask) {
 	return gone
 }
 
-// effect returns the blocks of an entry that a record affects. It implements the rules of overlay for records
+// effectOn returns the blocks of an entry that a record affects. It implements the rules of overlay for records
 // that are applied oldest first.
-func (e *entry) effect(p *pendingRecord) placement.Mask {
+func (p *pendingRecord) effectOn(e *pmap.Entry) placement.Mask {
 	switch p.typ {
 	case typeMarks:
 		return 0

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"petal/cluster/brick/extent"
 	"petal/journal"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -68,7 +69,7 @@ func (b *Brick) destageRound() error {
 	for upTo := began - b.dueAge().Nanoseconds(); ; {
 		n, err := b.destageBatch(upTo)
 		if err == nil {
-			err = b.alloc.growAhead()
+			err = b.alloc.GrowAhead()
 		}
 		if err == nil && b.mapFlushDue() {
 			err = b.flushMap()
@@ -84,7 +85,7 @@ func (b *Brick) destageRound() error {
 		return nil
 	}
 	d.gaveBackAt = began
-	return b.alloc.giveBack()
+	return b.alloc.GiveBack()
 }
 
 func (b *Brick) stopping() bool {
@@ -104,8 +105,8 @@ func (b *Brick) dueAge() time.Duration {
 	d := &b.destager
 	used, capacity := b.journal.Fill()
 	switch extents := b.stats.extentWrites.Load(); {
-	case used >= capacity/4*3 || b.pending.bytes.Load() > b.o.PendingBytes/2 || b.alloc.slack() < scarceExtents,
-		extents-d.extentWrites >= stepExtents, b.moves.len() >= MovesMax/2:
+	case used >= capacity/4*3 || b.pending.bytes.Load() > b.o.PendingBytes/2 || b.alloc.Slack() < scarceExtents,
+		extents-d.extentWrites >= extent.Step, b.moves.len() >= MovesMax/2:
 		d.extentWrites = extents
 		return 0
 	case used >= capacity/2:
@@ -129,35 +130,11 @@ func (b *Brick) mapFlushDue() bool {
 	if used >= capacity/2 {
 		b.order.finish(nil) // no batch moves the mark past sync points, or past abandoned and relocated records
 	}
-	resting, slots := b.alloc.restingCount()
+	resting, slots := b.alloc.Resting()
 	if journal.LSN(b.order.applied.Load()) == d.flushed && resting+slots == 0 {
 		return false
 	}
 	since := b.o.Now().Sub(d.flushAt)
-	return used >= capacity/2 || resting+slots/placement.BlocksPerChunk > 0 && b.alloc.unclaimed() < scarceExtents ||
-		since >= mapFlushInterval || resting > stepExtents && since >= mapFlushPause && (since >= mapFlushPauseMax || !b.alloc.mayKeepResting())
-}
-
-// The resting extents may take one of restingParts parts of the room to grow, and at most restingMax extents.
-const (
-	restingParts = 32
-	restingMax   = giveBackMax
-)
-
-// mayKeepResting reports whether space is so ample that the resting extents can wait for a later flush. The space of
-// unmapped data does not wait, because the administrator expects it back in the file system.
-func (a *allocator) mayKeepResting() bool {
-	room := a.roomToGrow()
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if room < ampleBytes || int64(len(a.resting)) >= min(room/extentSize/restingParts, restingMax) {
-		return false
-	}
-	unmapped := 0
-	for _, r := range a.resting {
-		if r.punch {
-			unmapped++
-		}
-	}
-	return unmapped <= stepExtents
+	return used >= capacity/2 || resting+slots/placement.BlocksPerChunk > 0 && b.alloc.Unclaimed() < scarceExtents ||
+		since >= mapFlushInterval || resting > extent.Step && since >= mapFlushPause && (since >= mapFlushPauseMax || !b.alloc.MayKeepResting())
 }

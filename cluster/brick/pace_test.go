@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/brick/extent"
 	"petal/journal/vfs"
 	"petal/placement"
 	"petal/tools/testenv"
@@ -26,11 +27,14 @@ type roomFS struct {
 
 func (r roomFS) Free() (avail, total uint64, err error) { return r.avail, r.avail, nil }
 
-func newPacedBrick(t *testing.T, avail uint64) *pacedBrick {
+func newPacedBrick(t *testing.T, avail uint64, changes ...func(*Options)) *pacedBrick {
 	testenv.NoRace(t)
 	b := &pacedBrick{t: t, time: time.Unix(1000, 0), rng: rand.New(rand.NewPCG(1, 2))}
 	o := realOptions(t)
 	o.FS, o.Manual, o.Now, o.JournalBytes = roomFS{o.FS, avail}, true, func() time.Time { return b.time }, 128<<20
+	for _, change := range changes {
+		change(&o)
+	}
 	b.Brick = openNew(t, o)
 	t.Cleanup(func() { b.Close() })
 	return b
@@ -59,36 +63,35 @@ func (b *pacedBrick) round(n int, later time.Duration) (flushes uint64, resting 
 	if err := b.destageRound(); err != nil {
 		b.t.Fatal(err)
 	}
-	resting, _ = b.alloc.restingCount()
+	resting, _ = b.alloc.Resting()
 	return b.Stats().MapFlushes - before, resting
 }
 
 // TestLargeWritesFlushTheMapSeldom checks that overwritten chunks are destaged immediately, and that one map
 // flush frees their old extents after a second.
 func TestLargeWritesFlushTheMapSeldom(t *testing.T) {
-	b := newPacedBrick(t, 2*ampleBytes)
+	b := newPacedBrick(t, 2*extent.AmpleBytes)
 	b.round(64, mapFlushInterval)
 	for i := 1; i <= 3; i++ {
-		if flushes, resting := b.round(stepExtents, destageTick); flushes != 0 || resting != i*stepExtents || b.alloc.unclaimed() < 2*stepExtents {
-			t.Fatalf("round %d: %d flushes, %d extents rest and %d are free", i, flushes, resting, b.alloc.unclaimed())
+		if flushes, resting := b.round(extent.Step, destageTick); flushes != 0 || resting != i*extent.Step || b.alloc.Unclaimed() < 2*extent.Step {
+			t.Fatalf("round %d: %d flushes, %d extents rest and %d are free", i, flushes, resting, b.alloc.Unclaimed())
 		}
 	}
 	if flushes, resting := b.round(0, mapFlushPause); flushes != 1 || resting != 0 {
 		t.Errorf("after a second: %d flushes, and %d extents rest", flushes, resting)
 	}
-	held := b.alloc.unclaimed()
+	held := b.alloc.Unclaimed()
 	b.round(0, giveBackInterval)
-	if b.round(0, giveBackInterval); held < 4*stepExtents || b.alloc.unclaimed() >= 3*stepExtents {
-		t.Errorf("%d extents were free, and %d are when nobody needs them", held, b.alloc.unclaimed())
+	if b.round(0, giveBackInterval); held < 4*extent.Step || b.alloc.Unclaimed() >= 3*extent.Step {
+		t.Errorf("%d extents were free, and %d are when nobody needs them", held, b.alloc.Unclaimed())
 	}
 }
 
 // TestLargeWritesOnALargeDrive checks that the map is flushed only after mapFlushPauseMax while few extents are resting.
 func TestLargeWritesOnALargeDrive(t *testing.T) {
-	b := newPacedBrick(t, 2*ampleBytes)
-	b.alloc.limit = 1 << 30
+	b := newPacedBrick(t, 2*extent.AmpleBytes, func(o *Options) { o.CapacityBytes = 0 })
 	b.round(64, mapFlushInterval)
-	if flushes, _ := b.round(stepExtents+1, mapFlushPauseMax/2); flushes != 0 {
+	if flushes, _ := b.round(extent.Step+1, mapFlushPauseMax/2); flushes != 0 {
 		t.Errorf("%d early flushes", flushes)
 	}
 	if flushes, resting := b.round(0, mapFlushPauseMax/2); flushes != 1 || resting != 0 {
@@ -99,12 +102,12 @@ func TestLargeWritesOnALargeDrive(t *testing.T) {
 // TestOverwritesLeaveScarceSpaceAlone checks that, when space is scarce, the brick flushes the map as often
 // as necessary instead of allocating more.
 func TestOverwritesLeaveScarceSpaceAlone(t *testing.T) {
-	b := newPacedBrick(t, ampleBytes/2)
+	b := newPacedBrick(t, extent.AmpleBytes/2)
 	b.round(64, mapFlushInterval)
-	held := b.alloc.slack()
+	held := b.alloc.Slack()
 	for range 3 {
-		if b.round(stepExtents, destageTick); b.alloc.slack() != held || b.alloc.unclaimed() < stepExtents {
-			t.Fatalf("%d extents are held beside the data, %d were; %d are free", b.alloc.slack(), held, b.alloc.unclaimed())
+		if b.round(extent.Step, destageTick); b.alloc.Slack() != held || b.alloc.Unclaimed() < extent.Step {
+			t.Fatalf("%d extents are held beside the data, %d were; %d are free", b.alloc.Slack(), held, b.alloc.Unclaimed())
 		}
 	}
 }
@@ -112,7 +115,7 @@ func TestOverwritesLeaveScarceSpaceAlone(t *testing.T) {
 // TestBatchOfABacklogIsBounded checks that the size limit of a batch includes the younger records of its
 // chunks.
 func TestBatchOfABacklogIsBounded(t *testing.T) {
-	b := newPacedBrick(t, ampleBytes)
+	b := newPacedBrick(t, extent.AmpleBytes)
 	const each = placement.ChunkSize - placement.BlockSize
 	b.put(1200, 300, placement.Full&^1)
 	if n, err := b.destageBatch(b.now()); err != nil || n == 0 || (n-4)*each > 2*batchBytes {
@@ -121,7 +124,7 @@ func TestBatchOfABacklogIsBounded(t *testing.T) {
 }
 
 func TestPrefetchLeavesOutWhatIsCached(t *testing.T) {
-	b := newPacedBrick(t, ampleBytes)
+	b := newPacedBrick(t, extent.AmpleBytes)
 	b.put(2, 2, 1)
 	b.put(1, 1, placement.Full)
 	for c, want := range []bool{false, true} {

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"petal/cluster/brick/pmap"
 	"petal/cluster/slab"
 	"petal/journal"
 	"petal/placement"
@@ -214,16 +215,10 @@ func (x *pendingIndex) init() {
 	}
 }
 
-func hashKey(k placement.Key) uint64 {
-	h := uint64(k.Chunk)*0x9e3779b97f4a7c15 ^ uint64(k.Family)<<32 ^ uint64(k.Node)
-	h ^= h >> 32
-	return h * 0xd6e8feb86659fd93
-}
-
 // shard returns the shard of the index that holds a chunk. It is the same for all epochs of the chunk.
 func (x *pendingIndex) shard(k placement.Key) *pendingShard {
 	k.Node = 0
-	return &x.shards[hashKey(k)>>58]
+	return &x.shards[pmap.HashKey(k)>>58]
 }
 
 // get returns the chunk's entry, creating it if necessary. The caller holds s.mu.

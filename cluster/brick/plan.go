@@ -3,6 +3,8 @@ package brick
 import (
 	"math/bits"
 
+	"petal/cluster/brick/extent"
+	"petal/cluster/brick/pmap"
 	"petal/cluster/slab"
 	"petal/placement"
 )
@@ -11,12 +13,12 @@ import (
 type chunkPlan struct {
 	key           placement.Key
 	records       []*pendingRecord // oldest first
-	before, after entry
+	before, after pmap.Entry
 	lookedUp      bool // before has been read from the map
 	src           [placement.BlocksPerChunk]source
 	bufs          []*slab.Buf // references to the buffers of records, nil where a record has none
-	freed         []restingExtent
-	slots         []slot // freed slots
+	freed         []extent.Freed
+	slots         []extent.Slot // freed slots
 	temp          []*slab.Buf
 	touched       placement.Mask // blocks that records changed
 	dropped       bool           // the chunk's family or epoch was dropped, so nothing is kept
@@ -38,7 +40,7 @@ type source struct {
 
 // blockWrite is the write of one block to its extent or slot.
 type blockWrite struct {
-	to   slot
+	to   extent.Slot
 	data []byte
 }
 
@@ -64,11 +66,11 @@ func (p *chunkPlan) release() {
 }
 
 // lookUp reads the chunk's present entry, unless a worker has already done so.
-func (p *chunkPlan) lookUp(m *pmap) error {
+func (p *chunkPlan) lookUp(m *pmap.Map) error {
 	if p.lookedUp {
 		return nil
 	}
-	err := m.lookup(p.key, &p.before)
+	err := m.Lookup(p.key, &p.before)
 	p.lookedUp = err == nil
 	return err
 }
@@ -110,7 +112,7 @@ func (b *Brick) plan(p *chunkPlan) error {
 	if err := b.choosePlace(p); err != nil {
 		return err
 	}
-	if p.before.Kind == kindFrags && p.after.Kind == kindExtent {
+	if p.before.Kind == pmap.KindFrags && p.after.Kind == pmap.KindExtent {
 		b.destager.need(b, p, p.before.Valid&^p.touched)
 	}
 	return nil
@@ -119,7 +121,7 @@ func (b *Brick) plan(p *chunkPlan) error {
 // apply applies one record to the entry and notes the source of its data. It does not allocate space.
 func (p *chunkPlan) apply(r *pendingRecord, buf *slab.Buf) {
 	e := &p.after
-	m := e.effect(r)
+	m := r.effectOn(e)
 	if m == 0 {
 		return
 	}
@@ -134,16 +136,16 @@ func (p *chunkPlan) apply(r *pendingRecord, buf *slab.Buf) {
 	case typeZero, typeFillZero:
 		e.Zero |= m
 	case typeSeal, typeFillSeal:
-		e.seal(r.seals, m)
+		e.Seal(r.seals, m)
 	case typeFillAbsent, typeErase:
 	default:
 		e.Valid |= m
 	}
 	if r.typ.extent() {
-		if e.Kind == kindExtent && !p.before.in(e.Extent) {
-			p.freed = append(p.freed, restingExtent{e.Extent, false}) // the extent of an earlier extent-write
+		if e.Kind == pmap.KindExtent && !p.before.In(e.Extent) {
+			p.freed = append(p.freed, extent.Freed{Extent: e.Extent, Punch: false}) // the extent of an earlier extent-write
 		}
-		e.Kind, e.Extent = kindExtent, r.extent
+		e.Kind, e.Extent = pmap.KindExtent, r.extent
 	}
 	for i := range p.src {
 		if m>>i&1 == 0 {
@@ -166,24 +168,24 @@ func (b *Brick) choosePlace(p *chunkPlan) (err error) {
 	e := &p.after
 	switch {
 	case e.Valid == 0:
-		if e.Kind == kindExtent && !p.before.in(e.Extent) {
-			p.freed = append(p.freed, restingExtent{e.Extent, true})
+		if e.Kind == pmap.KindExtent && !p.before.In(e.Extent) {
+			p.freed = append(p.freed, extent.Freed{Extent: e.Extent, Punch: true})
 		}
-		e.Kind, e.Extent = kindZero, 0
+		e.Kind, e.Extent = pmap.KindZero, 0
 		if root(p.key) {
 			e.Zero = 0 // there is no older epoch whose data the zeros would hide
 		}
-	case e.Kind != kindExtent:
+	case e.Kind != pmap.KindExtent:
 		if err = b.allocateBlocks(p); err != nil {
 			return err
 		}
 	}
-	if p.before.Kind == kindExtent && !e.in(p.before.Extent) {
-		p.freed = append(p.freed, restingExtent{p.before.Extent, e.Kind == kindZero})
+	if p.before.Kind == pmap.KindExtent && !e.In(p.before.Extent) {
+		p.freed = append(p.freed, extent.Freed{Extent: p.before.Extent, Punch: e.Kind == pmap.KindZero})
 	}
 	for i := range e.Slot {
-		kept := e.Kind == kindFrags && e.Valid>>i&1 != 0
-		if p.before.Kind == kindFrags && p.before.Valid>>i&1 != 0 && !kept {
+		kept := e.Kind == pmap.KindFrags && e.Valid>>i&1 != 0
+		if p.before.Kind == pmap.KindFrags && p.before.Valid>>i&1 != 0 && !kept {
 			p.slots = append(p.slots, p.before.Slot[i])
 		}
 		if !kept && e.Sealed>>i&1 == 0 {
@@ -202,7 +204,7 @@ func (b *Brick) choosePlace(p *chunkPlan) (err error) {
 func (b *Brick) allocateBlocks(p *chunkPlan) error {
 	e := &p.after
 	unplaced := e.Valid
-	if p.before.Kind == kindFrags {
+	if p.before.Kind == pmap.KindFrags {
 		unplaced &^= p.before.Valid
 		// Restore the slots. If one record of the plan sealed a block and a later record wrote the block again,
 		// Slot[i] holds the seal instead of the block's slot.
@@ -214,19 +216,19 @@ func (b *Brick) allocateBlocks(p *chunkPlan) error {
 		return nil // the reservation stays for later records
 	}
 	alone, reserved := b.takeReservation(p)
-	if (!alone || blocks(e.Valid) > fragsMax) && !b.mergesIntoSlots(p, alone) {
+	if (!alone || blocks(e.Valid) > extent.FragsMax) && !b.mergesIntoSlots(p, alone) {
 		x, err := b.takeExtent(reserved)
 		if err != nil {
 			p.undoAllocation(b, 0, reserved)
 		}
-		e.Kind, e.Extent = kindExtent, x
+		e.Kind, e.Extent = pmap.KindExtent, x
 		return err
 	}
 	epoch := epochOf(p.key)
 	for all := unplaced; unplaced != 0; unplaced &= unplaced - 1 {
-		s, ok := b.alloc.takeSlot(epoch)
+		s, ok := b.alloc.TakeSlot(epoch)
 		if !ok && p.records[0].merge {
-			s, ok = b.alloc.takeGap()
+			s, ok = b.alloc.TakeGap()
 		}
 		if !ok {
 			x, err := b.takeExtent(reserved)
@@ -235,14 +237,14 @@ func (b *Brick) allocateBlocks(p *chunkPlan) error {
 				return err
 			}
 			reserved = false
-			b.alloc.openFrags(epoch, x)
-			s, _ = b.alloc.takeSlot(epoch)
+			b.alloc.OpenFrags(epoch, x)
+			s, _ = b.alloc.TakeSlot(epoch)
 		}
 		e.Slot[bits.TrailingZeros16(uint16(unplaced))] = s
 	}
-	e.Kind = kindFrags
+	e.Kind = pmap.KindFrags
 	if reserved {
-		b.alloc.unreserve(1)
+		b.alloc.Unreserve(1)
 	}
 	return nil
 }
@@ -263,20 +265,20 @@ func (b *Brick) takeReservation(p *chunkPlan) (alone, reserved bool) {
 // errNoExtent, and later calls in the same batch skip both steps.
 func (b *Brick) takeExtent(reserved bool) (uint64, error) {
 	a, starved := &b.alloc, &b.destager.starved
-	x, ok := a.take(reserved)
+	x, ok := a.Take(reserved)
 	if !ok && !starved.inBatch {
-		if extents, slots := a.restingCount(); extents+slots > 0 {
+		if extents, slots := a.Resting(); extents+slots > 0 {
 			if err := b.flushMap(); err != nil {
 				return 0, err
 			}
 		}
-		x, ok = a.take(reserved)
+		x, ok = a.Take(reserved)
 	}
 	if !ok && !starved.inBatch {
-		if err := a.backSlack(1); err != nil {
+		if err := a.BackSlack(1); err != nil {
 			return 0, err
 		}
-		x, ok = a.take(reserved)
+		x, ok = a.Take(reserved)
 	}
 	if !ok {
 		starved.inBatch = true
@@ -288,46 +290,12 @@ func (b *Brick) takeExtent(reserved bool) (uint64, error) {
 // root reports whether the key's epoch has no parent. The epochs of shards never have one.
 func root(k placement.Key) bool { return k.Node == 1 || k.Family.IsShards() }
 
-// samePlaces reports whether two entries store their blocks in the same places.
-func (e *entry) samePlaces(f *entry) bool {
-	switch {
-	case e.Kind != f.Kind:
-		return false
-	case e.Kind == kindExtent:
-		return e.Extent == f.Extent
-	}
-	return e.Valid == f.Valid && e.Slot == f.Slot
-}
-
-// in reports whether the entry's blocks are stored in the given extent.
-func (e *entry) in(extent uint64) bool { return e.Kind == kindExtent && e.Extent == extent }
-
-// blocks returns how much of the extent area the entry takes, in blocks.
-func (e *entry) blocks() int64 {
-	switch e.Kind {
-	case kindExtent:
-		return placement.BlocksPerChunk
-	case kindFrags:
-		return int64(blocks(e.Valid))
-	}
-	return 0
-}
-
-// count calls add with the entry's contributions to the usage: its space and its sealed blocks.
-func (e *entry) count(k placement.Key, add func(epoch placement.Key, blocks int64)) {
-	add(epochOf(k), e.blocks())
-	if n := e.sealedBlocks(k); n != 0 {
+// countUsage calls add with the entry's contributions to the usage: its space and its sealed blocks.
+func countUsage(e *pmap.Entry, k placement.Key, add func(epoch placement.Key, blocks int64)) {
+	add(epochOf(k), e.Blocks())
+	if n := e.SealedBlocks(k); n != 0 {
 		add(sealsOf(k), n)
 	}
-}
-
-// sealedBlocks returns how many blocks of the chunk k are read from shards. The label of a shard also contains
-// seals, but they represent no blocks and are not counted.
-func (e *entry) sealedBlocks(k placement.Key) int64 {
-	if k.Family.IsShards() {
-		return 0
-	}
-	return int64(e.Sealed.Len())
 }
 
 // sealsOf returns the key under which the usage counts the sealed blocks of a key's epoch.

@@ -37,7 +37,7 @@ func TestProbeOfAMapThatHangs(t *testing.T) {
 	reached, release := make(chan struct{}), make(chan struct{})
 	o.MapFS = errorfs.Wrap(pebblefs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		// Pebble has goroutines of its own that read.
-		if op.Kind == errorfs.OpFileReadAt && hangs.Load() && bytes.Contains(debug.Stack(), []byte("(*pmap).lookup(")) && hangs.CompareAndSwap(true, false) {
+		if op.Kind == errorfs.OpFileReadAt && hangs.Load() && bytes.Contains(debug.Stack(), []byte("(*Map).Lookup(")) && hangs.CompareAndSwap(true, false) {
 			close(reached)
 			<-release
 		}
@@ -45,7 +45,7 @@ func TestProbeOfAMapThatHangs(t *testing.T) {
 	}))
 	b = reopen(t, o)
 	defer b.Close()
-	defer b.pmap.cache.Reserve(1 << 40)() // nothing is cached
+	defer b.pmap.Cache.Reserve(1 << 40)() // nothing is cached
 	hangs.Store(true)
 	looked := make(chan error, 1)
 	go func() {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"petal/cluster/brick/defect"
 	"petal/journal"
 	"petal/placement"
 )
@@ -296,14 +297,14 @@ func (b *Brick) saveProgress(batch *pebble.Batch, applied journal.LSN) error {
 
 // loadProgress reads the progress of all buckets from the map, at open.
 func (b *Brick) loadProgress() error {
-	return b.pmap.scanRaw([]byte{keyProgress}, []byte{keyProgress + 1}, func(k, v []byte) error {
+	return b.pmap.ScanRaw([]byte{keyProgress}, []byte{keyProgress + 1}, func(k, v []byte) error {
 		if len(k) != progressKeySize || binary.BigEndian.Uint16(k[9:]) >= placement.Buckets {
-			return corrupt("map", "has a malformed progress key %x", k)
+			return defect.Corrupt("map", "has a malformed progress key %x", k)
 		}
 		link := parseLink(k)
 		l := b.progress.get(link, placement.Bucket(binary.BigEndian.Uint16(k[9:])))
 		if !l.parse(v) {
-			return corrupt("map", "has a malformed progress value of %d bytes", len(v))
+			return defect.Corrupt("map", "has a malformed progress value of %d bytes", len(v))
 		}
 		return nil
 	})

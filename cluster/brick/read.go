@@ -3,6 +3,7 @@ package brick
 import (
 	"math/bits"
 
+	"petal/cluster/brick/extent"
 	"petal/cluster/cache"
 	"petal/cluster/slab"
 	"petal/journal"
@@ -59,7 +60,7 @@ type places [placement.BlocksPerChunk]place
 // place is where a block was found.
 type place struct {
 	kind  placeKind
-	slot  slot             // placeExtent: the location; placeSealed: the seal
+	slot  extent.Slot      // placeExtent: the location; placeSealed: the seal
 	pos   journal.Position // placeJournal
 	rank  int              // placeJournal, placeMemory: index of the block in the record or buffer
 	buf   *slab.Buf        // placeMemory: a reference

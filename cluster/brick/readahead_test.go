@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"petal/cluster/brick/pmap"
 	"petal/journal/vfs"
 	"petal/placement"
 )
@@ -58,9 +59,9 @@ func TestReadAhead(t *testing.T) {
 	}
 	g.b.sweep = sweep{}
 
-	var e entry
-	must(g.b.pmap.lookup(key(26), &e))
-	plan, err := vfs.ParsePlan(fmt.Sprintf("read data/* at=%d+512 fail EIO", e.place(0).offset()))
+	var e pmap.Entry
+	must(g.b.pmap.Lookup(key(26), &e))
+	plan, err := vfs.ParsePlan(fmt.Sprintf("read data/* at=%d+512 fail EIO", e.Place(0).Offset()))
 	must(err)
 	fault.SetPlan(plan)
 	ahead("cccccccc", 20)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"petal/cluster/brick/extent"
 	"petal/cluster/slab"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -15,7 +16,7 @@ func (b *Brick) findWhole(op *ReadOp) bool {
 	op.place.release()
 	for i := 0; err == nil && i < len(op.place); i++ {
 		p := &op.place[i]
-		if p.kind != placeExtent || (i == 0 || !p.follows(&op.place[i-1])) && b.alloc.file(p.slot.extent()) == nil {
+		if p.kind != placeExtent || (i == 0 || !p.follows(&op.place[i-1])) && !b.alloc.Exists(p.slot.Extent()) {
 			return false
 		}
 	}
@@ -28,7 +29,7 @@ func (b *Brick) findWhole(op *ReadOp) bool {
 func (b *Brick) readWhole(ops []*ReadOp) {
 	bufs, pieces := make([]*slab.Buf, len(ops)), make([]piece, 0, len(ops))
 	for i, op := range ops {
-		bufs[i] = b.o.Pool.Get(extentSize)
+		bufs[i] = b.o.Pool.Get(extent.Size)
 		pieces = op.place.appendPieces(pieces, bufs[i].Bytes())
 	}
 	err := b.readPieces(pieces)
@@ -38,7 +39,7 @@ func (b *Brick) readWhole(ops []*ReadOp) {
 			intact = intact && blockSum(block(bufs[i].Bytes(), k)) == op.place[k].sum
 		}
 		if intact {
-			op.Bufs.Add(bufs[i], 0, extentSize)
+			op.Bufs.Add(bufs[i], 0, extent.Size)
 		}
 		bufs[i].Release()
 	}
@@ -46,12 +47,12 @@ func (b *Brick) readWhole(ops []*ReadOp) {
 
 // piece is a sequence of adjacent blocks in one extent, and the memory that receives them.
 type piece struct {
-	first slot
+	first extent.Slot
 	to    []byte
 }
 
-func (p piece) file() int { return int(p.first.extent() / extentsPerFile) }
-func (p piece) end() slot { return p.first + slot(len(p.to)/placement.BlockSize) }
+func (p piece) file() int        { return p.first.File() }
+func (p piece) end() extent.Slot { return p.first + extent.Slot(len(p.to)/placement.BlockSize) }
 
 // appendPieces appends the pieces that read a whole chunk into buf.
 func (at *places) appendPieces(pieces []piece, buf []byte) []piece {
@@ -76,18 +77,18 @@ func (b *Brick) readPieces(pieces []piece) error {
 	}
 	slices.SortFunc(pieces, func(x, y piece) int { return cmp.Compare(x.first, y.first) })
 	var requests []vfs.Request
-	var f *openFile
+	var f *extent.File
 	for i, p := range pieces {
 		sameFile := i > 0 && p.file() == pieces[i-1].file()
 		if !sameFile {
 			var err error
-			if f, err = b.alloc.open.get(p.file(), vfs.Direct); err != nil {
+			if f, err = b.alloc.Files.Get(p.file(), vfs.Direct); err != nil {
 				return err
 			}
-			defer b.alloc.open.put(f)
+			defer b.alloc.Files.Put(f)
 		}
 		if !sameFile || p.first < pieces[i-1].end() || p.first > pieces[i-1].end()+maxGap {
-			requests = append(requests, vfs.Request{File: f.File, Off: int64(p.first.offset() % fileBytes)})
+			requests = append(requests, vfs.Request{File: f.File, Off: p.first.Offset()})
 		} else if gap := p.first - pieces[i-1].end(); gap > 0 {
 			// Gaps must not share memory, because a device with integrity checks verifies the data in place.
 			discarded := b.o.Pool.Get(int(gap) * placement.BlockSize)

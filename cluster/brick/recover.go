@@ -2,15 +2,15 @@ package brick
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"io/fs"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/time/rate"
 
+	"petal/cluster/brick/defect"
+	"petal/cluster/brick/extent"
+	"petal/cluster/brick/pmap"
 	"petal/journal"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -101,7 +101,7 @@ func Open(o Options) (*Brick, *Recovery, error) {
 	began := time.Now()
 	b := &Brick{o: o, stop: make(chan struct{}), badBlockLog: rate.Sometimes{First: 10, Interval: time.Second},
 		usage: usage{}, dropped: map[placement.Key]bool{}}
-	b.destager.kick, b.marker.kick, b.alloc.grower.kick = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
+	b.destager.kick, b.marker.kick = make(chan struct{}, 1), make(chan struct{}, 1)
 	b.destager.flushAt = o.Now()
 	b.doneOps.keep = o.DoneFor
 	b.reads.init()
@@ -119,7 +119,7 @@ func Open(o Options) (*Brick, *Recovery, error) {
 	b.bookmark.load(b)
 	rec.Took = time.Since(began)
 	if !o.Manual { // a Manual brick must not call OnFail from another goroutine; its next StepFlushMap reports the error
-		b.pmap.pebbleErrors.notify(b.fail)
+		b.pmap.OnFail(b.fail)
 	}
 	b.start()
 	return b, rec, nil
@@ -130,9 +130,9 @@ func (b *Brick) abandonOpen() {
 		b.journal.Close()
 	}
 	if b.pmap != nil {
-		b.pmap.close()
+		b.pmap.Close()
 	}
-	b.alloc.open.close()
+	b.alloc.Files.Close()
 	if b.superFile != nil {
 		b.superFile.Close()
 	}
@@ -142,7 +142,7 @@ func (b *Brick) abandonOpen() {
 }
 
 func (b *Brick) open(rec *Recovery) (err error) {
-	defer recoverFatal(&err)
+	defer pmap.RecoverFatal(&err)
 	if b.lock, err = b.o.FS.Lock("lock"); err != nil {
 		return fmt.Errorf("brick: %w", err)
 	}
@@ -162,7 +162,7 @@ func (b *Brick) open(rec *Recovery) (err error) {
 	if b.pmap, err = b.o.openMap(b.o.MapFS, true); err != nil {
 		return err
 	}
-	applied, err := b.pmap.applied()
+	applied, err := b.pmap.Applied()
 	if err != nil {
 		return err
 	}
@@ -198,18 +198,19 @@ func (b *Brick) open(rec *Recovery) (err error) {
 
 // mapBehindJournal returns the error for a map that lacks records which the journal no longer has.
 func mapBehindJournal(applied journal.LSN, jr *journal.Recovery) error {
-	return corrupt("map", "ends at journal record %d, but the journal begins at record %d: a file in map/ is damaged or was replaced by an older version",
+	return defect.Corrupt("map",
+		"ends at journal record %d, but the journal begins at record %d: a file in map/ is damaged or was replaced by an older version",
 		applied, jr.First)
 }
 
 // openMapToWrite opens the map again, for writing, after all of it has been read and found intact.
 func (b *Brick) openMapToWrite() error {
-	err := b.pmap.close()
+	err := b.pmap.Close()
 	b.pmap = nil
 	if err != nil {
-		return mapError(err)
+		return pmap.WrapError(err)
 	}
-	b.pmap, err = b.o.openMap(b.retryingMapFS(), false)
+	b.pmap, err = b.o.openMap(pmap.Retrying(b.o.MapFS, b.awaitSpace), false)
 	b.mapOpen.Store(err == nil)
 	return err
 }
@@ -238,25 +239,15 @@ func (b *Brick) openSuper(rec *Recovery) (err error) {
 	return b.o.removeMarker()
 }
 
-// openData lists the data files.
+// openData opens the allocator.
 func (b *Brick) openData() error {
-	a := &b.alloc
-	if err := a.init(&b.o); err != nil {
-		return err
+	o := extent.Options{FS: b.o.FS, OpenFiles: b.o.OpenFiles, CapacityBytes: b.o.CapacityBytes, OtherBytes: superCopies * superStride}
+	if b.o.journalAt.Path == "" {
+		o.OtherBytes += b.o.JournalBytes
+	} else {
+		o.DoubleBallast = true // the journal cannot give a segment to the map in an emergency
 	}
-	names, err := b.o.FS.List("data")
-	if errors.Is(err, fs.ErrNotExist) {
-		return corrupt("data", "is missing: %v", err)
-	} else if err != nil {
-		return fmt.Errorf("brick: %w", err)
-	}
-	for i, name := range names {
-		if "data/"+name != dataName(i) {
-			return corrupt("data", "holds %q where %q was expected", name, strings.TrimPrefix(dataName(i), "data/"))
-		}
-		a.files = append(a.files, &dataFile{index: i})
-	}
-	return nil
+	return b.alloc.Open(o)
 }
 
 // abortAll journals abort records for the torn records, newest first. A crash in the middle then cannot leave
@@ -274,13 +265,13 @@ func (b *Brick) abortAll(torn []*loggedRecord) error {
 		kept := false
 		if r.header.Type.extent() {
 			var err error
-			if kept, err = b.claimTorn(r.header.Target); err != nil {
+			if kept, err = b.alloc.ClaimTorn(r.header.Target); err != nil {
 				return err
 			}
 		}
 		b.appendOwn(header{Type: typeAbort, Mask: r.torn, Target: uint64(r.origin)}, func(err error) {
 			if err == nil && kept {
-				b.alloc.freeUnmapped(r.header.Target)
+				b.alloc.FreeUnmapped(r.header.Target)
 			}
 			if err == nil && i == len(torn)-1 {
 				b.order.torn.Store(0)
@@ -288,16 +279,4 @@ func (b *Brick) abortAll(torn []*loggedRecord) error {
 		})
 	}
 	return nil
-}
-
-// claimTorn marks the extent of a torn record as used. It returns false if the extent is already used by
-// another record or by the map.
-func (b *Brick) claimTorn(extent uint64) (bool, error) {
-	for i := uint64(len(b.alloc.files)); i <= extent/extentsPerFile; i++ {
-		// The file was created for this record, and the crash lost its directory entry.
-		if made, err := b.alloc.addFile(); err != nil || !made {
-			return false, err
-		}
-	}
-	return b.alloc.claim(extent, placement.Key{})
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"time"
 
+	"petal/cluster/brick/defect"
 	"petal/cluster/slab"
 	"petal/journal"
 	"petal/placement"
@@ -77,11 +78,11 @@ func relocatedKey(l journal.LSN) []byte {
 }
 
 // loadRelocated returns the records that the map lists as destaged ahead of the applied mark.
-func (m *pmap) loadRelocated() (map[journal.LSN]bool, error) {
+func (b *Brick) loadRelocated() (map[journal.LSN]bool, error) {
 	destaged := map[journal.LSN]bool{}
-	return destaged, m.scanRaw([]byte{keyRelocated}, []byte{keyRelocated + 1}, func(k, _ []byte) error {
+	return destaged, b.pmap.ScanRaw([]byte{keyRelocated}, []byte{keyRelocated + 1}, func(k, _ []byte) error {
 		if len(k) != 9 {
-			return corrupt("map", "has a malformed key %x for a relocated record", k)
+			return defect.Corrupt("map", "has a malformed key %x for a relocated record", k)
 		}
 		destaged[journal.LSN(binary.BigEndian.Uint64(k[1:]))] = true
 		return nil

@@ -7,6 +7,9 @@ import (
 	"io"
 	"slices"
 
+	"petal/cluster/brick/defect"
+	"petal/cluster/brick/extent"
+	"petal/cluster/brick/pmap"
 	"petal/journal"
 	"petal/placement"
 )
@@ -78,7 +81,7 @@ type loggedRecord struct {
 // extent-write is kept without any verification. That is safe because those writes are committed or abandoned
 // together with the extent-write, and because reads verify checksums.
 func (b *Brick) replay(applied journal.LSN, jr *journal.Recovery, rec *Recovery) error {
-	known, err := b.pmap.loadLSN(keyProgressLSN) // the stored progress includes all records up to this LSN
+	known, err := b.pmap.LoadLSN(keyProgressLSN) // the stored progress includes all records up to this LSN
 	if err != nil {
 		return err
 	}
@@ -120,14 +123,14 @@ func (b *Brick) replay(applied journal.LSN, jr *journal.Recovery, rec *Recovery)
 		return err
 	}
 	b.closeGaps(limits)
-	return b.alloc.backReserved(!b.o.Manual)
+	return b.alloc.BackReserved(!b.o.Manual)
 }
 
 // readLog reads the headers of all records that are still in the journal. It also returns the highest settled
 // watermark in those headers.
 func (b *Brick) readLog(applied journal.LSN, rec *Recovery) (log []loggedRecord, settled journal.LSN, err error) {
 	var committed journal.LSN
-	destaged, err := b.pmap.loadRelocated()
+	destaged, err := b.loadRelocated()
 	if err != nil {
 		return nil, 0, err
 	}
@@ -142,7 +145,7 @@ func (b *Brick) readLog(applied journal.LSN, rec *Recovery) (log []loggedRecord,
 		if r.header.Type.data() && e.LSN > applied {
 			r.crc = append([]uint32(nil), e.CRC...)
 			if len(r.crc) != blocks(r.header.Mask) {
-				return corrupt("journal", "record %d has %d blocks for mask %#x", e.LSN, len(r.crc), r.header.Mask)
+				return defect.Corrupt("journal", "record %d has %d blocks for mask %#x", e.LSN, len(r.crc), r.header.Mask)
 			}
 		}
 		committed, settled = max(committed, r.header.Committed), max(settled, r.header.Settled)
@@ -384,26 +387,26 @@ func (b *Brick) extentComplete(r *loggedRecord, above cover, settled journal.LSN
 	if r.lsn <= settled || over == placement.Full {
 		return true, nil
 	}
-	var e entry
-	if err := b.pmap.lookup(h.Key, &e); err != nil {
+	var e pmap.Entry
+	if err := b.pmap.Lookup(h.Key, &e); err != nil {
 		return false, err
 	}
-	if e.in(h.Target) && !fill {
+	if e.In(h.Target) && !fill {
 		return true, nil
 	}
-	if b.alloc.file(h.Target) == nil {
+	if !b.alloc.Exists(h.Target) {
 		return false, nil // the file was created for this write and did not survive the crash
 	}
 	rec.Verified++
-	buf := b.o.Pool.Get(extentSize)
+	buf := b.o.Pool.Get(extent.Size)
 	defer buf.Release()
-	whole := b.readExtents(slot(h.Target<<4), buf.Bytes())
+	whole := b.readExtents(extent.Slot(h.Target<<4), buf.Bytes())
 	var bad placement.Mask
 	var unread error
 	for i := range (h.Mask &^ over).All() {
 		var err error
 		if whole != nil {
-			err = b.readExtents(slot(h.Target<<4|uint64(i)), block(buf.Bytes(), i))
+			err = b.readExtents(extent.Slot(h.Target<<4|uint64(i)), block(buf.Bytes(), i))
 		}
 		if err != nil && !errors.Is(err, io.EOF) {
 			unread = err
@@ -470,7 +473,7 @@ func (b *Brick) restoreRecord(r *loggedRecord, known journal.LSN, rec *Recovery)
 		p.setSums(r.crc)
 		if !c.reserved {
 			c.reserved = true
-			b.alloc.forceReserve(1)
+			b.alloc.ForceReserve(1)
 		}
 	case p.typ.extent():
 		p.setSums(h.sums())
@@ -528,7 +531,7 @@ func (r *loggedRecord) recent() Recent {
 
 // claimExtent marks the extent of an extent-write as used, unless the map references it already.
 func (b *Brick) claimExtent(p *pendingRecord) error {
-	fresh, err := b.alloc.claim(p.extent, p.key)
+	fresh, err := b.alloc.Claim(p.extent, p.key)
 	if err != nil || fresh {
 		return err
 	}

@@ -113,7 +113,7 @@ func (d *destager) queueWrites() {
 	for _, p := range d.batch {
 		for i := range p.src {
 			if s := &p.src[i]; s.buf != nil {
-				d.writes = append(d.writes, blockWrite{p.after.place(i), block(s.buf.Bytes(), s.rank)})
+				d.writes = append(d.writes, blockWrite{p.after.Place(i), block(s.buf.Bytes(), s.rank)})
 			}
 		}
 	}

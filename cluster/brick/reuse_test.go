@@ -105,7 +105,7 @@ func reusedOnce(t *testing.T, end func(g *rig, late func() uint64) uint64) {
 		return add(placement.Key{Family: 2, Node: 1, Chunk: 1}, placement.Full, LinkID{GMap: 2}, func(r *Record, _ error) { g.b.Commit(r) })
 	})
 	g.destageAndFlush(t)
-	if _, err := g.b.alloc.grow(4*stepExtents, true); err != nil { // it was punched
+	if err := g.b.alloc.BackSlack(g.b.alloc.Slack() + 1); err != nil { // it was punched
 		t.Fatal(err)
 	}
 	r := &modelRecord{r: &Record{Key: placement.Key{Family: 1, Node: 1, Chunk: 1}}, mask: placement.Full}

@@ -113,17 +113,10 @@ func (b *Brick) takeRow(records []*Record) []uint64 {
 		}
 	}
 	n := len(records)
-	if n < 2 || n > LongRunChunks || b.Failed() != nil || b.alloc.reserve(int64(n)) != nil {
+	if n < 2 || n > LongRunChunks || b.Failed() != nil {
 		return nil
 	}
-	row := b.alloc.takeRun(n)
-	if len(row) < n {
-		if grew, _ := b.alloc.grow(b.alloc.slack()+RunChunks, true); grew { // the next write that needs space reports any error
-			row = append(row, b.alloc.takeRun(n-len(row))...)
-		}
-	}
-	b.alloc.unreserve(int64(n))
-	return row
+	return b.alloc.TakeRows(n)
 }
 
 // acceptInto is like accept, for a whole chunk whose extent has already been taken.

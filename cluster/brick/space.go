@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"petal/cluster/brick/pmap"
 	"petal/placement"
 )
 
@@ -53,26 +54,13 @@ func (b *Brick) UsageOf(selected func(placement.Family, placement.Epoch) bool) (
 // the two, and may shrink when other users fill the file system. Space is cheap and does not wait for the
 // drive.
 func (b *Brick) Space() (used, avail, total uint64) {
-	a := &b.alloc
-	a.mu.Lock()
-	taken := a.used - int64(len(a.resting)) + a.reserved
-	free := a.free + int64(len(a.resting)) - a.reserved
-	room, refused, borrowed := a.limit-a.used-a.free, a.refused, a.borrowed
-	a.mu.Unlock()
-	room = min(room, b.spare.get(a, b.stop)/extentSize)
-	if refused || room <= 0 {
-		free -= borrowed
-	} else {
-		free += room
-	}
-	used = uint64(max(0, taken)) * extentSize
-	avail = uint64(max(0, free)) * extentSize
+	used, avail = b.alloc.Space()
 	return used, avail, used + avail
 }
 
 // Freeing reports whether a write that found no space may succeed shortly, because zeroed blocks have not
 // been freed yet or the map is still being scanned.
-func (b *Brick) Freeing() bool { return b.pending.zeros.Load() > 0 || b.alloc.usedUnknown.Load() }
+func (b *Brick) Freeing() bool { return b.pending.zeros.Load() > 0 || b.alloc.ScanDeferred() }
 
 // Provisioned returns the blocks of a chunk that have space allocated, as seen along a lineage. If zeros is
 // true, it includes the blocks that were zeroed in one of the epochs.
@@ -129,7 +117,7 @@ func (b *Brick) Mapped(f placement.Family, from, last placement.Chunk, epochs []
 		}
 		var err error
 		if epochs == nil {
-			err = b.scanFamily(f, from, min(last, maxChunk), reach)
+			err = b.scanFamily(f, from, min(last, pmap.MaxChunk), reach)
 		} else {
 			err = b.scanEpochs(placement.Key{Family: f, Chunk: from}, epochs, last, func(k placement.Key) (bool, error) { return true, reach(k.Chunk) })
 		}
@@ -146,12 +134,12 @@ func (b *Brick) Mapped(f placement.Family, from, last placement.Chunk, epochs []
 // entry of the family. It then skips the chunk's remaining entries, which can be many if the family has many
 // clones.
 func (b *Brick) scanFamily(family placement.Family, from, last placement.Chunk, f func(placement.Chunk) error) error {
-	lo, _ := familyBounds(family)
+	lo, _ := pmap.FamilyBounds(family)
 	at := func(c placement.Chunk) []byte { return binary.BigEndian.AppendUint64(slices.Clip(lo), uint64(c)) }
-	return b.pmap.iterate(at(from), at(last+1), func(it *pebble.Iterator) error {
-		var e entry
+	return b.pmap.Iterate(at(from), at(last+1), func(it *pebble.Iterator) error {
+		var e pmap.Entry
 		for next, ok := from, it.First(); ok; {
-			k, err := parseKey(it.Key())
+			k, err := pmap.ParseKey(it.Key())
 			if err != nil {
 				return err
 			}
@@ -161,12 +149,12 @@ func (b *Brick) scanFamily(family placement.Family, from, last placement.Chunk, 
 			}
 			v, err := it.ValueAndErr()
 			if err != nil {
-				return mapError(err)
+				return pmap.WrapError(err)
 			}
-			if err := parseEntry(v, &e); err != nil {
+			if err := pmap.ParseEntry(v, &e); err != nil {
 				return fmt.Errorf("entry of family %d chunk %d epoch %d: %w", k.Family, k.Chunk, k.Node, err)
 			}
-			if e.held() != 0 {
+			if e.Held() != 0 {
 				if err := f(k.Chunk); err != nil {
 					return err
 				}

@@ -13,13 +13,15 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/brick/extent"
+	"petal/cluster/brick/pmap"
 	"petal/journal/vfs"
 	"petal/placement"
 )
 
 // capacityFor returns the capacity of a small brick with the given number of extents.
 func (o *Options) capacityFor(extents int64) int64 {
-	return o.JournalBytes + ballastMin + superCopies*superStride + extents*(extentSize+mapShare)
+	return o.JournalBytes + extent.BallastMin + superCopies*superStride + extents*(extent.Size+extent.MapShare)
 }
 
 // TestFull checks that a full brick fails writes that need space with exactly ENOSPC, that reads and
@@ -42,7 +44,7 @@ func TestFull(t *testing.T) {
 	for c := range chunks { // half by journal, half straight to extents
 		m := placement.Full
 		if c%2 == 0 {
-			m = placement.Span(c%12, fragsMax+1)
+			m = placement.Span(c%12, extent.FragsMax+1)
 		}
 		if err := put(c, m, Write); err != nil {
 			t.Fatalf("chunk %d of %d: %v", c, chunks, err)
@@ -78,7 +80,7 @@ func TestFull(t *testing.T) {
 		}
 	}
 	drain()
-	if used, avail, total := g.b.Space(); used != chunks*extentSize || avail != 0 || total != used {
+	if used, avail, total := g.b.Space(); used != chunks*extent.Size || avail != 0 || total != used {
 		t.Errorf("full: used %d available %d total %d", used, avail, total)
 	}
 	if err := put(chunks, 1, Write); err != syscall.ENOSPC {
@@ -90,7 +92,7 @@ func TestFull(t *testing.T) {
 		}
 	}
 	drain()
-	if used, avail, _ := g.b.Space(); used != (chunks-3)*extentSize || avail != 3*extentSize {
+	if used, avail, _ := g.b.Space(); used != (chunks-3)*extent.Size || avail != 3*extent.Size {
 		t.Errorf("three chunks zeroed: used %d available %d", used, avail)
 	}
 	for c := range 3 {
@@ -127,7 +129,7 @@ func TestMapped(t *testing.T) {
 		t.Fatal(err)
 	}
 	var changed []placement.Chunk
-	for at, err := range g.b.Mapped(1, 3, maxChunk, []placement.Epoch{3, 2}) {
+	for at, err := range g.b.Mapped(1, 3, pmap.MaxChunk, []placement.Epoch{3, 2}) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -146,7 +148,7 @@ func TestMapped(t *testing.T) {
 		from, last placement.Chunk
 		want       []placement.Chunk
 	}{
-		{0, maxChunk, []placement.Chunk{1, 2, 4, 5, 6, 9, 12, 20, 30}}, {2, 12, []placement.Chunk{2, 4, 5, 6, 9, 12}},
+		{0, pmap.MaxChunk, []placement.Chunk{1, 2, 4, 5, 6, 9, 12, 20, 30}}, {2, 12, []placement.Chunk{2, 4, 5, 6, 9, 12}},
 		{13, 19, nil}, {12, 3, nil}, {21, math.MaxUint64, []placement.Chunk{30}},
 	} {
 		for most := range len(c.want) + 1 {
@@ -282,10 +284,10 @@ func TestPunch(t *testing.T) {
 			t.Fatal(err)
 		}
 		after := diskBytes(t, o.Path)
-		if kind == Write && after < chunks*extentSize {
+		if kind == Write && after < chunks*extent.Size {
 			t.Errorf("%d chunks take only %d bytes", chunks, after)
 		}
-		if kind == Zero && before-after < (chunks-stepExtents)*extentSize {
+		if kind == Zero && before-after < (chunks-extent.Step)*extent.Size {
 			t.Errorf("zeroing %d chunks gave back %d bytes", chunks, before-after)
 		}
 		b = reopen(t, o)

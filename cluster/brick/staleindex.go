@@ -10,6 +10,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"petal/cluster/brick/defect"
+	"petal/cluster/brick/pmap"
 	"petal/placement"
 )
 
@@ -65,20 +67,20 @@ func missingPrefix(link LinkID, bucket placement.Bucket) []byte {
 
 // appendChunkSuffix appends the last part of a stale index key, which sorts like the keys of entries.
 func appendChunkSuffix(b []byte, k placement.Key) []byte {
-	return append(b, appendKey(make([]byte, 0, keySize), k)[1:]...)
+	return append(b, pmap.AppendKey(make([]byte, 0, pmap.KeySize), k)[1:]...)
 }
 
 // parseStale decodes the chunk suffix of a stale index key, and its value. The value for missing blocks has no
 // version. For such a value parseStale returns the highest possible version, so that the entry is never void.
 func parseStale(tail, v []byte) (k placement.Key, m placement.Mask, ver uint64, err error) {
 	if len(tail) != chunkSuffixSize || len(v) != 2 && len(v) != 10 {
-		return k, 0, 0, corrupt("map", "has a malformed stale index entry %x of %d bytes", tail, len(v))
+		return k, 0, 0, defect.Corrupt("map", "has a malformed stale index entry %x of %d bytes", tail, len(v))
 	}
 	ver = 1<<64 - 1
 	if len(v) == 10 {
 		ver = binary.LittleEndian.Uint64(v[2:])
 	}
-	k, err = parseKey(append([]byte{keyData}, tail...))
+	k, err = pmap.ParseKey(append([]byte{pmap.KeyData}, tail...))
 	return k, placement.Mask(binary.LittleEndian.Uint16(v)), ver, err
 }
 
@@ -242,7 +244,7 @@ func (b *Brick) mergeStale(dst []Mark, bucket placement.Bucket, prefix []byte, v
 	if after.Family != 0 {
 		lo = append(appendChunkSuffix(slices.Clone(prefix), after), 0)
 	}
-	err := b.pmap.scanRaw(lo, keyAfter(prefix), func(k, v []byte) error {
+	err := b.pmap.ScanRaw(lo, keyAfter(prefix), func(k, v []byte) error {
 		key, m, ver, err := parseStale(k[len(prefix):], v)
 		if err != nil || ver < void {
 			return err
@@ -337,7 +339,7 @@ func (n *staleBatch) addMarks(p *chunkPlan, i int, m placement.Member) error {
 		return nil
 	}
 	k := appendChunkSuffix(marksPrefix(space, l.bucket), p.key)
-	old, c, err := n.b.pmap.db.Get(k)
+	old, c, err := n.b.pmap.DB.Get(k)
 	switch {
 	case errors.Is(err, pebble.ErrNotFound):
 		if n.marks == nil {
@@ -381,9 +383,9 @@ func (b *Brick) addCounts(lacking map[LinkID]int64, stale map[memberKey]int64) {
 // countStale counts the entries of the stale index in the map, at open.
 func (b *Brick) countStale() error {
 	count := func(prefix byte, size int, f func(k []byte, m placement.Mask)) error {
-		return b.pmap.scanRaw([]byte{prefix}, []byte{prefix + 1}, func(k, v []byte) error {
+		return b.pmap.ScanRaw([]byte{prefix}, []byte{prefix + 1}, func(k, v []byte) error {
 			if len(k) != size {
-				return corrupt("map", "has a malformed stale index key %x", k)
+				return defect.Corrupt("map", "has a malformed stale index key %x", k)
 			}
 			_, m, _, err := parseStale(k[size-chunkSuffixSize:], v)
 			f(k, m)
@@ -397,9 +399,9 @@ func (b *Brick) countStale() error {
 
 // loadVoidMarks reads which marks are void, at open.
 func (b *Brick) loadVoidMarks() error {
-	return b.pmap.scanRaw([]byte{keyVoidMarks}, []byte{keyVoidMarks + 1}, func(k, v []byte) error {
+	return b.pmap.ScanRaw([]byte{keyVoidMarks}, []byte{keyVoidMarks + 1}, func(k, v []byte) error {
 		if len(k) != voidMarksKeySize || len(v) != 8 {
-			return corrupt("map", "has a malformed entry for dropped marks %x of %d bytes", k, len(v))
+			return defect.Corrupt("map", "has a malformed entry for dropped marks %x of %d bytes", k, len(v))
 		}
 		b.progress.voidBefore(memberKey{parseLink(k), placement.Member(k[9])}, binary.LittleEndian.Uint64(v))
 		return nil

@@ -67,7 +67,7 @@ func (d *destager) planBatch(b *Brick) error {
 // given blocks. If the plan took over the chunk's reservation, undoAllocation gives it back to the chunk.
 func (p *chunkPlan) undoAllocation(b *Brick, slots placement.Mask, reserved bool) {
 	for i := range slots.All() {
-		b.alloc.restSlot(p.after.Slot[i])
+		b.alloc.RestSlot(p.after.Slot[i])
 	}
 	if !reserved {
 		return
@@ -76,7 +76,7 @@ func (p *chunkPlan) undoAllocation(b *Brick, slots placement.Mask, reserved bool
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if c := s.chunks[p.key]; c.reserved { // a new record has made another reservation
-		b.alloc.unreserve(1)
+		b.alloc.Unreserve(1)
 	} else {
 		c.reserved = true
 	}

@@ -103,7 +103,7 @@ func (c *stateCopy) update() error {
 		return nil
 	}
 	err := c.write()
-	if vfs.Full(err) && c.b.alloc.ballast.release() {
+	if vfs.Full(err) && c.b.alloc.ReleaseBallast() {
 		err = c.write()
 	}
 	if err != nil && !vfs.Full(err) {

@@ -12,6 +12,7 @@ import (
 	"maps"
 	"slices"
 
+	"petal/cluster/brick/defect"
 	"petal/journal/vfs"
 	"petal/placement"
 )
@@ -157,18 +158,18 @@ func compareLinks(x, y LinkID) int {
 func parseSuper(b []byte) (*Super, error) {
 	le := binary.LittleEndian
 	if len(b) < superFixed || string(b[:8]) != superMagic {
-		return nil, corrupt("super", "does not begin with %q", superMagic)
+		return nil, defect.Corrupt("super", "does not begin with %q", superMagic)
 	}
 	n := le.Uint32(b[12:])
 	if n < superFixed+4 || int64(n) > int64(len(b)) {
-		return nil, corrupt("super", "claims a length of %d bytes", n)
+		return nil, defect.Corrupt("super", "claims a length of %d bytes", n)
 	}
 	b = b[:n]
 	if crc32.Checksum(b[:n-4], castagnoli) != le.Uint32(b[n-4:]) {
-		return nil, corrupt("super", "fails its checksum")
+		return nil, defect.Corrupt("super", "fails its checksum")
 	}
 	if f := le.Uint32(b[8:]); f != superFormat {
-		return nil, newer("super", int(f), superFormat)
+		return nil, defect.Newer("super", int(f), superFormat)
 	}
 	s := &Super{
 		Sequence:    le.Uint64(b[16:]),
@@ -198,7 +199,7 @@ func (s *Super) parseTables(b []byte) error {
 		}
 		return int(le.Uint32(p)), true
 	}
-	short := corrupt("super", "has tables that do not match its length")
+	short := defect.Corrupt("super", "has tables that do not match its length")
 	n, ok := count(linksMax)
 	for i := 0; ok && i < n; i++ {
 		p := take(linkSize)
@@ -231,7 +232,7 @@ func (s *Super) parseTables(b []byte) error {
 		s.Router.Table = append(s.Router.Table, le.Uint16(p[2*i:]))
 	}
 	if err := s.check(); err != nil {
-		return corrupt("super", "is inconsistent: %v", err)
+		return defect.Corrupt("super", "is inconsistent: %v", err)
 	}
 	return nil
 }
@@ -242,8 +243,8 @@ func (s *Super) parseTables(b []byte) error {
 func readSuper(fsys vfs.FS) (*Super, int, error) {
 	f, err := fsys.Open(superName, vfs.Direct)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, 0, &FormatError{ErrNoBrick, "super", "the superblock file does not exist",
-			"check that the drive is mounted; a node creates a new brick only in an empty directory"}
+		return nil, 0, &defect.Error{Kind: ErrNoBrick, Thing: "super", Why: "the superblock file does not exist",
+			Advice: "check that the drive is mounted; a node creates a new brick only in an empty directory"}
 	} else if err != nil {
 		return nil, 0, fmt.Errorf("brick: super: %w", err)
 	}
@@ -255,7 +256,7 @@ func readSuper(fsys vfs.FS) (*Super, int, error) {
 	for i := range copies {
 		b := vfs.AlignedBuffer(superStride)
 		if _, err := f.ReadAt(b, int64(i)*superStride); errors.Is(err, io.EOF) {
-			bad = corrupt("super", "copy %d cannot be read: %v", i, err)
+			bad = defect.Corrupt("super", "copy %d cannot be read: %v", i, err)
 			continue
 		} else if err != nil {
 			unread = unreadableError{fmt.Errorf("brick: super: %w", err), HintReplace}
@@ -315,12 +316,12 @@ func writeSuper(f vfs.File, s *Super) error {
 // checkOwner compares an identity with the expected cluster and node. A zero value matches anything.
 func (id Identity) checkOwner(cluster [16]byte, node uint32) error {
 	if cluster != [16]byte{} && cluster != id.Cluster {
-		return &FormatError{ErrForeign, "super", fmt.Sprintf("this brick belongs to cluster %x, not to cluster %x", id.Cluster, cluster),
-			"this drive came from another cluster; wipe it only if that cluster no longer needs it"}
+		return &defect.Error{Kind: ErrForeign, Thing: "super", Why: fmt.Sprintf("this brick belongs to cluster %x, not to cluster %x", id.Cluster, cluster),
+			Advice: "this drive came from another cluster; wipe it only if that cluster no longer needs it"}
 	}
 	if node != 0 && node != id.Server {
-		return &FormatError{ErrForeign, "super", fmt.Sprintf("this brick belongs to node %d, not to node %d", id.Server, node),
-			"this drive was moved from another node; put it back, or wipe it to use it here"}
+		return &defect.Error{Kind: ErrForeign, Thing: "super", Why: fmt.Sprintf("this brick belongs to node %d, not to node %d", id.Server, node),
+			Advice: "this drive was moved from another node; put it back, or wipe it to use it here"}
 	}
 	return nil
 }

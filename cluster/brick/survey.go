@@ -4,8 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/cockroachdb/pebble/v2"
-
+	"petal/cluster/brick/pmap"
 	"petal/journal"
 	"petal/placement"
 )
@@ -20,7 +19,7 @@ import (
 // Survey changes nothing and reads no data. After an error the reports may be incomplete.
 func Survey(o Options, found func(placement.Key)) (err error) {
 	o.setDefaults()
-	defer recoverFatal(&err)
+	defer pmap.RecoverFatal(&err)
 	super, err := Peek(o.FS)
 	if err != nil {
 		return err
@@ -39,7 +38,7 @@ func Survey(o Options, found func(placement.Key)) (err error) {
 	if b.pmap, err = o.openMap(o.MapFS, true); err != nil {
 		return err
 	}
-	defer b.pmap.close()
+	defer b.pmap.Close()
 	report := func(k placement.Key) {
 		if k.Family.IsShards() { // a shard's chunk and epoch numbers are not those of the disk, so report only the disk's family
 			k = placement.Key{Family: k.Family.Disks(), Node: 1}
@@ -47,29 +46,12 @@ func Survey(o Options, found func(placement.Key)) (err error) {
 		found(k)
 		found(placement.Key{Family: k.Family, Node: 1, Chunk: k.Chunk})
 	}
-	return errors.Join(b.pmap.lastKeys(keyData, 5, parseKey, report), b.pmap.lastKeys(keyEpoch, 9, parseEpochKey, report), b.surveyJournal(report))
-}
-
-// lastKeys examines the keys whose first byte is "kind". It groups them by their first "prefix" bytes, and
-// calls f with the last key of each group.
-func (m *pmap) lastKeys(kind byte, prefix int, parse func([]byte) (placement.Key, error), f func(placement.Key)) error {
-	return m.iterate([]byte{kind}, []byte{kind + 1}, func(it *pebble.Iterator) error {
-		var group []byte
-		for ok := it.Last(); ok; ok = it.SeekLT(group) {
-			k, err := parse(it.Key())
-			if err != nil {
-				return err
-			}
-			f(k)
-			group = append(group[:0], it.Key()[:prefix]...)
-		}
-		return nil
-	})
+	return errors.Join(b.pmap.LastKeys(pmap.KeyData, 5, pmap.ParseKey, report), b.pmap.LastKeys(keyEpoch, 9, parseEpochKey, report), b.surveyJournal(report))
 }
 
 // surveyJournal calls f with the key of each write that the map does not have yet.
 func (b *Brick) surveyJournal(f func(placement.Key)) error {
-	applied, err := b.pmap.applied()
+	applied, err := b.pmap.Applied()
 	if err != nil {
 		return err
 	}

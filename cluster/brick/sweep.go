@@ -3,6 +3,8 @@ package brick
 import (
 	"slices"
 	"sync"
+
+	"petal/cluster/brick/extent"
 )
 
 // sweep orders the long reads of a hard disk. It admits one read at a time: the nearest at or after the previous
@@ -17,7 +19,7 @@ type sweep struct {
 }
 
 type sweepTurn struct {
-	at    slot
+	at    extent.Slot
 	start chan struct{}
 }
 
@@ -25,7 +27,7 @@ type sweepTurn struct {
 const sweepPassesMax = 16
 
 // enter waits for the turn of a read that begins at the given slot. The caller must call leave after the read.
-func (s *sweep) enter(at slot) {
+func (s *sweep) enter(at extent.Slot) {
 	s.mu.Lock()
 	if !s.busy {
 		s.busy = true
@@ -39,7 +41,7 @@ func (s *sweep) enter(at slot) {
 }
 
 // leave admits the next read. The argument is the slot at which the caller's read began.
-func (s *sweep) leave(at slot) {
+func (s *sweep) leave(at extent.Slot) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.busy = len(s.waiting) > 0; !s.busy {

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petal/cluster/brick/extent"
+	"petal/cluster/brick/pmap"
 	"petal/journal"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -29,19 +31,19 @@ import (
 func (x *reread) leaveInPlace(b *Brick) {
 	p, e := x.plan, &x.plan.after
 	for i := range e.Valid.All() {
-		if e.Slot[i] = e.place(i); x.bad>>i&1 != 0 {
+		if e.Slot[i] = e.Place(i); x.bad>>i&1 != 0 {
 			e.Slot[i] = p.from(i).slot
 		}
 	}
-	extent := e.Extent
-	e.Kind, e.Extent, p.divided = kindFrags, 0, true
-	p.divide(b, extent, e)
+	number := e.Extent
+	e.Kind, e.Extent, p.divided = pmap.KindFrags, 0, true
+	p.divide(b, number, e)
 	for _, q := range [...]*chunkPlan{p, p.child} {
 		if q == nil {
 			continue
 		}
-		q.slots = slices.DeleteFunc(q.slots, e.uses)
-		if at := slices.IndexFunc(q.freed, func(r restingExtent) bool { return q.before.in(r.extent) }); at >= 0 {
+		q.slots = slices.DeleteFunc(q.slots, e.Uses)
+		if at := slices.IndexFunc(q.freed, func(r extent.Freed) bool { return q.before.In(r.Extent) }); at >= 0 {
 			q.freed = slices.Delete(q.freed, at, at+1)
 			q.divide(b, q.before.Extent, e)
 		}
@@ -51,23 +53,13 @@ func (x *reread) leaveInPlace(b *Brick) {
 }
 
 // divide turns a used extent into a frag extent, and frees the slots that e does not use.
-func (p *chunkPlan) divide(b *Brick, extent uint64, e *entry) {
-	b.alloc.takeAllSlots(extent)
-	for s := slot(extent << 4); s.extent() == extent; s++ {
-		if !e.uses(s) {
+func (p *chunkPlan) divide(b *Brick, number uint64, e *pmap.Entry) {
+	b.alloc.TakeAllSlots(number)
+	for s := extent.Slot(number << 4); s.Extent() == number; s++ {
+		if !e.Uses(s) {
 			p.slots = append(p.slots, s)
 		}
 	}
-}
-
-// uses reports whether a valid block of the entry lies in a slot.
-func (e *entry) uses(s slot) bool {
-	for i := range e.Valid.All() {
-		if e.place(i) == s {
-			return true
-		}
-	}
-	return false
 }
 
 // journalWaits holds the chunks whose records the destager could not read from the journal. The records stay pending, so
@@ -158,13 +150,13 @@ func (b *Brick) probeReads(at *place) error {
 	defer buf.Release()
 	var err error
 	for i := range superCopies {
-		segment, file := at.pos.Segment, at.slot.extent()/extentsPerFile
+		segment, file := at.pos.Segment, at.slot.Extent()/extent.PerFile
 		if i%2 == 1 { // the error may be confined to one file, so try the first too
 			segment, file = 0, 0
 		}
 		if at.kind == placeJournal {
 			err = b.journal.ReadBlocks(journal.Position{Segment: segment}, 5*i, buf.Bytes()) // a segment has at least 16 blocks
-		} else if err = b.readExtents(slot((file*extentsPerFile+uint64(i)*64)<<4), buf.Bytes()); err == nil || errors.Is(err, io.EOF) {
+		} else if err = b.readExtents(extent.Slot((file*extent.PerFile+uint64(i)*64)<<4), buf.Bytes()); err == nil || errors.Is(err, io.EOF) {
 			_, err = b.superFile.ReadAt(buf.Bytes(), int64(i)*superStride)
 		}
 		if err == nil {

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/brick/extent"
+	"petal/cluster/brick/pmap"
 	"petal/journal/vfs"
 	"petal/placement"
 )
@@ -41,8 +43,8 @@ func (g moveRig) withFault(o *Options) {
 	o.FS = g.fault
 }
 
-func (g moveRig) entry(k placement.Key) (e entry) {
-	g.must(g.b.pmap.lookup(k, &e))
+func (g moveRig) entry(k placement.Key) (e pmap.Entry) {
+	g.must(g.b.pmap.Lookup(k, &e))
 	return e
 }
 
@@ -78,7 +80,7 @@ func TestUnreadableBlocksStayInPlace(t *testing.T) {
 				}
 				lasts := time.Minute
 				if fault != "read data/* fail EIO" {
-					fault, lasts = fmt.Sprintf(fault, source.place(c.block).offset()), 10*time.Minute
+					fault, lasts = fmt.Sprintf(fault, source.Place(c.block).Offset()), 10*time.Minute
 				}
 				g.fault.SetPlan(vfs.MustPlan(fault))
 				g.destageFor(time.Second)
@@ -216,7 +218,7 @@ func TestUnreadableExtentAtOpen(t *testing.T) {
 	r := &modelRecord{r: &Record{Key: parentKey}, mask: placement.Full}
 	g.must(g.append(r))
 	g.b.StepJournal() // the record is durable, and its extent is not written
-	first := slot(r.r.p.extent << 4).offset()
+	first := extent.Slot(r.r.p.extent << 4).Offset()
 	g.crash()
 	open := func(fault string) error {
 		return g.reopen(func(o *Options) { g.withFault(o); g.fault.SetPlan(vfs.MustPlan(fault)) })

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"petal/cluster/brick/extent"
 	"petal/journal/vfs"
 )
 
@@ -73,7 +74,7 @@ func (b *Brick) writeRuns() error {
 	if err := divide(d.runs, d.writers, b.writeMany); err != nil {
 		return err
 	}
-	err := syncAll(d.dirty)
+	err := extent.SyncAll(d.dirty)
 	d.writers = writersFor(len(d.runs), time.Duration(b.now()-began), b.o.DestageWorkers)
 	return err
 }

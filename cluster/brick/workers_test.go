@@ -61,7 +61,7 @@ func newWorkerRig(t *testing.T) *workerRig {
 		}
 	}
 	g.b.o.DestageWorkers, g.b.destager.writers = rigWorkers, rigWorkers
-	g.b.pmap.hot.clear()
+	g.b.pmap.ForgetAll()
 	return g
 }
 

@@ -3,6 +3,7 @@ package brick
 import (
 	"slices"
 
+	"petal/cluster/brick/extent"
 	"petal/journal"
 	"petal/journal/vfs"
 )
@@ -20,10 +21,10 @@ import (
 // If a full batch is already waiting when a record arrives, the journal holds the record until its extent is written. One
 // write to the journal then covers the whole queue. Otherwise a hard disk would seek there and back after every few batches.
 type extentWriter struct {
-	batch []*Record     // sorted by extent
-	runs  []vfs.Request // not written yet
-	vec   [][]byte      // memory of the runs
-	dirty []*openFile   // the distinct files of the batch
+	batch []*Record      // sorted by extent
+	runs  []vfs.Request  // not written yet
+	vec   [][]byte       // memory of the runs
+	dirty []*extent.File // the distinct files of the batch
 }
 
 func (w *extentWriter) run(b *Brick) {
@@ -76,10 +77,10 @@ func (w *extentWriter) write(b *Brick) {
 
 // writeRuns makes the batch durable.
 func (w *extentWriter) writeRuns(b *Brick) (err error) {
-	defer w.putFiles(&b.alloc.open)
+	defer w.putFiles(&b.alloc.Files)
 	for rest := w.batch; len(rest) > 0; {
 		n := run(rest)
-		f, err := w.file(b, int(rest[0].p.extent/extentsPerFile), n == len(w.batch))
+		f, err := w.file(b, int(rest[0].p.extent/extent.PerFile), n == len(w.batch))
 		if err != nil {
 			return err
 		}
@@ -87,7 +88,7 @@ func (w *extentWriter) writeRuns(b *Brick) (err error) {
 		for _, r := range rest[:n] {
 			w.vec = append(w.vec, r.p.buf.Bytes())
 		}
-		w.runs = append(w.runs, vfs.Request{File: f.File, Vec: w.vec[first:len(w.vec):len(w.vec)], Off: int64(rest[0].p.extent%extentsPerFile) * extentSize})
+		w.runs = append(w.runs, vfs.Request{File: f.File, Vec: w.vec[first:len(w.vec):len(w.vec)], Off: int64(rest[0].p.extent%extent.PerFile) * extent.Size})
 		rest = rest[n:]
 	}
 	return w.finish(b)
@@ -95,16 +96,16 @@ func (w *extentWriter) writeRuns(b *Brick) (err error) {
 
 // file opens the data file of a run. If the run is the whole batch, the file is opened with O_DSYNC and needs
 // no sync.
-func (w *extentWriter) file(b *Brick, index int, whole bool) (f *openFile, err error) {
+func (w *extentWriter) file(b *Brick, index int, whole bool) (f *extent.File, err error) {
 	n := len(w.dirty)
-	if n > 0 && w.dirty[n-1].id.index == index {
+	if n > 0 && w.dirty[n-1].Index() == index {
 		return w.dirty[n-1], nil
 	}
 	if whole {
 		f, err = b.awaitFile(index, vfs.Direct|vfs.DSync)
 	} else if f, err = b.tryFile(index, n); f == nil && err == nil {
 		if err = w.finish(b); err == nil { // finish and release this writer's files first, because other writers may be waiting for them
-			w.putFiles(&b.alloc.open)
+			w.putFiles(&b.alloc.Files)
 			f, err = b.awaitFile(index, vfs.Direct)
 		}
 	}
@@ -119,16 +120,16 @@ func (w *extentWriter) finish(b *Brick) error {
 	if err := b.writeMany(w.runs); err != nil {
 		return err
 	}
-	if len(w.dirty) == 1 && w.dirty[0].id.how&vfs.DSync != 0 {
+	if len(w.dirty) == 1 && w.dirty[0].Mode()&vfs.DSync != 0 {
 		return nil
 	}
-	return syncAll(w.dirty)
+	return extent.SyncAll(w.dirty)
 }
 
 // putFiles gives the files back, and forgets the runs.
-func (w *extentWriter) putFiles(x *openFiles) {
+func (w *extentWriter) putFiles(x *extent.Files) {
 	for _, f := range w.dirty {
-		x.put(f)
+		x.Put(f)
 	}
 	clear(w.dirty)
 	clear(w.runs)
@@ -139,7 +140,7 @@ func (w *extentWriter) putFiles(x *openFiles) {
 // run returns the number of leading records whose extents are contiguous in one file.
 func run(r []*Record) int {
 	n := 1
-	for n < len(r) && r[n].p.extent == r[0].p.extent+uint64(n) && r[n].p.extent%extentsPerFile != 0 {
+	for n < len(r) && r[n].p.extent == r[0].p.extent+uint64(n) && r[n].p.extent%extent.PerFile != 0 {
 		n++
 	}
 	return n

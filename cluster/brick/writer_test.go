@@ -12,6 +12,7 @@ import (
 
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 
+	"petal/cluster/brick/extent"
 	"petal/journal/vfs"
 	"petal/placement"
 	"petal/tools/testenv"
@@ -51,7 +52,7 @@ func TestAdjacentExtentsOneWrite(t *testing.T) {
 	write(1, 2, 3, 4)
 	expect("neighbours", vfs.OpWrite)
 	write(5)
-	if _, ok := b.alloc.take(false); !ok {
+	if _, ok := b.alloc.Take(false); !ok {
 		t.Fatal("no extent to leave out")
 	}
 	write(6, 7)
@@ -108,7 +109,7 @@ func TestBacklogSharesAJournalWrite(t *testing.T) {
 		o.FS, o.MapFS, o.Writers = fsys, pebblefs.NewMem(), 1
 		b := openNew(t, o)
 		defer b.Close()
-		if err := b.alloc.growAhead(); err != nil {
+		if err := b.alloc.GrowAhead(); err != nil {
 			t.Error(err)
 		}
 		var next placement.Chunk
@@ -141,9 +142,9 @@ func TestOverwritesBypassABusyDestager(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		var done atomic.Int64
 		stalled, drive := make(chan struct{}, 1), make(chan struct{})
-		fsys := vfs.NewFault(vfs.NewMemory(4*ampleBytes), nil, 0)
+		fsys := vfs.NewFault(vfs.NewMemory(4*extent.AmpleBytes), nil, 0)
 		fsys.OnOp = func(op vfs.Op) error {
-			if op.Kind == vfs.OpWrite && strings.HasPrefix(op.Name, "data/") && op.Len < extentSize {
+			if op.Kind == vfs.OpWrite && strings.HasPrefix(op.Name, "data/") && op.Len < extent.Size {
 				stalled <- struct{}{}
 				<-drive
 			}
@@ -159,7 +160,7 @@ func TestOverwritesBypassABusyDestager(t *testing.T) {
 		}
 		writeAndWait(t, b, 1, 1, &done)
 		<-stalled
-		n := b.alloc.unclaimed() + 1
+		n := b.alloc.Unclaimed() + 1
 		for range n {
 			writeAndWait(t, b, 0, placement.Full, &done)
 		}

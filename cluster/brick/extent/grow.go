@@ -1,4 +1,4 @@
-package brick
+package extent
 
 import (
 	"cmp"
@@ -17,14 +17,14 @@ import (
 // allocator knows in advance how much space growing will take, and never uses the file system's reserve by
 // accident.
 
-// ampleBytes is the free space above which growAhead allocates new extents instead of waiting for resting
-// ones to become free. Below this threshold growAhead relies on the resting extents, because the journal or
+// AmpleBytes is the free space above which GrowAhead allocates new extents instead of waiting for resting
+// ones to become free. Below this threshold GrowAhead relies on the resting extents, because the journal or
 // other users of the file system may need the remaining space.
-const ampleBytes = 8 << 30
+const AmpleBytes = 8 << 30
 
-// growAhead preallocates free extents and the ballast. While space is ample it ignores resting extents,
+// GrowAhead preallocates free extents and the ballast. While space is ample it ignores resting extents,
 // because using them would take a map flush.
-func (a *allocator) growAhead() error {
+func (a *Allocator) GrowAhead() error {
 	a.ballast.take()
 	if err := a.renewRows(); err != nil {
 		return err
@@ -32,15 +32,15 @@ func (a *allocator) growAhead() error {
 	return a.topUp()
 }
 
-// topUp is the part of growAhead that preallocates extents. It may be called concurrently.
-func (a *allocator) topUp() error {
-	for a.unclaimed() < 2*stepExtents {
-		want := int64(2 * stepExtents)
-		if spare, err := a.spare(); err == nil && spare >= ampleBytes {
-			resting, _ := a.restingCount()
+// topUp is the part of GrowAhead that preallocates extents. It may be called concurrently.
+func (a *Allocator) topUp() error {
+	for a.Unclaimed() < 2*Step {
+		want := int64(2 * Step)
+		if spare, err := a.spare(); err == nil && spare >= AmpleBytes {
+			resting, _ := a.Resting()
 			want += int64(resting)
 		}
-		if a.slack() >= want {
+		if a.Slack() >= want {
 			return nil
 		}
 		if grew, err := a.grow(want, true); err != nil || !grew {
@@ -50,13 +50,13 @@ func (a *allocator) topUp() error {
 	return nil
 }
 
-// giveBackMax limits the number of extents that one call of giveBack returns to the file system, because the
+// giveBackMax limits the number of extents that one call of GiveBack returns to the file system, because the
 // destager waits for that call.
-const giveBackMax = 16 * stepExtents
+const giveBackMax = 16 * Step
 
-// giveBack returns to the file system the free extents that have not been needed since the last call. Free
+// GiveBack returns to the file system the free extents that have not been needed since the last call. Free
 // extents accumulate because every written chunk reserves an extent, but many chunks then take only slots.
-func (a *allocator) giveBack() error {
+func (a *Allocator) GiveBack() error {
 	surplus := a.surplus()
 	a.mu.Lock()
 	var extents []uint64
@@ -72,11 +72,11 @@ func (a *allocator) giveBack() error {
 }
 
 // surplus returns the number of free extents to return to the file system, or zero if there are fewer than
-// stepExtents.
-func (a *allocator) surplus() int64 {
+// Step.
+func (a *Allocator) surplus() int64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if n := a.leastUnclaimed - 2*stepExtents; n >= stepExtents {
+	if n := a.leastUnclaimed - 2*Step; n >= Step {
 		return n
 	}
 	return 0
@@ -88,21 +88,21 @@ func (d *dataFile) lastFree(extents []uint64, most int) []uint64 {
 		for m := d.backed[w] &^ d.used[w]; m != 0 && len(extents) < most; {
 			i := bits.Len64(m) - 1
 			m &^= 1 << i
-			extents = append(extents, uint64(d.index)*extentsPerFile+uint64(w*64+i))
+			extents = append(extents, uint64(d.index)*PerFile+uint64(w*64+i))
 		}
 	}
 	return extents
 }
 
-// punchNowBelow is a threshold for the free space of the file system. If less space is free, Open does not
+// punchNowBelow is a threshold for the free space of the file system. If less space is free, BackReserved does not
 // return until punchUnused has finished. Otherwise punchUnused runs in the background, because punching can
 // take tens of seconds, during which hosts would wait.
 const punchNowBelow = 1 << 30
 
-// backReserved allocates space for the extents that were reserved before a restart. The records that need
-// them were already accepted, so backReserved ignores the brick's limit and the file system's reserve. If
-// canWait is true, it may leave punchUnused to punchInBackground.
-func (a *allocator) backReserved(canWait bool) error {
+// BackReserved allocates space for the extents that were reserved before a restart. The records that need
+// them were already accepted, so BackReserved ignores the brick's limit and the file system's reserve. If
+// canWait is true, it may leave the return of unused space to Start.
+func (a *Allocator) BackReserved(canWait bool) error {
 	if a.usedUnknown.Load() {
 		return nil // the map has not been scanned, so it is unknown which extents may be punched or backed
 	}
@@ -112,19 +112,19 @@ func (a *allocator) backReserved(canWait bool) error {
 	}
 	if canWait && spare >= punchNowBelow {
 		a.punchLater = true
-	} else if err := a.punchUnused(func() bool { return false }); err != nil {
+	} else if err := a.punchUnused(nil); err != nil {
 		return err
 	}
-	if err := a.backSlack(0); err != nil {
+	if err := a.BackSlack(0); err != nil {
 		return err
 	}
-	return a.growAhead()
+	return a.GrowAhead()
 }
 
-// backSlack allocates space until the slack is at least want, or the file system is full. It ignores the brick's limit and
+// BackSlack allocates space until the slack is at least want, or the file system is full. It ignores the brick's limit and
 // the file system's reserve.
-func (a *allocator) backSlack(want int64) error {
-	for a.slack() < want {
+func (a *Allocator) BackSlack(want int64) error {
+	for a.Slack() < want {
 		if grew, err := a.grow(want, false); err != nil || !grew {
 			return err
 		}
@@ -132,28 +132,18 @@ func (a *allocator) backSlack(want int64) error {
 	return nil
 }
 
-// punchInBackground runs punchUnused while the brick serves, if Open postponed it.
-func (b *Brick) punchInBackground() {
-	if !b.alloc.punchLater {
-		return
-	}
-	if err := b.alloc.punchUnused(b.stopping); err != nil {
-		b.fail(err)
-	}
-}
-
 // punchUnused frees the space of the extents that were allocated but unused before Open. That is safe because
 // all used extents are known, and a crash cannot restore an older map that references any other extent.
-// punchUnused returns early when stop returns true.
-func (a *allocator) punchUnused(stop func() bool) error {
+// punchUnused returns early when stop is closed.
+func (a *Allocator) punchUnused(stop <-chan struct{}) error {
 	a.mu.Lock()
 	files := slices.Clone(a.files)
 	a.mu.Unlock()
 	for _, d := range files {
-		f, err := a.open.get(d.index, vfs.Direct)
+		f, err := a.Files.Get(d.index, vfs.Direct)
 		if err == nil {
 			err = a.punchUnusedIn(d, f, stop)
-			a.open.put(f)
+			a.Files.Put(f)
 		}
 		if err != nil {
 			return fmt.Errorf("brick: %w", err)
@@ -162,9 +152,9 @@ func (a *allocator) punchUnused(stop func() bool) error {
 	return nil
 }
 
-// punchUnusedIn does the work of punchUnused for one file. It releases growMu after every stepExtents
+// punchUnusedIn does the work of punchUnused for one file. It releases growMu after every Step
 // extents, so that grow does not wait long.
-func (a *allocator) punchUnusedIn(d *dataFile, f vfs.File, stop func() bool) error {
+func (a *Allocator) punchUnusedIn(d *dataFile, f vfs.File, stop <-chan struct{}) error {
 	taken, err := f.Allocated()
 	if err != nil {
 		return err
@@ -175,16 +165,16 @@ func (a *allocator) punchUnusedIn(d *dataFile, f vfs.File, stop func() bool) err
 		backed += bits.OnesCount64(d.used[i] | d.backed[i])
 	}
 	a.mu.Unlock()
-	if taken < int64(backed+1)*extentSize {
+	if taken < int64(backed+1)*Size {
 		return nil // the difference is file system metadata, which is usually smaller than an extent
 	}
 	size, err := f.Size()
 	if err != nil {
 		return err
 	}
-	for at, end := 0, int((size+extentSize-1)/extentSize); at < end && !stop(); at += stepExtents {
+	for at, end := 0, int((size+Size-1)/Size); at < end && !stopped(stop); at += Step {
 		a.growMu.Lock()
-		err := a.punchUnbacked(d, f, at, min(at+stepExtents, end))
+		err := a.punchUnbacked(d, f, at, min(at+Step, end))
 		a.growMu.Unlock()
 		if err != nil {
 			return err
@@ -193,10 +183,10 @@ func (a *allocator) punchUnusedIn(d *dataFile, f vfs.File, stop func() bool) err
 	return f.Sync()
 }
 
-// grow allocates space for up to stepExtents extents, unless the slack is already at least "want". It returns
+// grow allocates space for up to Step extents, unless the slack is already at least "want". It returns
 // false if the brick's limit is reached or the file system is full. If the argument "polite" is false, it
 // ignores the limit and the file system's reserve.
-func (a *allocator) grow(want int64, polite bool) (bool, error) {
+func (a *Allocator) grow(want int64, polite bool) (bool, error) {
 	if a.usedUnknown.Load() {
 		return false, nil
 	}
@@ -214,7 +204,7 @@ func (a *allocator) grow(want int64, polite bool) (bool, error) {
 	} else if spare, err := a.spare(); err != nil {
 		return false, err
 	} else {
-		room = min(room, spare/extentSize)
+		room = min(room, spare/Size)
 	}
 	// A quota may be reached long before the file system is full, so halve the request until it succeeds.
 	for n := min(room, a.growStep); n > 0; n /= 2 {
@@ -223,7 +213,7 @@ func (a *allocator) grow(want int64, polite bool) (bool, error) {
 			a.repay()
 		}
 		if got > 0 || err != nil {
-			a.setGrowStep(min(2*n, stepExtents), false)
+			a.setGrowStep(min(2*n, Step), false)
 			return got > 0, err
 		}
 		a.setGrowStep(max(n/2, 1), n == 1)
@@ -232,7 +222,7 @@ func (a *allocator) grow(want int64, polite bool) (bool, error) {
 }
 
 // setGrowStep sets the size of the next request, and whether the file system refused even one extent.
-func (a *allocator) setGrowStep(next int64, refused bool) {
+func (a *Allocator) setGrowStep(next int64, refused bool) {
 	a.mu.Lock()
 	a.growStep, a.refused = next, refused
 	a.mu.Unlock()
@@ -240,7 +230,7 @@ func (a *allocator) setGrowStep(next int64, refused bool) {
 
 // spare returns how many more bytes of the file system may be used for data. A negative number means that
 // part of the reserve is in use.
-func (a *allocator) spare() (int64, error) {
+func (a *Allocator) spare() (int64, error) {
 	avail, total, err := a.fs.Free()
 	if err != nil {
 		return 0, fmt.Errorf("brick: %w", err)
@@ -249,18 +239,18 @@ func (a *allocator) spare() (int64, error) {
 }
 
 // roomToGrow returns how many more bytes the file system and the brick's limit allow for extents, or 0 if that is unknown.
-func (a *allocator) roomToGrow() int64 {
+func (a *Allocator) roomToGrow() int64 {
 	spare, err := a.spare()
 	if err != nil {
 		return 0
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return min(spare/extentSize, a.limit-a.used-a.free) * extentSize
+	return min(spare/Size, a.limit-a.used-a.free) * Size
 }
 
-// allocateFor allocates space for a journal file from the space that is available for data.
-func (a *allocator) allocateFor(f vfs.File, bytes int64) error {
+// AllocateFor allocates space for a journal file from the space that is available for data.
+func (a *Allocator) AllocateFor(f vfs.File, bytes int64) error {
 	a.growMu.Lock()
 	defer a.growMu.Unlock()
 	if spare, err := a.spare(); err != nil || spare < bytes {
@@ -275,7 +265,7 @@ const reserveParts = 50
 
 // growRun allocates space for up to n adjacent extents, in the first file that has unbacked extents or else
 // in a new file.
-func (a *allocator) growRun(n int64) (got int64, err error) {
+func (a *Allocator) growRun(n int64) (got int64, err error) {
 	a.mu.Lock()
 	files := len(a.files)
 	a.mu.Unlock()
@@ -295,7 +285,7 @@ func (a *allocator) growRun(n int64) (got int64, err error) {
 		if err := a.allocate(d, from, end); vfs.Full(err) {
 			return 0, nil
 		} else if err != nil {
-			return 0, fmt.Errorf("brick: allocate in %s: %w", dataName(d.index), err)
+			return 0, fmt.Errorf("brick: allocate in %s: %w", FileName(d.index), err)
 		}
 		return a.markBacked(d, from, end), nil
 	}
@@ -304,13 +294,13 @@ func (a *allocator) growRun(n int64) (got int64, err error) {
 
 // allocate asks the file system for the space of a range of extents. If the file system is full, the extents
 // that were unbacked stay unbacked.
-func (a *allocator) allocate(d *dataFile, from, end int) error {
-	f, err := a.open.get(d.index, vfs.Direct)
+func (a *Allocator) allocate(d *dataFile, from, end int) error {
+	f, err := a.Files.Get(d.index, vfs.Direct)
 	if err != nil {
 		return err
 	}
-	defer a.open.put(f)
-	if err = f.Allocate(int64(from)*extentSize, int64(end-from)*extentSize, false); err == nil {
+	defer a.Files.Put(f)
+	if err = f.Allocate(int64(from)*Size, int64(end-from)*Size, false); err == nil {
 		err = f.Sync()
 	}
 	if vfs.Full(err) { // a part of the range may have been allocated
@@ -320,17 +310,17 @@ func (a *allocator) allocate(d *dataFile, from, end int) error {
 }
 
 // hole returns a range of extents to allocate. The range starts at the first unbacked extent at or after the
-// index "at". It ends at the next multiple of stepExtents, or earlier if it would contain more than n
+// index "at". It ends at the next multiple of Step, or earlier if it would contain more than n
 // unbacked extents.
 func (d *dataFile) hole(at int, n int64) (from, end int) {
-	for ; at < extentsPerFile; at = (at/64 + 1) * 64 {
+	for ; at < PerFile; at = (at/64 + 1) * 64 {
 		m := ^(d.backed[at/64] | d.used[at/64]) >> (at % 64) << (at % 64)
 		if m == 0 {
 			continue
 		}
 		from = at/64*64 + bits.TrailingZeros64(m)
 		end = from
-		for stop := (from/stepExtents + 1) * stepExtents; end < stop && n > 0; end++ {
+		for stop := (from/Step + 1) * Step; end < stop && n > 0; end++ {
 			if !d.isBacked(end) {
 				n--
 			}
@@ -342,7 +332,7 @@ func (d *dataFile) hole(at int, n int64) (from, end int) {
 
 // punchUnbacked punches the unbacked extents of a range, with one call for each contiguous run. The caller
 // holds growMu or is the allocator's only user.
-func (a *allocator) punchUnbacked(d *dataFile, f vfs.File, from, end int) error {
+func (a *Allocator) punchUnbacked(d *dataFile, f vfs.File, from, end int) error {
 	for {
 		a.mu.Lock()
 		for from < end && d.isBacked(from) {
@@ -356,9 +346,9 @@ func (a *allocator) punchUnbacked(d *dataFile, f vfs.File, from, end int) error 
 		if from == next {
 			return nil
 		}
-		err := f.Punch(int64(from)*extentSize, int64(next-from)*extentSize)
+		err := f.Punch(int64(from)*Size, int64(next-from)*Size)
 		if err != nil && !errors.Is(err, errors.ErrUnsupported) && !vfs.Full(err) {
-			return fmt.Errorf("brick: punch %s: %w", dataName(d.index), err)
+			return fmt.Errorf("brick: punch %s: %w", FileName(d.index), err)
 		}
 		from = next
 	}
@@ -368,7 +358,7 @@ func (a *allocator) punchUnbacked(d *dataFile, f vfs.File, from, end int) error 
 func (d *dataFile) isBacked(i int) bool { return (d.backed[i/64]|d.used[i/64])>>(i%64)&1 != 0 }
 
 // markBacked makes the unbacked extents of a range free, and returns their number.
-func (a *allocator) markBacked(d *dataFile, from, end int) (got int64) {
+func (a *Allocator) markBacked(d *dataFile, from, end int) (got int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for e := from; e < end; e++ {
@@ -377,7 +367,7 @@ func (a *allocator) markBacked(d *dataFile, from, end int) (got int64) {
 		}
 		d.backed[e/64] |= 1 << (e % 64)
 		if (e+1)%groupExtents == 0 || e+1 == end {
-			a.rows.update(d, uint64(d.index)*extentsPerFile+uint64(e))
+			a.rows.update(d, uint64(d.index)*PerFile+uint64(e))
 		}
 	}
 	d.free += int(got)
@@ -386,14 +376,14 @@ func (a *allocator) markBacked(d *dataFile, from, end int) (got int64) {
 }
 
 // addFile creates another data file. It returns false if there is no room for one.
-func (a *allocator) addFile() (bool, error) {
+func (a *Allocator) addFile() (bool, error) {
 	a.mu.Lock()
 	i := len(a.files)
 	a.mu.Unlock()
 	if i >= filesMax {
 		return false, nil
 	}
-	err := a.open.create(i)
+	err := a.Files.create(i)
 	if vfs.Full(err) {
 		return false, nil
 	} else if err != nil {

@@ -1,4 +1,4 @@
-package brick
+package extent
 
 import (
 	"io/fs"
@@ -57,13 +57,13 @@ func TestOpenFiles(t *testing.T) {
 	if err := c.MkdirAll("data"); err != nil {
 		t.Fatal(err)
 	}
-	var x openFiles
+	var x Files
 	x.init(c, most)
 	for i := range files {
 		if err := x.create(i); err != nil {
 			t.Fatal(err)
 		}
-		f, err := x.get(i, vfs.Direct)
+		f, err := x.Get(i, vfs.Direct)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -72,7 +72,7 @@ func TestOpenFiles(t *testing.T) {
 		if _, err := f.WriteAt(b, 0); err != nil {
 			t.Fatal(err)
 		}
-		x.put(f)
+		x.Put(f)
 	}
 	var wg sync.WaitGroup
 	for w := range 4 {
@@ -81,7 +81,7 @@ func TestOpenFiles(t *testing.T) {
 			b := vfs.AlignedBuffer(vfs.BlockSize)
 			for range 2000 {
 				i := rng.IntN(files)
-				f, err := x.get(i, vfs.Direct|vfs.Mode(rng.IntN(2))*vfs.DSync)
+				f, err := x.Get(i, vfs.Direct|vfs.Mode(rng.IntN(2))*vfs.DSync)
 				if err != nil {
 					t.Error(err)
 					return
@@ -89,7 +89,7 @@ func TestOpenFiles(t *testing.T) {
 				if _, err := f.ReadAt(b, 0); err != nil || b[0] != byte(i) {
 					t.Errorf("file %d is %d: %v", i, b[0], err)
 				}
-				x.put(f)
+				x.Put(f)
 			}
 		})
 	}
@@ -99,27 +99,27 @@ func TestOpenFiles(t *testing.T) {
 	}
 	c.limit = 5 // the process needs the others
 	for i := range files {
-		f, err := x.get(i, vfs.Direct)
+		f, err := x.Get(i, vfs.Direct)
 		if err != nil {
 			t.Fatal(err)
 		}
-		x.put(f)
+		x.Put(f)
 	}
-	var all []*openFile
+	var all []*File
 	for i := range 5 {
-		f, err := x.get(i, vfs.Direct)
+		f, err := x.Get(i, vfs.Direct)
 		if err != nil {
 			t.Fatal(err)
 		}
 		all = append(all, f)
 	}
-	if _, err := x.get(7, vfs.Direct); !vfs.Full(err) {
+	if _, err := x.Get(7, vfs.Direct); !vfs.Full(err) {
 		t.Errorf("with all in use: %v", err)
 	}
 	for _, f := range all {
-		x.put(f)
+		x.Put(f)
 	}
-	if err := x.close(); err != nil || c.open != 0 {
+	if err := x.Close(); err != nil || c.open != 0 {
 		t.Errorf("%d are left open: %v", c.open, err)
 	}
 }

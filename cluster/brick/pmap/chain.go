@@ -1,13 +1,14 @@
-package brick
+package pmap
 
 import (
 	"encoding/binary"
+	"errors"
 	"math/bits"
 
 	"petal/placement"
 )
 
-// A chain is the cached result of lookupAlong: the entries that decide all blocks of a chunk for one lineage, as they
+// A chain is the cached result of LookupAlong: the entries that decide all blocks of a chunk for one lineage, as they
 // were at one moment. hotEntries holds at most one chain for each chunk, and forgets it when the chunk changes in any
 // epoch. A chain exists only in memory:
 //
@@ -29,9 +30,9 @@ func lineageID(lineage []placement.Epoch) uint64 {
 	return h
 }
 
-// lookupChain is like lookupAlong, but uses and caches the chunk's chain. It may stop as soon as each block of the chunk
-// has been found. With noWait, it returns errNotInMemory instead of reading the map.
-func (m *pmap) lookupChain(k placement.Key, lineage []placement.Epoch, noWait bool, f func(placement.Epoch, *entry) bool) error {
+// LookupChain is like LookupAlong, but uses and caches the chunk's chain. It may stop as soon as each block of the chunk
+// has been found. With noWait, it returns ErrNotInMemory instead of reading the map.
+func (m *Map) LookupChain(k placement.Key, lineage []placement.Epoch, noWait bool, f func(placement.Epoch, *Entry) bool) error {
 	var buf [hotValueMax]byte
 	le, id := binary.LittleEndian, lineageID(lineage)
 	chain, gen, ok := m.hot.value(chainKey(k), buf[:0])
@@ -39,18 +40,18 @@ func (m *pmap) lookupChain(k placement.Key, lineage []placement.Epoch, noWait bo
 		return visitChain(chain[8:], f)
 	}
 	if noWait {
-		return errNotInMemory
+		return ErrNotInMemory
 	}
 	chain = le.AppendUint64(buf[:0], id)
 	wanted, found := true, placement.Mask(0)
-	err := m.lookupAlong(k, lineage, func(epoch placement.Epoch, e *entry) bool {
+	err := m.LookupAlong(k, lineage, func(epoch placement.Epoch, e *Entry) bool {
 		wanted = wanted && f(epoch, e)
 		if len(chain) <= hotValueMax {
 			n := len(chain)
-			chain = e.append(append(le.AppendUint32(chain, uint32(epoch)), 0))
+			chain = e.Append(append(le.AppendUint32(chain, uint32(epoch)), 0))
 			chain[n+4] = byte(len(chain) - n - 5) // if this overflows, the chain is too long to be cached
 		}
-		found |= e.held() | e.Zero
+		found |= e.Held() | e.Zero
 		return found != placement.Full && (wanted || len(chain) <= hotValueMax)
 	})
 	if err == nil && len(chain) <= hotValueMax {
@@ -60,14 +61,17 @@ func (m *pmap) lookupChain(k placement.Key, lineage []placement.Epoch, noWait bo
 }
 
 // visitChain calls f with the encoded entries of a chain, until f returns false.
-func visitChain(entries []byte, f func(placement.Epoch, *entry) bool) error {
-	var e entry
+func visitChain(entries []byte, f func(placement.Epoch, *Entry) bool) error {
+	var e Entry
 	for len(entries) > 0 {
 		epoch, end := placement.Epoch(binary.LittleEndian.Uint32(entries)), 5+int(entries[4])
-		if err := parseEntry(entries[5:end], &e); err != nil || !f(epoch, &e) {
+		if err := ParseEntry(entries[5:end], &e); err != nil || !f(epoch, &e) {
 			return err
 		}
 		entries = entries[end:]
 	}
 	return nil
 }
+
+// ErrNotInMemory means that a lookup which must not wait would have to consult the map.
+var ErrNotInMemory = errors.New("brick: the location of the blocks is not in memory")

@@ -1,4 +1,4 @@
-package brick
+package extent
 
 import (
 	"errors"
@@ -9,21 +9,21 @@ import (
 	"petal/journal/vfs"
 )
 
-// openFiles is an LRU cache of open data files. It needs a limit because there is one file for each GiB, and
+// Files is an LRU cache of open data files. It needs a limit because there is one file for each GiB, and
 // a process may open only some tens of thousands.
 //
-//	      get            put by the last user
+//	      Get            Put by the last user
 //	closed ---> in use ---------------------------> idle ---> closed
-//	               ^------------ get -----------------'
+//	               ^------------ Get -----------------'
 //
-// Users sync their writes before they call put.
-type openFiles struct {
+// Users sync their writes before they call Put. The methods are safe for concurrent use.
+type Files struct {
 	fs vfs.FS
 
 	mu   sync.Mutex
 	max  int
-	open map[fileID]*openFile
-	idle openFile // sentinel of a ring; next is the least recently used file
+	open map[fileID]*File
+	idle File // sentinel of a ring; next is the least recently used file
 }
 
 type fileID struct {
@@ -31,12 +31,19 @@ type fileID struct {
 	how   vfs.Mode // Direct for reads and destage; with DSync for whole extents
 }
 
-type openFile struct {
+// File is an open data file. Return it with Put, and do not close it.
+type File struct {
 	vfs.File
 	id         fileID
 	users      int
-	next, prev *openFile // while idle
+	next, prev *File // while idle
 }
+
+// Index returns the number of the file.
+func (f *File) Index() int { return f.id.index }
+
+// Mode returns how the file was opened.
+func (f *File) Mode() vfs.Mode { return f.id.how }
 
 // A brick's default limit of open files is the process's limit divided by openFilesPart, but at least openFilesMin and
 // at most openFilesMax. The remaining file descriptors are for other bricks, maps and connections.
@@ -46,7 +53,8 @@ const (
 	openFilesMin  = 64
 )
 
-func openFilesDefault() int {
+// DefaultOpenFiles returns the default for Options.OpenFiles.
+func DefaultOpenFiles() int {
 	var r syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &r); err != nil {
 		return openFilesMin
@@ -54,14 +62,14 @@ func openFilesDefault() int {
 	return int(max(openFilesMin, min(openFilesMax, r.Cur/openFilesPart)))
 }
 
-func (x *openFiles) init(fsys vfs.FS, most int) {
-	x.fs, x.max, x.open = fsys, most, map[fileID]*openFile{}
+func (x *Files) init(fsys vfs.FS, most int) {
+	x.fs, x.max, x.open = fsys, most, map[fileID]*File{}
 	x.idle.next, x.idle.prev = &x.idle, &x.idle
 }
 
-// get returns an open data file, which stays open until put. It does not wait. If the process cannot open
+// Get returns an open data file, which stays open until Put. It does not wait. If the process cannot open
 // more files and none is idle, the error satisfies vfs.Full.
-func (x *openFiles) get(index int, how vfs.Mode) (*openFile, error) {
+func (x *Files) Get(index int, how vfs.Mode) (*File, error) {
 	id := fileID{index, how}
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -69,9 +77,9 @@ func (x *openFiles) get(index int, how vfs.Mode) (*openFile, error) {
 		return f.take(), nil
 	}
 	x.mu.Unlock()
-	file, err := x.fs.Open(dataName(index), how)
+	file, err := x.fs.Open(FileName(index), how)
 	for vfs.Full(err) && x.shrink() {
-		file, err = x.fs.Open(dataName(index), how)
+		file, err = x.fs.Open(FileName(index), how)
 	}
 	x.mu.Lock()
 	if err != nil {
@@ -81,14 +89,14 @@ func (x *openFiles) get(index int, how vfs.Mode) (*openFile, error) {
 		file.Close()
 		return f.take(), nil
 	}
-	f := &openFile{File: file, id: id, users: 1}
+	f := &File{File: file, id: id, users: 1}
 	x.open[id] = f
 	x.trim()
 	return f, nil
 }
 
-// getOpen is like get, but returns nil instead of opening the file.
-func (x *openFiles) getOpen(index int, how vfs.Mode) *openFile {
+// GetOpen is like Get, but returns nil instead of opening the file.
+func (x *Files) GetOpen(index int, how vfs.Mode) *File {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if f := x.open[fileID{index, how}]; f != nil {
@@ -97,8 +105,8 @@ func (x *openFiles) getOpen(index int, how vfs.Mode) *openFile {
 	return nil
 }
 
-// take adds a user to the file. The caller holds openFiles.mu.
-func (f *openFile) take() *openFile {
+// take adds a user to the file. The caller holds Files.mu.
+func (f *File) take() *File {
 	if f.users == 0 {
 		f.next.prev, f.prev.next = f.prev, f.next
 	}
@@ -106,8 +114,8 @@ func (f *openFile) take() *openFile {
 	return f
 }
 
-// put releases a file that get returned.
-func (x *openFiles) put(f *openFile) {
+// Put releases a file that Get returned.
+func (x *Files) Put(f *File) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if f.users--; f.users == 0 {
@@ -118,13 +126,13 @@ func (x *openFiles) put(f *openFile) {
 }
 
 // trim closes idle files beyond the limit. The caller holds x.mu.
-func (x *openFiles) trim() {
+func (x *Files) trim() {
 	for len(x.open) > x.max && x.idle.next != &x.idle {
 		x.closeOldest()
 	}
 }
 
-func (x *openFiles) closeOldest() {
+func (x *Files) closeOldest() {
 	f := x.idle.next.take()
 	delete(x.open, f.id)
 	f.Close() // everything in it is durable already
@@ -132,7 +140,7 @@ func (x *openFiles) closeOldest() {
 
 // shrink closes an idle file and lowers the limit, because the process is short of file descriptors. It
 // reports whether there was an idle file.
-func (x *openFiles) shrink() bool {
+func (x *Files) shrink() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.idle.next == &x.idle {
@@ -144,8 +152,8 @@ func (x *openFiles) shrink() bool {
 	return true
 }
 
-// close closes all files. None may be in use.
-func (x *openFiles) close() error {
+// Close closes all files. None may be in use.
+func (x *Files) Close() error {
 	var err error
 	for _, f := range x.open {
 		err = errors.Join(err, f.Close())
@@ -154,19 +162,9 @@ func (x *openFiles) close() error {
 	return err
 }
 
-// awaitFile is like openFiles.get, but waits until the file can be opened. To avoid a deadlock, the caller
-// must not hold another data file.
-func (b *Brick) awaitFile(index int, how vfs.Mode) (*openFile, error) {
-	f, err := b.alloc.open.get(index, how)
-	for vfs.Full(err) && b.Failed() == nil && b.pause() {
-		f, err = b.alloc.open.get(index, how)
-	}
-	return f, err
-}
-
 // create makes a data file. The file is durable on return.
-func (x *openFiles) create(index int) error {
-	f, err := x.fs.Create(dataName(index), vfs.Direct)
+func (x *Files) create(index int) error {
+	f, err := x.fs.Create(FileName(index), vfs.Direct)
 	if err == nil {
 		err = f.Close()
 	}
@@ -176,9 +174,9 @@ func (x *openFiles) create(index int) error {
 	return x.fs.SyncDir("data")
 }
 
-// syncAll syncs the files concurrently, so that the drive flushes its cache a few times instead of once for
+// SyncAll syncs the files concurrently, so that the drive flushes its cache a few times instead of once for
 // each file.
-func syncAll(files []*openFile) error {
+func SyncAll(files []*File) error {
 	if len(files) == 1 {
 		return files[0].Sync()
 	}

@@ -1,4 +1,4 @@
-package brick
+package extent
 
 import (
 	"bytes"
@@ -35,8 +35,8 @@ type openRow struct {
 }
 
 const (
-	groupExtents = RunChunks
-	fileGroups   = extentsPerFile / groupExtents
+	groupExtents = 1 << 20 / Size
+	fileGroups   = PerFile / groupExtents
 	openRowsMax  = 32 // a row whose write has failed stays open until this many newer rows are open
 )
 
@@ -64,7 +64,7 @@ func (t *rowTable) available(d *dataFile, extent uint64) uint16 {
 
 // update recomputes the class of an extent's group. It must follow every change to the free or held extents.
 func (t *rowTable) update(d *dataFile, extent uint64) {
-	class := &d.classes[extent%extentsPerFile/groupExtents]
+	class := &d.classes[extent%PerFile/groupExtents]
 	if *class != 0 {
 		t.count[*class]--
 	}
@@ -93,11 +93,11 @@ func (t *rowTable) bestClass(n int) (best int) {
 // find returns the first extent of a run of n <= class extents, in the next group of a class that is not empty. The
 // groups are visited in ascending order, which keeps the seeks of a hard drive short.
 func (t *rowTable) find(files []*dataFile, class, n int) uint64 {
-	file, from := int(t.cursor[class]/extentsPerFile), int(t.cursor[class]%extentsPerFile/groupExtents)
+	file, from := int(t.cursor[class]/PerFile), int(t.cursor[class]%PerFile/groupExtents)
 	for range len(files) + 1 {
 		if d := files[file]; d.free >= class {
 			if i := bytes.IndexByte(d.classes[from:], byte(class)); i >= 0 {
-				group := uint64(file)*extentsPerFile + uint64(from+i)*groupExtents
+				group := uint64(file)*PerFile + uint64(from+i)*groupExtents
 				starts := t.available(d, group)
 				for range n - 1 {
 					starts &= starts >> 1
@@ -114,14 +114,14 @@ func (t *rowTable) find(files []*dataFile, class, n int) uint64 {
 // choose returns an extent for chunk k, whose write continues with the given number of chunks (Record.Ahead). At least
 // one extent must be free. The caller must mark the extent as used before it releases the mutex.
 func (t *rowTable) choose(files []*dataFile, k placement.Key, ahead int) uint64 {
-	if x, ok := t.held(k); ok && files[x/extentsPerFile].groupFree(x)>>(x%groupExtents)&1 != 0 { // giveBack may have taken the extent
+	if x, ok := t.held(k); ok && files[x/PerFile].groupFree(x)>>(x%groupExtents)&1 != 0 { // GiveBack may have taken the extent
 		return x
 	}
 	want := min(1+ahead, groupExtents)
 	for len(t.open) >= openRowsMax || t.bestClass(want) == 0 {
 		oldest := t.open[0].first
 		t.open = slices.Delete(t.open, 0, 1)
-		t.update(files[oldest/extentsPerFile], oldest)
+		t.update(files[oldest/PerFile], oldest)
 	}
 	class := t.bestClass(want)
 	t.wanted = t.wanted || want > 1 && (class < want || class == groupExtents)
@@ -138,7 +138,7 @@ func (t *rowTable) held(k placement.Key) (extent uint64, ok bool) {
 	for i := len(t.open) - 1; i >= 0; i-- {
 		o := &t.open[i]
 		distance := uint64(k.Chunk - o.key.Chunk)
-		if epochOf(k) != epochOf(o.key) || distance >= groupExtents {
+		if k.Family != o.key.Family || k.Node != o.key.Node || distance >= groupExtents {
 			continue
 		}
 		if m := uint16(1) << (o.first%groupExtents + distance); o.held&m != 0 {
@@ -152,10 +152,26 @@ func (t *rowTable) held(k placement.Key) (extent uint64, ok bool) {
 	return 0, false
 }
 
+// TakeRows takes up to n extents in rows of 1 MiB, without a reservation. It returns fewer if it finds too few rows, and
+// none if there is no space for all. It may wait for the drive.
+func (a *Allocator) TakeRows(n int) []uint64 {
+	if a.Reserve(int64(n)) != nil {
+		return nil
+	}
+	defer a.Unreserve(int64(n))
+	row := a.takeRun(n)
+	if len(row) < n {
+		if grew, _ := a.grow(a.Slack()+groupExtents, true); grew { // the next write that needs space reports any error
+			row = append(row, a.takeRun(n-len(row))...)
+		}
+	}
+	return row
+}
+
 // takeRun takes n free extents in rows of a whole group, and a shorter row for the rest. The rows are adjacent wherever
 // the free groups are. It stops at the first row that it cannot find. The caller must reserve n extents before the call
 // and unreserve them afterwards.
-func (a *allocator) takeRun(n int) (row []uint64) {
+func (a *Allocator) takeRun(n int) (row []uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for len(row) < n {
@@ -177,13 +193,13 @@ func (a *allocator) takeRun(n int) (row []uint64) {
 // singly between used ones and would never form a row again. renewRows allocates whole groups, and returns as many
 // scattered extents to the file system, so the brick takes no more space than it would without rows. renewRows does
 // nothing unless space is ample.
-func (a *allocator) renewRows() error {
+func (a *Allocator) renewRows() error {
 	a.mu.Lock()
 	wanted := a.rows.wanted
 	a.rows.wanted = false
-	due := wanted && (a.rows.count[groupExtents]*groupExtents < stepExtents || a.unclaimedLocked() < 2*stepExtents)
+	due := wanted && (a.rows.count[groupExtents]*groupExtents < Step || a.unclaimedLocked() < 2*Step)
 	a.mu.Unlock()
-	if !due || a.usedUnknown.Load() || a.roomToGrow() < ampleBytes {
+	if !due || a.usedUnknown.Load() || a.roomToGrow() < AmpleBytes {
 		return nil
 	}
 	got, err := a.backGroups()
@@ -192,7 +208,7 @@ func (a *allocator) renewRows() error {
 	}
 	a.mu.Lock()
 	var scattered []uint64
-	for range min(got, a.unclaimedLocked()-2*stepExtents) { // growAhead would have allocated the others anyway
+	for range min(got, a.unclaimedLocked()-2*Step) { // GrowAhead would have allocated the others anyway
 		class := a.rows.bestClass(1)
 		if class == 0 || class == groupExtents {
 			break
@@ -205,17 +221,17 @@ func (a *allocator) renewRows() error {
 	return a.punch(scattered)
 }
 
-// backGroups allocates space for up to stepExtents extents in whole groups, and returns their number. It adds a file
+// backGroups allocates space for up to Step extents in whole groups, and returns their number. It adds a file
 // only while the files are less than about twice as large as the space that they take, because each file needs memory.
-func (a *allocator) backGroups() (got int64, err error) {
+func (a *Allocator) backGroups() (got int64, err error) {
 	a.growMu.Lock()
 	defer a.growMu.Unlock()
-	for i := 0; got < stepExtents; {
+	for i := 0; got < Step; {
 		a.mu.Lock()
-		files, mayAdd := a.files, int64(len(a.files)-2)*extentsPerFile < 2*(a.used+a.free)
+		files, mayAdd := a.files, int64(len(a.files)-2)*PerFile < 2*(a.used+a.free)
 		from, end := 0, 0
 		for ; i < len(files); i++ {
-			if from, end = files[i].unbackedGroups(int(stepExtents - got)); from < end {
+			if from, end = files[i].unbackedGroups(int(Step - got)); from < end {
 				break
 			}
 		}
@@ -232,7 +248,7 @@ func (a *allocator) backGroups() (got int64, err error) {
 		if err := a.allocate(files[i], from, end); vfs.Full(err) {
 			break
 		} else if err != nil {
-			return got, fmt.Errorf("brick: allocate in %s: %w", dataName(i), err)
+			return got, fmt.Errorf("brick: allocate in %s: %w", FileName(i), err)
 		}
 		got += a.markBacked(files[i], from, end)
 		a.repay()
@@ -243,10 +259,10 @@ func (a *allocator) backGroups() (got int64, err error) {
 // unbackedGroups returns the file's first range of whole groups that have no space allocated, with at most n extents.
 func (d *dataFile) unbackedGroups(n int) (from, end int) {
 	unbacked := func(i int) bool { return groupBits(&d.backed, uint64(i))|groupBits(&d.used, uint64(i)) == 0 }
-	for from < extentsPerFile && !unbacked(from) {
+	for from < PerFile && !unbacked(from) {
 		from += groupExtents
 	}
-	for end = from; end < min(from+n, extentsPerFile) && unbacked(end); {
+	for end = from; end < min(from+n, PerFile) && unbacked(end); {
 		end += groupExtents
 	}
 	return from, end

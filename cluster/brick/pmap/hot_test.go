@@ -1,22 +1,23 @@
-package brick
+package pmap
 
 import (
 	"math/rand/v2"
 	"testing"
 
+	"petal/cluster/brick/extent"
 	"petal/placement"
 )
 
 // randomEntry returns an absent entry, or one with 1 to 16 blocks in an extent.
-func randomEntry(r *rand.Rand) (e entry, value []byte) {
+func randomEntry(r *rand.Rand) (e Entry, value []byte) {
 	if r.IntN(8) == 0 {
 		return e, nil
 	}
-	e = entry{Kind: kindExtent, Extent: r.Uint64N(maxExtent), Valid: placement.Span(0, 1+r.IntN(placement.BlocksPerChunk))}
+	e = Entry{Kind: KindExtent, Extent: r.Uint64N(extent.Max), Valid: placement.Span(0, 1+r.IntN(placement.BlocksPerChunk))}
 	for i := range e.Valid.All() {
 		e.Sum[i] = r.Uint32()
 	}
-	return e, e.append(nil)
+	return e, e.Append(nil)
 }
 
 // TestHotEntriesAreCurrent checks that the cache returns only the map's present entries while it grows and evicts, even if
@@ -24,12 +25,12 @@ func randomEntry(r *rand.Rand) (e entry, value []byte) {
 func TestHotEntriesAreCurrent(t *testing.T) {
 	const chunks = 20_000
 	r, h := rand.New(rand.NewPCG(1, 2)), &hotEntries{limit: 700 << 10}
-	entries, values := make([]entry, chunks), make([][]byte, chunks)
+	entries, values := make([]Entry, chunks), make([][]byte, chunks)
 	hits := 0
 	for range 200_000 {
 		c := r.IntN(chunks)
 		k := placement.Key{Family: 1, Node: 1 + placement.Epoch(c%3), Chunk: placement.Chunk(c / 3)}
-		var got entry
+		var got Entry
 		gen, ok := h.get(k, &got)
 		if ok && got != entries[c] {
 			t.Fatalf("%v: got %+v, want %+v", k, got, entries[c])
@@ -57,8 +58,8 @@ func TestHotEntriesAreCurrent(t *testing.T) {
 // TestHotEntriesCoverage checks that the smallest cache holds the entries of nearly all chunks of 2 GiB.
 func TestHotEntriesCoverage(t *testing.T) {
 	const chunks = 2 << 30 / placement.ChunkSize
-	h, e := &hotEntries{limit: hotBytesMin + 2<<20}, entry{Kind: kindExtent, Valid: placement.Full}
-	value, misses := e.append(nil), 0
+	h, e := &hotEntries{limit: hotBytesMin + 2<<20}, Entry{Kind: KindExtent, Valid: placement.Full}
+	value, misses := e.Append(nil), 0
 	for range 3 {
 		misses = 0
 		for c := range placement.Chunk(chunks) {

@@ -1,15 +1,17 @@
-package brick
+package pmap
 
 import (
 	"errors"
 	"os"
 	"strings"
-	"time"
 
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"petal/journal/vfs"
 )
+
+// RealFS returns the file system for a map on a real drive.
+func RealFS() pebblefs.FS { return realMapFS{pebblefs.Default} }
 
 // realMapFS is the operating system's file system. It reads and syncs the map's tables through package vfs,
 // as is done for data files, so that the rest of the node keeps running while the map waits for the drive.
@@ -63,36 +65,15 @@ func (o orderedFS) Create(name string, c pebblefs.DiskWriteCategory) (pebblefs.F
 
 // retryFS is the map's file system while a brick is open. It retries any operation that fails for lack of
 // space or file descriptors, because Pebble cannot recover from a failed write of its manifest and the brick
-// cannot work without the map. Before a retry, it releases the ballast to make room. Once the ballast is gone,
-// it waits until something else frees space.
+// cannot work without the map.
 type retryFS struct {
 	pebblefs.FS
 	await func() bool // waits before a retry; returns false to give up
 }
 
-// retryingMapFS wraps the map's file system. While the brick is being opened, operations fail instead of
-// waiting.
-func (b *Brick) retryingMapFS() pebblefs.FS {
-	return retryFS{b.o.MapFS, b.awaitSpace}
-}
-
-// awaitSpace is called when an operation has failed for lack of space. It waits until a retry is worthwhile,
-// or returns false if the caller should give up.
-func (b *Brick) awaitSpace() bool {
-	b.destager.starved.waiters.Add(1)
-	defer b.destager.starved.waiters.Add(-1)
-	return b.alloc.ballast.release() || b.pause()
-}
-
-// pause sleeps briefly so that resources can be freed. It returns false without sleeping while the brick is
-// being opened or closed.
-func (b *Brick) pause() bool {
-	if !b.mapOpen.Load() || b.stopping() {
-		return false
-	}
-	time.Sleep(retryPause)
-	return true
-}
+// Retrying returns a file system that repeats operations which fail for lack of space or file descriptors. It calls await
+// before each repetition, and gives up if that returns false.
+func Retrying(fsys pebblefs.FS, await func() bool) pebblefs.FS { return retryFS{fsys, await} }
 
 func (r retryFS) Unwrap() pebblefs.FS { return r.FS }
 

@@ -1,4 +1,4 @@
-package brick
+package extent
 
 import (
 	"math/bits"
@@ -10,13 +10,17 @@ import (
 // epoch. Without slots, a random 4 KiB write would take sixteen times its size. Like extents, freed slots wait
 // for a map flush before they are reused.
 //
-//	unused extent --openFrags()--> open for one epoch --(all slots taken)--> closed
+//	unused extent --OpenFrags()--> open for one epoch --(all slots taken)--> closed
 //	     ^                            |         ^                             |
 //	     '------(no slot taken)-------+---------+----(some slots are free)----'
 //
 // Each epoch has at most one open extent, from which it takes slots in order. The blocks of a destage batch
 // are therefore adjacent. An extent also usually belongs to a single epoch, and becomes free when that epoch
 // is dropped.
+
+// FragsMax is the normal limit on the number of blocks that a chunk keeps in slots. Only a merge or a block that cannot be
+// copied may exceed it. The limit keeps the chunk's value in the map shorter than that of a full extent.
+const FragsMax = 4
 
 // slotUse records which slots of an extent are taken.
 type slotUse struct {
@@ -29,9 +33,9 @@ type slotUse struct {
 type fragTable struct {
 	open    map[placement.Key]uint64 // each epoch's open extent
 	opener  map[uint64]placement.Key // inverse of open
-	roomy   []uint64                 // extents that again have room for fragsMax slots; entries may be out of date
+	roomy   []uint64                 // extents that again have room for FragsMax slots; entries may be out of date
 	gaps    []uint64                 // extents in which any slot became free; entries may be out of date
-	resting []slot
+	resting []Slot
 }
 
 func (t *fragTable) setOpen(epoch placement.Key, extent uint64) {
@@ -49,9 +53,10 @@ func (t *fragTable) close(extent uint64) {
 	}
 }
 
-// closeEpoch closes the open extent of an epoch whose slots are moving to its parent. Nothing writes to the
+// CloseFrags closes the open extent of an epoch whose slots are moving to its parent. Nothing writes to the
 // epoch any more, so the extent's free slots would stay unused unless other epochs can take them.
-func (t *fragTable) closeEpoch(a *allocator, epoch placement.Key) {
+func (a *Allocator) CloseFrags(epoch placement.Key) {
+	t := &a.frags
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if x, ok := t.open[epoch]; ok {
@@ -62,11 +67,11 @@ func (t *fragTable) closeEpoch(a *allocator, epoch placement.Key) {
 
 // roomy reports whether the extent is in use but has room for the slots of another chunk.
 func (u *slotUse) roomy() bool {
-	return u.used != 0 && blocks(u.used) <= placement.BlocksPerChunk-fragsMax
+	return u.used != 0 && u.used.Len() <= placement.BlocksPerChunk-FragsMax
 }
 
 func (d *dataFile) slotsOf(extent uint64) *slotUse {
-	i := extent % extentsPerFile
+	i := extent % PerFile
 	piece := &d.slots[i/pieceExtents]
 	if *piece == nil {
 		*piece = new([pieceExtents]slotUse)
@@ -74,12 +79,12 @@ func (d *dataFile) slotsOf(extent uint64) *slotUse {
 	return &(*piece)[i%pieceExtents]
 }
 
-func (a *allocator) slotsOf(extent uint64) *slotUse {
-	return a.files[extent/extentsPerFile].slotsOf(extent)
+func (a *Allocator) slotsOf(extent uint64) *slotUse {
+	return a.files[extent/PerFile].slotsOf(extent)
 }
 
-// takeSlot takes the next slot for an epoch. ok is false if the epoch needs a new extent.
-func (a *allocator) takeSlot(epoch placement.Key) (s slot, ok bool) {
+// TakeSlot takes the next slot for an epoch. ok is false if the epoch needs a new extent.
+func (a *Allocator) TakeSlot(epoch placement.Key) (s Slot, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	t := &a.frags
@@ -99,12 +104,12 @@ func (a *allocator) takeSlot(epoch placement.Key) (s slot, ok bool) {
 	if u.used |= 1 << i; u.used == placement.Full {
 		t.close(x)
 	}
-	return slot(x<<4 | uint64(i)), true
+	return Slot(x<<4 | uint64(i)), true
 }
 
-// takeGap takes a free slot in any extent that is not open. A merge frees slots all over the brick, and
+// TakeGap takes a free slot in any extent that is not open. A merge frees slots all over the brick, and
 // reusing them lets the merge proceed without extra space.
-func (a *allocator) takeGap() (s slot, ok bool) {
+func (a *Allocator) TakeGap() (s Slot, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	t := &a.frags
@@ -114,39 +119,39 @@ func (a *allocator) takeGap() (s slot, ok bool) {
 		if _, open := t.opener[x]; !open && u.used != 0 && u.used != placement.Full {
 			i := bits.TrailingZeros16(^uint16(u.used))
 			u.used |= 1 << i
-			return slot(x<<4 | uint64(i)), true
+			return Slot(x<<4 | uint64(i)), true
 		}
 		t.gaps, u.listed = t.gaps[:n-1], false
 	}
 	return 0, false
 }
 
-// openFrags makes a newly taken extent the epoch's open frag extent.
-func (a *allocator) openFrags(epoch placement.Key, extent uint64) {
+// OpenFrags makes a newly taken extent the epoch's open frag extent.
+func (a *Allocator) OpenFrags(epoch placement.Key, extent uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.frags.setOpen(epoch, extent)
 }
 
-// takeAllSlots makes a used extent a frag extent whose slots are all taken.
-func (a *allocator) takeAllSlots(extent uint64) {
+// TakeAllSlots makes a used extent a frag extent whose slots are all taken.
+func (a *Allocator) TakeAllSlots(extent uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.slotsOf(extent).used = placement.Full
 }
 
-// restSlot makes a used slot a resting one, which is not reused until allocator.release frees it.
-func (a *allocator) restSlot(s slot) {
+// RestSlot makes a used slot a resting one, which is not reused until Release frees it.
+func (a *Allocator) RestSlot(s Slot) {
 	a.mu.Lock()
 	a.frags.resting = append(a.frags.resting, s)
 	a.mu.Unlock()
 }
 
 // releaseSlots frees the first n resting slots, and any extent that becomes empty. The caller holds a.mu.
-func (a *allocator) releaseSlots(n int) {
+func (a *Allocator) releaseSlots(n int) {
 	t := &a.frags
 	for _, s := range t.resting[:n] {
-		x := s.extent()
+		x := s.Extent()
 		u := a.slotsOf(x)
 		if u.used>>(s&15)&1 == 0 {
 			panic("brick: a slot freed twice")

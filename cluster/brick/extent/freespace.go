@@ -1,4 +1,4 @@
-package brick
+package extent
 
 import (
 	"sync"
@@ -15,6 +15,7 @@ type spareMeter struct {
 	mu      sync.Mutex    // held by the one caller that waits for an answer
 	ask     chan struct{} // nil if there is no goroutine
 	answer  chan struct{}
+	stop    <-chan struct{}
 	timeout *time.Timer
 	late    atomic.Bool // the last request has not been answered
 }
@@ -25,12 +26,13 @@ const (
 )
 
 // prepare takes the first measurement, and returns the loop of the measuring goroutine.
-func (m *spareMeter) prepare(a *allocator, stop <-chan struct{}) (loop func()) {
+func (m *spareMeter) prepare(a *Allocator, stop <-chan struct{}) (loop func()) {
 	m.measure(a)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.ask, m.answer, m.timeout = make(chan struct{}, 1), make(chan struct{}, 1), time.NewTimer(spareTimeout)
 	m.timeout.Stop()
+	m.stop = stop
 	return func() {
 		for {
 			select {
@@ -44,7 +46,7 @@ func (m *spareMeter) prepare(a *allocator, stop <-chan struct{}) (loop func()) {
 	}
 }
 
-func (m *spareMeter) measure(a *allocator) {
+func (m *spareMeter) measure(a *Allocator) {
 	spare, err := a.spare()
 	if err != nil {
 		spare = unknownSpare
@@ -55,7 +57,7 @@ func (m *spareMeter) measure(a *allocator) {
 // get returns the result of allocator.spare, or unknownSpare. It waits at most spareTimeout for a new
 // measurement, and then returns the previous one. While the drive hangs, later calls return the previous
 // measurement without waiting.
-func (m *spareMeter) get(a *allocator, stop <-chan struct{}) int64 {
+func (m *spareMeter) get(a *Allocator) int64 {
 	if !m.mu.TryLock() {
 		return m.last.Load()
 	}
@@ -78,7 +80,7 @@ func (m *spareMeter) get(a *allocator, stop <-chan struct{}) int64 {
 	case <-m.answer:
 	case <-m.timeout.C:
 		m.late.Store(true)
-	case <-stop:
+	case <-m.stop:
 		m.late.Store(true)
 	}
 	m.timeout.Stop()

@@ -1,4 +1,4 @@
-package brick
+package pmap
 
 import (
 	"errors"
@@ -17,6 +17,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 
+	"petal/cluster/brick/defect"
 	"petal/journal/vfs"
 )
 
@@ -43,7 +44,7 @@ type pebbleErrors struct {
 }
 
 const (
-	retryPause       = 100 * time.Millisecond // between retries
+	errorPause       = 100 * time.Millisecond // between retries
 	errorLogInterval = time.Minute            // between log entries about repeated errors
 )
 
@@ -51,8 +52,9 @@ func (t *pebbleErrors) init(log *slog.Logger) {
 	t.log, t.full, t.failed = log, make(chan struct{}, 1), make(chan struct{})
 }
 
-// notify sets the function that is called, in a new goroutine, when the map fails.
-func (t *pebbleErrors) notify(f func(error)) {
+// OnFail sets the function that is called, in a new goroutine, when the map fails.
+func (m *Map) OnFail(f func(error)) {
+	t := &m.pebbleErrors
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.onFail = f
@@ -67,7 +69,7 @@ func (t *pebbleErrors) background(err error) {
 	space := vfs.Full(err)
 	if !space && !pebble.IsCorruptionError(err) {
 		t.fail(fmt.Errorf("brick: map: %w", err), false)
-		time.Sleep(retryPause) // Pebble retries the operation anyway
+		time.Sleep(errorPause) // Pebble retries the operation anyway
 		return
 	}
 	t.mu.Lock()
@@ -85,7 +87,7 @@ func (t *pebbleErrors) background(err error) {
 		default:
 		}
 	}
-	time.Sleep(retryPause)
+	time.Sleep(errorPause)
 }
 
 // fail records the first cause of the map's failure. The argument "dead" is true if Pebble is unusable.
@@ -126,7 +128,7 @@ func (t *pebbleErrors) Fatalf(format string, a ...any) {
 		}
 	}
 	if !t.open.Load() {
-		panic(f) // in the goroutine that opens the brick, see recoverFatal
+		panic(f) // in the goroutine that opens the brick, see RecoverFatal
 	}
 	t.fail(f, true)
 	runtime.Goexit()
@@ -139,35 +141,35 @@ type mapFatal struct{ text, cause error }
 func (f mapFatal) Error() string { return f.text.Error() }
 func (f mapFatal) Unwrap() error { return f.cause }
 
-// recoverFatal turns a panic of Fatalf into an error.
-func recoverFatal(err *error) {
+// RecoverFatal turns a panic of Fatalf into an error. A function that uses a read-only map must defer it.
+func RecoverFatal(err *error) {
 	switch r := recover().(type) {
 	case nil:
 	case mapFatal:
 		if errno := syscall.Errno(0); errors.As(r.cause, &errno) {
 			*err = fmt.Errorf("brick: map: %w", r.cause)
 		} else {
-			*err = corrupt("map", "is inconsistent: %v", r.text)
+			*err = defect.Corrupt("map", "is inconsistent: %v", r.text)
 		}
 	default:
 		panic(r)
 	}
 }
 
-// mapError wraps an error from Pebble. If a file of the map is damaged or missing, it returns a FormatError.
-func mapError(err error) error {
+// WrapError wraps an error from Pebble. If a file of the map is damaged or missing, it returns a defect.Error.
+func WrapError(err error) error {
 	var errno syscall.Errno
 	switch info := pebble.ExtractDataCorruptionInfo(err); {
 	case info != nil:
-		return corrupt("map", "file %s is damaged: %v", path.Base(info.Path), info.Details)
+		return defect.Corrupt("map", "file %s is damaged: %v", path.Base(info.Path), info.Details)
 	case errors.As(err, &errno) && errno != syscall.ENOENT:
 	case pebble.IsCorruptionError(err), errors.Is(err, fs.ErrNotExist):
-		return corrupt("map", "has a file that is damaged or missing: %v", err)
+		return defect.Corrupt("map", "has a file that is damaged or missing: %v", err)
 	}
 	return fmt.Errorf("brick: map: %w", err)
 }
 
-// mapOpenError is like mapError, but handles a failure to open the map read-only. In that situation, any error
+// mapOpenError is like WrapError, but handles a failure to open the map read-only. In that situation, any error
 // other than a system error means that a file is damaged or missing.
 func mapOpenError(fsys pebblefs.FS, dir string, err error) error {
 	var errno syscall.Errno
@@ -175,10 +177,10 @@ func mapOpenError(fsys pebblefs.FS, dir string, err error) error {
 		return fmt.Errorf("brick: map: %w", err)
 	}
 	if name := badOptions(fsys, dir); name != "" {
-		return &FormatError{ErrCorrupt, "map", fmt.Sprintf("map file %s is damaged: %v", name, err),
-			"remove that file; it holds no data, and the next start recreates it"}
+		return &defect.Error{Kind: defect.ErrCorrupt, Thing: "map", Why: fmt.Sprintf("map file %s is damaged: %v", name, err),
+			Advice: "remove that file; it holds no data, and the next start recreates it"}
 	}
-	return corrupt("map", "has a file that is damaged or missing: %v", err)
+	return defect.Corrupt("map", "has a file that is damaged or missing: %v", err)
 }
 
 // badOptions returns the name of Pebble's newest OPTIONS file if that file cannot be parsed.
@@ -213,14 +215,14 @@ func (t *pebbleErrors) why() error {
 // errMapFull means that the file system had no space for the map when the brick was closed.
 var errMapFull = fmt.Errorf("brick: map: %w; the unflushed changes are safe in the journal", syscall.ENOSPC)
 
-// flush makes the map durable. While the file system is full it waits for space, until stop is closed.
-func (m *pmap) flush(stop <-chan struct{}) error {
+// Flush makes the map durable. While the file system is full it waits for space, until stop is closed.
+func (m *Map) Flush(stop <-chan struct{}) error {
 	t := &m.pebbleErrors
 	select {
 	case <-t.full: // a signal from before this flush
 	default:
 	}
-	done, err := m.db.AsyncFlush()
+	done, err := m.DB.AsyncFlush()
 	if err != nil {
 		return fmt.Errorf("brick: map: %w", err)
 	}

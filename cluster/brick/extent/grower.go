@@ -1,4 +1,4 @@
-package brick
+package extent
 
 import "sync/atomic"
 
@@ -9,9 +9,12 @@ type grower struct {
 	ample atomic.Bool // space was ample when run last checked
 }
 
+// Ample reports whether the goroutines of Start keep extents free, because there is much room to grow.
+func (a *Allocator) Ample() bool { return a.grower.ample.Load() }
+
 // observe wakes run if few extents are unclaimed. It does not block.
 func (g *grower) observe(unclaimed int64) {
-	if unclaimed <= stepExtents {
+	if unclaimed <= Step {
 		select {
 		case g.kick <- struct{}{}:
 		default:
@@ -19,18 +22,18 @@ func (g *grower) observe(unclaimed int64) {
 	}
 }
 
-func (g *grower) run(b *Brick) {
+func (g *grower) run(a *Allocator, stop <-chan struct{}, owner Owner) {
 	for {
 		select {
-		case <-b.stop:
+		case <-stop:
 			return
 		case <-g.kick:
 		}
-		if g.ample.Store(b.alloc.roomToGrow() >= ampleBytes); !g.ample.Load() || b.Failed() != nil {
+		if g.ample.Store(a.roomToGrow() >= AmpleBytes); !g.ample.Load() || owner.Failed() != nil {
 			continue
 		}
-		if err := b.alloc.topUp(); err != nil {
-			b.fail(err)
+		if err := a.topUp(); err != nil {
+			owner.Fail(err)
 		}
 	}
 }
