@@ -108,8 +108,8 @@ func (a *asyncReads) start(op *ReadOp, fill *cache.Fill, noWait bool) (started b
 		r.release()
 		return false
 	}
-	b.stats.reads.Add(uint64(r.gather.n))
-	r.Requests = r.gather.requests[:r.gather.n]
+	b.stats.reads.Add(uint64(len(r.gather.requests)))
+	r.Requests = r.gather.requests
 	a.queue.Add(&r.Batch)
 	a.task.Wake()
 	return true
@@ -140,10 +140,10 @@ func (r *asyncRead) plan(a *asyncReads, noWait bool) bool {
 	for want := r.stored; want != 0; {
 		run := at.firstRun(want, &r.to)
 		want &^= run
-		if !r.gather.add(r.op.b, at, run, &r.to, noWait) {
+		if !r.gather.addRun(r.op.b, at, run, &r.to, noWait) {
 			return false
 		}
-		if !a.queue.Accepts(r.gather.files[r.gather.n-1].File) {
+		if !a.queue.Accepts(r.gather.files[len(r.gather.files)-1].File) {
 			a.off.Store(true)
 			return false
 		}
@@ -155,7 +155,7 @@ func (r *asyncRead) plan(a *asyncReads, noWait bool) bool {
 func (r *asyncRead) finish(err error) {
 	op, fill, ok := r.op, r.fill, err == nil
 	b := op.b
-	defer b.async.leave()
+	defer b.reader.async.leave()
 	for m := r.stored; m != 0 && ok; m &= m - 1 {
 		i := bits.TrailingZeros16(uint16(m))
 		ok = blockSum(r.to.block(i)) == op.place[i].sum

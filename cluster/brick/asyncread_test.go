@@ -64,7 +64,7 @@ func TestAsyncReads(t *testing.T) {
 	o := realOptions(t)
 	o.Loop, o.Cache, o.Readers = newLoop(t), nil, 1
 	b, data := withChunks(t, o, 4)
-	if b.async.queue == nil {
+	if b.reader.async.queue == nil {
 		testenv.Lacks(t, "the temporary directory does not support O_DIRECT, or the kernel lacks AIO")
 	}
 	readAll := func(rounds int, want func(op *ReadOp) bool) {
@@ -91,7 +91,7 @@ func TestAsyncReads(t *testing.T) {
 		}
 		return intact(op)
 	})
-	if retried.Load() == 2*asyncDepth && !b.async.off.Load() {
+	if retried.Load() == 2*asyncDepth && !b.reader.async.off.Load() {
 		t.Error("no read has completed asynchronously")
 	}
 
@@ -133,7 +133,7 @@ func TestConcurrentReadsOfBadBlock(t *testing.T) {
 	o := realOptions(t)
 	o.Loop = newLoop(t)
 	b, _ := withChunks(t, o, 1)
-	if b.async.queue == nil {
+	if b.reader.async.queue == nil {
 		testenv.Lacks(t, "the temporary directory does not support O_DIRECT, or the kernel lacks AIO")
 	}
 	if err := os.Truncate(filepath.Join(o.Path, extent.FileName(0)), 0); err != nil {

@@ -155,7 +155,6 @@ type Brick struct {
 	discards   discards
 	moves      moveGate
 	order      order
-	sweep      sweep
 	recordPool recordPool
 	progress   progressTable
 
@@ -165,14 +164,12 @@ type Brick struct {
 	super     *Super
 	stateCopy atomic.Pointer[stateCopy] // nil before KeepState
 
-	reads      queue[*ReadOp]
-	async      asyncReads
-	writes     queue[*Record]
-	writer     extentWriter // used only by a Manual brick
-	prefetches sync.Pool
-	destager   destager
-	doneOps    doneOps
-	marker     marker
+	reader   reader
+	writes   queue[*Record]
+	writer   extentWriter // used only by a Manual brick
+	destager destager
+	doneOps  doneOps
+	marker   marker
 
 	flushMu    sync.Mutex
 	flushes    []flushWait
@@ -242,8 +239,7 @@ func (b *Brick) start() {
 			go func() { defer b.wg.Done(); f() }()
 		}
 	}
-	b.async.open(&b.o)
-	b.reads.serve(b.o.Readers, &b.wg, b.runRead)
+	b.reader.start(b)
 	run(b.o.Writers, func() { new(extentWriter).run(b) })
 	b.alloc.Start(&b.wg, b.stop, b)
 	run(1, b.destageLoop)
@@ -286,8 +282,7 @@ func (b *Brick) Close() error {
 		return ErrClosed
 	}
 	close(b.stop)
-	b.async.close() // first, because it may pass reads to the readers
-	b.reads.close()
+	b.reader.close()
 	b.writes.close()
 	b.wg.Wait()
 	var err error

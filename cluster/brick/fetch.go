@@ -3,7 +3,6 @@ package brick
 import (
 	"hash/crc32"
 	"math/bits"
-	"sync"
 
 	"petal/cluster/brick/defect"
 	"petal/cluster/brick/extent"
@@ -34,7 +33,7 @@ func (t *target) adjacent(i int) bool {
 // checksums. Adjacent blocks share one request. A chunk that is stored in slots, or was partly overwritten
 // after a snapshot, needs several requests, which run concurrently.
 func (b *Brick) fetch(at *places, want placement.Mask, to *target) (bad placement.Mask, cause error) {
-	done := b.readTogether(at, want, to)
+	done := b.readScattered(at, want, to)
 	for want != 0 {
 		run := at.firstRun(want, to)
 		want &^= run
@@ -95,54 +94,10 @@ func (b *Brick) readExtents(at extent.Slot, dst []byte) error {
 	return err
 }
 
-// gather collects the requests with which the runs of one chunk are read concurrently.
-type gather struct {
-	n        int // number of requests
-	requests [placement.BlocksPerChunk]vfs.Request
-	parts    [placement.BlocksPerChunk][1][]byte
-	files    [placement.BlocksPerChunk]*extent.File
-}
-
-var gathers = sync.Pool{New: func() any { return new(gather) }}
-
-// add adds the request for a run. It returns false if the run is not in an extent, or if its file cannot be opened
-// immediately. With noWait, the file must be open already.
-func (g *gather) add(b *Brick, at *places, run placement.Mask, to *target, noWait bool) bool {
-	i := bits.TrailingZeros16(uint16(run))
-	p := &at[i]
-	if p.kind != placeExtent {
-		return false
-	}
-	index := p.slot.File()
-	f := b.alloc.Files.GetOpen(index, vfs.Direct)
-	if f == nil && !noWait && b.alloc.Exists(p.slot.Extent()) {
-		f, _ = b.alloc.Files.Get(index, vfs.Direct) // readRun reports the error
-	}
-	if f == nil {
-		return false
-	}
-	g.files[g.n] = f
-	g.parts[g.n][0] = to[i][:blocks(run)*placement.BlockSize]
-	g.requests[g.n] = vfs.Request{File: f.File, Vec: g.parts[g.n][:], Off: p.slot.Offset()}
-	g.n++
-	return true
-}
-
-// release releases the files, and empties g.
-func (g *gather) release(b *Brick) {
-	for _, f := range g.files[:g.n] {
-		b.alloc.Files.Put(f)
-	}
-	clear(g.files[:g.n])
-	clear(g.requests[:g.n])
-	clear(g.parts[:g.n])
-	g.n = 0
-}
-
-// readTogether reads several runs from extents concurrently, and returns the blocks that it read. It reads
+// readScattered reads several runs from extents concurrently, and returns the blocks that it read. It reads
 // nothing if there is only one run. The result omits a run whose file cannot be opened immediately, and is
 // empty if any read fails. The caller reads the omitted blocks with readRun.
-func (b *Brick) readTogether(at *places, want placement.Mask, to *target) (done placement.Mask) {
+func (b *Brick) readScattered(at *places, want placement.Mask, to *target) (done placement.Mask) {
 	if at.firstRun(want, to) == want {
 		return 0
 	}
@@ -151,14 +106,14 @@ func (b *Brick) readTogether(at *places, want placement.Mask, to *target) (done 
 	defer g.release(b)
 	for want != 0 {
 		run := at.firstRun(want, to)
-		if want &^= run; g.add(b, at, run, to, false) {
+		if want &^= run; g.addRun(b, at, run, to, false) {
 			done |= run
 		}
 	}
-	if g.n < 2 || vfs.ReadMany(g.requests[:g.n]) != nil {
+	if len(g.requests) < 2 || vfs.ReadMany(g.requests) != nil {
 		return 0
 	}
-	b.stats.reads.Add(uint64(g.n))
+	b.stats.reads.Add(uint64(len(g.requests)))
 	return done
 }
 

@@ -389,13 +389,11 @@ func (g *memberRig) at(k placement.Key) (s state, err error) {
 	over := false
 	op := &ReadOp{Family: k.Family, Lineage: []placement.Epoch{k.Node}, Chunk: k.Chunk,
 		Count: placement.BlocksPerChunk, Raw: true, Done: func(*ReadOp) { over = true }}
+	g.b.Read(op)
 	return s, g.finish(op, &over, func() error { return g.readInto(op, &s) })
 }
 
 func (g *memberRig) finish(op *ReadOp, over *bool, f func() error) error {
-	if op.record == nil {
-		g.b.Read(op)
-	}
 	for !*over {
 		if !g.b.StepRead() {
 			return fmt.Errorf("a read does not complete")

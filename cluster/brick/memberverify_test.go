@@ -28,6 +28,7 @@ func (g *memberRig) verify(k placement.Key) error {
 	first := g.rng.IntN(16)
 	op := &ReadOp{Family: 1, Lineage: lineage, Chunk: k.Chunk, First: first, Count: 1 + g.rng.IntN(16-first), Done: func(*ReadOp) { over = true }}
 	got = want
+	g.b.Read(op)
 	if err := g.finish(op, &over, func() error { return g.readInto(op, &got) }); err != nil {
 		return err
 	}

@@ -39,7 +39,7 @@ type Prefetch struct {
 // extents share one request. A later Read of one of the chunks waits for that request instead of issuing its own.
 // A chunk that cannot be read is not cached, and its Read reports the error.
 func (b *Brick) Prefetch(p Prefetch) {
-	if b.o.Cache == nil || b.Failed() != nil || !p.Awaited && b.reads.load()+int(b.async.inFlight.Load()) >= 2*min(b.o.Readers, busyReads) {
+	if b.o.Cache == nil || b.Failed() != nil || !p.Awaited && b.reader.load() >= 2*min(b.o.Readers, busyReads) {
 		return
 	}
 	for p.Count > 0 && b.o.Cache.Has(placement.Key{Family: p.Family, Node: p.Lineage[0], Chunk: p.First}) == placement.Full {
@@ -51,14 +51,15 @@ func (b *Brick) Prefetch(p Prefetch) {
 	switch n := p.Count + chunksAhead(b.o.Cache, p); {
 	case n > 1 || p.AheadAfter > 0: // a single chunk that bypassed the sweep would interrupt its neighbours' requests
 		r := rowReads.Get().(*rowRead)
-		r.entry.b, r.entry.row, r.count, r.awaited, r.hardDisk, r.sealed = b, r, p.Count, p.Awaited, p.HardDisk, p.Sealed
+		r.cache = b.o.Cache
+		r.count, r.awaited, r.hardDisk, r.sealed = p.Count, p.Awaited, p.HardDisk, p.Sealed
 		r.lineage = append(r.lineage[:0], p.Lineage...)
 		r.chunks, r.fills = slices.Grow(r.chunks[:0], n)[:n], slices.Grow(r.fills[:0], n)[:n]
 		for i := range r.chunks {
 			op := &r.chunks[i]
 			op.Family, op.Lineage, op.Chunk, op.Count = p.Family, r.lineage, p.First+placement.Chunk(i*(1+p.Skip)), placement.BlocksPerChunk
 		}
-		b.reads.push(&r.entry)
+		b.reader.push(r)
 	case !p.Awaited:
 		b.prefetchChunk(p.Family, p.Lineage, p.First)
 	}
@@ -66,23 +67,23 @@ func (b *Brick) Prefetch(p Prefetch) {
 
 // prefetchChunk queues an ordinary read whose only effect is to fill the cache.
 func (b *Brick) prefetchChunk(f placement.Family, lineage []placement.Epoch, c placement.Chunk) {
-	op, _ := b.prefetches.Get().(*ReadOp)
+	op, _ := b.reader.prefetches.Get().(*ReadOp)
 	if op == nil {
 		op = &ReadOp{prefetch: true}
 		op.Done = func(op *ReadOp) {
 			op.Bufs.Release()
-			op.b.prefetches.Put(op)
+			op.b.reader.prefetches.Put(op)
 		}
 	}
 	op.b, op.Family, op.Chunk, op.First, op.Count, op.Err = b, f, c, 0, placement.BlocksPerChunk, nil
 	op.retried = false
 	op.Lineage = append(op.Lineage[:0], lineage...)
-	b.reads.push(op)
+	b.reader.push(op)
 }
 
 // rowRead is a prefetch of several chunks by one reader.
 type rowRead struct {
-	entry    ReadOp // represents the prefetch in the readers' queue
+	cache    *cache.Cache
 	lineage  []placement.Epoch
 	count    int // the chunks after these are the read-ahead
 	awaited  bool
@@ -94,15 +95,11 @@ type rowRead struct {
 
 var rowReads = sync.Pool{New: func() any { return new(rowRead) }}
 
-// beginFills announces the chunks of a prefetch to the cache. It runs under the queue's lock when a reader takes op, so
+// beginFills announces the chunks of a prefetch to the cache. It runs under the queue's lock when a reader takes r, so
 // the reads that were queued after the prefetch always find its fills. A prefetch that is still queued has no fills,
 // because they would block reads forever if the brick were closed first.
-func beginFills(op *ReadOp) {
-	r := op.row
-	if r == nil {
-		return
-	}
-	c := op.b.o.Cache
+func (r *rowRead) beginFills() {
+	c := r.cache
 	for i := range r.chunks {
 		if i >= r.count && r.fills[i-1] == nil { // the read-ahead ends at the first chunk that it need not read
 			break
@@ -113,9 +110,9 @@ func beginFills(op *ReadOp) {
 	}
 }
 
-// run reads and caches the chunks that lie entirely in the data files. It releases the other chunks before it waits for the
+// perform reads and caches the chunks that lie entirely in the data files. It releases the other chunks before it waits for the
 // drive, so that other readers can read them concurrently.
-func (r *rowRead) run(b *Brick) {
+func (r *rowRead) perform(b *Brick) {
 	whole := make([]*ReadOp, 0, RunChunks)
 	var others [RunChunks]*cache.Fill
 	for i, fill := range r.fills[:r.count] {
@@ -139,9 +136,9 @@ func (r *rowRead) run(b *Brick) {
 	}
 	if r.hardDisk && len(whole) > 0 {
 		at := whole[0].place[0].slot
-		b.sweep.enter(at)
+		b.reader.sweep.enter(at)
 		r.readWithAhead(b, whole)
-		b.sweep.leave(at)
+		b.reader.sweep.leave(at)
 	} else {
 		b.readWhole(whole)
 	}
@@ -153,7 +150,7 @@ func (r *rowRead) run(b *Brick) {
 			fill.End()
 		}
 	}
-	r.entry.b, r.sealed = nil, nil
+	r.cache, r.sealed = nil, nil
 	rowReads.Put(r)
 }
 

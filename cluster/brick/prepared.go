@@ -14,28 +14,37 @@ import (
 // place of the overwritten ones, and updates Sum to match. That is safe because the crash has left both
 // records in doubt, and they will be committed or abandoned together.
 func (b *Brick) ReadPrepared(r *Record, op *ReadOp) {
-	op.b, op.Err, op.Bufs, op.record = b, b.Failed(), op.Bufs[:0], r
+	op.b, op.Err, op.Bufs = b, b.Failed(), op.Bufs[:0]
 	op.Missing, op.Zero, op.Absent, op.prefetch = 0, 0, 0, false
 	if op.Err != nil || r.Kind != Write {
 		op.Done(op)
 		return
 	}
-	b.reads.push(op)
+	b.reader.push(preparedRead{r, op})
+}
+
+type preparedRead struct {
+	record *Record
+	op     *ReadOp
+}
+
+func (p preparedRead) perform(b *Brick) {
+	p.op.Err = b.loadRecord(p.record, p.op)
+	p.op.Done(p.op)
 }
 
 // loadRecord does the work of ReadPrepared in a reader's goroutine.
-func (b *Brick) loadRecord(op *ReadOp) error {
-	r := op.record
+func (b *Brick) loadRecord(r *Record, op *ReadOp) error {
 	at := r.p.LSN()
-	bad, cause := b.loadBlocks(op, 0)
+	bad, cause := b.loadBlocks(r, op, 0)
 	for bad != 0 && r.p.LSN() != at { // the record was relocated meanwhile
 		at = r.p.LSN()
 		op.Bufs.Release()
-		bad, cause = b.loadBlocks(op, 0)
+		bad, cause = b.loadBlocks(r, op, 0)
 	}
 	if bad != 0 && r.p.typ == typeExtent {
 		op.Bufs.Release()
-		bad, cause = b.loadBlocks(op, bad)
+		bad, cause = b.loadBlocks(r, op, bad)
 	}
 	if bad != 0 {
 		return &MediumError{Key: r.Key, Blocks: bad, Cause: cause}
@@ -45,8 +54,7 @@ func (b *Brick) loadRecord(op *ReadOp) error {
 
 // loadBlocks reads a record's blocks. For each block in the mask "over", it instead reads the data of the next
 // later record that wrote the block, if there is one.
-func (b *Brick) loadBlocks(op *ReadOp, over placement.Mask) (bad placement.Mask, cause error) {
-	r := op.record
+func (b *Brick) loadBlocks(r *Record, op *ReadOp, over placement.Mask) (bad placement.Mask, cause error) {
 	op.place = places{}
 	s := b.pending.shard(r.Key)
 	s.mu.Lock()

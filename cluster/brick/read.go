@@ -45,12 +45,8 @@ type ReadOp struct {
 
 	b        *Brick
 	prefetch bool
-	noWait   bool      // find must not wait for the drive
-	retried  bool      // an asynchronous attempt has failed, so a reader must do the work
-	record   *Record   // set by ReadPrepared
-	several  []ReadOp  // set by ReadRun
-	together []*ReadOp // set by ReadTogether
-	row      *rowRead  // set by Prefetch
+	noWait   bool // find must not wait for the drive
+	retried  bool // an asynchronous attempt has failed, so a reader must do the work
 	place    places
 }
 
@@ -129,7 +125,7 @@ func (b *Brick) Read(op *ReadOp) {
 // their asynchronous attempts in turn, each waiting for the other's fill, and no reader would report the block.
 func (op *ReadOp) attempt() {
 	b := op.b
-	op.Err, op.Bufs, op.record = b.Failed(), op.Bufs[:0], nil
+	op.Err, op.Bufs = b.Failed(), op.Bufs[:0]
 	op.Missing, op.Zero, op.Absent, op.Seals.Mask = 0, 0, 0, 0
 	if op.Err != nil {
 		op.Done(op)
@@ -142,39 +138,17 @@ func (op *ReadOp) attempt() {
 	if op.Ready == nil {
 		op.Ready = op.again
 	}
-	// A whole chunk must not overtake a queued prefetch of its row.
-	if b.async.suits(op) && (op.Count < placement.BlocksPerChunk || b.reads.len() == 0) {
+	if b.reader.mayBypass(op) {
 		op.begin(true)
 		return
 	}
-	b.reads.push(op)
+	b.reader.push(op)
 }
 
 // again restarts a read that was waiting for another read to fill the same chunk.
 func (op *ReadOp) again(*cache.Waiter) { op.attempt() }
 
-// runRead does a read on a reader's goroutine.
-func (b *Brick) runRead(op *ReadOp) {
-	if op.row != nil {
-		op.row.run(b)
-		return
-	}
-	if op.together != nil {
-		b.serveTogether(op.together)
-		return
-	}
-	if op.several != nil {
-		b.serveRun(op.several)
-		op.Done(op)
-		return
-	}
-	if op.record != nil {
-		op.Err = b.loadRecord(op)
-		op.Done(op)
-		return
-	}
-	op.begin(false)
-}
+func (op *ReadOp) perform(*Brick) { op.begin(false) }
 
 // begin starts a fill of the cache. It then submits an asynchronous read if it can, and otherwise reads the blocks itself.
 // With noWait it queues op for a reader instead of waiting for the drive.
@@ -199,7 +173,7 @@ func (op *ReadOp) begin(noWait bool) {
 		}
 	}
 	switch {
-	case b.async.suits(op) && b.async.start(op, fill, noWait):
+	case b.reader.async.suits(op) && b.reader.async.start(op, fill, noWait):
 	case noWait:
 		op.handOver(fill)
 	default:
@@ -212,7 +186,7 @@ func (op *ReadOp) handOver(fill *cache.Fill) {
 	if fill != nil {
 		fill.End()
 	}
-	op.b.reads.push(op)
+	op.b.reader.push(op)
 }
 
 // end ends the fill, which may be nil, and completes op.

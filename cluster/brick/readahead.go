@@ -48,7 +48,7 @@ func chunksAhead(c *cache.Cache, p Prefetch) int {
 // readWithAhead is like readWhole, but also reads the chunks of the read-ahead for as long as they follow on the drive.
 // The read-ahead thus never costs a seek. The caller has its turn in the sweep.
 func (r *rowRead) readWithAhead(b *Brick, whole []*ReadOp) {
-	requested, end := len(whole), min(len(r.fills), r.count+aheadShared/(1+b.sweep.len()))
+	requested, end := len(whole), min(len(r.fills), r.count+aheadShared/(1+b.reader.sweep.len()))
 	for i := r.count; i < end && r.fills[i] != nil; i++ {
 		op, last := &r.chunks[i], whole[len(whole)-1]
 		if !b.findWhole(op) || op.place[0].slot != last.place[placement.BlocksPerChunk-1].slot+1 {

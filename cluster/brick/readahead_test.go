@@ -50,14 +50,14 @@ func TestReadAhead(t *testing.T) {
 		t.Errorf("%d chunks were read ahead, although only 2 are adjacent", n)
 	}
 
-	g.b.sweep.waiting = make([]sweepTurn, aheadShared/5-1)
-	for i := range g.b.sweep.waiting {
-		g.b.sweep.waiting[i].start = make(chan struct{})
+	g.b.reader.sweep.waiting = make([]sweepTurn, aheadShared/5-1)
+	for i := range g.b.reader.sweep.waiting {
+		g.b.reader.sweep.waiting[i].start = make(chan struct{})
 	}
 	if n := ahead("cccccccc", 20); n != 5 {
 		t.Errorf("%d chunks were read ahead in front of a long queue, want 5", n)
 	}
-	g.b.sweep = sweep{}
+	g.b.reader.sweep = sweep{}
 
 	var e pmap.Entry
 	must(g.b.pmap.Lookup(key(26), &e))

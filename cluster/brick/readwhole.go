@@ -10,6 +10,75 @@ import (
 	"petal/placement"
 )
 
+// ReadRun performs a Raw read of several whole chunks. Chunks in contiguous extents share one request. Only
+// Family, Lineage and Chunk of each op are used, and done is called once instead of the ops' Done.
+func (b *Brick) ReadRun(ops []ReadOp, done func()) {
+	err := b.Failed()
+	for i := range ops {
+		op := &ops[i]
+		op.b, op.Raw, op.First, op.Count, op.Err, op.Bufs = b, true, 0, placement.BlocksPerChunk, err, op.Bufs[:0]
+	}
+	if err != nil || len(ops) == 0 {
+		done()
+		return
+	}
+	b.reader.push(runRead{ops, done})
+}
+
+type runRead struct {
+	ops  []ReadOp
+	done func()
+}
+
+// perform reads the chunks that readWhole cannot read one after the other, so that a long run occupies only one reader.
+func (r runRead) perform(b *Brick) {
+	ops := r.ops
+	var whole []*ReadOp
+	for i := range ops {
+		if op := &ops[i]; b.findWhole(op) {
+			whole = append(whole, op)
+		}
+	}
+	b.readWhole(whole)
+	for i := range ops {
+		if op := &ops[i]; len(op.Bufs) == 0 {
+			op.Err = b.serve(op, nil)
+		}
+	}
+	r.done()
+}
+
+// ReadTogether is like a Read of each op, except that whole chunks in adjacent extents share one request. The ops must be
+// Raw and unused. Unlike in ReadRun, the other chunks are read concurrently, and each op completes by itself.
+func (b *Brick) ReadTogether(ops []*ReadOp) {
+	if b.Failed() != nil {
+		togetherRead(ops).perform(b) // fails each op
+		return
+	}
+	b.reader.push(togetherRead(ops))
+}
+
+type togetherRead []*ReadOp
+
+func (ops togetherRead) perform(b *Brick) {
+	var whole []*ReadOp
+	for _, op := range ops {
+		if op.b = b; b.Failed() == nil && op.Count == placement.BlocksPerChunk && b.findWhole(op) {
+			whole = append(whole, op)
+		} else {
+			b.Read(op)
+		}
+	}
+	b.readWhole(whole)
+	for _, op := range whole {
+		if len(op.Bufs) > 0 {
+			op.Done(op)
+		} else {
+			b.Read(op)
+		}
+	}
+}
+
 // findWhole locates the blocks of a whole chunk, and reports whether they are all in the data files.
 func (b *Brick) findWhole(op *ReadOp) bool {
 	err := b.find(op, &op.place)
@@ -32,9 +101,9 @@ func (b *Brick) readWhole(ops []*ReadOp) {
 		bufs[i] = b.o.Pool.Get(extent.Size)
 		pieces = op.place.appendPieces(pieces, bufs[i].Bytes())
 	}
-	err := b.readPieces(pieces)
+	read := b.readPieces(pieces)
 	for i, op := range ops {
-		intact := err == nil
+		intact := read
 		for k := range op.place {
 			intact = intact && blockSum(block(bufs[i].Bytes(), k)) == op.place[k].sum
 		}
@@ -44,15 +113,6 @@ func (b *Brick) readWhole(ops []*ReadOp) {
 		bufs[i].Release()
 	}
 }
-
-// piece is a sequence of adjacent blocks in one extent, and the memory that receives them.
-type piece struct {
-	first extent.Slot
-	to    []byte
-}
-
-func (p piece) file() int        { return p.first.File() }
-func (p piece) end() extent.Slot { return p.first + extent.Slot(len(p.to)/placement.BlockSize) }
 
 // appendPieces appends the pieces that read a whole chunk into buf.
 func (at *places) appendPieces(pieces []piece, buf []byte) []piece {
@@ -69,36 +129,36 @@ func (at *places) appendPieces(pieces []piece, buf []byte) []piece {
 // arise in the rows of a snapshot, wherever a disk has overwritten a few blocks since.
 const maxGap = 4
 
-// readPieces reads the pieces concurrently. Pieces that are at most maxGap blocks apart share one request. It fails
-// instead of waiting if too many files are open.
-func (b *Brick) readPieces(pieces []piece) error {
+// readPieces reads the pieces concurrently, and reports whether it has read all. Pieces that are at most maxGap blocks apart
+// share one request. It fails instead of waiting if too many files are open.
+func (b *Brick) readPieces(pieces []piece) bool {
 	if len(pieces) == 0 {
-		return nil
+		return true
 	}
 	slices.SortFunc(pieces, func(x, y piece) int { return cmp.Compare(x.first, y.first) })
-	var requests []vfs.Request
-	var f *extent.File
+	g := gathers.Get().(*gather)
+	defer gathers.Put(g)
+	defer g.release(b)
 	for i, p := range pieces {
-		sameFile := i > 0 && p.file() == pieces[i-1].file()
-		if !sameFile {
-			var err error
-			if f, err = b.alloc.Files.Get(p.file(), vfs.Direct); err != nil {
-				return err
+		if i == 0 || !p.closeAfter(pieces[i-1]) {
+			if !g.add(b, p, false) {
+				return false
 			}
-			defer b.alloc.Files.Put(f)
+			continue
 		}
-		if !sameFile || p.first < pieces[i-1].end() || p.first > pieces[i-1].end()+maxGap {
-			requests = append(requests, vfs.Request{File: f.File, Off: p.first.Offset()})
-		} else if gap := p.first - pieces[i-1].end(); gap > 0 {
+		if gap := p.first - pieces[i-1].end(); gap > 0 {
 			// Gaps must not share memory, because a device with integrity checks verifies the data in place.
 			discarded := b.o.Pool.Get(int(gap) * placement.BlockSize)
 			defer discarded.Release()
-			r := &requests[len(requests)-1]
-			r.Vec = append(r.Vec, discarded.Bytes())
+			g.extend(discarded.Bytes())
 		}
-		r := &requests[len(requests)-1]
-		r.Vec = append(r.Vec, p.to)
+		g.extend(p.to)
 	}
-	b.stats.reads.Add(uint64(len(requests)))
-	return vfs.ReadMany(requests)
+	b.stats.reads.Add(uint64(len(g.requests)))
+	return vfs.ReadMany(g.requests) == nil
+}
+
+// closeAfter reports whether the request that reads q may continue with p.
+func (p piece) closeAfter(q piece) bool {
+	return p.first.File() == q.first.File() && q.end() <= p.first && p.first <= q.end()+maxGap
 }

@@ -104,8 +104,7 @@ func Open(o Options) (*Brick, *Recovery, error) {
 	b.destager.kick, b.marker.kick = make(chan struct{}, 1), make(chan struct{}, 1)
 	b.destager.flushAt = o.Now()
 	b.doneOps.keep = o.DoneFor
-	b.reads.init()
-	b.reads.onPop = beginFills
+	b.reader.init()
 	b.writes.init()
 	b.pending.init()
 	b.progress.init()

@@ -15,37 +15,6 @@ const RunChunks = 16
 // 16 MiB, a hard drive spends most of its time transferring, even if it also seeks to its journal.
 const LongRunChunks = 16 * RunChunks
 
-// ReadRun performs a Raw read of several whole chunks. Chunks in contiguous extents share one request. Only
-// Family, Lineage and Chunk of each op are used, and done is called once instead of the ops' Done.
-func (b *Brick) ReadRun(ops []ReadOp, done func()) {
-	err := b.Failed()
-	for i := range ops {
-		op := &ops[i]
-		op.b, op.Raw, op.First, op.Count, op.Err, op.Bufs = b, true, 0, placement.BlocksPerChunk, err, op.Bufs[:0]
-	}
-	if err != nil || len(ops) == 0 {
-		done()
-		return
-	}
-	b.reads.push(&ReadOp{several: ops, Done: func(*ReadOp) { done() }})
-}
-
-// serveRun implements ReadRun. It calls serve for any chunk that readWhole cannot read.
-func (b *Brick) serveRun(ops []ReadOp) {
-	var whole []*ReadOp
-	for i := range ops {
-		if op := &ops[i]; b.findWhole(op) {
-			whole = append(whole, op)
-		}
-	}
-	b.readWhole(whole)
-	for i := range ops {
-		if op := &ops[i]; len(op.Bufs) == 0 {
-			op.Err = b.serve(op, nil)
-		}
-	}
-}
-
 // Sums returns the Sums of a chunk after a Raw read of all of it. Unreadable blocks are reported as valid.
 func (op *ReadOp) Sums() Sums { return op.place.sums(op.Absent) }
 

@@ -21,13 +21,7 @@ func (b *Brick) StepWrite() bool {
 }
 
 // StepRead serves one read.
-func (b *Brick) StepRead() bool {
-	op, ok := b.reads.pop()
-	if ok {
-		b.runRead(op)
-	}
-	return ok
-}
+func (b *Brick) StepRead() bool { return b.reader.step(b) }
 
 // StepDestage destages one batch of records that are at least age old.
 func (b *Brick) StepDestage(age time.Duration) bool {
