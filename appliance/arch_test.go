@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // allowed lists the packages of petal that each package may import. A line that begins with ">" continues the
@@ -45,12 +47,17 @@ cluster/blocklock         > placement
 cluster/cache             > cluster/slab, placement
 cluster/wire              > cluster/cache, cluster/slab, placement
 cluster/link              > placement
+cluster/atomicfile        > journal/vfs
 cluster/credential
 cluster/dmcrypt
 cluster/mounts
-cluster/peer/pki          > cluster/credential, placement
+cluster/peer/pki          > cluster/credential, placement, cluster/atomicfile
 cluster/peer              > cluster/peer/pki, cluster/cache, cluster/loop, cluster/wire, cluster/slab, cluster/times, placement
+cluster/brick/defect
+cluster/brick/extent      > cluster/brick/defect, journal/vfs, placement
+cluster/brick/pmap        > cluster/brick/defect, cluster/brick/extent, journal, journal/vfs, placement
 cluster/brick             > journal, journal/vfs, journal/record, cluster/slab, cluster/cache, cluster/loop, cluster/mounts, placement
+                          > cluster/atomicfile, cluster/brick/defect, cluster/brick/extent, cluster/brick/pmap
 cluster/phrase
 cluster/meta/metapb
 cluster/meta/internal/table
@@ -67,7 +74,7 @@ cluster/meta              > cluster/meta/change, cluster/meta/metapb, placement,
                           > cluster/meta/disks, cluster/meta/exports, cluster/meta/plans
 cluster/meta/control      > cluster/meta, cluster/meta/metapb, placement
 cluster/meta/internal/metatest > cluster/meta, cluster/meta/metapb, placement
-cluster/consensus         > cluster/meta, cluster/meta/metapb, cluster/times, journal, journal/vfs, placement
+cluster/consensus         > cluster/meta, cluster/meta/metapb, cluster/times, journal, journal/vfs, placement, cluster/atomicfile
 cluster/shard             > cluster/brick, cluster/cache, cluster/meta, cluster/slab, cluster/times, cluster/wire, placement, placement/erasure
 cluster/replica           > cluster/blocklock, cluster/brick, cluster/cache, cluster/link, cluster/meta, cluster/shard, cluster/slab
                           > cluster/times, cluster/wire, placement
@@ -81,7 +88,7 @@ cluster/snapshot          > cluster/barrier, cluster/job, cluster/meta, cluster/
 cluster                   > cluster/barrier, cluster/query, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper
                           > cluster/shard, cluster/meta, cluster/meta/metapb, cluster/peer, cluster/peer/pki, cluster/qos, cluster/replica
                           > cluster/slab, cluster/times, cluster/volume, cluster/wire, journal, journal/vfs, placement, cluster/snapshot, cluster/loop
-                          > cluster/credential, cluster/dmcrypt, cluster/mounts
+                          > cluster/credential, cluster/dmcrypt, cluster/mounts, cluster/atomicfile
 cluster/sim               > cluster, cluster/volume, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper, cluster/link
                           > cluster/meta, cluster/meta/metapb, cluster/replica, cluster/slab, cluster/times, cluster/wire, journal, journal/vfs
                           > placement, placement/erasure
@@ -93,9 +100,9 @@ appliance/api             > appliance/api/internal/protocol
 appliance/api/server      > appliance/api, appliance/api/internal/protocol
 appliance/stream
 appliance/image           > appliance/stream
-appliance/backup          > appliance/api, appliance/stream, cluster/mounts
+appliance/backup          > appliance/api, appliance/stream, cluster/mounts, cluster/atomicfile
 appliance/backup/s3test
-appliance/drive           > cluster/dmcrypt
+appliance/drive           > cluster/dmcrypt, cluster/atomicfile
 appliance/health          > appliance/drive, appliance/api, appliance/config, cluster/meta, cluster/meta/metapb, cluster/times, placement
 appliance/apierr          > cluster, cluster/meta, cluster/volume, appliance/api
 appliance/people          > cluster/meta, cluster/meta/metapb, appliance/api, appliance/apierr
@@ -103,14 +110,16 @@ appliance/people/providertest
 appliance/notify          > cluster/job, appliance/api, appliance/config, appliance/health
 appliance/logging         > appliance/api, appliance/config
 appliance/audit           > appliance/api
-appliance/history
+appliance/history         > cluster/atomicfile
 appliance/hostscript      >
 appliance/keypair         > appliance/config
 appliance/export          > cluster, cluster/meta, cluster/query, cluster/volume, placement, target, target/lun, appliance/config
                           > cluster/loop, target/session
 appliance/doctor          > placement, cluster/meta, cluster/peer, appliance/api, appliance/config, appliance/export, appliance/keypair
+                          > appliance/drive, cluster/mounts
 appliance/offline         > cluster, cluster/brick, cluster/meta, cluster/slab, cluster/times, journal/vfs, placement, appliance/api
                           > appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging, cluster/credential, cluster/mounts
+                          > cluster/atomicfile
 appliance/telemetry       > cluster, cluster/job, cluster/meta, cluster/query, placement, target, target/scsi, appliance/api, appliance/config
                           > appliance/export, appliance/health, appliance/apierr, appliance/audit, appliance/history
 appliance/transfer        > cluster, cluster/job, cluster/meta, cluster/volume, placement, appliance/api, appliance/apierr, appliance/health
@@ -125,11 +134,11 @@ appliance/web             > appliance/admin, appliance/api, appliance/api/server
 appliance                 > cluster, cluster/meta, target, appliance/admin, appliance/api, appliance/api/server, appliance/config
                           > appliance/people
                           > appliance/export, appliance/keypair, appliance/logging, appliance/offline, appliance/telemetry, appliance/transfer
-                          > appliance/web, cluster/loop
+                          > appliance/web, cluster/loop, cluster/atomicfile
 appliance/setup           > appliance/drive, appliance/api, appliance/config, appliance/offline, cluster/credential
 appliance/demo            > appliance/api, appliance/config, target/initiator
-appliance/attach/host     > target/scsi
-appliance/attach          > appliance/attach/host, appliance/api, appliance/config
+appliance/attach/host     > target/scsi, cluster/atomicfile
+appliance/attach          > appliance/attach/host, appliance/api, appliance/config, cluster/atomicfile
 appliance/cli             > appliance/doctor, appliance/setup, appliance/demo, cluster/meta, target/initiator, target/initiator/load, target/iscsi
                           > appliance, appliance/api, appliance/config, appliance/attach, appliance/drive, placement
                           > appliance/health, appliance/image, appliance/offline, appliance/stream, appliance/transfer, appliance/backup
@@ -138,9 +147,12 @@ appliance/benchtab        > target/initiator, target/initiator/load, appliance/a
 appliance/operator        > appliance/api, cluster/brick, cluster/slab, journal/vfs
 appliance/integration     > appliance/api, appliance/stream, target/initiator, target/initiator/load
 appliance/csi/filesystem  > appliance/attach/host
-appliance/csi             > appliance/attach/host, appliance/csi/filesystem, appliance/api, appliance/config, placement
+appliance/csi             > appliance/attach/host, appliance/csi/filesystem, appliance/api, appliance/config, placement, cluster/atomicfile
 appliance/csi/cmd/petal-csi > appliance/csi, appliance/config
 target/peers/gotgt
+
+tools/testenv
+tools/test                > tools/testenv
 `
 
 // stateParts are the packages below cluster/meta that the cluster state is made of, and its controller.
@@ -216,7 +228,7 @@ var modules = map[string]string{
 	"github.com/prometheus/client_golang": "metrics",
 	"github.com/urfave/cli/v2":            "command line, completion, manual page",
 	"go.etcd.io/raft/v3":                  "agreement",
-	"github.com/moby/sys/mountinfo":       "finding the mounts of an attached disk",
+	"github.com/moby/sys/mountinfo":       "reading the mount table",
 	"golang.org/x/sys":                    "O_DIRECT, preadv, fallocate",
 	"golang.org/x/time":                   "throttles",
 	"google.golang.org/protobuf":          "the cluster state",
@@ -252,7 +264,7 @@ func sources(t *testing.T) []source {
 		if err != nil {
 			return err
 		}
-		if d.IsDir() && (strings.HasPrefix(d.Name(), ".") && len(d.Name()) > 2 || d.Name() == "testdata" || d.Name() == "tools") {
+		if d.IsDir() && (strings.HasPrefix(d.Name(), ".") && len(d.Name()) > 2 || d.Name() == "testdata") {
 			return fs.SkipDir
 		}
 		if !strings.HasSuffix(path, ".go") {
@@ -511,6 +523,7 @@ func exportedReceiver(d *ast.FuncDecl) bool {
 }
 
 func TestTidy(t *testing.T) {
+	testenv.NoRace(t)
 	// The words are split, so that the test does not find them in this file.
 	unfinished := []string{"TO" + "DO", "FIX" + "ME", "XX" + "X"}
 	for _, s := range sources(t) {

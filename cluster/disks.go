@@ -11,6 +11,7 @@ import (
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/query"
 	"petal/cluster/snapshot"
 	"petal/cluster/volume"
 	"petal/placement"
@@ -219,5 +220,8 @@ func snapshotConfig(n *Node) snapshot.Config {
 		State: n.State, NewID: n.env.newID, Propose: n.ProposeAsync,
 		Leads:    func() bool { return n.isFirstUp(n.State()) },
 		Throttle: func(bytes int) time.Duration { return n.storage.Load().replica.Throttle(bytes) },
+		Checkpoint: func(b placement.Brick, done func(query.JournalMarks, error)) {
+			query.Checkpoint.AskOneAsync(n.ctx, n.queries, b.Server, b.Number, done)
+		},
 	}
 }

@@ -94,7 +94,8 @@ func (a diskService) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, e
 	if spec.ACL, err = a.hostList(ctx, d.Initiators); err != nil {
 		return api.Disk{}, err
 	}
-	if err := inheritGuard(ctx, a.node, &spec, d); err != nil {
+	sourceRules, err := inheritGuard(ctx, a.node, &spec, d)
+	if err != nil {
 		return api.Disk{}, err
 	}
 	inherited := spec.Guard
@@ -108,6 +109,7 @@ func (a diskService) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, e
 	a.log.Info("disk created", "disk", d.Name, "bytes", made.Size, "target", spec.Target, "from", d.From)
 	if !d.NoExport || spec.Target != "" {
 		warnInherited(ctx, d.Name, inherited)
+		warnNotInherited(ctx, d.Name, spec.ACL, sourceRules, spec.Guard)
 	}
 	warnUnfitHome(ctx, a.node.State(), spec)
 	a.warnAboutExport(ctx, spec.Target, d.Name)

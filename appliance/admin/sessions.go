@@ -118,7 +118,9 @@ func inUse(members []*layout.Node, thing, harm string, targets []string, count c
 		return nil
 	}
 	var what, advice []string
+	code := api.NodeSilent
 	if total > 0 {
+		code = api.HasSessions
 		used, list := "in use by "+phrase.Count(total, "session"), "`petal session list` shows them"
 		if len(members) > 1 {
 			used, list = used+", "+strings.Join(at, ", "), "`petal session list` on "+phrase.And(nodes)+" shows them"
@@ -129,6 +131,6 @@ func inUse(members []*layout.Node, thing, harm string, targets []string, count c
 		who := phrase.And(silent)
 		what, advice = append(what, "it may be in use at "+who+", which did not answer"), append(advice, "check "+who+" with `petal node list`")
 	}
-	return &api.Error{Kind: api.InUse, Message: thing + ": " + strings.Join(what, "; and "),
+	return &api.Error{Kind: api.InUse, Code: code, Message: thing + ": " + strings.Join(what, "; and "),
 		Advice: strings.Join(advice, ", and ") + ", or use --force: " + harm}
 }

@@ -165,7 +165,7 @@ type CHAPAccount struct {
 	User         string `json:"user" scope:"-"`
 	Secret       string `json:"secret,omitempty" scope:"-" doc:"12 to 255 bytes"`
 	MutualUser   string `json:"mutual_user,omitempty" scope:"-"`
-	MutualSecret string `json:"mutual_secret,omitempty" scope:"-" doc:"12 to 255 bytes, not the same as secret"`
+	MutualSecret string `json:"mutual_secret,omitempty" scope:"-" doc:"12 to 255 bytes, not the same as secret; if it is omitted, an unchanged mutual_user keeps its secret"`
 }
 
 // Session is the session of one initiator.
@@ -244,7 +244,7 @@ type Brick struct {
 	JournalDir      string  `json:"journal_dir,omitempty" doc:"the directory of its journal, if that is on another device"`
 	JournalFailed   bool    `json:"journal_failed,omitempty" doc:"it has failed because the journal in journal_dir is missing, or that device has failed"`
 	Drives          []Drive `json:"drives,omitempty" doc:"the physical drives under it, if they are known"`
-	ChecksumErrors  uint64  `json:"checksum_errors" doc:"blocks that failed their checksum when read, since the node started"`
+	ChecksumErrors  uint64  `json:"checksum_errors" doc:"blocks that were unreadable or failed their checksum, since the node started"`
 }
 
 // Cache is the read cache.

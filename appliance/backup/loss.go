@@ -17,6 +17,8 @@ type Loss struct {
 	Bytes uint64 `json:"bytes,omitempty"`
 	// Since is as in stream.Loss: from this time on, unknown ranges hold zeros or older data.
 	Since time.Time `json:"since,omitzero"`
+	// LastWrites is as in stream.Loss: at most the writes that were in a journal are missing.
+	LastWrites bool `json:"last_writes,omitempty"`
 }
 
 // Any reports whether data is lost.
@@ -25,7 +27,9 @@ func (l Loss) Any() bool { return l.Bytes > 0 || !l.Since.IsZero() }
 // String describes the loss in a sentence without a full stop. It is empty if no data is lost.
 func (l Loss) String() string {
 	var parts []string
-	if !l.Since.IsZero() {
+	if l.LastWrites {
+		parts = append(parts, "the backup may lack the last writes before the loss of a journal, which was accepted at "+l.Since.Local().Format(time.DateTime))
+	} else if !l.Since.IsZero() {
 		parts = append(parts, "the disk lost writes at "+l.Since.Local().Format(time.DateTime)+", and the backup has zeros or older data in their place")
 	}
 	if l.Bytes > 0 {
@@ -67,28 +71,27 @@ func (w *Writer) WholeCuts(ctx context.Context, diskID string) (cuts []string, _
 	return cuts, err
 }
 
-// beforeLoss returns the result of lastWhole for the time of a disk's latest loss, and the last backup that records that
-// loss. Both are nil once the disk has been whole again for Policy.Keep and at least a day. Until then the administrator
+// beforeLoss returns the result of lastWhole for the time of a disk's latest loss, and the backups that record the end of
+// that loss. Both are nil once the disk has been whole again for Policy.Keep and at least a day. Until then the administrator
 // may still need the data that was given up to make the disk whole.
 func (w *Writer) beforeLoss(ctx context.Context, c *Catalog) (whole, lossy []Backup, err error) {
 	end := len(c.Backups)
-	for end > 0 && !c.Backups[end-1].HasLoss() {
+	for end > 0 && !c.Backups[end-1].HasLoss() && (end == len(c.Backups) || !c.Backups[end].AfterLoss) {
 		end--
 	}
 	if end == 0 || end < len(c.Backups) && w.now().Sub(c.Backups[end].Written) >= max(w.Policy.Keep, day) {
 		return nil, nil, nil
 	}
-	then := *c
-	then.Backups = c.Backups[:end]
-	whole, err = w.Store.lastWhole(ctx, &then)
-	return whole, c.Backups[end-1 : end], err
+	whole, err = w.Store.lastWhole(ctx, c, end)
+	return whole, c.Backups[end-1 : min(end+1, len(c.Backups))], err
 }
 
 // lastWhole returns the backups whose chains must stay because they may hold the last copy of lost data. The catalog must
 // hold only one disk. The list runs from the newest backup without a recorded loss back to the first that is known
 // to be whole and has all its files, and has one backup of each chain. The files of the very newest are not checked.
-func (s *Store) lastWhole(ctx context.Context, c *Catalog) (list []Backup, _ error) {
-	for i, b := range slices.Backward(c.Backups) {
+// The backups from position end on are ignored.
+func (s *Store) lastWhole(ctx context.Context, c *Catalog, end int) (list []Backup, _ error) {
+	for i, b := range slices.Backward(c.Backups[:end]) {
 		if b.HasLoss() || b.Broken || len(list) > 0 && list[len(list)-1].Chain == b.Chain {
 			continue
 		}
@@ -118,7 +121,8 @@ const maxSpans = 1 << 20
 
 // Of returns the exact loss of b, which must be the backup that was read last.
 func (l *Losses) Of(b Backup) Loss {
-	out := Loss{Since: b.loss().Since, Bytes: l.untracked}
+	out := b.loss()
+	out.Bytes = l.untracked
 	for _, r := range l.before {
 		out.Bytes += r.to - r.from
 	}

@@ -190,9 +190,12 @@ func (b *backuper) source(ctx context.Context, x *plans.BackupPlan, snapshot *di
 	s := b.node.State()
 	source := backup.Source{DiskID: meta.UUID(snapshot.Disk), Contents: ContentsID(snapshot), Send: send, Damaged: damaged,
 		Unreadable: mayBeUnreadable(s, snapshot), HasBase: func(contents string) bool { return backupBase(b.node.State(), x, snapshot, contents) != nil }}
+	source.Unchecked = func(err error) {
+		b.log.Warn("earlier backups not checked for missing files", "store", x.Store, "error", err)
+	}
 	// A replica that has joined the plan may have a snapshot of the last cut, which was not backed up.
 	if sent := health.SnapshotOfCut(s, snapshot.Disk, x.Sent); sent != nil && (x.Owns(sent) || len(x.Disks) == 1) {
-		source.Previous = ContentsID(sent)
+		source.Previous, source.AfterLoss = ContentsID(sent), followsLoss(s, sent, snapshot)
 	}
 	return source
 }
@@ -240,7 +243,7 @@ func (b *backuper) mayPrune(s *meta.State, x *plans.BackupPlan) bool {
 // the last ones from before a disk has lost data.
 func keptCuts(ctx context.Context, w *backup.Writer, x *plans.BackupPlan) ([]string, error) {
 	cuts := []string{meta.UUID(x.Sent)}
-	if x.Last.Loss == "" || len(x.Disks) == 1 {
+	if len(x.Disks) == 1 {
 		return cuts, nil
 	}
 	for _, id := range x.Disks {

@@ -84,11 +84,13 @@ func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 		}
 	}
 	labels := []string{disks.ReceivedLabel + in.h.ID}
-	if lossy || in.h.Loss != nil && *in.h.Loss != (stream.Loss{}) {
+	if loss := cmp.Or(in.h.Loss, &stream.Loss{}); lossy || loss.Unreadable || !loss.Since.IsZero() {
 		labels = append(labels, lossLabel)
+	} else if loss.Cleared {
+		labels = append(labels, clearedLabel)
 	}
 	if in.h.Loss != nil && in.Node.State().Supports(change.TravellingLoss) {
-		whole.SourceLost = &in.h.Loss.Since
+		whole.SourceLost, whole.SourceLastWrites = &in.h.Loss.Since, in.h.Loss.LastWrites
 	}
 	_, err = in.Cut(ctx, []cluster.CutDisk{whole}, labels)
 	return err

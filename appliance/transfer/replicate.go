@@ -117,6 +117,11 @@ func (r replicator) send(t *job.Task, x *plans.Replication, cut []*disks.Snapsho
 	if err != nil {
 		return err
 	}
+	if x.Uncounted {
+		if x, err = r.count(ctx, remote, x); err != nil {
+			return err
+		}
+	}
 	for i, snapshot := range cut {
 		if !snapshot.LostSince.IsZero() && !change.TravellingLoss.In(status.Cluster.Release) {
 			return errCannotMark
@@ -139,6 +144,19 @@ func (r replicator) send(t *job.Task, x *plans.Replication, cut []*disks.Snapsho
 		}
 	}
 	return nil
+}
+
+// count records how many snapshots the replicas hold, which delays a lower Keep. It returns the resulting settings.
+func (r replicator) count(ctx context.Context, remote *api.Client, x *plans.Replication) (*plans.Replication, error) {
+	held, err := heldAt(ctx, remote, x)
+	if err != nil {
+		return nil, err
+	}
+	note := x.Note(cmp.Or(r.node.State().Replication(x.Disks[0]), x).Replicated)
+	note.Held = new(uint32(held))
+	counted := *x
+	counted.Keep = max(x.Keep, min(held, disks.MaxKeep))
+	return &counted, apierr.From(r.node.Submit(ctx, note))
 }
 
 // connect returns a client for the first node of the other cluster that answers, and that node's status.
@@ -319,7 +337,7 @@ func (m *watchdogReader) Read(b []byte) (int, error) {
 
 // pruneReplica deletes the oldest snapshots that a replica has received, until their number is down to the argument
 // keep. It never deletes the snapshot that holds the replica's current contents. After a rollback, that snapshot is
-// not necessarily the newest one. It also keeps the last whole snapshot, in addition to the others.
+// not necessarily the newest one. It also keeps those of keptForLoss, in addition to the others.
 func pruneReplica(ctx context.Context, remote *api.Client, name string, keep int, current string) error {
 	ctx, cancel := context.WithTimeout(ctx, replicateTimeout) // the client has no timeout for changes
 	defer cancel()
@@ -328,13 +346,11 @@ func pruneReplica(ctx context.Context, remote *api.Client, name string, keep int
 		return err
 	}
 	sent := slices.DeleteFunc(all, func(x api.Snapshot) bool { return x.Labels["received"] == "" })
-	var spared string
-	if at := lastWhole(sent, func(x api.Snapshot) bool { return x.Labels[lossKey] == "" }); at >= 0 {
-		spared = sent[at].Name
-	}
+	spared := keptForLoss(sent, func(x api.Snapshot) bool { return x.Labels[lossKey] != "" },
+		func(x api.Snapshot) time.Duration { return time.Since(x.Created) })
 	sent = slices.DeleteFunc(sent, func(x api.Snapshot) bool { return x.Contents == current })
 	for _, x := range sent[:max(0, len(sent)-(keep-1))] {
-		if x.Name == spared {
+		if slices.ContainsFunc(spared, func(y api.Snapshot) bool { return y.Name == x.Name }) {
 			continue
 		}
 		if err := remote.DeleteSnapshot(ctx, name, x.Name); err != nil && errorKind(err) != api.InUse && errorKind(err) != api.NotFound {
@@ -351,6 +367,10 @@ func HeldSnapshots(ctx context.Context, x *plans.Replication, token string) (mos
 	if remote == nil {
 		return 0, err
 	}
+	return heldAt(ctx, remote, x)
+}
+
+func heldAt(ctx context.Context, remote *api.Client, x *plans.Replication) (most int, _ error) {
 	for _, name := range x.Names {
 		all, err := remote.Snapshots(ctx, name)
 		if err != nil && errorKind(err) != api.NotFound {

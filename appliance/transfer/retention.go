@@ -42,10 +42,9 @@ func surplus(s *meta.State, d *disks.Disk, now time.Time) []*disks.Snapshot {
 func neededBy(s *meta.State, d *disks.Disk) func(*disks.Snapshot) bool {
 	current, pins := s.Family(d.Family).Epoch(d.Epoch).Parent, s.Pins(d.ID)
 	received := slices.DeleteFunc(s.Snapshots(d.ID), func(x *disks.Snapshot) bool { return !isReceived(x) })
-	whole := lastWhole(received, func(x *disks.Snapshot) bool { return !slices.Contains(x.Labels, lossLabel) })
+	whole := keptForLoss(received, hasLossLabel, func(x *disks.Snapshot) time.Duration { return time.Since(x.Created) })
 	return func(x *disks.Snapshot) bool {
-		return x.Family == d.Family && x.Epoch == current || whole >= 0 && x == received[whole] ||
-			pins.Has(x, plans.AnyPin&^(plans.PinCopy|plans.PinWaitingCopy))
+		return x.Family == d.Family && x.Epoch == current || slices.Contains(whole, x) || pins.Has(x, plans.AnyPin&^(plans.PinCopy|plans.PinWaitingCopy))
 	}
 }
 

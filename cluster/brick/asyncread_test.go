@@ -15,10 +15,12 @@ import (
 
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 
+	"petal/cluster/brick/extent"
 	"petal/cluster/loop"
 	"petal/cluster/slab"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 func newLoop(t testing.TB) *loop.Loop {
@@ -62,8 +64,8 @@ func TestAsyncReads(t *testing.T) {
 	o := realOptions(t)
 	o.Loop, o.Cache, o.Readers = newLoop(t), nil, 1
 	b, data := withChunks(t, o, 4)
-	if b.async.queue == nil {
-		t.Skip("the temporary directory does not support O_DIRECT, or the kernel lacks AIO")
+	if b.reader.async.queue == nil {
+		testenv.Lacks(t, "the temporary directory does not support O_DIRECT, or the kernel lacks AIO")
 	}
 	readAll := func(rounds int, want func(op *ReadOp) bool) {
 		var all sync.WaitGroup
@@ -89,7 +91,7 @@ func TestAsyncReads(t *testing.T) {
 		}
 		return intact(op)
 	})
-	if retried.Load() == 2*asyncDepth && !b.async.off.Load() {
+	if retried.Load() == 2*asyncDepth && !b.reader.async.off.Load() {
 		t.Error("no read has completed asynchronously")
 	}
 
@@ -97,12 +99,12 @@ func TestAsyncReads(t *testing.T) {
 	if err := b.find(&ReadOp{Family: 1, Lineage: []placement.Epoch{1}, Chunk: 2, First: 5, Count: 1}, &at); err != nil {
 		t.Fatal(err)
 	}
-	file, err := os.OpenFile(filepath.Join(o.Path, dataName(0)), os.O_RDWR, 0)
+	file, err := os.OpenFile(filepath.Join(o.Path, extent.FileName(0)), os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer file.Close()
-	if _, err := file.WriteAt([]byte("damage"), int64(at[5].slot.offset())); err != nil {
+	if _, err := file.WriteAt([]byte("damage"), at[5].slot.Offset()); err != nil {
 		t.Fatal(err)
 	}
 	if err := file.Sync(); err != nil {
@@ -131,10 +133,10 @@ func TestConcurrentReadsOfBadBlock(t *testing.T) {
 	o := realOptions(t)
 	o.Loop = newLoop(t)
 	b, _ := withChunks(t, o, 1)
-	if b.async.queue == nil {
-		t.Skip("the temporary directory does not support O_DIRECT, or the kernel lacks AIO")
+	if b.reader.async.queue == nil {
+		testenv.Lacks(t, "the temporary directory does not support O_DIRECT, or the kernel lacks AIO")
 	}
-	if err := os.Truncate(filepath.Join(o.Path, dataName(0)), 0); err != nil {
+	if err := os.Truncate(filepath.Join(o.Path, extent.FileName(0)), 0); err != nil {
 		t.Fatal(err)
 	}
 	results, before := make(chan error, reads), b.stats.reads.Load()

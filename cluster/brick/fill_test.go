@@ -5,13 +5,16 @@ import (
 	"syscall"
 	"testing"
 
+	"petal/cluster/brick/extent"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestReserveHolds repeatedly fills a brick and unmaps everything, on a file system that leaves a refused
 // allocation partly allocated. It checks that the reserve for the map and the journal always stays free.
 func TestReserveHolds(t *testing.T) {
+	testenv.NoRace(t)
 	const size = 100 << 20
 	plain := func(o *Options) { o.CapacityBytes = 0 }
 	g := newRig(31, plain)
@@ -27,7 +30,7 @@ func TestReserveHolds(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { g.b.Kill() }()
-	const chunks = size / extentSize
+	const chunks = size / extent.Size
 	for round := range 2 {
 		for _, kind := range []Kind{Write, Zero} {
 			last := 0
@@ -130,7 +133,7 @@ func TestOpensOnFullFileSystem(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := errors.Join(g.destageAll(), g.b.Close(), g.mem.Remove(ballastName)); err != nil {
+	if err := errors.Join(g.destageAll(), g.b.Close(), g.mem.Remove(extent.BallastName)); err != nil {
 		t.Fatal(err)
 	}
 	other, err := g.mem.Create("other", 0)

@@ -32,11 +32,11 @@ func TestGiveUpJournal(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		applied, err := m.applied()
+		applied, err := m.Applied()
 		for l := applied + 1; l < applied+100; l++ { // as if the lost journal had relocated these records
-			err = errors.Join(err, m.db.Set(relocatedKey(l), nil, pebble.NoSync))
+			err = errors.Join(err, m.DB.Set(relocatedKey(l), nil, pebble.NoSync))
 		}
-		if err := errors.Join(err, m.flush(nil), m.close()); err != nil {
+		if err := errors.Join(err, m.Flush(nil), m.Close()); err != nil {
 			t.Fatal(err)
 		}
 		g.crash()
@@ -55,7 +55,7 @@ func TestGiveUpJournal(t *testing.T) {
 		if err := errors.Join(err, again, restarted); err != nil {
 			t.Fatalf("crash at call %d: %v", at, err)
 		}
-		if left, err := g.b.pmap.loadRelocated(); len(left) > 0 || err != nil {
+		if left, err := g.b.loadRelocated(); len(left) > 0 || err != nil {
 			t.Fatalf("crash at call %d: a recovery would skip %d records (%v)", at, len(left), err)
 		}
 		if err := g.runActs(10); err != nil {
@@ -85,7 +85,7 @@ func TestBlameJournal(t *testing.T) {
 	for path, want := range map[string]bool{"/a/journal-0-1/000001.seg": true, "/a/journal-0-1": true, "/a/journal-0-12": false, "/hdd/state.0": false} {
 		g := rigWithDevices(t, 1, "/a")
 		g.b.o.journalAt.Dir = "journal-0-1"
-		Fail(g.b, &fs.PathError{Op: "write", Path: path, Err: syscall.EIO})
+		g.b.Fail(&fs.PathError{Op: "write", Path: path, Err: syscall.EIO})
 		if lost := (*JournalError)(nil); errors.As(g.b.Failed(), &lost) != want {
 			t.Errorf("an error of %s: %v", path, g.b.Failed())
 		}

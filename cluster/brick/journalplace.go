@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 
+	"petal/cluster/atomicfile"
+	"petal/cluster/brick/defect"
 	"petal/cluster/mounts"
 	"petal/journal/vfs"
 )
@@ -128,9 +130,9 @@ func parsePlaces(text []byte) (p journalPlaces, err error) {
 	}
 	switch err := json.Unmarshal(text, &p); {
 	case p.Format > placeFormat:
-		return p, newer(placeFile, p.Format, placeFormat)
+		return p, defect.Newer(placeFile, p.Format, placeFormat)
 	case err != nil || !valid(&p.Now) || p.Former != nil && (!valid(p.Former) || p.Former.Dir == p.Now.Dir):
-		return p, corrupt(placeFile, "does not say where the journal is")
+		return p, defect.Corrupt(placeFile, "does not say where the journal is")
 	}
 	return p, nil
 }
@@ -138,19 +140,7 @@ func parsePlaces(text []byte) (p journalPlaces, err error) {
 // writePlaces replaces journal.json atomically and durably.
 func writePlaces(fsys vfs.FS, p journalPlaces) error {
 	text, _ := json.Marshal(p) // it cannot fail
-	fsys.Remove(placeFile + ".new")
-	f, err := fsys.Create(placeFile+".new", 0)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteAt(append(text, '\n'), 0)
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := fsys.Rename(placeFile+".new", placeFile); err != nil {
-		return err
-	}
-	return fsys.SyncDir(".")
+	return atomicfile.WriteFS(fsys, placeFile, append(text, '\n'))
 }
 
 // fsOf returns the file system that holds a journal.
@@ -199,7 +189,7 @@ func (o *Options) findJournal() error {
 }
 
 // JournalDir returns the directory of a brick's journal, or "" if the journal is in the brick's own directory.
-func JournalDir(b *Brick) string { return b.o.journalAt.external() }
+func (b *Brick) JournalDir() string { return b.o.journalAt.external() }
 
 // MoveJournal moves the journal of a closed brick into the existing directory path, or back into the brick's own
 // directory if path is empty. It does nothing if the journal is there already. If the journal's drive is merely mounted

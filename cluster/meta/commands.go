@@ -46,6 +46,7 @@ var ownCommands = []commandRow{
 	command.Since(3, edit.openBrick),
 	command.Since(3, edit.removeBrick),
 	command.Since(3, command.Batched(edit.dropMember)),
+	command.Since(3, edit.shardsChecked),
 	command.Since(3, edit.cut),
 	command.Since(3, edit.reencrypt),
 
@@ -76,6 +77,8 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in4 = logins.HasLimits(c) || c.Role == logins.ReplicaRole
 	case *metapb.Schedule:
 		in4, in5 = c.AtS != 0 || c.Zone != "" || c.LockS != 0, c.Charged || c.Shortens
+	case *metapb.RenameClass:
+		in5 = c.HardDisks
 	case *metapb.LockSnapshot:
 		in5 = c.Charged
 	case *metapb.SetAcl:
@@ -83,7 +86,9 @@ func releaseOfFields(msg proto.Message) uint32 {
 	case *metapb.MaskLun:
 		in5 = c.IfVersion != ""
 	case *metapb.Replication:
-		in4, in5 = c.Class != "" || c.SealedClass != "", c.NextKeep != 0
+		in4, in5 = c.Class != "" || c.SealedClass != "", c.NextKeep != 0 || c.Uncounted
+	case *metapb.NoteReplicated:
+		in5 = c.Held != nil
 	case *metapb.Note:
 		in3, in5 = len(c.Lost) > 0, c.LastWrites
 	case *metapb.SetCA:
@@ -175,6 +180,8 @@ func (s *State) Apply(cmd *metapb.Command) (*State, error) {
 	if err := n.apply(cmd); err != nil {
 		return s, err
 	}
+	n.Change = change.Begin(&metapb.Command{UnixMs: cmd.UnixMs}, &n.History, &n.Layout) // the following events have no requester
+	n.disks().CancelOutdatedSalvages(&s.Catalog)
 	if err := disks.CheckLocks(&s.Catalog, &n.Catalog, conv.Time(cmd.UnixMs)); err != nil {
 		return s, err
 	}

@@ -15,7 +15,7 @@ func (n edit) note(c *metapb.Note) error {
 		return err
 	}
 	for _, l := range c.Lost {
-		n.disks().MarkLost(c.LastWrites, layout.LinkID(l.Gmap, l.Position))
+		n.recordLoss(c.LastWrites, layout.LinkID(l.Gmap, l.Position))
 	}
 	return nil
 }

@@ -21,17 +21,36 @@ func (n edit) reconfigure(c *metapb.Reconfigure) error {
 }
 
 func (n edit) dropMember(c *metapb.DropMember) error {
-	vacated, err := n.layout().DropMember(c)
-	if vacated {
+	x, err := n.layout().DropMember(c)
+	if x != nil {
+		n.disks().ReportInterrupted(x.Interrupted)
+		n.layout().FinishDropMember(x)
 		n.disks().DropAllFreed()
 	}
 	return err
 }
 
 func (n edit) forceLink(c *metapb.ForceLink) error {
-	lostWrites, err := n.layout().ForceLink(c)
-	if lostWrites {
-		n.disks().RecordLoss(layout.LinkID(c.Gmap, c.Position))
+	x, err := n.layout().ForceLink(c)
+	if err != nil {
+		return err
 	}
-	return err
+	n.disks().ReportInterrupted(x.Interrupted)
+	if x.LostWrites {
+		n.recordLoss(false, layout.LinkID(c.Gmap, c.Position))
+	}
+	n.layout().FinishForceLink(x)
+	return nil
+}
+
+func (n edit) shardsChecked(c *metapb.ShardsChecked) error {
+	id := layout.LinkID(c.Gmap, c.Position)
+	old := n.Shards(id)
+	interrupted, err := n.layout().ShardsChecked(c)
+	if err != nil {
+		return err
+	}
+	n.disks().ReportInterrupted(interrupted)
+	n.layout().ReportPlaces(id, old)
+	return nil
 }

@@ -13,11 +13,16 @@ import (
 )
 
 func (n edit) acceptLoss(c *metapb.AcceptLoss) error {
-	bricks, err := n.layout().BeginAcceptLoss(c)
+	a, err := n.layout().BeginAcceptLoss(c)
 	if err != nil {
 		return err
 	}
-	return n.giveUp(bricks, false)
+	n.disks().ReportInterrupted(a.Interrupted)
+	if err := n.giveUp(a.Bricks, false); err != nil {
+		return err
+	}
+	n.layout().FinishAcceptLoss(a)
+	return nil
 }
 
 // emptyBrick records that brick b was replaced by an empty brick, which keeps the link slots and shard places
@@ -34,25 +39,42 @@ func (n edit) giveUp(bricks []placement.Brick, replaced bool) error {
 	if err != nil {
 		return err
 	}
+	n.restartWork(unknown)
+	n.disks().LoseLinks(unknown, empty)
+	return nil
+}
+
+// recordLoss records in the disks that links have lost writes; see disks.Edit.MarkLost.
+func (n edit) recordLoss(lastWrites bool, links ...placement.LinkID) {
+	if (lastWrites || n.KeepsCopies) && n.Supports(change.LossRecords) { // only commands of petal 0.4 set the first two
+		n.restartWork(links)
+		n.disks().RestartOwnMerges(links)
+	}
+	n.disks().MarkLost(lastWrites, links...)
+}
+
+// restartWork keeps background work from completing with writes that the links have lost. It deletes the unfinished copies
+// in their placements, and makes the merges that move a child start over.
+func (n edit) restartWork(links []placement.LinkID) {
 	for _, d := range n.Copies() {
 		gmap := n.Family(d.Family).GMap
-		if slices.ContainsFunc(unknown, func(l placement.LinkID) bool { return l.GMap == gmap }) {
+		if slices.ContainsFunc(links, func(l placement.LinkID) bool { return l.GMap == gmap }) {
 			n.disks().DropData(d)
 			n.forgetDisk(d)
 			n.Log("disk.copy-lost", disks.AboutDisk(d), "canceled the copy to disk %s, because a part of it was lost; start the copy again", d.Name)
 		}
 	}
-	n.disks().LoseLinks(unknown, empty)
-	return nil
+	n.disks().RestartMoves(links)
 }
 
 // blankBrick invalidates the data on a brick that was replaced or restored to an older state. If disks would lose
 // acknowledged writes, it fails unless acceptLoss is set.
 func (n edit) blankBrick(node *layout.Node, brick uint32, past layout.BrickHistory, acceptLoss bool) error {
-	only, err := n.layout().BlankCopies(node, brick, past)
+	only, interrupted, err := n.layout().BlankCopies(node, brick, past)
 	if err != nil {
 		return err
 	}
+	n.disks().ReportInterrupted(interrupted)
 	thing := fmt.Sprintf("the bricks of node %s", n.NameOf(node.ID))
 	switch {
 	case len(only) > 0 && !acceptLoss:
@@ -63,11 +85,11 @@ func (n edit) blankBrick(node *layout.Node, brick uint32, past layout.BrickHisto
 			"put back the original drives, or accept the loss with `petal serve --accept-loss`; "+
 				"if `petal link list` shows an older copy on another node, `petal link force` can use that copy instead")
 	case len(only) > 0 && past == layout.LastWritesLost:
-		n.disks().MarkLost(true, only...)
+		n.recordLoss(true, only...)
 		n.Log("loss.bricks", change.AboutNode(node.ID), "the last writes to %s may be lost: their only current copy was in a lost journal of node %s",
 			n.DisksOn(only), n.NameOf(node.ID))
 	case len(only) > 0:
-		n.disks().RecordLoss(only...)
+		n.recordLoss(false, only...)
 		n.Log("loss.bricks", change.AboutNode(node.ID),
 			"writes to %s are lost: their only current copy was on a brick of node %s that was replaced or restored "+
 				"from an older backup; an administrator accepted the loss, and older copies on other nodes are discarded too",
@@ -96,7 +118,7 @@ func (n edit) blankShards(b placement.Brick, acceptLoss bool) error {
 // loseSealed records data loss in links that have lost more places than they have parity shards.
 func (n edit) loseSealed(links []placement.LinkID) {
 	if len(links) > 0 {
-		n.disks().RecordLoss(links...)
+		n.recordLoss(false, links...)
 		n.Log("loss.shards", change.About{}, "erasure-coded data of %s is lost: too few of its shards are left", n.DisksOn(links))
 	}
 }

@@ -9,6 +9,7 @@
 //	merge.go       job "merge": frees the space of deleted snapshots whose blocks later snapshots or disks may share
 //	copy.go        job "copy": copies disks, also to change their scheme
 //	conversion.go  the part of that job which copies a disk's snapshots
+//	checkpoint.go  the wait before a merge or a copy frees its source
 //	gaps.go        job "gap": makes the lost parts of disks writable
 //	cleanup.go     job "cleanup": deletes the snapshots that petal took for its own use
 //
@@ -61,6 +62,8 @@ type Config struct {
 	NewID func() meta.ID
 	// Propose proposes a command, and calls done when this node has applied it or the proposal has failed.
 	Propose func(cmd *metapb.Command, done func(*meta.State, error))
+	// Checkpoint calls brick.Brick.Checkpoint on a brick of any node. done gets an error if there is no answer in time.
+	Checkpoint func(b placement.Brick, done func(JournalMarks, error))
 	// Leads reports whether this node runs the jobs of the whole cluster.
 	Leads func() bool
 	// Throttle charges bytes to the node's limit on copying and returns 0, or returns how long to wait before asking
@@ -76,6 +79,9 @@ type Manager struct {
 	idle     idleSchedules // used only by scheduleItems
 	merged   mergePosition // used only by the merge that is running
 
+	// ending holds the merges that have processed all their blocks. It is used only by the merge that is running.
+	ending map[disks.Merge]*checkpoint
+
 	driveErrors driveErrors
 
 	mu         sync.Mutex
@@ -83,7 +89,9 @@ type Manager struct {
 }
 
 // New returns a Manager whose jobs have not started.
-func New(c Config) *Manager { return &Manager{c: c, sourceCuts: map[meta.ID][]func(){}} }
+func New(c Config) *Manager {
+	return &Manager{c: c, sourceCuts: map[meta.ID][]func(){}, ending: map[disks.Merge]*checkpoint{}}
+}
 
 // Start adds the jobs to Config.Jobs. The node calls it when it begins to serve.
 func (m *Manager) Start() {

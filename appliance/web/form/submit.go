@@ -63,6 +63,11 @@ func (f *Form) Submit() (results []Result, err error) {
 }
 
 func (f *Form) send(r *Result) error {
+	if f.Task.prepare != nil {
+		if err := f.Task.prepare(f); err != nil {
+			return err
+		}
+	}
 	path, body, err := f.request()
 	if err != nil {
 		return err
@@ -184,7 +189,7 @@ func (f *Form) inFormWords(err error) error {
 	if !ok {
 		return err
 	}
-	return &api.Error{Kind: e.Kind, Message: e.Message, Advice: codeOrFlag.ReplaceAllStringFunc(e.Advice, func(word string) string {
+	return &api.Error{Kind: e.Kind, Code: e.Code, Message: e.Message, Advice: codeOrFlag.ReplaceAllStringFunc(e.Advice, func(word string) string {
 		if i := slices.IndexFunc(f.Task.inputs, func(x field) bool { return "--"+x.flag == word }); i >= 0 {
 			return `"` + f.Task.inputs[i].label + `"`
 		}

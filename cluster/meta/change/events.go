@@ -133,7 +133,7 @@ func (n *Change) Log(code EventCode, about About, format string, args ...any) {
 // text, and all nodes must reach the same result. If you change the text of such an event, add its old
 // wording to formatsOf02.
 func (n *Change) LogOnce(code EventCode, about About, format string, args ...any) {
-	n.addEventOnce(n.NewEvent(code, about, format, args...))
+	n.AddEventOnce(n.NewEvent(code, about, format, args...))
 }
 
 // NewEvent returns the event that Log would add.
@@ -169,7 +169,7 @@ func (n *Change) AddNote(c *metapb.Note) error {
 	if len(c.Kind) > MaxEventKind || c.Kind == "" || c.Text == "" {
 		return Refuse(ErrInvalid, "event", "its kind or its text is missing", "")
 	}
-	n.addEventOnce(Event{Kind: c.Kind, Code: EventCode(Truncate(c.Code)), About: DecodeAbout(c.Node, c.About), Text: n.eventText(c.Text)})
+	n.AddEventOnce(Event{Kind: c.Kind, Code: EventCode(Truncate(c.Code)), About: DecodeAbout(c.Node, c.About), Text: n.eventText(c.Text)})
 	return nil
 }
 
@@ -183,7 +183,8 @@ func (n *Change) Refused(code EventCode, about About, opening string, why *Error
 // onceIn is how long a repeated event is suppressed. A service manager retries a refused start several times a minute.
 const onceIn = time.Hour
 
-func (n *Change) addEventOnce(e Event) {
+// AddEventOnce is like AddEvent, but drops a repetition as LogOnce does.
+func (n *Change) AddEventOnce(e Event) {
 	if !n.hasRecentEvent(func(old *Event) bool { return old.Kind == e.Kind && old.Text == e.Text }) {
 		n.AddEvent(e)
 	}

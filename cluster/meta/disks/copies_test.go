@@ -144,7 +144,7 @@ func TestNoTakeOverInSwitch(t *testing.T) {
 // TestCopyThatLostData checks that an intact disk does not switch to a copy that has lost data.
 func TestCopyThatLostData(t *testing.T) {
 	s := Clone(replacing(t, "stripe"))
-	EditDisks(s).RecordLoss(s.LinksIn(s.Family(s.Disk("new").Family).GMap)[0])
+	EditDisks(s).MarkLost(false, s.LinksIn(s.Family(s.Disk("new").Family).GMap)[0])
 	if err := s.CheckSwitch(s.Disk("data"), s.Disk("new")); !errors.Is(err, change.ErrInvalid) || !strings.Contains(err.Error(), `disk "new"`) {
 		t.Errorf("the disk would give up its data for it: %v", err)
 	}
@@ -160,7 +160,7 @@ func TestCopyOfLostData(t *testing.T) {
 	if d := With(t, s, whole).Disk("new"); !d.LostSince.IsZero() {
 		t.Errorf("nothing was lost: %+v", d)
 	}
-	EditDisks(s).RecordLoss(s.LinksIn(s.Family(from.Family).GMap)[0])
+	EditDisks(s).MarkLost(false, s.LinksIn(s.Family(from.Family).GMap)[0])
 	if s = With(t, s, whole); s.Disk("new").LostSince != s.Disk("data").LostSince || lostLinks(s, "new") == 0 {
 		t.Errorf("the copy looks like good data: %+v", s.Disk("new"))
 	}

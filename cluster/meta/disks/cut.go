@@ -202,7 +202,7 @@ func (n Edit) CutDisk(d *Disk, c *metapb.CutDisk, cut uuid.ID, labels []string) 
 		}
 	}
 	if c.SourceLostMs != nil {
-		d.followSource(conv.Time(*c.SourceLostMs))
+		d.followSource(conv.Time(*c.SourceLostMs), c.SourceLastWrites)
 	}
 	if cause := n.discardedBy(d, c); cause != "" {
 		return n.endEpochIntoTrash(d, c, cut, cause)

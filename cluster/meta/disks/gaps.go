@@ -80,14 +80,7 @@ func (n Edit) addGaps(links []placement.LinkID) (names []string) {
 	lost := positionsByGMap(links)
 	for _, id := range links {
 		n.lostBlocks.Remove(id)
-		n.layout().ChangeKept(id, func(k *layout.KeptCopy) { k.Checked = false })
-	}
-	for _, f := range n.Families() {
-		if _, hit := lost[f.GMap]; hit && !f.Dropped {
-			f = f.clone()
-			f.Losses++
-			n.setFamily(f)
-		}
+		n.layout().ChangeKept(id, func(k *layout.KeptCopy) { k.Checked, k.Latest = false, false })
 	}
 	with := func(d *Disk, old *Gaps, family placement.Family, size uint64) *Gaps {
 		f := n.families.Get(family)
@@ -118,8 +111,35 @@ func (n Edit) addGaps(links []placement.LinkID) (names []string) {
 	return slices.Compact(names)
 }
 
+// RestartMoves makes the merges that move a child start over, in the placements of some links that have lost writes.
+func (n Edit) RestartMoves(links []placement.LinkID) {
+	lost := positionsByGMap(links)
+	for _, f := range n.Families() {
+		if _, hit := lost[f.GMap]; hit && !f.Dropped {
+			f = f.clone()
+			f.Losses++
+			n.setFamily(f)
+		}
+	}
+}
+
+// RestartOwnMerges makes the merges of an epoch into itself start over, in the placements of some links.
+func (n Edit) RestartOwnMerges(links []placement.LinkID) {
+	lost := positionsByGMap(links)
+	for _, old := range n.Families() {
+		if _, hit := lost[old.GMap]; hit && !old.Dropped {
+			f := old.clone()
+			for x := range old.Referring() {
+				x.Round++
+				f.set(x)
+			}
+			n.setFamily(f)
+		}
+	}
+}
+
 // LoseLinks records that the contents of some links are unknown. The links in empty are among them, and have no copy
-// left at all. The caller must have deleted the unfinished copies in these links.
+// left at all. The caller must have deleted the unfinished copies in these links, and called RestartMoves.
 func (n Edit) LoseLinks(unknown, empty []placement.LinkID) {
 	if disks := n.addGaps(unknown); len(disks) > 0 {
 		n.Log(change.RangesLost, change.About{}, "parts of disks %s are lost: hosts get an I/O error there until they are overwritten", change.SomeOf(disks))

@@ -97,7 +97,7 @@ func (n Edit) salvageDisk(c *metapb.Salvage) error {
 	for _, x := range needed {
 		n.layout().ChangeKept(x.Link, func(k *layout.KeptCopy) {
 			if k.Brick == x.Brick && !k.Salvaging(id) {
-				k.Salvages = append(slices.Clip(k.Salvages), layout.DiskSalvage{Disk: id, Losses: n.families.Get(d.Family).Losses})
+				k.Salvages = append(slices.Clip(k.Salvages), id)
 			}
 		})
 	}
@@ -126,22 +126,59 @@ func (s *Catalog) checkSalvage(d *Disk, needed []layout.KeptCopy) error {
 	return s.checkNoOrphans(d)
 }
 
-// updateKept ends a salvage from a kept copy, or releases the copy. A disk's loss is cleared when its last salvage ends,
-// unless the disk has lost more data in the meantime.
+// updateKept ends a salvage from a kept copy, or releases the copy. A disk's loss is cleared when its last salvage ends.
 func (n Edit) updateKept(c *metapb.UpdateKept) error {
-	salvages, err := n.layout().UpdateKept(c)
-	if err != nil {
-		return err
+	salvaged, interrupted, err := n.layout().UpdateKept(c)
+	if salvaged {
+		n.clearIfSalvaged(uuid.ID(c.Salvaged))
 	}
-	for _, x := range salvages {
-		d := n.disks.Get(x.Disk)
-		waits := slices.ContainsFunc(n.Kept(), func(o layout.KeptCopy) bool { return o.Salvaging(x.Disk) })
-		if d != nil && !waits && n.families.Get(d.Family).Losses == x.Losses {
-			d = new(*d)
-			n.Log("disk.salvaged", AboutDisk(d), "filled the lost blocks of disk %s from an older copy, as far as that copy had them", d.Name)
-			n.clearLoss(d)
-			n.disks.Set(d.ID, d)
+	n.ReportInterrupted(interrupted)
+	return err
+}
+
+// clearIfSalvaged clears the loss of a disk, unless it waits for another copy.
+func (n Edit) clearIfSalvaged(disk uuid.ID) {
+	if d := n.disks.Get(disk); d != nil && !slices.ContainsFunc(n.Kept(), func(k layout.KeptCopy) bool { return k.Salvaging(disk) }) {
+		d = new(*d)
+		n.Log("disk.salvaged", AboutDisk(d), "filled the lost blocks of disk %s from an older copy, as far as that copy had them", d.Name)
+		n.clearLoss(d)
+		n.disks.Set(d.ID, d)
+	}
+}
+
+// ReportInterrupted logs the salvages that have ended because one of their copies was given up.
+func (n Edit) ReportInterrupted(disks layout.Interrupted) {
+	n.reportCanceled(disks, "an older copy was given up")
+}
+
+func (n Edit) reportCanceled(disks layout.Interrupted, why string) {
+	for _, disk := range disks {
+		if d := n.disks.Get(disk); d != nil {
+			n.Log("disk.salvage-canceled", AboutDisk(d), "stopped filling the lost blocks of disk %s, because %s; "+
+				"`petal disk set --clear-loss` starts again", d.Name, why)
 		}
 	}
-	return nil
+}
+
+// CancelOutdatedSalvages cancels the salvages whose disks have other contents or other losses than in the state before a
+// command. The blocks that were filled so far would not justify clearing the loss.
+func (n Edit) CancelOutdatedSalvages(old *Catalog) {
+	var disks []uuid.ID
+	for _, k := range n.Kept() {
+		for _, id := range k.Salvages {
+			if !slices.Contains(disks, id) {
+				disks = append(disks, id)
+			}
+		}
+	}
+	for _, id := range disks {
+		switch was, d := old.disks.Get(id), n.disks.Get(id); {
+		case d == nil || d.Trash != nil:
+			n.reportCanceled(n.layout().CancelSalvages(id), "the disk was deleted")
+		case was == nil || d.Family != was.Family || d.Epoch != was.Epoch && d.Revoked != was.Revoked:
+			n.reportCanceled(n.layout().CancelSalvages(id), "the disk was rolled back or converted")
+		case n.families.Get(d.Family).Losses != old.families.Get(d.Family).Losses:
+			n.reportCanceled(n.layout().CancelSalvages(id), "more data was lost")
+		}
+	}
 }

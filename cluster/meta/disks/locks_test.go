@@ -51,7 +51,7 @@ func TestLockAllows(t *testing.T) {
 	s = With(t, s, meta.Command(&metapb.MergeEpoch{Family: uint32(merge.Family), Into: uint32(merge.Into), From: uint32(merge.From)}))
 	s = With(t, s, CutOf(s, "data", 20, &metapb.CutDisk{BackTo: "two"})...)
 	s = With(t, s, meta.Command(&metapb.UpdateDisk{Name: "data", Rename: "new", Size: new(uint64(512)), AllowShrink: true}), LockCmd("new", "two", 2*LockDay))
-	EditDisks(s).RecordLoss(s.Links()...)
+	EditDisks(s).MarkLost(false, s.Links()...)
 	if x := s.Snapshot(s.Disk("new").ID, "two"); !x.Lock.At.Equal(Today.Add(2*LockDay)) || x.Epoch != merge.Into || !s.HasLocks(x.Disk) {
 		t.Errorf("the snapshot is %+v", x)
 	}

@@ -19,12 +19,10 @@ type Loss struct {
 	Gaps       *Gaps               // parts in which reads fail
 }
 
-// RecordLoss records that the given links have lost writes, in the Loss of every disk and snapshot that uses
+// MarkLost records that the given links have lost writes, in the Loss of every disk and snapshot that uses
 // them. A disk keeps this record until an administrator clears it, or rolls the disk back to a snapshot
 // without a loss. A snapshot keeps the record permanently, because its data cannot be rewritten.
-func (n Edit) RecordLoss(links ...placement.LinkID) { n.MarkLost(false, links...) }
-
-// MarkLost is like RecordLoss, and sets Loss.LastWrites unless an earlier loss was larger.
+// lastWrites sets Loss.LastWrites unless an earlier loss was larger.
 func (n Edit) MarkLost(lastWrites bool, links ...placement.LinkID) {
 	if !n.Supports(change.LossRecords) { // an older node would not record the loss
 		return
@@ -75,9 +73,11 @@ const LossReceived change.EventCode = "loss.received"
 
 // followSource records when the source of received data has lost writes. The time is zero if the source has no such
 // loss, or no longer has it. A loss in this cluster stays, because the source knows nothing of it.
-func (l *Loss) followSource(since time.Time) {
+func (l *Loss) followSource(since time.Time, lastWrites bool) {
 	if l.Lost == (placement.Positions{}) {
-		l.LostSince = since
+		l.LostSince, l.LastWrites = since, lastWrites && !since.IsZero()
+	} else if !since.IsZero() {
+		l.LastWrites = l.LastWrites && lastWrites
 	}
 }
 

@@ -135,6 +135,6 @@ func TestReceivedLoss(t *testing.T) {
 	receive("marked", 1000, true)
 	receive("cleared", 0, false)
 	receive("again", 2000, true)
-	EditDisks(s).RecordLoss(s.Links()...)
+	EditDisks(s).MarkLost(false, s.Links()...)
 	receive("local", 0, true)
 }

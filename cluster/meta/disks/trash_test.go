@@ -224,7 +224,7 @@ func TestTrashWaitsForReferences(t *testing.T) {
 func TestTrashRecordsLoss(t *testing.T) {
 	s := Clone(With(t, withTrash(t), deleteAllCmd("data")))
 	links := s.LinksIn(s.Family(s.Trash()[0].Family).GMap)
-	EditDisks(s).RecordLoss(links...)
+	EditDisks(s).MarkLost(false, links...)
 	EditDisks(s).AddGaps(links)
 	if d := With(t, s, meta.Command(&metapb.RestoreTrash{Entry: 1, Name: "data"})).Disk("data"); d.LostSince.IsZero() || d.Gaps == nil {
 		t.Errorf("restored: %+v", d)

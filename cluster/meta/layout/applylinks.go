@@ -302,47 +302,67 @@ func (s *Layout) hasAll(node placement.NodeID) bool {
 	return true
 }
 
+// Forced is what ForceLink has done.
+type Forced struct {
+	Interrupted Interrupted
+	LostWrites  bool // the caller must record the loss in the disks
+
+	event change.Event
+	once  bool
+}
+
 // ForceLink makes a link continue with a copy that lacks acknowledged writes, because the members that have
 // those writes are gone. All other members become Blank. That includes members that were out of sync, because
 // they may have newer data than the chosen copy, and no marks record the difference.
 //
 // If the chosen copy is complete, the command has another meaning: the link stops waiting for shards on
 // bricks that are out of service (see forceShards).
-// Otherwise the result is true, and the caller must record the loss in the disks.
-func (n Edit) ForceLink(c *metapb.ForceLink) (lostWrites bool, _ error) {
+// In both cases, the caller must then call FinishForceLink.
+func (n Edit) ForceLink(c *metapb.ForceLink) (x Forced, _ error) {
 	l, err := n.linkForChange(c.Gmap, c.Position)
 	if err != nil {
-		return false, err
+		return x, err
 	}
 	if !l.Has(c.Member) {
-		return false, change.Refuse(change.ErrNotFound, fmt.Sprintf("member %d of %s", c.Member, LinkThing(l.ID)), "", "see `petal link list`")
+		return x, change.Refuse(change.ErrNotFound, fmt.Sprintf("member %d of %s", c.Member, LinkThing(l.ID)), "", "see `petal link list`")
 	}
 	m, who := placement.Member(c.Member), change.UserText(c.Who)
 	if l.Whole().Has(m) && n.awaitedPlaces(l.ID) != 0 {
-		return false, n.forceShards(l.ID, c.AcceptLoss, who)
+		return n.forceShards(l.ID, c.AcceptLoss, who)
 	}
 	lost, err := n.checkForce(l, m, c.Over)
 	if err != nil {
-		return false, err
+		return x, err
 	}
 	if !c.AcceptLoss {
-		return false, change.Refuse(change.ErrInvalid, LinkThing(l.ID), lost+" would be lost", adviceAcceptLoss)
+		return x, change.Refuse(change.ErrInvalid, LinkThing(l.ID), lost+" would be lost", adviceAcceptLoss)
 	}
 	for other, at := range n.LinkBricks(l.ID) {
 		if (l.Slots &^ l.Blank).Without(m).Has(placement.Member(other)) {
-			n.keep(l.ID, at, true)
+			x.Interrupted = append(x.Interrupted, n.keep(l.ID, at, true)...)
 		}
 	}
 	l.force(m)
 	n.NewVersion(l)
 	if n.gmaps[c.Gmap].Uniform { // many links are forced for the same reason
-		n.LogOnce("loss.forced", change.AboutNode(l.Nodes[m]),
+		x.once = true
+		x.event = n.NewEvent("loss.forced", change.AboutNode(l.Nodes[m]),
 			"the incomplete copy on node %s was forced into service by %q: %s are lost", n.NameOf(l.Nodes[m]), who, lost)
 	} else {
-		n.Log("loss.forced-link", change.AboutNode(l.Nodes[m]), "%s was forced to use the incomplete copy on node %s by %q: %s are lost",
+		x.event = n.NewEvent("loss.forced-link", change.AboutNode(l.Nodes[m]), "%s was forced to use the incomplete copy on node %s by %q: %s are lost",
 			LinkThing(l.ID), n.NameOf(l.Nodes[m]), who, lost)
 	}
-	return true, nil
+	x.LostWrites = true
+	return x, nil
+}
+
+// FinishForceLink logs the event of the command.
+func (n Edit) FinishForceLink(x Forced) {
+	if x.once {
+		n.AddEventOnce(x.event)
+	} else {
+		n.AddEvent(x.event)
+	}
 }
 
 const adviceAcceptLoss = "bring back the node that has this data; if that node is permanently lost, accept the loss with --accept-loss"

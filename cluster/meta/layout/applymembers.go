@@ -92,13 +92,21 @@ func (n Edit) addMember(c *metapb.AddMember) error {
 	return nil
 }
 
+// Departure is a member out of sync that DropMember is removing.
+type Departure struct {
+	Interrupted Interrupted
+
+	link   *Link
+	member placement.Member
+}
+
 // DropMember removes a member that the link does not need. A member in sync may leave only if enough others
 // are complete.
-// Such a member is only fenced here. Any other loses its slot at once, which the result reports.
-func (n Edit) DropMember(c *metapb.DropMember) (vacated bool, _ error) {
+// Such a member is only fenced here. For any other, the result is not nil, and the caller must pass it to FinishDropMember.
+func (n Edit) DropMember(c *metapb.DropMember) (*Departure, error) {
 	l, err := n.LinkAt(c.Gmap, c.Position, c.Ver)
 	if err != nil {
-		return false, err
+		return nil, err
 	}
 	id := placement.NodeID(c.Node)
 	m, member := n.MemberOf(l.ID, id)
@@ -108,26 +116,31 @@ func (n Edit) DropMember(c *metapb.DropMember) (vacated bool, _ error) {
 	rest := (l.Whole() &^ l.Fenced).Without(m)
 	switch {
 	case !member && c.Brick != nil:
-		return false, change.Refuse(change.ErrNotFound, LinkThing(l.ID), fmt.Sprintf("it has no copy on brick %d of node %s", *c.Brick, n.NameOf(id)), "")
+		return nil, change.Refuse(change.ErrNotFound, LinkThing(l.ID), fmt.Sprintf("it has no copy on brick %d of node %s", *c.Brick, n.NameOf(id)), "")
 	case !member:
-		return false, change.Refuse(change.ErrNotFound, LinkThing(l.ID), fmt.Sprintf("node %s is not a member of it", n.NameOf(id)), "")
+		return nil, change.Refuse(change.ErrNotFound, LinkThing(l.ID), fmt.Sprintf("node %s is not a member of it", n.NameOf(id)), "")
 	case c.Brick == nil && l.On(id).Len() > 1:
-		return false, change.Refuse(change.ErrInvalid, LinkThing(l.ID),
+		return nil, change.Refuse(change.ErrInvalid, LinkThing(l.ID),
 			fmt.Sprintf("it has copies on two bricks of node %s, and the command does not say which one to remove", n.NameOf(id)), "")
 	case rest == 0, n.NeededMembers(l, l.InSync&placement.Members(0).With(m), rest) != 0:
-		return false, change.Refuse(change.ErrInUse, LinkThing(l.ID),
+		return nil, change.Refuse(change.ErrInUse, LinkThing(l.ID),
 			fmt.Sprintf("the copy on node %s cannot be removed, because too few other copies are complete (%d)", n.NameOf(id), l.Copies(rest)), "")
 	case l.InSync.Has(m):
 		l.Fenced, l.Leaving = l.Fenced.With(m), l.Leaving.With(m)
 		n.links.Set(l.ID, l)
-		return false, nil
+		return nil, nil
 	}
+	x := &Departure{link: l, member: m}
 	if at := (placement.Brick{Server: id, Number: l.Bricks[m]}); !l.Blank.Has(m) && !n.Serves(at) {
-		n.keep(l.ID, at, false)
+		x.Interrupted = n.keep(l.ID, at, false)
 	}
-	n.vacate(l, placement.Members(0).With(m))
-	n.NewVersion(l)
-	return true, nil
+	return x, nil
+}
+
+// FinishDropMember empties the slot of the member.
+func (n Edit) FinishDropMember(x *Departure) {
+	n.vacate(x.link, placement.Members(0).With(x.member))
+	n.NewVersion(x.link)
 }
 
 // vacate empties the slots of members that are out of sync. The caller must then give the link a new version.

@@ -81,37 +81,43 @@ func (n Edit) moveShards(c *metapb.MoveShards) error {
 	return nil
 }
 
-// shardsChecked records what the head of a link has found when it checked the link's shard places. It leaves
+// ShardsChecked records what the head of a link has found when it checked the link's shard places. It leaves
 // Shards.Ver unchanged, because a new version would make the head check again. A second report of the same
-// completed move is ignored.
-func (n Edit) shardsChecked(c *metapb.ShardsChecked) error {
+// completed move is ignored. The caller must then call ReportPlaces.
+func (n Edit) ShardsChecked(c *metapb.ShardsChecked) (interrupted Interrupted, _ error) {
 	l, err := n.LinkAt(c.Gmap, c.Position, c.LinkVer)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	old, err := n.shardsAt(l.ID, c.Ver)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if (c.Lacks|c.Whole|c.Moved)>>len(old.Places) != 0 || c.Lacks&c.Whole != 0 {
 		why := fmt.Sprintf("the report on its %d shards is inconsistent (incomplete %#x, complete %#x, moved %#x)", len(old.Places), c.Lacks, c.Whole, c.Moved)
-		return change.Refuse(change.ErrInvalid, LinkThing(l.ID), why, "")
+		return nil, change.Refuse(change.ErrInvalid, LinkThing(l.ID), why, "")
 	}
 	places := slices.Clone(old.Places)
 	for i, p := range places {
 		switch bit := uint32(1) << i; {
 		case c.Moved&bit != 0 && p.To.Server != 0:
 			if places[i] = (ShardPlace{At: p.To}); !n.Serves(p.At) {
-				n.keep(l.ID, p.At, false)
+				interrupted = append(interrupted, n.keep(l.ID, p.At, false)...)
 			}
 		case (c.Lacks|c.Whole)&bit != 0 && p.At.Server != 0:
 			places[i].Lacks = c.Lacks&bit != 0
 		}
 	}
 	if slices.Equal(places, old.Places) {
-		return nil
+		return nil, nil
 	}
 	n.shards.Set(l.ID, &Shards{Ver: old.Ver, Places: places})
+	return interrupted, nil
+}
+
+// ReportPlaces logs how the shard places of a link differ from those before ShardsChecked.
+func (n Edit) ReportPlaces(id placement.LinkID, old *Shards) {
+	places := n.shards.Get(id).Places
 	for i, was := range old.Places {
 		switch who := was.At.Server; {
 		case places[i].Lacks && !was.Lacks:
@@ -120,7 +126,6 @@ func (n Edit) shardsChecked(c *metapb.ShardsChecked) error {
 			n.reportIfEmpty(who)
 		}
 	}
-	return nil
 }
 
 // recheckShards makes the heads of the links check their places again.
@@ -183,19 +188,20 @@ func (s *Layout) awaitedPlaces(id placement.LinkID) (places placement.ShardSet) 
 
 // forceShards stops waiting for the old bricks of the places that awaitedPlaces returns. The head then
 // determines whether any data is lost.
-func (n Edit) forceShards(id placement.LinkID, acceptLoss bool, who string) error {
+func (n Edit) forceShards(id placement.LinkID, acceptLoss bool, who string) (Forced, error) {
+	out := Forced{once: true}
 	x := n.shards.Get(id).next()
 	var names []string
 	for i := range n.awaitedPlaces(id).All() {
 		names = append(names, n.NameOf(x.Places[i].At.Server))
-		n.keep(id, x.Places[i].At, true)
+		out.Interrupted = append(out.Interrupted, n.keep(id, x.Places[i].At, true)...)
 		x.Places[i].At, x.Places[i].Lacks = placement.Brick{}, true
 	}
 	lost := "erasure-coded blocks that cannot be rebuilt without node " + strings.Join(names, " and ")
 	if !acceptLoss {
-		return change.Refuse(change.ErrInvalid, LinkThing(id), lost+" would be lost", adviceAcceptLoss)
+		return out, change.Refuse(change.ErrInvalid, LinkThing(id), lost+" would be lost", adviceAcceptLoss)
 	}
 	n.shards.Set(id, x)
-	n.LogOnce("loss.forced-shard", change.About{}, "missing shards were given up by %q: %s are lost", who, lost)
-	return nil
+	out.event = n.NewEvent("loss.forced-shard", change.About{}, "missing shards were given up by %q: %s are lost", who, lost)
+	return out, nil
 }

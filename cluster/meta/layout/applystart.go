@@ -138,7 +138,7 @@ func (s *Layout) checkNotOlderThanBrick(node *Node, witnessed uint64, links []*m
 // BlankCopies invalidates the copies on a brick that was replaced or restored to an older state. The brick is excluded
 // from every link that has another complete member. The result lists the other links, which lose acknowledged writes.
 // BlankCopies fails if an empty brick would become the valid copy while another node still has a copy, however old.
-func (n Edit) BlankCopies(node *Node, brick uint32, past BrickHistory) (only []placement.LinkID, _ error) {
+func (n Edit) BlankCopies(node *Node, brick uint32, past BrickHistory) (only []placement.LinkID, interrupted Interrupted, _ error) {
 	old, others := 0, map[placement.NodeID][]placement.LinkID{} // links of which other nodes have an older copy
 	for _, id := range n.LinksOn(node.ID, brick) {
 		m, _ := n.MemberOn(id, placement.Brick{Server: node.ID, Number: brick})
@@ -153,7 +153,7 @@ func (n Edit) BlankCopies(node *Node, brick uint32, past BrickHistory) (only []p
 			}
 		}
 		if past != EmptyBrick && !l.Blank.Has(m) && was != self {
-			n.keep(id, placement.Brick{Server: node.ID, Number: brick}, false)
+			interrupted = append(interrupted, n.keep(id, placement.Brick{Server: node.ID, Number: brick}, false)...)
 		}
 		switch {
 		case was == self && past == EmptyBrick && twin != 0:
@@ -182,14 +182,14 @@ func (n Edit) BlankCopies(node *Node, brick uint32, past BrickHistory) (only []p
 		}
 	}
 	if old == 0 {
-		return only, nil
+		return only, interrupted, nil
 	}
 	var take []string
 	for _, who := range slices.Sorted(maps.Keys(others)) {
 		links := strings.Join(conv.Map(others[who], placement.LinkID.String), " ")
 		take = append(take, fmt.Sprintf("`petal link force %s --node %s --accept-loss`", links, n.NameOf(who)))
 	}
-	return nil, change.Refuse(change.ErrOld, "the bricks of node "+n.NameOf(node.ID),
+	return nil, nil, change.Refuse(change.ErrOld, "the bricks of node "+n.NameOf(node.ID),
 		fmt.Sprintf("they are empty, and other nodes have only older or incomplete copies of some of their data (%d links); "+
 			"starting this node now would discard those copies too", old),
 		"to keep those copies, run the following on a node that is up, and then start this node: "+strings.Join(take, ", "))

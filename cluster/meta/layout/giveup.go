@@ -95,16 +95,30 @@ func AcceptLoss(bricks []placement.Brick) *metapb.AcceptLoss {
 	return &metapb.AcceptLoss{Bricks: conv.Map(bricks, EncodeBrick)}
 }
 
-// BeginAcceptLoss checks and logs the command, and keeps the copies on its bricks. It returns these bricks for GiveUp.
-func (n Edit) BeginAcceptLoss(c *metapb.AcceptLoss) ([]placement.Brick, error) {
+// Acceptance is an AcceptLoss command in progress.
+type Acceptance struct {
+	Bricks      []placement.Brick // for GiveUp
+	Interrupted Interrupted
+
+	latest []placedCopy // see KeptCopy.Latest
+}
+
+// placedCopy names the copy of a link on one brick.
+type placedCopy struct {
+	link placement.LinkID
+	at   placement.Brick
+}
+
+// BeginAcceptLoss checks and logs the command, and keeps the copies on its bricks.
+func (n Edit) BeginAcceptLoss(c *metapb.AcceptLoss) (a Acceptance, _ error) {
 	bricks := SortedBricks(conv.Map(c.Bricks, decodeBrick))
 	if len(bricks) == 0 || bricks[0].Server == 0 {
-		return nil, change.Refuse(change.ErrInvalid, "command", "it names no brick to give up", "")
+		return a, change.Refuse(change.ErrInvalid, "command", "it names no brick to give up", "")
 	}
 	for _, b := range bricks {
 		v := n.nodes[b.Server]
 		if v != nil && !slices.Contains(c.Over, uint32(v.ID)) && !v.Absent(b.Number) && v.Brick(b.Number).Failed.IsZero() {
-			return nil, change.Refuse(change.ErrInUse, NamedNodeThing(v.Name), "its data cannot be given up, because the node may still be running",
+			return a, change.Refuse(change.ErrInUse, NamedNodeThing(v.Name), "its data cannot be given up, because the node may still be running",
 				"try again when `petal cluster status` shows the node as down")
 		}
 	}
@@ -115,11 +129,25 @@ func (n Edit) BeginAcceptLoss(c *metapb.AcceptLoss) ([]placement.Brick, error) {
 		for _, b := range bricks {
 			m, member := l.MemberOn(b)
 			if n.Keeps(id, b) || member && !l.Blank.Has(m) || n.shards.Get(id).holds(b) {
-				n.keep(id, b, true)
+				a.Interrupted = append(a.Interrupted, n.keep(id, b, true)...)
+			}
+			if member && l.InSync.Has(m) && l.Remainder(l.MembersOn(bricks)) >= OutdatedCopy {
+				a.latest = append(a.latest, placedCopy{id, b})
 			}
 		}
 	}
-	return bricks, nil
+	a.Bricks = bricks
+	return a, nil
+}
+
+// FinishAcceptLoss sets KeptCopy.Latest, after the bricks were given up and the disks have got their gaps.
+func (n Edit) FinishAcceptLoss(a Acceptance) {
+	for _, x := range a.latest {
+		n.ChangeKept(x.link, func(k *KeptCopy) {
+			at, exists := n.KeptAt(*k)
+			k.Latest = k.Latest || exists && at == x.at
+		})
+	}
 }
 
 // Remainder describes the best copy that a link has left after some of its members were given up.

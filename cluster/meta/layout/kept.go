@@ -24,16 +24,15 @@ type KeptCopy struct {
 	Link     placement.LinkID
 	Node     placement.NodeID
 	Brick    uuid.ID
-	GivenUp  bool          // an administrator has given up the brick, so nothing waits for it
-	Checked  bool          // the link has been scrubbed since the brick returned
-	Salvages []DiskSalvage // oldest first; replaced, not modified
+	GivenUp  bool      // an administrator has given up the brick, so nothing waits for it
+	Checked  bool      // the link has been scrubbed since the brick returned
+	Latest   bool      // the link got its last gap because this copy was given up, so it is newer than what the gap hides
+	Salvages []uuid.ID // the disks that wait for its blocks, oldest request first; replaced, not modified
 }
 
-// DiskSalvage is a request to fill the lost blocks of a disk from a kept copy.
-type DiskSalvage struct {
-	Disk   uuid.ID
-	Losses uint32 // Family.Losses at the time of the request
-}
+// Interrupted lists the disks whose salvages a change of kept copies has canceled. The layout does not know their names,
+// so the caller must report them.
+type Interrupted []uuid.ID
 
 // KeptAt returns the brick of the copy. The result is false if that brick was removed or replaced.
 func (s *Layout) KeptAt(k KeptCopy) (placement.Brick, bool) {
@@ -66,9 +65,7 @@ func (k KeptCopy) Salvaged(disk uuid.ID) *metapb.UpdateKept {
 }
 
 // Salvaging reports whether a disk waits for the blocks of the copy.
-func (k KeptCopy) Salvaging(disk uuid.ID) bool {
-	return slices.ContainsFunc(k.Salvages, func(x DiskSalvage) bool { return x.Disk == disk })
-}
+func (k KeptCopy) Salvaging(disk uuid.ID) bool { return slices.Contains(k.Salvages, disk) }
 
 // KeptOf returns the kept copies of a link, oldest first. The caller must not modify the result.
 func (s *Layout) KeptOf(id placement.LinkID) []KeptCopy { return s.kept.Get(id) }
@@ -115,23 +112,52 @@ func (s *Layout) AskToKeep(cmd *metapb.Command) {
 }
 
 // keep records that a brick has former data of a link, if the command that is being applied asks for that. A salvage
-// from an earlier copy on that brick ends without clearing the loss.
-func (n Edit) keep(id placement.LinkID, at placement.Brick, givenUp bool) {
+// from an earlier copy on that brick is canceled.
+func (n Edit) keep(id placement.LinkID, at placement.Brick, givenUp bool) Interrupted {
 	node := n.nodes[at.Server]
 	if !n.KeepsCopies || node == nil || node.Brick(at.Number).ID == (uuid.ID{}) {
-		return
+		return nil
 	}
-	k, all := KeptCopy{Link: id, Node: at.Server, Brick: node.Brick(at.Number).ID, GivenUp: givenUp}, slices.Clone(n.kept.Get(id))
-	n.kept.Set(id, append(slices.DeleteFunc(all, func(o KeptCopy) bool { return o.Brick == k.Brick }), k))
+	brick := node.Brick(at.Number).ID
+	if !n.Keeps(id, at) {
+		n.kept.Set(id, append(slices.Clip(n.kept.Get(id)), KeptCopy{Link: id, Node: at.Server, Brick: brick}))
+	}
+	var waiting []uuid.ID
+	n.ChangeKept(id, func(k *KeptCopy) {
+		if k.Brick == brick {
+			k.GivenUp, k.Checked, waiting = givenUp, false, k.Salvages
+		}
+	})
+	return n.CancelSalvages(waiting...)
 }
 
-// ChangeKept calls change with a modifiable copy of each kept copy of a link.
-func (n Edit) ChangeKept(id placement.LinkID, change func(*KeptCopy)) {
-	all := slices.Clone(n.kept.Get(id))
-	for i := range all {
-		change(&all[i])
+// CancelSalvages ends the salvages of some disks from all copies. The disks keep their losses, so the copies stay too.
+func (n Edit) CancelSalvages(disks ...uuid.ID) Interrupted {
+	for _, disk := range disks {
+		for _, k := range n.Kept() {
+			if k.Salvaging(disk) {
+				n.ChangeKept(k.Link, func(k *KeptCopy) { k.endSalvage(disk) })
+			}
+		}
 	}
-	if len(all) > 0 {
+	return disks
+}
+
+func (k *KeptCopy) endSalvage(disk uuid.ID) {
+	k.Salvages = append([]uuid.ID(nil), slices.DeleteFunc(slices.Clone(k.Salvages), func(x uuid.ID) bool { return x == disk })...)
+}
+
+// ChangeKept calls change with a modifiable copy of each kept copy of a link. Those with Latest then come last.
+func (n Edit) ChangeKept(id placement.LinkID, change func(*KeptCopy)) {
+	var older, latest []KeptCopy
+	for _, k := range n.kept.Get(id) {
+		if change(&k); k.Latest {
+			latest = append(latest, k)
+		} else {
+			older = append(older, k)
+		}
+	}
+	if all := append(older, latest...); len(all) > 0 {
 		n.kept.Set(id, all)
 	}
 }
@@ -146,34 +172,39 @@ func (s *Layout) KeptBricks(copies []KeptCopy) (bricks []placement.Brick) {
 	return SortedBricks(bricks)
 }
 
-// UpdateKept ends a salvage from a kept copy, or releases the copy. It returns the salvages that the copy had before.
-func (n Edit) UpdateKept(c *metapb.UpdateKept) ([]DiskSalvage, error) {
+// UpdateKept ends a salvage from a kept copy, or releases the copy. salvaged reports that the disk c.Salvaged was
+// waiting for the copy.
+func (n Edit) UpdateKept(c *metapb.UpdateKept) (salvaged bool, _ Interrupted, _ error) {
 	link := LinkID(c.Gmap, c.Position)
 	all := slices.Clone(n.kept.Get(link))
 	i := slices.IndexFunc(all, func(k KeptCopy) bool { return slices.Equal(k.Brick[:], c.Brick) })
 	if i < 0 {
-		return nil, change.Refuse(change.ErrStale, LinkThing(link), "that brick keeps no copy of it", "")
+		return false, nil, change.Refuse(change.ErrStale, LinkThing(link), "that brick keeps no copy of it", "")
 	}
 	k := all[i]
-	switch {
-	case len(c.Salvaged) > 0:
-		all[i].Salvages = slices.DeleteFunc(slices.Clone(k.Salvages), func(x DiskSalvage) bool { return slices.Equal(x.Disk[:], c.Salvaged) })
-	case !c.AcceptLoss && (!k.Checked || len(k.Salvages) > 0 || n.Scrubbed(link).Lost > 0):
-		return nil, change.Refuse(change.ErrStale, LinkThing(link), "its kept copy may still be needed", "")
-	default:
-		all = slices.Delete(all, i, i+1)
+	if len(c.Salvaged) > 0 {
+		disk, err := uuid.Decode(c.Salvaged, "disk id")
+		salvaged = err == nil && k.Salvaging(disk)
+		if salvaged {
+			all[i].endSalvage(disk)
+			n.kept.Set(link, all)
+		}
+		return salvaged, nil, err
 	}
-	if n.kept.Remove(link); len(all) > 0 {
-		n.kept.Set(link, all)
+	if !c.AcceptLoss && (!k.Checked || len(k.Salvages) > 0 || n.Scrubbed(link).Lost > 0) {
+		return false, nil, change.Refuse(change.ErrStale, LinkThing(link), "its kept copy may still be needed", "")
 	}
-	return k.Salvages, nil
+	if n.kept.Remove(link); len(all) > 1 {
+		n.kept.Set(link, slices.Delete(all, i, i+1))
+	}
+	return false, n.CancelSalvages(k.Salvages...), nil
 }
 
 func (s *Layout) encodeKept(p *metapb.State) {
 	for id, all := range s.kept.All() {
 		p.Kept = append(p.Kept, &metapb.KeptCopies{Gmap: id.GMap, Position: id.Position, Copies: conv.Map(all, func(k KeptCopy) *metapb.KeptCopy {
-			return &metapb.KeptCopy{Node: uint32(k.Node), Brick: k.Brick[:], GivenUp: k.GivenUp, Checked: k.Checked,
-				Salvages: conv.Map(k.Salvages, func(x DiskSalvage) *metapb.Salvage { return &metapb.Salvage{Disk: x.Disk[:], Losses: x.Losses} })}
+			return &metapb.KeptCopy{Node: uint32(k.Node), Brick: k.Brick[:], GivenUp: k.GivenUp, Checked: k.Checked, Latest: k.Latest,
+				Salvages: conv.Map(k.Salvages, func(disk uuid.ID) *metapb.Salvage { return &metapb.Salvage{Disk: disk[:]} })}
 		})})
 	}
 }
@@ -182,14 +213,11 @@ func (n Edit) decodeKept(p *metapb.State) error {
 	for _, x := range p.Kept {
 		id := LinkID(x.Gmap, x.Position)
 		all, err := conv.TryMap(x.Copies, func(c *metapb.KeptCopy) (k KeptCopy, err error) {
-			k = KeptCopy{Link: id, Node: placement.NodeID(c.Node), GivenUp: c.GivenUp, Checked: c.Checked}
+			k = KeptCopy{Link: id, Node: placement.NodeID(c.Node), GivenUp: c.GivenUp, Checked: c.Checked, Latest: c.Latest}
 			if k.Brick, err = uuid.Decode(c.Brick, "brick id"); err != nil {
 				return k, err
 			}
-			k.Salvages, err = conv.TryMap(c.Salvages, func(x *metapb.Salvage) (DiskSalvage, error) {
-				disk, err := uuid.Decode(x.Disk, "disk id")
-				return DiskSalvage{disk, x.Losses}, err
-			})
+			k.Salvages, err = conv.TryMap(c.Salvages, func(x *metapb.Salvage) (uuid.ID, error) { return uuid.Decode(x.Disk, "disk id") })
 			return k, err
 		})
 		if err != nil || len(all) == 0 || n.InitialMembers(id) == nil {

@@ -36,6 +36,8 @@ type Layout struct {
 	noRebalance bool
 	rebalancing bool // a requested rebalancing is in progress
 	encrypted   bool // bricks must be encrypted
+
+	hardDiskClasses []string // see HardDisks; sorted; replaced, not modified
 }
 
 // Edit changes the Layout of a state that is still being built. Only package meta and its parts may make one. After
@@ -77,7 +79,6 @@ func Commands() []command.Row[Edit] {
 		command.Since(3, Edit.maintain),
 		command.Since(3, command.Batched(Edit.addMember)),
 		command.Since(3, command.Batched(Edit.moveShards)),
-		command.Since(3, Edit.shardsChecked),
 		command.Since(3, Edit.setScrub),
 		command.Since(3, Edit.scrubbed),
 

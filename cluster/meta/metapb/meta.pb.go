@@ -779,13 +779,14 @@ type State struct {
 	Scrubbed            []*Scrubbed            `protobuf:"bytes,152,rep,name=scrubbed,proto3" json:"scrubbed,omitempty"`                                         // by link
 	Deliveries          []*Delivery            `protobuf:"bytes,170,rep,name=deliveries,proto3" json:"deliveries,omitempty"`                                     // by receiver
 	People              *People                `protobuf:"bytes,460,opt,name=people,proto3" json:"people,omitempty"`
-	Destinations        []*Destination         `protobuf:"bytes,461,rep,name=destinations,proto3" json:"destinations,omitempty"`               // oldest first
-	Troubles            []*Trouble             `protobuf:"bytes,260,rep,name=troubles,proto3" json:"troubles,omitempty"`                       // by kind and subject
-	Trash               *Trash                 `protobuf:"bytes,410,opt,name=trash,proto3" json:"trash,omitempty"`                             // absent if it has never been set
-	Guards              []*Guard               `protobuf:"bytes,261,rep,name=guards,proto3" json:"guards,omitempty"`                           // by disk
-	LostBlocks          []*LostBlocks          `protobuf:"bytes,320,rep,name=lost_blocks,json=lostBlocks,proto3" json:"lost_blocks,omitempty"` // by link
-	Encrypted           bool                   `protobuf:"varint,440,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                    // bricks must be encrypted
-	Kept                []*KeptCopies          `protobuf:"bytes,740,rep,name=kept,proto3" json:"kept,omitempty"`                               // by link
+	Destinations        []*Destination         `protobuf:"bytes,461,rep,name=destinations,proto3" json:"destinations,omitempty"`                                // oldest first
+	Troubles            []*Trouble             `protobuf:"bytes,260,rep,name=troubles,proto3" json:"troubles,omitempty"`                                        // by kind and subject
+	Trash               *Trash                 `protobuf:"bytes,410,opt,name=trash,proto3" json:"trash,omitempty"`                                              // absent if it has never been set
+	Guards              []*Guard               `protobuf:"bytes,261,rep,name=guards,proto3" json:"guards,omitempty"`                                            // by disk
+	LostBlocks          []*LostBlocks          `protobuf:"bytes,320,rep,name=lost_blocks,json=lostBlocks,proto3" json:"lost_blocks,omitempty"`                  // by link
+	Encrypted           bool                   `protobuf:"varint,440,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                                     // bricks must be encrypted
+	Kept                []*KeptCopies          `protobuf:"bytes,740,rep,name=kept,proto3" json:"kept,omitempty"`                                                // by link
+	HardDiskClasses     []string               `protobuf:"bytes,760,rep,name=hard_disk_classes,json=hardDiskClasses,proto3" json:"hard_disk_classes,omitempty"` // see RenameClass.hard_disks; sorted
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -1201,6 +1202,13 @@ func (x *State) GetEncrypted() bool {
 func (x *State) GetKept() []*KeptCopies {
 	if x != nil {
 		return x.Kept
+	}
+	return nil
+}
+
+func (x *State) GetHardDiskClasses() []string {
+	if x != nil {
+		return x.HardDiskClasses
 	}
 	return nil
 }
@@ -5461,6 +5469,7 @@ type Replication struct {
 	SealedClass    string                 `protobuf:"bytes,521,opt,name=sealed_class,json=sealedClass,proto3" json:"sealed_class,omitempty"` // likewise; empty means the same as class. Since petal 0.3.
 	NextKeep       uint32                 `protobuf:"varint,660,opt,name=next_keep,json=nextKeep,proto3" json:"next_keep,omitempty"`         // replaces keep after a delay; 0: no change is pending. Since petal 0.4.
 	NextFrom       *Deadline              `protobuf:"bytes,661,opt,name=next_from,json=nextFrom,proto3" json:"next_from,omitempty"`          // the end of that delay; ignored in a command
+	Uncounted      bool                   `protobuf:"varint,662,opt,name=uncounted,proto3" json:"uncounted,omitempty"`                       // the snapshots of the replicas must be counted before the next transfer. Since petal 0.4.
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -5577,6 +5586,13 @@ func (x *Replication) GetNextFrom() *Deadline {
 		return x.NextFrom
 	}
 	return nil
+}
+
+func (x *Replication) GetUncounted() bool {
+	if x != nil {
+		return x.Uncounted
+	}
+	return false
 }
 
 // Replicated is the progress of a replication or a backup plan.
@@ -10916,6 +10932,7 @@ type KeptCopy struct {
 	GivenUp       bool                   `protobuf:"varint,3,opt,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"` // by an administrator, so nothing waits for the brick
 	Checked       bool                   `protobuf:"varint,4,opt,name=checked,proto3" json:"checked,omitempty"`                // the link has been scrubbed since the brick returned
 	Salvages      []*Salvage             `protobuf:"bytes,5,rep,name=salvages,proto3" json:"salvages,omitempty"`               // the disks that wait for its blocks
+	Latest        bool                   `protobuf:"varint,6,opt,name=latest,proto3" json:"latest,omitempty"`                  // the link got its last gap because this copy was given up
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10985,11 +11002,17 @@ func (x *KeptCopy) GetSalvages() []*Salvage {
 	return nil
 }
 
+func (x *KeptCopy) GetLatest() bool {
+	if x != nil {
+		return x.Latest
+	}
+	return false
+}
+
 // Salvage fills the lost blocks of a disk from kept copies, and then clears the disk's loss.
 type Salvage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
-	Losses        uint32                 `protobuf:"varint,2,opt,name=losses,proto3" json:"losses,omitempty"` // only in the state: Family.losses at the time of the request
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11029,13 +11052,6 @@ func (x *Salvage) GetDisk() []byte {
 		return x.Disk
 	}
 	return nil
-}
-
-func (x *Salvage) GetLosses() uint32 {
-	if x != nil {
-		return x.Losses
-	}
-	return 0
 }
 
 // UpdateKept ends a salvage from a kept copy, or releases that copy.
@@ -13701,6 +13717,7 @@ type RenameClass struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	From          string                 `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
 	To            string                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
+	HardDisks     bool                   `protobuf:"varint,3,opt,name=hard_disks,json=hardDisks,proto3" json:"hard_disks,omitempty"` // the class "to" has hard disks, although its name does not say so. Since petal 0.4.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -13747,6 +13764,13 @@ func (x *RenameClass) GetTo() string {
 		return x.To
 	}
 	return ""
+}
+
+func (x *RenameClass) GetHardDisks() bool {
+	if x != nil {
+		return x.HardDisks
+	}
+	return false
 }
 
 // RequireEncryption keeps new data off bricks that are not encrypted.
@@ -14709,19 +14733,20 @@ func (x *Cut) GetHoldOn() bool {
 }
 
 type CutDisk struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
-	Snapshot      string                 `protobuf:"bytes,2,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                    // name for the epoch that ends; empty if it is not kept as a snapshot
-	BackTo        string                 `protobuf:"bytes,3,opt,name=back_to,json=backTo,proto3" json:"back_to,omitempty"`          // roll back to this snapshot; empty for no rollback
-	TakenFrom     []byte                 `protobuf:"bytes,4,opt,name=taken_from,json=takenFrom,proto3" json:"taken_from,omitempty"` // another disk of the family from which the snapshot back_to is transferred
-	Become        []byte                 `protobuf:"bytes,5,opt,name=become,proto3" json:"become,omitempty"`                        // switch to the data of this other disk, which is deleted
-	Replica       ReplicaRule            `protobuf:"varint,140,opt,name=replica,proto3,enum=petal.meta.ReplicaRule" json:"replica,omitempty"`
-	OfCut         []byte                 `protobuf:"bytes,141,opt,name=of_cut,json=ofCut,proto3" json:"of_cut,omitempty"`                               // for a snapshot from another cluster, its original cut
-	CreatedMs     int64                  `protobuf:"varint,142,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`                  // and its original time
-	BeforeShrink  bool                   `protobuf:"varint,410,opt,name=before_shrink,json=beforeShrink,proto3" json:"before_shrink,omitempty"`         // the epoch that ends goes into the trash, if that is on
-	SourceLostMs  *int64                 `protobuf:"varint,540,opt,name=source_lost_ms,json=sourceLostMs,proto3,oneof" json:"source_lost_ms,omitempty"` // for a received snapshot, Disk.lost_ms of its source; 0 if that has no loss
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Disk             []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
+	Snapshot         string                 `protobuf:"bytes,2,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                    // name for the epoch that ends; empty if it is not kept as a snapshot
+	BackTo           string                 `protobuf:"bytes,3,opt,name=back_to,json=backTo,proto3" json:"back_to,omitempty"`          // roll back to this snapshot; empty for no rollback
+	TakenFrom        []byte                 `protobuf:"bytes,4,opt,name=taken_from,json=takenFrom,proto3" json:"taken_from,omitempty"` // another disk of the family from which the snapshot back_to is transferred
+	Become           []byte                 `protobuf:"bytes,5,opt,name=become,proto3" json:"become,omitempty"`                        // switch to the data of this other disk, which is deleted
+	Replica          ReplicaRule            `protobuf:"varint,140,opt,name=replica,proto3,enum=petal.meta.ReplicaRule" json:"replica,omitempty"`
+	OfCut            []byte                 `protobuf:"bytes,141,opt,name=of_cut,json=ofCut,proto3" json:"of_cut,omitempty"`                                     // for a snapshot from another cluster, its original cut
+	CreatedMs        int64                  `protobuf:"varint,142,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`                        // and its original time
+	BeforeShrink     bool                   `protobuf:"varint,410,opt,name=before_shrink,json=beforeShrink,proto3" json:"before_shrink,omitempty"`               // the epoch that ends goes into the trash, if that is on
+	SourceLostMs     *int64                 `protobuf:"varint,540,opt,name=source_lost_ms,json=sourceLostMs,proto3,oneof" json:"source_lost_ms,omitempty"`       // for a received snapshot, Disk.lost_ms of its source; 0 if that has no loss
+	SourceLastWrites bool                   `protobuf:"varint,541,opt,name=source_last_writes,json=sourceLastWrites,proto3" json:"source_last_writes,omitempty"` // Disk.last_writes of that source; only with source_lost_ms
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *CutDisk) Reset() {
@@ -14822,6 +14847,13 @@ func (x *CutDisk) GetSourceLostMs() int64 {
 		return *x.SourceLostMs
 	}
 	return 0
+}
+
+func (x *CutDisk) GetSourceLastWrites() bool {
+	if x != nil {
+		return x.SourceLastWrites
+	}
+	return false
 }
 
 type GMapVersions struct {
@@ -14970,6 +15002,7 @@ type NoteReplicated struct {
 	Disk           []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"` // its first disk
 	Now            *Replicated            `protobuf:"bytes,2,opt,name=now,proto3" json:"now,omitempty"`
 	EncryptedToken []byte                 `protobuf:"bytes,3,opt,name=encrypted_token,json=encryptedToken,proto3" json:"encrypted_token,omitempty"` // must match; it changes each time that the replication is set
+	Held           *uint32                `protobuf:"varint,660,opt,name=held,proto3,oneof" json:"held,omitempty"`                                  // ends Replication.uncounted: the most snapshots that a replica holds. Since petal 0.4.
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -15023,6 +15056,13 @@ func (x *NoteReplicated) GetEncryptedToken() []byte {
 		return x.EncryptedToken
 	}
 	return nil
+}
+
+func (x *NoteReplicated) GetHeld() uint32 {
+	if x != nil && x.Held != nil {
+		return *x.Held
+	}
+	return 0
 }
 
 // MergeEpoch reports that all blocks of an epoch have been written to its parent, which nothing else needs.
@@ -17320,7 +17360,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12'\n" +
-	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xdc\x13\n" +
+	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\x89\x14\n" +
 	"\x05State\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
@@ -17388,7 +17428,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\vlost_blocks\x18\xc0\x02 \x03(\v2\x16.petal.meta.LostBlocksR\n" +
 	"lostBlocks\x12\x1d\n" +
 	"\tencrypted\x18\xb8\x03 \x01(\bR\tencrypted\x12+\n" +
-	"\x04kept\x18\xe4\x05 \x03(\v2\x16.petal.meta.KeptCopiesR\x04keptB\x0f\n" +
+	"\x04kept\x18\xe4\x05 \x03(\v2\x16.petal.meta.KeptCopiesR\x04kept\x12+\n" +
+	"\x11hard_disk_classes\x18\xf8\x05 \x03(\tR\x0fhardDiskClassesB\x0f\n" +
 	"\r_lock_limit_s\"\xb6\x01\n" +
 	"\bDelivery\x12\x1a\n" +
 	"\breceiver\x18\x01 \x01(\tR\breceiver\x12\x12\n" +
@@ -17775,7 +17816,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x18\n" +
 	"\ahistory\x18\x03 \x01(\fR\ahistory\x12\x14\n" +
 	"\x05alarm\x18\x04 \x01(\tR\x05alarm\x12\x18\n" +
-	"\adismiss\x18\x05 \x01(\bR\adismiss\"\xee\x02\n" +
+	"\adismiss\x18\x05 \x01(\bR\adismiss\"\x8d\x03\n" +
 	"\vReplication\x12\x14\n" +
 	"\x05disks\x18\x01 \x03(\fR\x05disks\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x0e\n" +
@@ -17788,7 +17829,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05class\x18\x88\x04 \x01(\tR\x05class\x12\"\n" +
 	"\fsealed_class\x18\x89\x04 \x01(\tR\vsealedClass\x12\x1c\n" +
 	"\tnext_keep\x18\x94\x05 \x01(\rR\bnextKeep\x122\n" +
-	"\tnext_from\x18\x95\x05 \x01(\v2\x14.petal.meta.DeadlineR\bnextFrom\"\xbc\x01\n" +
+	"\tnext_from\x18\x95\x05 \x01(\v2\x14.petal.meta.DeadlineR\bnextFrom\x12\x1d\n" +
+	"\tuncounted\x18\x96\x05 \x01(\bR\tuncounted\"\xbc\x01\n" +
 	"\n" +
 	"Replicated\x12\x12\n" +
 	"\x04sent\x18\x01 \x01(\fR\x04sent\x12\x17\n" +
@@ -18259,16 +18301,16 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"KeptCopies\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12,\n" +
-	"\x06copies\x18\x03 \x03(\v2\x14.petal.meta.KeptCopyR\x06copies\"\x9a\x01\n" +
+	"\x06copies\x18\x03 \x03(\v2\x14.petal.meta.KeptCopyR\x06copies\"\xb2\x01\n" +
 	"\bKeptCopy\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x14\n" +
 	"\x05brick\x18\x02 \x01(\fR\x05brick\x12\x19\n" +
 	"\bgiven_up\x18\x03 \x01(\bR\agivenUp\x12\x18\n" +
 	"\achecked\x18\x04 \x01(\bR\achecked\x12/\n" +
-	"\bsalvages\x18\x05 \x03(\v2\x13.petal.meta.SalvageR\bsalvages\"5\n" +
+	"\bsalvages\x18\x05 \x03(\v2\x13.petal.meta.SalvageR\bsalvages\x12\x16\n" +
+	"\x06latest\x18\x06 \x01(\bR\x06latest\"\x1d\n" +
 	"\aSalvage\x12\x12\n" +
-	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x16\n" +
-	"\x06losses\x18\x02 \x01(\rR\x06losses\"\xbb\x01\n" +
+	"\x04disk\x18\x01 \x01(\fR\x04disk\"\xbb\x01\n" +
 	"\n" +
 	"UpdateKept\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
@@ -18495,10 +18537,12 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\rSetBrickClass\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
 	"\x05brick\x18\x02 \x01(\rR\x05brick\x12\x14\n" +
-	"\x05class\x18\x03 \x01(\tR\x05class\"1\n" +
+	"\x05class\x18\x03 \x01(\tR\x05class\"P\n" +
 	"\vRenameClass\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
-	"\x02to\x18\x02 \x01(\tR\x02to\"%\n" +
+	"\x02to\x18\x02 \x01(\tR\x02to\x12\x1d\n" +
+	"\n" +
+	"hard_disks\x18\x03 \x01(\bR\thardDisks\"%\n" +
 	"\x11RequireEncryption\x12\x10\n" +
 	"\x03off\x18\x01 \x01(\bR\x03off\"&\n" +
 	"\x10AdvanceTimeScale\x12\x12\n" +
@@ -18586,7 +18630,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05disks\x18\x02 \x03(\v2\x13.petal.meta.CutDiskR\x05disks\x124\n" +
 	"\bversions\x18\x03 \x03(\v2\x18.petal.meta.GMapVersionsR\bversions\x12\x16\n" +
 	"\x06labels\x18\x04 \x03(\tR\x06labels\x12\x17\n" +
-	"\ahold_on\x18\x05 \x01(\bR\x06holdOn\"\xda\x02\n" +
+	"\ahold_on\x18\x05 \x01(\bR\x06holdOn\"\x89\x03\n" +
 	"\aCutDisk\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x1a\n" +
 	"\bsnapshot\x18\x02 \x01(\tR\bsnapshot\x12\x17\n" +
@@ -18599,7 +18643,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x8e\x01 \x01(\x03R\tcreatedMs\x12$\n" +
 	"\rbefore_shrink\x18\x9a\x03 \x01(\bR\fbeforeShrink\x12*\n" +
-	"\x0esource_lost_ms\x18\x9c\x04 \x01(\x03H\x00R\fsourceLostMs\x88\x01\x01B\x11\n" +
+	"\x0esource_lost_ms\x18\x9c\x04 \x01(\x03H\x00R\fsourceLostMs\x88\x01\x01\x12-\n" +
+	"\x12source_last_writes\x18\x9d\x04 \x01(\bR\x10sourceLastWritesB\x11\n" +
 	"\x0f_source_lost_ms\"4\n" +
 	"\fGMapVersions\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x10\n" +
@@ -18607,11 +18652,13 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x0eRemoveSchedule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"'\n" +
 	"\x11RemoveReplication\x12\x12\n" +
-	"\x04disk\x18\x01 \x01(\fR\x04disk\"w\n" +
+	"\x04disk\x18\x01 \x01(\fR\x04disk\"\x9a\x01\n" +
 	"\x0eNoteReplicated\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12(\n" +
 	"\x03now\x18\x02 \x01(\v2\x16.petal.meta.ReplicatedR\x03now\x12'\n" +
-	"\x0fencrypted_token\x18\x03 \x01(\fR\x0eencryptedToken\"b\n" +
+	"\x0fencrypted_token\x18\x03 \x01(\fR\x0eencryptedToken\x12\x18\n" +
+	"\x04held\x18\x94\x05 \x01(\rH\x00R\x04held\x88\x01\x01B\a\n" +
+	"\x05_held\"b\n" +
 	"\n" +
 	"MergeEpoch\x12\x16\n" +
 	"\x06family\x18\x01 \x01(\rR\x06family\x12\x12\n" +
@@ -19415,6 +19462,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 	file_cluster_meta_metapb_meta_proto_msgTypes[139].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[148].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[155].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[159].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[162].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[178].OneofWrappers = []any{
 		(*Message_Raft)(nil),

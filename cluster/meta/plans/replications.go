@@ -2,6 +2,7 @@ package plans
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -30,6 +31,9 @@ type Replication struct {
 	// Unless NextKeep is 0, it replaces Keep when the deadline NextFrom has passed.
 	NextKeep int
 	NextFrom disks.Deadline
+	// Uncounted means that the other cluster has not yet said how many snapshots the replicas hold. Nothing may be sent
+	// until it has, because Keep may be lower.
+	Uncounted bool
 
 	Replicated
 }
@@ -126,13 +130,19 @@ func (n Edit) setReplication(c *metapb.Replication) error {
 	about := disks.AboutDisk(n.DiskByID(x.Disks[0]))
 	n.Log("snapshot.replication-set", about, "set up the replication of disk %s to %s", about.Name, x.To[0])
 	if x.NextKeep != 0 && x.NextFrom.IsZero() {
-		x.NextFrom = n.disks().NewDeadline(disks.WeakeningDelay)
-		n.Log(ReplicaRetentionShortened, about,
-			"the replication of disk %s will keep %d snapshots instead of %d from %s; to cancel that, set it again with --keep %[3]d",
-			about.Name, x.NextKeep, x.Keep, n.disks().DeadlineText(x.NextFrom))
+		n.delayNextKeep(x)
 	}
 	n.replications.Set(x.Disks[0], x)
 	return nil
+}
+
+// delayNextKeep begins the delay after which x.NextKeep applies, and alerts.
+func (n Edit) delayNextKeep(x *Replication) {
+	about := disks.AboutDisk(n.DiskByID(x.Disks[0]))
+	x.NextFrom = n.disks().NewDeadline(disks.WeakeningDelay)
+	n.Log(ReplicaRetentionShortened, about,
+		"the replication of disk %s will keep %d snapshots instead of %d from %s; to cancel that, set it again with --keep %[3]d",
+		about.Name, x.NextKeep, x.Keep, n.disks().DeadlineText(x.NextFrom))
 }
 
 // ReplicaRetentionShortened alerts when a replication is asked to keep fewer snapshots.
@@ -216,6 +226,13 @@ func (n Edit) noteReplicated(c *metapb.NoteReplicated) error {
 	if x.Replicated, err = replicatedOf(c.Now); err != nil {
 		return err
 	}
+	if c.Held != nil && x.Uncounted {
+		x.Uncounted = false
+		if held := int(min(*c.Held, disks.MaxKeep)); held > x.Keep {
+			x.Keep, x.NextKeep = held, cmp.Or(x.NextKeep, x.Keep)
+			n.delayNextKeep(&x)
+		}
+	}
 	n.replications.Set(id, &x)
 	if about := disks.AboutDisk(n.DiskByID(id)); x.Failed != "" && old.Failed == "" {
 		n.Log(change.ReplicationFailed, about, "the replication of disk %s to %s has failed: %s", about.Name, x.To[0], x.Failed)
@@ -242,7 +259,7 @@ func (n Edit) unreplicate(disk uuid.ID) {
 func (x *Replication) encode() *metapb.Replication {
 	return &metapb.Replication{Disks: uuid.EncodeAll(x.Disks), Names: x.Names, To: x.To, EncryptedToken: x.Token,
 		EveryS: uint64(x.Every / time.Second), Keep: uint32(x.Keep), Scheme: x.Scheme, Class: x.Class, SealedClass: x.SealedClass,
-		NextKeep: uint32(x.NextKeep), NextFrom: x.NextFrom.Encode(), Now: x.Replicated.encode()}
+		NextKeep: uint32(x.NextKeep), NextFrom: x.NextFrom.Encode(), Uncounted: x.Uncounted, Now: x.Replicated.encode()}
 }
 
 // Command returns the command that creates or changes the replication. The command omits the progress,
@@ -287,7 +304,7 @@ func replicatedOf(p *metapb.Replicated) (r Replicated, err error) {
 
 func replicationOf(p *metapb.Replication) (*Replication, error) {
 	x := &Replication{Names: p.Names, To: p.To, Token: p.EncryptedToken, Keep: int(p.Keep), Scheme: p.Scheme, Class: p.Class, SealedClass: p.SealedClass,
-		NextKeep: int(p.NextKeep), NextFrom: disks.DecodeDeadline(p.NextFrom),
+		NextKeep: int(p.NextKeep), NextFrom: disks.DecodeDeadline(p.NextFrom), Uncounted: p.Uncounted,
 		Every: time.Duration(min(p.EveryS, uint64(2*maxEvery/time.Second))) * time.Second}
 	var err error
 	if x.Replicated, err = replicatedOf(p.Now); err != nil {
