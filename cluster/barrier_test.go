@@ -22,7 +22,7 @@ func cutOutlivesADisk(t *testing.T) {
 		}
 		disks = append(disks, CutDisk{Disk: name, Snapshot: "s"})
 	}
-	config := snapshotConfig(n)
+	config := n.snapshotConfig()
 	config.Propose = func(cmd *metapb.Command, done func(*meta.State, error)) {
 		if cmd.GetHold() == nil {
 			n.ProposeAsync(cmd, done)

@@ -130,7 +130,7 @@ func (n *Node) openAdded(fresh []*configuredBrick) {
 			}
 		}
 		if n.Started() {
-			_ = openBricks(n, n.incarnation.Load(), examineBricks(n)) // a brick that does not open causes an error only while the node starts
+			_ = n.openBricks(n.incarnation.Load(), n.examineBricks()) // a brick that does not open causes an error only while the node starts
 		}
 	})
 }

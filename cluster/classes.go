@@ -26,12 +26,12 @@ func ClassSpace(ctx context.Context, n *Node, class placement.Class) map[placeme
 		return n.Copying(ctx)
 	}
 	all := query.ClassSpace.AskAll(ctx, n.queries, class.String())
-	all[n.self] = ownClassSpace(n, class.String())
+	all[n.self] = n.ownClassSpace(class.String())
 	return all
 }
 
 // ownClassSpace returns this node's answer to query.ClassSpace.
-func ownClassSpace(n *Node, class string) (c query.CopyProgress) {
+func (n *Node) ownClassSpace(class string) (c query.CopyProgress) {
 	node := n.State().Node(n.self)
 	for _, b := range n.Status().Bricks {
 		if node == nil || node.Brick(b.Number).Class.String() != class {

@@ -213,7 +213,7 @@ type (
 // Snapshots returns the part of the node that takes and deletes snapshots, and copies by reference.
 func (n *Node) Snapshots() *snapshot.Manager { return n.snapshots }
 
-func snapshotConfig(n *Node) snapshot.Config {
+func (n *Node) snapshotConfig() snapshot.Config {
 	return snapshot.Config{
 		Self: n.self, Jobs: n.jobs, Volumes: n.coord, Barriers: n.barriers,
 		Clock: n.env.Clock, Times: n.times, Wall: n.env.Wall, Log: n.opt.Log,

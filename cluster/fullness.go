@@ -65,16 +65,16 @@ func Fullest(s *meta.State) map[uint32]int {
 
 // spaceJob returns the job that notifies the cluster when one of this node's bricks fills up. When one brick is full,
 // writes that need new space fail at all nodes, however empty the other bricks are.
-func spaceJob(n *Node) job.Job {
+func (n *Node) spaceJob() job.Job {
 	every := n.times.Current().Admission
-	items := func() []job.Item { return spaceItems(n) }
+	items := func() []job.Item { return n.spaceItems() }
 	return job.Job{Name: "capacity", Local: true, Items: items, Every: every, Pause: every / 2, ReportAfter: 60 * every, Scale: n.times}
 }
 
 // spaceItems returns a job item for each brick whose fullness, capacity, path, class or encryption differs from the
 // cluster state. It also returns an item for each brick whose drive has stopped or resumed responding. As a side
 // effect, it updates Node.dataBytes and closes the bricks that have been removed.
-func spaceItems(n *Node) (items []job.Item) {
+func (n *Node) spaceItems() (items []job.Item) {
 	st, s := n.storage.Load(), n.State()
 	self := s.Node(n.self)
 	if st == nil || self == nil || !s.Supports(change.SeveralBricks) {
@@ -92,7 +92,7 @@ func spaceItems(n *Node) (items []job.Item) {
 		known, path, total := all[at], b.conf.Path, space.Total
 		if cmd := withholdStalled(n.bricks, st.replica, b); cmd != nil {
 			name := fmt.Sprintf("the report on the drive of brick %s of node %s", path, self.Name)
-			items = append(items, proposalItem(n, fmt.Sprint("stall ", b.number), name, cmd))
+			items = append(items, n.proposalItem(fmt.Sprint("stall ", b.number), name, cmd))
 		}
 		full := fullness(space.Used, total, known.Full)
 		resized := max(total, known.Capacity)-min(total, known.Capacity) > total/20 // other users of the file system can change the capacity
@@ -106,14 +106,14 @@ func spaceItems(n *Node) (items []job.Item) {
 			Encrypted: encrypted, Class: class,
 		})
 		name := fmt.Sprintf("the report of free space on brick %s of node %s", path, self.Name)
-		items = append(items, proposalItem(n, fmt.Sprint(b.number), name, cmd))
+		items = append(items, n.proposalItem(fmt.Sprint(b.number), name, cmd))
 	}
 	n.dataBytes.Store(held)
 	return items
 }
 
 // proposalItem returns a job item that proposes a command.
-func proposalItem(n *Node, subject, name string, cmd *metapb.Command) job.Item {
+func (n *Node) proposalItem(subject, name string, cmd *metapb.Command) job.Item {
 	return job.Item{Subject: subject, Name: name, Run: func(t *job.Task) error {
 		_, err := job.Call(t, func(done func(*meta.State, error)) { n.ProposeAsync(cmd, done) })
 		return err

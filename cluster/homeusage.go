@@ -12,7 +12,7 @@ import (
 // such a disk, and cannot estimate its size. The function therefore uses the figures of the acting home, or this
 // node's own if the home does not answer. It asks the nodes at most once, with a context from limit, and only if it
 // is called for a family with a home. Unless the argument "only" is 0, the question is limited to that family.
-func StoredAnywhere(n *Node, only placement.Family, limit func() (context.Context, context.CancelFunc)) func(placement.Family, placement.Epoch) uint64 {
+func (n *Node) StoredAnywhere(only placement.Family, limit func() (context.Context, context.CancelFunc)) func(placement.Family, placement.Epoch) uint64 {
 	atHomes := sync.OnceValue(func() map[query.FamilyEpoch]uint64 {
 		ctx, cancel := limit()
 		defer cancel()
@@ -37,7 +37,7 @@ func StoredAnywhere(n *Node, only placement.Family, limit func() (context.Contex
 
 // homeUsage returns a node's answer to query.HomeUsage. The totals of the families come first, because a long list
 // is truncated.
-func homeUsage(n *Node, only placement.Family) []query.EpochUsage {
+func (n *Node) homeUsage(only placement.Family) []query.EpochUsage {
 	s, here := n.State(), map[uint32]bool{}
 	for _, g := range s.GMaps() {
 		here[g.ID] = s.ActingHome(g) == n.self

@@ -90,7 +90,7 @@ func TestUnmountedJournal(t *testing.T) {
 			t.Fatalf("with a drive that /etc/fstab does not list, and a loss that was accepted for no particular brick: %+v", b)
 		}
 		eventually(t, s.Node, func(s *meta.State) bool { return !s.Node(1).Brick(1).Failed.IsZero() })
-		_, _, err := planBrickReplacement(s.Node, BrickReplacement{Old: "/second", Check: true})
+		_, _, err := s.Node.planBrickReplacement(BrickReplacement{Old: "/second", Check: true})
 		if hint := phrase.HintOf(err); !strings.Contains(hint, "only the brick's journal has failed") {
 			t.Errorf("a replacement: %v (%s)", err, hint)
 		}

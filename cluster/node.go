@@ -159,7 +159,7 @@ func (n *Node) open() (err error) {
 	n.openQueries()
 	n.Isolation = &Isolation{base: &n.base, coord: n.coord}
 	n.reservations = &reservationTable{base: &n.base, barriers: n.barriers, sessions: n.Sessions, byDisk: map[meta.ID]*Reservations{}}
-	n.snapshots = snapshot.New(snapshotConfig(n))
+	n.snapshots = snapshot.New(n.snapshotConfig())
 	if err := n.openGroup(); err != nil {
 		return err
 	}

@@ -48,7 +48,7 @@ type openingBrick struct {
 
 // examineBricks reads the superblocks of the bricks that have not been tried yet. It does not wait for a drive
 // that is stalled.
-func examineBricks(n *Node) (list []*openingBrick) {
+func (n *Node) examineBricks() (list []*openingBrick) {
 	var reads []<-chan struct{}
 	for _, c := range n.bricks.takeUntried() {
 		x := &openingBrick{configuredBrick: c, n: n, id: brick.Identity{Cluster: n.State().ClusterID(), Server: uint32(n.self)}, done: make(chan struct{})}
@@ -105,7 +105,7 @@ func isClosed(c <-chan struct{}) bool {
 
 // openBricks opens the bricks that examineBricks has returned. It waits for them only for a limited time, and the
 // rest continue in the background. It fails only if a required brick cannot be opened.
-func openBricks(n *Node, incarnation uint64, list []*openingBrick) error {
+func (n *Node) openBricks(incarnation uint64, list []*openingBrick) error {
 	var known, empty []*openingBrick
 	var opened []<-chan struct{}
 	for _, x := range list {
@@ -130,7 +130,7 @@ func openBricks(n *Node, incarnation uint64, list []*openingBrick) error {
 	}
 	// Register the known bricks first. If a known brick has moved, an empty directory may now be at its former path.
 	// The cluster must not mistake that directory for a replacement of the known brick.
-	registerBricks(append(known, empty...), func() { reportUnnamedBricks(n, incarnation) })
+	registerBricks(append(known, empty...), func() { n.reportUnnamedBricks(incarnation) })
 	if len(n.State().DataNodes()) > 1 {
 		n.awaitDrives(stallLeases, opened...)
 	} else {
@@ -220,7 +220,7 @@ func registerInTurn(list []*openingBrick, then func()) {
 }
 
 // reportUnnamedBricks reports bricks as failed if they hold data but are missing from the configuration.
-func reportUnnamedBricks(n *Node, incarnation uint64) {
+func (n *Node) reportUnnamedBricks(incarnation uint64) {
 	s := n.State()
 	node := s.Node(n.self)
 	for _, b := range node.AllBricks() {

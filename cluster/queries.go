@@ -26,9 +26,9 @@ func (n *Node) openQueries() {
 	n.queries, n.barriers = q, &barrier.Raiser{Queries: q, State: n.State, Propose: n.ProposeAsync}
 	query.Served.Handle(q, n.Sessions.served.answer)
 	query.Copying.Answer(q, func(query.None) query.CopyProgress { return n.copyProgress() })
-	query.ClassSpace.Answer(q, func(class string) query.CopyProgress { return ownClassSpace(n, class) })
+	query.ClassSpace.Answer(q, func(class string) query.CopyProgress { return n.ownClassSpace(class) })
 	query.ParitySpace.Answer(q, n.parityUsage)
-	query.HomeUsage.Answer(q, func(only placement.Family) []query.EpochUsage { return homeUsage(n, only) })
+	query.HomeUsage.Answer(q, func(only placement.Family) []query.EpochUsage { return n.homeUsage(only) })
 	query.Sealed.Answer(q, func(f query.Freeze) uint32 { return uint32(n.SealedLinks(f.Family, time.UnixMilli(f.UnixMilli))) })
 	query.Space.Answer(q, n.ownSpace)
 	query.Budget.Answer(q, func(c query.Charge) time.Duration { return n.Pacers.Of(c.Disk).Take(c.Amount) })

@@ -37,7 +37,7 @@ func TestRecoverKeys(t *testing.T) {
 			must(n.Targets.SetCHAP(ctx, target, Account{User: "u", Secret: secret}))
 			must(n.Targets.SetCHAP(ctx, "", Account{User: "u", Secret: secret}))
 			must(n.SetReplication(ctx, plans.Replication{Disks: []meta.ID{d.ID}, Names: []string{"data"}, To: []string{"127.0.0.1:1"}, Keep: 1}, token))
-			store := &plans.BackupStore{Name: "s", URL: "/b", Recipients: []string{"age1"}, Secrets: EncryptStoreSecrets(n.Trust, []byte(token))}
+			store := &plans.BackupStore{Name: "s", URL: "/b", Recipients: []string{"age1"}, Secrets: n.Trust.EncryptStoreSecrets([]byte(token))}
 			must(n.Submit(ctx, store.Command(nil)))
 			access, _, err := n.Trust.CreateAccess(ctx, logins.Access{Name: "alice", Role: "admin"}, 0)
 			must(err)

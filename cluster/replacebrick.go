@@ -35,7 +35,7 @@ type BrickReplacement struct {
 // or is missing is removed immediately, and the new brick rebuilds its data from the other nodes. If that
 // might lose data (see State.OnlyOnBrick), the step fails with change.ErrInUse unless AcceptLoss is set.
 func (n *Node) ReplaceBrick(r BrickReplacement, done func(finished bool, err error)) {
-	cmds, finished, err := planBrickReplacement(n, r)
+	cmds, finished, err := n.planBrickReplacement(r)
 	var next func(*meta.State, error)
 	next = func(_ *meta.State, err error) {
 		if err != nil || len(cmds) == 0 {
@@ -52,7 +52,7 @@ func (n *Node) ReplaceBrick(r BrickReplacement, done func(finished bool, err err
 }
 
 // planBrickReplacement returns the commands of the next step, and whether they remove the old brick.
-func planBrickReplacement(n *Node, r BrickReplacement) (cmds []*metapb.Command, last bool, err error) {
+func (n *Node) planBrickReplacement(r BrickReplacement) (cmds []*metapb.Command, last bool, err error) {
 	s, st := n.State(), n.storage.Load()
 	node := s.Node(n.self)
 	if !n.Started() || node == nil {

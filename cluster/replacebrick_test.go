@@ -252,7 +252,7 @@ func replaceAwaitsNewBrick(t *testing.T) {
 	for len(s.storage.Load().bricks) < 2 {
 		<-time.After(time.Millisecond)
 	}
-	if cmds, last, err := planBrickReplacement(s.Node, BrickReplacement{Old: "/brick", New: "/new"}); len(cmds) > 0 || last || err != nil {
+	if cmds, last, err := s.Node.planBrickReplacement(BrickReplacement{Old: "/brick", New: "/new"}); len(cmds) > 0 || last || err != nil {
 		t.Errorf("the step has the commands %v, is the last: %v, and fails with %v", cmds, last, err)
 	}
 }

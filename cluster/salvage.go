@@ -23,15 +23,15 @@ import (
 
 // salvageJob fills the lost blocks of disks from the kept copies on this node's bricks (docs/internals/protocol.md,
 // Kept copies).
-func salvageJob(n *Node) job.Job {
+func (n *Node) salvageJob() job.Job {
 	lease := n.times.Current().Lease
 	return job.Job{Name: "salvage", Local: true, Every: lease / 2, Scale: n.times, Pause: lease / 2, MaxPause: 8 * lease,
-		ReportAfter: 30 * lease, Gone: "has ended", Items: func() []job.Item { return salvageItems(n) }}
+		ReportAfter: 30 * lease, Gone: "has ended", Items: func() []job.Item { return n.salvageItems() }}
 }
 
 // salvageItems returns an item for each disk and kept copy. The newest copy of a link goes first, because a block is
 // filled only once.
-func salvageItems(n *Node) (items []job.Item) {
+func (n *Node) salvageItems() (items []job.Item) {
 	s := n.State()
 	for _, k := range s.Kept() {
 		at, exists := s.KeptAt(k)
@@ -54,7 +54,7 @@ func salvageItems(n *Node) (items []job.Item) {
 				name = "disk " + d.Name
 			}
 			items = append(items, job.Item{Subject: fmt.Sprintf("%x", disk[:]), Key: key{k.Link, at.Number}, Lane: lane(at.Number),
-				Name: "the filling of the lost blocks of " + name, Run: func(t *job.Task) error { return runSalvage(n, t, k, disk) }})
+				Name: "the filling of the lost blocks of " + name, Run: func(t *job.Task) error { return n.runSalvage(t, k, disk) }})
 		}
 	}
 	return items
@@ -74,7 +74,7 @@ type salvage struct {
 	postponed []source // chunks with read errors, and the older sources of these chunks, in order
 }
 
-func runSalvage(n *Node, t *job.Task, k layout.KeptCopy, disk meta.ID) (err error) {
+func (n *Node) runSalvage(t *job.Task, k layout.KeptCopy, disk meta.ID) (err error) {
 	s := n.State()
 	d := s.DiskByID(disk)
 	at, exists := s.KeptAt(k)

@@ -51,7 +51,7 @@ func (n *Node) start(s *meta.State) {
 	cmd := &metapb.Start{Node: uint32(n.self), Release: s.ReleaseToAnnounce(n.self), Addresses: n.opt.addresses(), Portals: n.opt.Portals,
 		TimesPermille: scaleToRecord(&n.base, s)}
 	claimAddresses(&n.base, s, cmd)
-	bricks := examineBricks(n)
+	bricks := n.examineBricks()
 	if err := describeBricks(s, cmd, bricks); err != nil {
 		n.failStart(err)
 		return
@@ -119,7 +119,7 @@ func (n *Node) serve(incarnation uint64, bricks []*openingBrick) {
 	}
 	if !n.opt.Witness {
 		n.openStorage(incarnation)
-		if err := openBricks(n, incarnation, bricks); err != nil {
+		if err := n.openBricks(incarnation, bricks); err != nil {
 			n.failStart(err)
 			return
 		}
@@ -151,9 +151,9 @@ func (n *Node) serve(incarnation uint64, bricks []*openingBrick) {
 		}
 	}
 	n.proposeIfAny(n.State().InitialTrash(n.opt.InitialTrash)) // the next start tries again
-	n.jobs.Add(spaceJob(n))
-	n.jobs.Add(trashJob(n))
-	n.jobs.Add(salvageJob(n))
+	n.jobs.Add(n.spaceJob())
+	n.jobs.Add(n.trashJob())
+	n.jobs.Add(n.salvageJob())
 	n.snapshots.Start()
 	n.run(n.reclaimer.resume) // in the background, because it reads the map of every brick
 	n.resumeTrims()

@@ -17,30 +17,30 @@ import (
 // trashJob returns the job that removes entries from the trash. The first node that is up removes the expired entries. Every
 // node removes entries early while one of its own bricks is short of space. It measures the bricks directly, because
 // their fullness in the cluster state is too coarse.
-func trashJob(n *Node) job.Job {
+func (n *Node) trashJob() job.Job {
 	t, freeing := n.times.Current(), map[uint32]freeingProgress{}
-	items := func() []job.Item { return append(expiredTrashItems(n), crowdedTrashItems(n, freeing)...) }
+	items := func() []job.Item { return append(n.expiredTrashItems(), n.crowdedTrashItems(freeing)...) }
 	return job.Job{Name: "trash", Local: true, Items: items, Every: t.Renewal, Pause: t.Renewal, ReportAfter: 30 * t.Lease, Scale: n.times, Gone: "has ended"}
 }
 
-func expiredTrashItems(n *Node) (items []job.Item) {
+func (n *Node) expiredTrashItems() (items []job.Item) {
 	s, now := n.State(), n.env.Wall()
 	if !n.isFirstUp(s) {
 		return nil
 	}
 	if expired := s.ExpiredTrash(now); len(expired) > 0 {
 		cmd := meta.Command(disks.EmptyTrash(metapb.EmptyTrash_EXPIRED, expired))
-		items = append(items, proposalItem(n, "expired", "the removal of expired entries from the trash", cmd))
+		items = append(items, n.proposalItem("expired", "the removal of expired entries from the trash", cmd))
 	}
 	if s.TrashChangeDue(now) {
-		items = append(items, proposalItem(n, "settings", "the change of the trash's settings", meta.Command(&metapb.ShortenTrash{})))
+		items = append(items, n.proposalItem("settings", "the change of the trash's settings", meta.Command(&metapb.ShortenTrash{})))
 	}
 	return items
 }
 
 // crowdedTrashItems returns an item for each brick of this node that is beyond disks.TrashPercent. The item removes
 // as many of the oldest entries as are needed to bring the brick below that limit.
-func crowdedTrashItems(n *Node, freeing map[uint32]freeingProgress) (items []job.Item) {
+func (n *Node) crowdedTrashItems(freeing map[uint32]freeingProgress) (items []job.Item) {
 	st, s := n.storage.Load(), n.State()
 	if st == nil {
 		return nil
@@ -64,7 +64,7 @@ func crowdedTrashItems(n *Node, freeing map[uint32]freeingProgress) (items []job
 		cmd := disks.EmptyTrash(metapb.EmptyTrash_SPACE, enoughEntries(entries, s.TrashSizes(entries, sizesOn(b)), used-limit))
 		cmd.Node = uint32(n.self)
 		name := fmt.Sprintf("the removal of entries from the trash to make room on brick %s of node %s", b.conf.Path, s.NameOf(n.self))
-		items = append(items, proposalItem(n, fmt.Sprint("brick ", b.number), name, meta.Command(cmd)))
+		items = append(items, n.proposalItem(fmt.Sprint("brick ", b.number), name, meta.Command(cmd)))
 	}
 	return items
 }

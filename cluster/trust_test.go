@@ -218,7 +218,7 @@ func tokensAreReencrypted(t *testing.T) {
 	if err := n.SetReplication(t.Context(), replication, "its token"); err != nil {
 		t.Fatal(err)
 	}
-	store := &plans.BackupStore{Name: "s", URL: "/b", Recipients: []string{"age1"}, Secrets: EncryptStoreSecrets(n.Trust, []byte("its keys"))}
+	store := &plans.BackupStore{Name: "s", URL: "/b", Recipients: []string{"age1"}, Secrets: n.Trust.EncryptStoreSecrets([]byte("its keys"))}
 	if err := n.Submit(t.Context(), store.Command(nil)); err != nil {
 		t.Fatal(err)
 	}

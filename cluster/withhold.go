@@ -26,6 +26,6 @@ func withholdStalled(l *brickList, server *replica.Server, b openBrick) *metapb.
 	default: // an earlier proposal may still be committed, although the drive has responded
 		cmd = b.probe.failure.Load()
 	}
-	replica.Withhold(server, b.number, (recorded || cmd != nil) && b.Failed() == nil)
+	server.Withhold(b.number, (recorded || cmd != nil) && b.Failed() == nil)
 	return cmd
 }

@@ -90,7 +90,7 @@ func (j *Journal) commitOne(all bool) outcome {
 		return paused
 	}
 	if c.start == nil {
-		c.start = func() { c.group, c.err = startGroup(j) }
+		c.start = func() { c.group, c.err = j.startGroup() }
 	}
 	if j.task.Block(c.start); c.err == nil {
 		if c.group.first == nil {
@@ -107,7 +107,7 @@ func (j *Journal) commitOne(all bool) outcome {
 }
 
 // startGroup starts to write the next group. It may wait for the drive. The group is empty if there is no segment for it.
-func startGroup(j *Journal) (written, error) {
+func (j *Journal) startGroup() (written, error) {
 	c := &j.commit
 	if err := j.take(true); err != nil { // other tasks may have appended records since Block was called
 		return written{}, err

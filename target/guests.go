@@ -137,7 +137,7 @@ func (s *Server) answerWelcome(from uint32, q question) answer {
 	if !s.acceptsGuests(q.Nexus.Target, func(*portal) bool { return true }) {
 		return answerNo
 	}
-	if hasOtherPath(s, from, q) {
+	if s.hasOtherPath(from, q) {
 		return answerHasPath
 	}
 	return answerYes

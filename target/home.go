@@ -21,7 +21,7 @@ import (
 
 // homeOf returns the node that is the home of the units which an initiator sees in a target, or 0 if there is no
 // such node. The result local reports whether that is this node. The caller holds s.mu.
-func homeOf(s *Server, target, initiator string) (node uint32, local bool) {
+func (s *Server) homeOf(target, initiator string) (node uint32, local bool) {
 	t := s.targets[target]
 	if t == nil {
 		return 0, false
@@ -33,9 +33,9 @@ func homeOf(s *Server, target, initiator string) (node uint32, local bool) {
 // homePortals returns the portals to which a login should be redirected because its home is another node. It returns
 // none if the host has a path through another node, or if a node does not answer. It omits portals outside the
 // network that the host is using, because the host may be unable to reach them.
-func homePortals(s *Server, e *entry) []destination {
+func (s *Server) homePortals(e *entry) []destination {
 	s.mu.RLock()
-	home, local := homeOf(s, e.target, e.initiator)
+	home, local := s.homeOf(e.target, e.initiator)
 	s.mu.RUnlock()
 	if home == 0 || local {
 		return nil
@@ -59,7 +59,7 @@ func homePortals(s *Server, e *entry) []destination {
 // Normally only a session whose origin is this node counts. A guest with the same initiator name may belong to a
 // different program, because several single-path programs may share one name. If the question is about a home, a
 // guest from another origin counts too, because a multipath host must not have all its paths redirected.
-func hasOtherPath(s *Server, from uint32, q question) bool {
+func (s *Server) hasOtherPath(from uint32, q question) bool {
 	return len(s.sessions.all(func(e *entry) bool {
 		return e.initiator == q.Nexus.Initiator && e.target == q.Nexus.Target && (e.guest == nil || q.Home && e.guest.origin != cmp.Or(q.Origin, from))
 	})) > 0
@@ -83,10 +83,10 @@ func checkHomeGuests(ctx context.Context, s *Server) (asked int) {
 			continue
 		}
 		delete(answers, q.Origin) // a session at the origin is no independent path
-		multipath := hasOtherPath(s, 0, q) || slices.Contains(slices.Collect(maps.Values(answers)), answerHasPath)
+		multipath := s.hasOtherPath(0, q) || slices.Contains(slices.Collect(maps.Values(answers)), answerHasPath)
 		s.mu.RLock()
 		// While abandoned commands may still take effect, the host's next login would have to wait for them.
-		if _, local := homeOf(s, e.target, e.initiator); (multipath || !local) && s.state == serving && time.Now().After(s.moves.settledAt()) {
+		if _, local := s.homeOf(e.target, e.initiator); (multipath || !local) && s.state == serving && time.Now().After(s.moves.settledAt()) {
 			s.log.Info("asking a redirected host to log in again at its own portal", "initiator", e.initiator, "target", e.target, "multipath", multipath)
 			s.busy.Go(func() { e.session.Drain(context.Background(), drainGrace) })
 			asked++

@@ -278,7 +278,7 @@ func (s *Server) askUntilSafe(back time.Time, ask func(context.Context) bool) er
 func (s *Server) place(e *entry, home bool) (portal string, err error) {
 	find := (*Server).destinations
 	if home {
-		find = homePortals
+		find = (*Server).homePortals
 	}
 	dests := find(s, e)
 	if len(dests) == 0 {

@@ -45,7 +45,7 @@ func (a *authority) addresses(initiator, target string) []login.Portal {
 	network := a.server.networkOf(a.local.Addr().Unmap())
 	nodes := [][]login.Portal{a.reachable(a.offering(target, a.ownFirst()), netip.Prefix{})}
 	peers := slices.Clone(a.server.peers)
-	home, _ := homeOf(a.server, target, initiator)
+	home, _ := a.server.homeOf(target, initiator)
 	order := func(p Peer) uint64 {
 		if p.Node == home {
 			return 0

@@ -297,7 +297,7 @@ type epochSizes = func(placement.Family, placement.Epoch) uint64
 
 // stored returns the sizes of the epochs of one family, or of all families if the last argument is 0.
 func (a *core) stored(ctx context.Context, only placement.Family) epochSizes {
-	return cluster.StoredAnywhere(a.node, only, func() (context.Context, context.CancelFunc) { return a.queryTimeout(ctx) })
+	return a.node.StoredAnywhere(only, func() (context.Context, context.CancelFunc) { return a.queryTimeout(ctx) })
 }
 
 // describeCopy returns the progress of a disk that is being copied from another one, or nil.

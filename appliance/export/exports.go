@@ -153,7 +153,7 @@ func (e *Exporter) Apply(state *meta.State) {
 	}
 	e.setGroups(groups)
 	e.applyChanges(state, old)
-	followHomes(e, old)
+	e.followHomes(old)
 	e.retryProblems(state, again)
 	e.applyDiscovery(state)
 }
@@ -229,7 +229,7 @@ func (e *Exporter) setGroups(groups []lun.Group) {
 	}
 	e.groups = ports
 	for _, x := range e.targets {
-		updatePorts(e, x)
+		e.updatePorts(x)
 	}
 	for _, u := range e.units { // each unit releases its reservation if the holder was logged in at a node that is now lost
 		u.PortsChanged()
@@ -325,7 +325,7 @@ func (e *Exporter) applyTarget(t *exports.Target) {
 	}
 	x.target = t
 	e.changed = append(e.changed, x.device)
-	updatePorts(e, x) // before any session is attached
+	e.updatePorts(x) // before any session is attached
 	rights, err := e.rights(x)
 	if err == nil {
 		err = e.server.ChangeTarget(t.Name, rights, func() { e.applyLUNs(x, t) })

@@ -35,7 +35,7 @@ func (h actingHomes) of(s *meta.State, t *exports.Target) map[uint16]uint16 {
 }
 
 // updatePorts makes a target report the present port groups and homes. The caller holds e.mu.
-func updatePorts(e *Exporter, x *exportedTarget) {
+func (e *Exporter) updatePorts(x *exportedTarget) {
 	ports := x.offered(e.groups)
 	if homes := e.homes.of(e.state, x.target); len(homes) > 0 {
 		ports = new(*ports)
@@ -46,18 +46,18 @@ func updatePorts(e *Exporter, x *exportedTarget) {
 
 // followHomes updates the targets if a home has been taken over, or if a disk has switched to a copy that may have
 // another home. The caller holds e.mu, and has already applied the other changes since the state old.
-func followHomes(e *Exporter, old *meta.State) {
+func (e *Exporter) followHomes(old *meta.State) {
 	if homes := actingHomesIn(e.state); !maps.Equal(homes, e.homes) {
 		e.homes = homes
 		for _, x := range e.targets {
-			updatePorts(e, x)
+			e.updatePorts(x)
 		}
 		return
 	}
 	e.state.DisksSince(&old.Catalog, func(then, now *disks.Disk) {
 		if then != nil && now != nil && then.Family != now.Family {
 			for _, at := range e.state.Exports(now.ID) {
-				updatePorts(e, e.targets[at.Target])
+				e.updatePorts(e.targets[at.Target])
 			}
 		}
 	})

@@ -23,7 +23,7 @@ type RunningNode struct {
 // the mount point once the node sees it. It never erases anything, and continues where an earlier call was
 // interrupted. The drive is encrypted if the node has a key, or if a source for a new key is given. MountDrive needs root.
 func (m *Machine) MountDrive(ctx context.Context, name string, source KeySource, node RunningNode, progress func(string)) (string, error) {
-	unlock, err := lockMachine(m)
+	unlock, err := m.lockMachine()
 	if err != nil {
 		return "", err
 	}
@@ -51,7 +51,7 @@ func (m *Machine) MountDrive(ctx context.Context, name string, source KeySource,
 		f.bricks = append(f.bricks, config.Brick{Path: path})
 	}
 	e := Encryption{Source: source}
-	if err := keysOf(m).inspectKey(f, e); err != nil {
+	if err := m.keysOf().inspectKey(f, e); err != nil {
 		return "", err
 	}
 	if f.key != nil {

@@ -276,7 +276,7 @@ func TestWrappedNodeGetsNoNewKey(t *testing.T) {
 	wrapping, _ := credential.New([]byte(key))
 	r.write(config.DefaultDir+"/seal.key", string(wrapping.Wrap([]byte("secret"))))
 	for _, given := range []NodeKey{"", newNodeKey(), key} {
-		err := keysOf(r.m).provideKey(t.Context(), &facts{}, Encryption{aKeyFile, given}, nil, r.say)
+		err := r.m.keysOf().provideKey(t.Context(), &facts{}, Encryption{aKeyFile, given}, nil, r.say)
 		if (err == nil) != (given == key) || r.m.exists(keyFile) != (given == key) {
 			t.Errorf("with the recovery key %q: %v", given, err)
 		}

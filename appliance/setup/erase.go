@@ -69,7 +69,7 @@ func inspectAndPlanErase(ctx context.Context, m *Machine, name string) ([]step, 
 	}
 	steps, err := planErase(f, d, bricks)
 	if err == nil && cmp.Or(d.brick(), d.unfinished()).encrypted() {
-		err = sourcesOf(m).require(cryptsetup)
+		err = m.sourcesOf().require(cryptsetup)
 	}
 	return steps, err
 }

@@ -32,7 +32,7 @@ func TestUncheckedRecoveryKey(t *testing.T) {
 			r.write(file, text)
 		}
 		for _, given := range []NodeKey{newNodeKey(), key} {
-			err := keysOf(r.m).provideKey(t.Context(), &facts{fstab: c.files[fstab]}, Encryption{aKeyFile, given}, nil, r.say)
+			err := r.m.keysOf().provideKey(t.Context(), &facts{fstab: c.files[fstab]}, Encryption{aKeyFile, given}, nil, r.say)
 			if want := c.known && given == key; (err == nil) != want || r.m.exists(keyFile) != want {
 				t.Errorf("%s, right key %v: %v", name, given == key, err)
 			}

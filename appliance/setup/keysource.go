@@ -87,7 +87,7 @@ func (s KeySource) tools() []tool {
 // sourceClient checks the sources of keys, and uses them on a machine.
 type sourceClient struct{ *Machine }
 
-func sourcesOf(m *Machine) sourceClient { return sourceClient{m} }
+func (m *Machine) sourcesOf() sourceClient { return sourceClient{m} }
 
 // require returns an error that names the packages to install if some of the tools are missing.
 func (c sourceClient) require(tools ...tool) error {

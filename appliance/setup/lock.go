@@ -13,7 +13,7 @@ const lockFile = "/run/petal-setup.lock"
 // lockMachine keeps other commands from changing the machine until unlock is called or the process ends. Two commands that run
 // concurrently would each create a node key, or choose the same mount point. A dry run takes no lock, nor does a machine
 // without systemd, where /run may be read-only.
-func lockMachine(m *Machine) (unlock func(), err error) {
+func (m *Machine) lockMachine() (unlock func(), err error) {
 	if m.DryRun || !m.exists("/run/systemd/system") {
 		return func() {}, nil
 	}

@@ -87,7 +87,7 @@ func (m *Machine) inspect(ctx context.Context, o *Options) (*facts, error) {
 		return nil, err
 	}
 	f.systemd, f.kept = m.exists("/run/systemd/system"), m.exists(keptConfig)
-	if err := keysOf(m).inspectKey(f, o.Encryption); err != nil {
+	if err := m.keysOf().inspectKey(f, o.Encryption); err != nil {
 		return nil, err
 	}
 	if conf, err := config.Parse(config.DefaultFile, f.config); err == nil {

@@ -94,7 +94,7 @@ func parseWrappedKey(text string) (*wrappedKey, error) {
 // keyStore finds, creates and stores the node key of a machine.
 type keyStore struct{ *Machine }
 
-func keysOf(m *Machine) keyStore { return keyStore{m} }
+func (m *Machine) keysOf() keyStore { return keyStore{m} }
 
 // storedKey reads keyFile. It returns nil if the node is not encrypted.
 func (k keyStore) storedKey() (*wrappedKey, error) {
@@ -116,7 +116,7 @@ func (k keyStore) storedKey() (*wrappedKey, error) {
 // fetch asks a source to unwrap the key. The source is a separate argument because a token on a drive must not choose
 // a program for root to run.
 func (k keyStore) fetch(ctx context.Context, source KeySource, w *wrappedKey) (NodeKey, error) {
-	key, err := sourcesOf(k.Machine).unwrap(ctx, source, w.Wrapped)
+	key, err := k.Machine.sourcesOf().unwrap(ctx, source, w.Wrapped)
 	if err == nil && key.fingerprint() != w.Fingerprint {
 		err = errors.New("it has returned a wrong key")
 	}
@@ -175,9 +175,9 @@ func (k keyStore) inspectKey(f *facts, e Encryption) (err error) {
 		return config.WithHint(errors.New("encryption needs systemd, which unlocks the node at boot"),
 			"without systemd, encrypt and mount the drives yourself, and name their directories")
 	case e.Source != "":
-		return sourcesOf(k.Machine).checkSource(e.Source)
+		return k.Machine.sourcesOf().checkSource(e.Source)
 	}
-	return sourcesOf(k.Machine).require(cryptsetup)
+	return k.Machine.sourcesOf().require(cryptsetup)
 }
 
 // planKey returns the steps that put the node key into keyFile and credentialFile, where the later steps find it.
@@ -203,10 +203,10 @@ func planKey(f *facts, e Encryption, names []string) []step {
 		source = f.key.Source
 	}
 	steps := []step{{call: func(ctx context.Context, m *Machine, say func(string)) error {
-		if err := sourcesOf(m).checkKeyFileApart(ctx, source, slices.Concat(own, names)); err != nil {
+		if err := m.sourcesOf().checkKeyFileApart(ctx, source, slices.Concat(own, names)); err != nil {
 			return err
 		}
-		return keysOf(m).provideKey(ctx, f, e, drives, say)
+		return m.keysOf().provideKey(ctx, f, e, drives, say)
 	}}}
 	switch {
 	case e.Source == "":
@@ -237,13 +237,13 @@ func (k keyStore) provideKey(ctx context.Context, f *facts, e Encryption, drives
 			key = newNodeKey()
 		}
 		w := &wrappedKey{Type: "petal", Keyslots: []string{}, Source: e.Source, Fingerprint: key.fingerprint()}
-		if w.Wrapped, err = sourcesOf(k.Machine).wrap(ctx, e.Source, key); err == nil {
+		if w.Wrapped, err = k.Machine.sourcesOf().wrap(ctx, e.Source, key); err == nil {
 			_, err = k.fetch(ctx, e.Source, w)
 		}
 		if err != nil {
 			return config.WithHint(fmt.Errorf("%s cannot protect the node's key: %w", e.Source, err), "make that source work, or choose another")
 		}
-		sourcesOf(k.Machine).warnOfKeyFile(e.Source, say)
+		k.Machine.sourcesOf().warnOfKeyFile(e.Source, say)
 		if fresh {
 			say(fmt.Sprintf("the recovery key of this node is\n\n    %s\n\nStore it in a safe place away from this machine; it is not shown again.\n"+
 				"If %s is lost, only this key opens the node's drives.\n", key, e.Source))

@@ -70,7 +70,7 @@ type Result struct {
 // Setup makes the machine the node that o describes, and waits until the node serves. It needs root.
 // A dry run returns no Result.
 func (m *Machine) Setup(ctx context.Context, o *Options, dialog Dialog) (*Result, error) {
-	unlock, err := lockMachine(m)
+	unlock, err := m.lockMachine()
 	if err != nil {
 		return nil, err
 	}

@@ -17,7 +17,7 @@ const undoneConfig = config.DefaultFile + ".undone"
 // Undo reverses a setup and returns the descriptions of its steps. If the argument destroy is empty, Undo keeps the
 // node's data. To erase the data too, pass the node's name in that argument.
 func (m *Machine) Undo(ctx context.Context, destroy string, progress func(step string)) ([]string, error) {
-	unlock, err := lockMachine(m)
+	unlock, err := m.lockMachine()
 	if err != nil {
 		return nil, err
 	}

@@ -77,7 +77,7 @@ func (u *unlocker) attempt(ctx context.Context, recovery NodeKey) error {
 	if err != nil {
 		return err
 	}
-	w, err := keysOf(u.m).storedKey()
+	w, err := u.m.keysOf().storedKey()
 	if err != nil {
 		return err
 	}
@@ -85,9 +85,9 @@ func (u *unlocker) attempt(ctx context.Context, recovery NodeKey) error {
 		return config.WithHint(fmt.Errorf("this node has no key: %s does not exist", keyFile),
 			"`petal setup --encrypt SOURCE` restores the file from an encrypted drive, or creates a key if there is no such drive")
 	}
-	key, err := keysOf(u.m).obtain(ctx, w, recovery)
+	key, err := u.m.keysOf().obtain(ctx, w, recovery)
 	if err == nil {
-		err = keysOf(u.m).writeSecret(ctx, credentialFile, string(key))
+		err = u.m.keysOf().writeSecret(ctx, credentialFile, string(key))
 	}
 	if err != nil {
 		return err

@@ -36,7 +36,7 @@ func NewStoreSecrets() StoreSecrets {
 
 // SecretsOf decrypts the secrets of a store.
 func SecretsOf(node *cluster.Node, x *plans.BackupStore) (out StoreSecrets, err error) {
-	text, err := cluster.StoreSecrets(node.Trust, x)
+	text, err := node.Trust.StoreSecrets(x)
 	if err != nil || json.Unmarshal(text, &out) != nil {
 		return out, &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("this node cannot decrypt the secrets of backup store %q", x.Name),
 			Advice: fmt.Sprintf("if the cluster's key is lost, run `petal backup store set %s`, for a bucket with --key-file", x.Name)}
@@ -73,7 +73,7 @@ func PrepareStore(ctx context.Context, node *cluster.Node, x *plans.BackupStore,
 	if err != nil {
 		return err
 	}
-	x.Secrets, x.Origin = cluster.EncryptStoreSecrets(node.Trust, text), backup.OriginOf(secrets.Signing)
+	x.Secrets, x.Origin = node.Trust.EncryptStoreSecrets(text), backup.OriginOf(secrets.Signing)
 	if dir := directoryOf(x); dir != "" {
 		if err := checkShared(ctx, node, dir); err != nil {
 			return err

@@ -117,7 +117,7 @@ var errConverted = errors.New("the disk is switching to another scheme or placem
 func (c *contents) query(ctx context.Context, timeout time.Duration, ask func() error) error {
 	return retry(ctx, timeout, func() error {
 		before, _ := c.location(c.node.State())
-		opened := volume.FamilyOf(c.volume)
+		opened := c.volume.Family()
 		if err := ask(); err != nil {
 			return err
 		}

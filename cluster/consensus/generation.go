@@ -28,7 +28,7 @@ func counts(s *meta.State, id placement.NodeID, generation uint64) bool {
 // replaced. The leader also ignores the new machine until the old one has left raft. A follower must not
 // ignore the new machine: the follower's state may be outdated, and the new machine may have become the
 // leader, from which the follower must get the newer state.
-func ignores(g *Group, id placement.NodeID, generation uint64) bool {
+func (g *Group) ignores(id placement.NodeID, generation uint64) bool {
 	node := g.view.Node(id)
 	return node != nil && (generation < node.Generation || generation == node.Generation && node.Evicting && g.isLeader())
 }
@@ -41,7 +41,7 @@ func isAnswer(t raftpb.MessageType) bool {
 // certifyDead checks a proposal that replaces a node. The node must have no lease and must not take part in
 // raft; if so, certifyDead records that in the command. Otherwise the error is change.ErrNotYet, so that the
 // caller retries, because a node that has just died still appears to be up.
-func certifyDead(g *Group, p *metapb.Proposal) error {
+func (g *Group) certifyDead(p *metapb.Proposal) error {
 	c := p.Command.GetReplaceNode()
 	c.Dead, c.DeadIncarnation = 0, 0
 	node := g.view.NodeToReplace(c)

@@ -246,7 +246,7 @@ func (g *Group) Receive(from placement.NodeID, body []byte) {
 		return
 	}
 	g.enter(func() {
-		if !ignores(g, from, m.Generation) {
+		if !g.ignores(from, m.Generation) {
 			g.heard[from] = g.now()
 			g.receive(from, &m)
 		}

@@ -22,7 +22,7 @@ type encoder struct {
 
 // aside runs work, which encodes or writes the state s, without holding the lock. It then calls done under
 // the lock, unless the group has failed. If s is large, work runs on a separate goroutine.
-func aside(g *Group, s *meta.State, work func() error, done func(error)) {
+func (g *Group) aside(s *meta.State, work func() error, done func(error)) {
 	if s.SnapshotCount() < largeState {
 		g.later(func() {
 			g.cfg.Background(func() {
@@ -64,7 +64,7 @@ func (s *storage) Snapshot() (*raftpb.Snapshot, error) {
 	}
 	if !e.encoding {
 		e.encoding = true
-		aside(g, v, encode, func(err error) {
+		g.aside(v, encode, func(err error) {
 			if e.encoding, e.ready = false, snapshot; err != nil {
 				g.fail(err)
 			}

@@ -296,7 +296,7 @@ func (g *Group) checkProposal(p *metapb.Proposal) (changed bool, err error) {
 			return false, refuse(change.ErrStale, "offloaded copy", "the request took too long, or the nodes' clocks differ", "")
 		}
 	case *metapb.Command_ReplaceNode:
-		return true, certifyDead(g, p)
+		return true, g.certifyDead(p)
 	case *metapb.Command_ForceLink:
 		k.ForceLink.Over = convert[uint32](g.expiredNodes())
 		g.block(p, g.expiredNodes())

@@ -271,7 +271,7 @@ func (g *Group) applyConf(e *raftpb.Entry, cc interface {
 func (g *Group) applyNormal(e *raftpb.Entry) {
 	n, p, outcome := g.view.ApplyEntry(e.GetTerm(), e.GetIndex(), e.GetData())
 	g.view = n
-	followScale(g)
+	g.followScale()
 	if p == nil {
 		return
 	}
@@ -293,7 +293,7 @@ func (g *Group) adoptState(s *meta.State) {
 		return
 	}
 	g.view = s
-	followScale(g)
+	g.followScale()
 	g.proposalsAfterState()
 }
 

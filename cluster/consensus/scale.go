@@ -21,7 +21,7 @@ type scaling struct {
 // followScale updates the group's intervals. It must be called whenever the applied state may have changed
 // the scale. The call must come before the lock is released, and before anything else is derived from that
 // state.
-func followScale(g *Group) {
+func (g *Group) followScale() {
 	x, old := &g.scale, g.cfg.Times
 	scales, step := g.view.TimeScales()
 	if scales == x.scales && step == x.step {

@@ -274,7 +274,7 @@ func (g *Group) start(s *meta.State, entries []*raftpb.Entry) error {
 		return err
 	}
 	g.view, g.lastNotified = s, s
-	followScale(g)
+	g.followScale()
 	g.state.Store(s)
 	return nil
 }

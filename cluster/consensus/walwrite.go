@@ -48,7 +48,7 @@ func (g *Group) persistHeld() {
 // state file. If f fails, the group fails too, because the content of the file is then unknown.
 func (g *Group) writeFile(s *meta.State, f func() error, done func()) {
 	g.wal.writing = true
-	aside(g, s, f, func(err error) {
+	g.aside(s, f, func(err error) {
 		if err != nil {
 			g.fail(fmt.Errorf("writing the cluster state: %w", err))
 			return

@@ -117,7 +117,7 @@ func (w *work) sealItem() job.Item {
 		p := w.plan(f, freeze, seals)
 		return p.walks || p.frozen && seals
 	})
-	due = due || seals && len(weakStripes(w)) > 0
+	due = due || seals && len(w.weakStripes()) > 0
 	return job.Item{Idle: !due, Version: w.situation()}
 }
 
@@ -128,7 +128,7 @@ func (w *work) sealLink() (first error) {
 	}
 	freeze, seals, families := w.lastFreezes(), w.maySeal(), w.families()
 	if seals {
-		if first = reseal(w, families); first == job.ErrInterrupted {
+		if first = w.reseal(families); first == job.ErrInterrupted {
 			return first
 		}
 	}

@@ -79,7 +79,7 @@ func New(c Config) *Keeper {
 	k.addJob(RebuildJob, "the rebuilding of shards", (*work).rebuildItem, (*work).tallyLink)
 	k.addJob(SealJob, "erasure coding", (*work).sealItem, (*work).sealLink)
 	k.addJob(ScrubJob, "the scrub", (*work).scrubItem, (*work).scrub)
-	k.addJob(LossJob, "the listing of lost blocks", lossItem, listLosses)
+	k.addJob(LossJob, "the listing of lost blocks", (*work).lossItem, (*work).listLosses)
 	return k
 }
 

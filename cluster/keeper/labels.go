@@ -28,7 +28,7 @@ func (g group) label(seal placement.Seal, k int) shard.Label {
 }
 
 // sendLabels stores those labels of new stripes on a holder that belong to its shards.
-func sendLabels(w *work, h shard.Holder, f placement.Family, labels []shard.Label, done func(wire.Status)) {
+func (w *work) sendLabels(h shard.Holder, f placement.Family, labels []shard.Label, done func(wire.Status)) {
 	some := slices.DeleteFunc(slices.Clone(labels), func(l shard.Label) bool { return !l.Seal.Shards(w.K, w.M).Has(h.Place) })
 	if len(some) == 0 || !w.state.Supports(change.ShardLabels) {
 		done(wire.OK)
@@ -38,10 +38,10 @@ func sendLabels(w *work, h shard.Holder, f placement.Family, labels []shard.Labe
 }
 
 // eachLabels calls do with each page of a holder's labels.
-func eachLabels(w *work, f placement.Family, h shard.Holder, do func([]shard.Label) error) error {
+func (w *work) eachLabels(f placement.Family, h shard.Holder, do func([]shard.Label) error) error {
 	for after := placement.Seal(0); ; {
 		var page []shard.Label
-		err := ask(w, func(done func(wire.Status)) {
+		err := w.ask(func(done func(wire.Status)) {
 			w.Labels(h, f, after, func(got []shard.Label, st wire.Status) { page = got; done(st) })
 		})
 		if err != nil {
@@ -59,7 +59,7 @@ func eachLabels(w *work, f placement.Family, h shard.Holder, do func([]shard.Lab
 func (t *tally) updateLabels(f placement.Family, h shard.Holder, collects bool) error {
 	current := make([]bool, len(t.named))
 	var due []shard.Label
-	err := eachLabels(t.work, f, h, func(page []shard.Label) error {
+	err := t.work.eachLabels(f, h, func(page []shard.Label) error {
 		var unnamed []wire.Mark
 		for _, l := range page {
 			var inUse shard.Label
@@ -122,12 +122,12 @@ func (s sealedBlocks) narrow(f *disks.Family, l, inUse shard.Label) shard.Label 
 
 // restoreSeals restores the seals of the families that have orphaned stripes in the link, and records that in the
 // cluster state. It must succeed before a tally begins, because a tally deletes the stripes to which no seal refers.
-func restoreSeals(w *work) error {
+func (w *work) restoreSeals() error {
 	families := slices.DeleteFunc(slices.Clone(w.families()), func(f *disks.Family) bool { return !f.Orphaned.Has(w.ID.Position) })
 	if len(families) == 0 {
 		return nil
 	}
-	if err := giveWay(w); err != nil {
+	if err := w.giveWay(); err != nil {
 		return err
 	}
 	all, up := w.Holders()
@@ -135,12 +135,12 @@ func restoreSeals(w *work) error {
 		return errAway
 	}
 	for _, f := range families {
-		labels, err := collectLabels(w, f.ID, up)
+		labels, err := w.collectLabels(f.ID, up)
 		if err != nil {
 			return err
 		}
 		for run := range slices.Chunk(labels, brick.RunChunks) {
-			if err := restoreRun(w, f, run); err != nil {
+			if err := w.restoreRun(f, run); err != nil {
 				return err
 			}
 			if err := w.rest(0, restUrgent); err != nil {
@@ -152,9 +152,9 @@ func restoreSeals(w *work) error {
 }
 
 // collectLabels returns the labels that some holders have, beginning with those of the newest data.
-func collectLabels(w *work, f placement.Family, holders shard.Holders) (labels []shard.Label, err error) {
+func (w *work) collectLabels(f placement.Family, holders shard.Holders) (labels []shard.Label, err error) {
 	for h := range w.All(holders) {
-		if err := eachLabels(w, f, h, func(page []shard.Label) error { labels = append(labels, page...); return nil }); err != nil {
+		if err := w.eachLabels(f, h, func(page []shard.Label) error { labels = append(labels, page...); return nil }); err != nil {
 			return nil, err
 		}
 		slices.SortStableFunc(labels, func(a, b shard.Label) int { return cmp.Or(cmp.Compare(b.Epoch, a.Epoch), cmp.Compare(b.Seal, a.Seal)) })
@@ -165,13 +165,13 @@ func collectLabels(w *work, f placement.Family, holders shard.Holders) (labels [
 
 // restoreRun reads the stripes of some labels, and seals each of their blocks that is readable and that the head does not hold yet.
 // The seals take their checksums from the shards.
-func restoreRun(w *work, f *disks.Family, labels []shard.Label) error {
+func (w *work) restoreRun(f *disks.Family, labels []shard.Label) error {
 	watch := w.head.Watch(f.ID)
 	defer watch.Stop()
 	var stripes []*shard.Stripe
 	var groups []group // of each stripe; Seals.Mask has the blocks to restore
 	for _, l := range labels {
-		g, err := vacantBlocks(w, f, l)
+		g, err := w.vacantBlocks(f, l)
 		if err != nil {
 			return err
 		}
@@ -204,7 +204,7 @@ func restoreRun(w *work, f *disks.Family, labels []shard.Label) error {
 
 // vacantBlocks returns the chunks of a label in the epoch to which they belong at present. Seals.Mask has the label's blocks that
 // the head does not hold there. The result is empty if nothing reads the epoch.
-func vacantBlocks(w *work, f *disks.Family, l shard.Label) (g group, err error) {
+func (w *work) vacantBlocks(f *disks.Family, l shard.Label) (g group, err error) {
 	epoch, ok := f.HeirOf(l.Epoch)
 	if !ok {
 		return nil, nil

@@ -21,8 +21,8 @@ import (
 type surveyed struct{ index, commits uint64 }
 
 // lossItem returns the link's item for LossJob.
-func lossItem(w *work) job.Item {
-	if !w.state.Supports(change.ExactLoss) || len(w.state.LostBlocks(w.ID))+len(markedFamilies(w))+len(lossyFamilies(w)) == 0 {
+func (w *work) lossItem() job.Item {
+	if !w.state.Supports(change.ExactLoss) || len(w.state.LostBlocks(w.ID))+len(w.markedFamilies())+len(w.lossyFamilies()) == 0 {
 		return job.Item{Idle: true}
 	}
 	now := surveyed{w.state.Index(), w.head.Commits()}
@@ -33,7 +33,7 @@ func lossItem(w *work) job.Item {
 
 // markedFamilies returns the families that may have lost seals in the link. The head notes a family in memory when a
 // lost seal is written to it. The next run of listLosses records the family in the cluster state.
-func markedFamilies(w *work) []placement.Family {
+func (w *work) markedFamilies() []placement.Family {
 	marked := w.head.Marked()
 	for _, f := range w.state.MarkedFamilies(w.ID) {
 		marked = append(marked, placement.Family(f))
@@ -42,8 +42,8 @@ func markedFamilies(w *work) []placement.Family {
 }
 
 // lossyFamilies returns the families that may have a gap or lost seals, or in which the last scrub of the link found lost blocks.
-func lossyFamilies(w *work) (out []*disks.Family) {
-	found, marked := w.state.Scrubbed(w.ID).Findings, markedFamilies(w)
+func (w *work) lossyFamilies() (out []*disks.Family) {
+	found, marked := w.state.Scrubbed(w.ID).Findings, w.markedFamilies()
 	for _, f := range w.families() {
 		if len(f.GapBounds) > 0 || slices.Contains(marked, f.ID) ||
 			slices.ContainsFunc(found, func(x layout.Finding) bool { return x.Kind == layout.FoundLost && x.Family == f.ID }) {
@@ -55,13 +55,13 @@ func lossyFamilies(w *work) (out []*disks.Family) {
 
 // listLosses finds which blocks each disk and snapshot has lost in the link, and records the result in the cluster state if
 // it has changed. It reads only the brick's map.
-func listLosses(w *work) error {
+func (w *work) listLosses() error {
 	began, now := w.task.Now(), surveyed{w.state.Index(), w.head.Commits()}
 	c := &metapb.LostBlocks{Gmap: w.ID.GMap, Position: w.ID.Position, Ver: w.head.Ver}
-	for _, f := range lossyFamilies(w) {
-		readers, unused := readersOf(w, f)
+	for _, f := range w.lossyFamilies() {
+		readers, unused := w.readersOf(f)
 		c.Prune = c.Prune || unused
-		marked, err := survey(w, f.ID, readers)
+		marked, err := w.survey(f.ID, readers)
 		if err != nil {
 			return err
 		}
@@ -106,10 +106,10 @@ type reader struct {
 // readersOf returns a reader for each disk and snapshot of a family whose lost blocks in the link must be counted. A
 // disk or snapshot gets no reader if the cluster state alone shows which of its blocks are lost. readersOf also reports
 // whether Family.GapBounds contains a value that no gap uses.
-func readersOf(w *work, f *disks.Family) (readers []*reader, unusedBound bool) {
+func (w *work) readersOf(f *disks.Family) (readers []*reader, unusedBound bool) {
 	g, snapshots := w.state.GMap(w.ID.GMap), 0
 	next, bounds := g.Chunks(f.ID, w.ID.Position), slices.Clone(f.GapBounds)
-	damaged := slices.Contains(markedFamilies(w), f.ID) ||
+	damaged := slices.Contains(w.markedFamilies(), f.ID) ||
 		slices.ContainsFunc(w.state.Scrubbed(w.ID).Findings, func(x layout.Finding) bool { return x.Family == f.ID })
 	add := func(as *disks.Disk, disk, cut meta.ID, listed bool) bool {
 		bounds = slices.DeleteFunc(bounds, as.Gaps.HasBound)
@@ -138,7 +138,7 @@ func readersOf(w *work, f *disks.Family) (readers []*reader, unusedBound bool) {
 
 // survey reads a family's chunks from the map of the head's brick, and passes each to the readers. It reports whether it has
 // seen a lost seal.
-func survey(w *work, f placement.Family, readers []*reader) (marked bool, _ error) {
+func (w *work) survey(f placement.Family, readers []*reader) (marked bool, _ error) {
 	if len(readers) == 0 {
 		return false, nil
 	}

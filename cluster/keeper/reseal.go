@@ -17,7 +17,7 @@ import (
 const maxWeak = 4096
 
 // noteWeak records that a stripe is weak.
-func noteWeak(w *work, seal placement.Seal) {
+func (w *work) noteWeak(seal placement.Seal) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if at, known := slices.BinarySearch(w.notes.weak, seal); !known && len(w.notes.weak) < maxWeak {
@@ -26,7 +26,7 @@ func noteWeak(w *work, seal placement.Seal) {
 }
 
 // weakStripes returns the link's weak stripes in ascending order. The caller must not modify the result.
-func weakStripes(w *work) []placement.Seal {
+func (w *work) weakStripes() []placement.Seal {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.notes.weak
@@ -34,12 +34,12 @@ func weakStripes(w *work) []placement.Seal {
 
 // reseal seals the readable blocks of the weak stripes again, and requests a scrub that updates the findings. It
 // postpones the stripes that a merge is moving.
-func reseal(w *work, families []*disks.Family) error {
-	weak := weakStripes(w)
+func (w *work) reseal(families []*disks.Family) error {
+	weak := w.weakStripes()
 	if len(weak) == 0 {
 		return nil
 	}
-	if err := giveWay(w); err != nil {
+	if err := w.giveWay(); err != nil {
 		return err
 	}
 	isWeak := func(seal placement.Seal) bool {

@@ -31,12 +31,12 @@ func (w *work) seal(f *disks.Family, freeze bool) error {
 		return nil
 	}
 	selects := func(g group) bool { return seals(g[0].Key.Node) && w.selects(g) }
-	return walkBy(w, f.ID, w.MaxRun(), selects, func(run []group) (int, error) {
+	return w.walkBy(f.ID, w.MaxRun(), selects, func(run []group) (int, error) {
 		old := 0 // the old stripes of a group are in memory together with the new one
 		for _, g := range run {
 			old = max(old, len(g.seals()))
 		}
-		n, err := step(w, len(run), (1+old)*(w.K+w.M), restUsual, func(n int) (int, error) { return w.sealRun(f.ID, run[:n]) })
+		n, err := w.step(len(run), (1+old)*(w.K+w.M), restUsual, func(n int) (int, error) { return w.sealRun(f.ID, run[:n]) })
 		if err == nil && w.task.Outranked() { // another link needs a rebuild
 			err = job.ErrInterrupted
 		}
@@ -159,7 +159,7 @@ func (w *work) readCopies(run []group, stripes []*shard.Stripe) error {
 func (w *work) readSealed(f placement.Family, run []group, stripes []*shard.Stripe) error {
 	old, of := w.stripesOf(run)
 	defer release(old)
-	if err := gatherBy(w, f, max(len(run), brick.RunChunks), old); err != nil {
+	if err := w.gatherBy(f, max(len(run), brick.RunChunks), old); err != nil {
 		return err
 	}
 	for n, x := range old {

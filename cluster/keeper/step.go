@@ -72,7 +72,7 @@ func (b *stepBudget) spare(now time.Duration) (free int, several bool) {
 }
 
 // longestStep returns the number of stripes that the holders, the hosts and the limit on the copy rate allow in a step.
-func longestStep(w *work) int {
+func (w *work) longestStep() int {
 	if w.c.Replica.HostsActive() {
 		return brick.RunChunks
 	}
@@ -80,29 +80,29 @@ func longestStep(w *work) int {
 	if rate < 0 {
 		return w.MaxRun()
 	}
-	return max(brick.RunChunks, min(w.MaxRun(), burst(w, rate)/brick.RunChunks*brick.RunChunks))
+	return max(brick.RunChunks, min(w.MaxRun(), w.burst(rate)/brick.RunChunks*brick.RunChunks))
 }
 
 // burst returns the number of stripes that a rate allows in a quarter of a second.
-func burst(w *work, rate int64) int { return int(rate / 4 / placement.ChunkSize / int64(w.K+w.M)) }
+func (w *work) burst(rate int64) int { return int(rate / 4 / placement.ChunkSize / int64(w.K+w.M)) }
 
 // step processes the first n of some stripes, each of which occupies "width" chunks of memory, and then rests. The function do
 // returns the number of shards that it has stored.
 //
 // Holders refuse long runs when they are busy, so the failure of a long step is no error. step then returns 0, and the
 // next steps are short, or are at least taken for one link at a time.
-func step(w *work, stripes, width int, rest time.Duration, do func(n int) (stored int, err error)) (n int, err error) {
-	shared, err := awaitTurn(w, stripes, width)
+func (w *work) step(stripes, width int, rest time.Duration, do func(n int) (stored int, err error)) (n int, err error) {
+	shared, err := w.awaitTurn(stripes, width)
 	if err != nil {
 		return 0, err
 	}
 	began := w.task.Now()
-	n = w.steps.take(min(stripes, longestStep(w)), width, began)
+	n = w.steps.take(min(stripes, w.longestStep()), width, began)
 	stored, err := do(n)
 	w.steps.give(n, width)
 	if n > brick.RunChunks && err != job.ErrInterrupted {
-		if until := setback(w, began, err); until == 0 {
-			widen(w, stripes, width)
+		if until := w.setback(began, err); until == 0 {
+			w.widen(stripes, width)
 		} else if w.steps.keepAlone(2*until - w.task.Now()); !shared { // a shared step may merely have been one too many
 			w.steps.keepShort(until)
 		}
@@ -115,7 +115,7 @@ func step(w *work, stripes, width int, rest time.Duration, do func(n int) (store
 
 // setback returns the time until which steps stay short after a long one that has just ended with the given error. It
 // returns 0 if that step succeeded and was not slow.
-func setback(w *work, began time.Duration, err error) time.Duration {
+func (w *work) setback(began time.Duration, err error) time.Duration {
 	took, slow := w.task.Now()-began, w.c.Times.Current().Complain/2
 	if err == nil && took <= slow {
 		return 0

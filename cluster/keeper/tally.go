@@ -52,7 +52,7 @@ type named struct {
 // tallyAll tallies all families, rebuilds the missing shards, and records in the cluster state which places
 // are complete.
 func (w *work) tallyAll() error {
-	if err := restoreSeals(w); err != nil {
+	if err := w.restoreSeals(); err != nil {
 		return err
 	}
 	t := tally{work: w, rebuilds: true}
@@ -82,7 +82,7 @@ func (w *work) tallyAll() error {
 		}
 	}
 	if c.Whole|c.Moved != 0 {
-		if err := awaitOthers(w); err != nil {
+		if err := w.awaitOthers(); err != nil {
 			return err
 		}
 	}
@@ -274,7 +274,7 @@ func (t *tally) rebuild(f placement.Family) error {
 		if len(due) == 0 {
 			break
 		}
-		n, err := step(t.work, len(due), t.K+t.M, restUrgent, func(n int) (int, error) { return t.rebuildRun(f, due[:n], to) })
+		n, err := t.work.step(len(due), t.K+t.M, restUrgent, func(n int) (int, error) { return t.rebuildRun(f, due[:n], to) })
 		if err != nil {
 			return err
 		}
@@ -305,7 +305,7 @@ func (t *tally) rebuildRun(f placement.Family, due []int, to []shard.Holders) (s
 		run[n] = &shard.Stripe{Seal: t.named[i].Seal, Rows: placement.Full, Want: to[n].At() | to[n].To()}
 	}
 	defer release(run)
-	if err := gatherBy(t.work, f, len(run), run); err != nil {
+	if err := t.work.gatherBy(f, len(run), run); err != nil {
 		return 0, err
 	}
 	if long && slices.ContainsFunc(run, func(x *shard.Stripe) bool { return x.Lacking() != 0 && !x.Sure }) {

@@ -146,12 +146,12 @@ func (g group) seals() (all []placement.Seal) {
 // walk passes the groups of a family to f, in batches. It leaves out the groups of dropped epochs, and the groups that
 // the predicate "which" rejects. If walk returns nil, this node has been the head of the link throughout.
 func (w *work) walk(family placement.Family, which func(group) bool, f func([]group) error) error {
-	return walkBy(w, family, brick.RunChunks, which, func(run []group) (int, error) { return len(run), f(run) })
+	return w.walkBy(family, brick.RunChunks, which, func(run []group) (int, error) { return len(run), f(run) })
 }
 
 // walkBy is like walk, with batches of up to "most" groups. f returns how many groups it has dealt with, and the next
 // batch begins with the others.
-func walkBy(w *work, family placement.Family, most int, which func(group) bool, f func([]group) (int, error)) error {
+func (w *work) walkBy(family placement.Family, most int, which func(group) bool, f func([]group) (int, error)) error {
 	next, k := w.state.GMap(w.ID.GMap).Chunks(family, w.ID.Position), placement.Chunk(w.K)
 	var after placement.Key
 	var left []brick.Listed // chunks whose groups may continue on the next page
@@ -162,7 +162,7 @@ func walkBy(w *work, family placement.Family, most int, which func(group) bool, 
 			return err
 		}
 		if more = len(page) == shard.ListMax; more {
-			if err := giveWay(w); err != nil {
+			if err := w.giveWay(); err != nil {
 				return err
 			}
 			after = page[len(page)-1].Key
@@ -208,11 +208,11 @@ func (w *work) lookUp(run []group) error {
 
 // gather reads or computes as many of the wanted shards of stripes as possible.
 func (w *work) gather(f placement.Family, stripes []*shard.Stripe) error {
-	return gatherBy(w, f, brick.RunChunks, stripes)
+	return w.gatherBy(f, brick.RunChunks, stripes)
 }
 
 // gatherBy is like gather, with runs of up to "most" stripes.
-func gatherBy(w *work, f placement.Family, most int, stripes []*shard.Stripe) error {
+func (w *work) gatherBy(f placement.Family, most int, stripes []*shard.Stripe) error {
 	for run := range slices.Chunk(stripes, most) {
 		if err := w.task.Await(func(done func(error)) { w.Gather(f, run, func() { done(nil) }) }); err != nil {
 			return err
@@ -241,7 +241,7 @@ func (w *work) put(f placement.Family, stripes []*shard.Stripe, to func(n int) s
 			answer(st)
 		}
 		if i < len(holders) {
-			sendLabels(w, holders[i], f, labels, done)
+			w.sendLabels(holders[i], f, labels, done)
 			return
 		}
 		i -= len(holders)
@@ -270,7 +270,7 @@ func (w *work) put(f placement.Family, stripes []*shard.Stripe, to func(n int) s
 // list returns the next chunks that a brick has.
 func (w *work) list(at placement.Brick, after placement.Key) ([]wire.Mark, error) {
 	var marks []wire.Mark
-	err := ask(w, func(done func(wire.Status)) {
+	err := w.ask(func(done func(wire.Status)) {
 		w.List(at, after, func(got []wire.Mark, st wire.Status) { marks = got; done(st) })
 	})
 	if err != nil {
@@ -281,7 +281,7 @@ func (w *work) list(at placement.Brick, after placement.Key) ([]wire.Mark, error
 
 // ask is like work.one, but retries for a moment, because the brick's node may not have applied the latest cluster
 // state yet.
-func ask(w *work, begin func(done func(wire.Status))) error {
+func (w *work) ask(begin func(done func(wire.Status))) error {
 	for began, wait := w.task.Now(), w.c.Times.Current().Renewal/16; ; wait *= 2 {
 		err := w.one(begin)
 		if err == nil || w.task.Now()-began >= w.c.Times.Current().Renewal || w.task.Sleep(wait) != nil || w.current() != nil {

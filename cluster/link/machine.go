@@ -60,7 +60,7 @@ type Options struct {
 }
 
 // SetIntervals replaces Options.Admission and Options.Complain of m, which change with the cluster's time scale.
-func SetIntervals(m *Machine, admission, complain time.Duration) {
+func (m *Machine) SetIntervals(admission, complain time.Duration) {
 	m.o.Admission, m.o.Complain = admission, complain
 }
 

@@ -15,7 +15,7 @@ import (
 // address only when a majority is connected, so the nodes must be able to find each other before their new
 // addresses are recorded. While a member is not connected, locateAlways asks which node answers at each of the
 // other addresses that the cluster has recorded.
-func locateAlways(p *Peers) {
+func (p *Peers) locateAlways() {
 	for {
 		tick := make(chan struct{})
 		timer := p.opt.Clock.AfterFunc(p.opt.inquiry(), func() { close(tick) })
@@ -26,8 +26,8 @@ func locateAlways(p *Peers) {
 			return
 		}
 		var wg sync.WaitGroup
-		for _, addr := range unexplained(p) {
-			wg.Go(func() { recordFound(p, Identify(p.ctx, p, addr), addr) })
+		for _, addr := range p.unexplained() {
+			wg.Go(func() { p.recordFound(Identify(p.ctx, p, addr), addr) })
 		}
 		wg.Wait()
 	}
@@ -36,7 +36,7 @@ func locateAlways(p *Peers) {
 // unexplained returns the recorded addresses to which a disconnected member may have moved. It omits the
 // addresses that this node or a connected member uses. It also omits an address if every disconnected member
 // is already being dialled there. The result is therefore empty if a single member is down.
-func unexplained(p *Peers) []string {
+func (p *Peers) unexplained() []string {
 	all, occupied := p.opt.Recorded(), []string{p.opt.Advertise}
 	var tried [][]string // the addresses being dialled, for each member that is not connected
 	for id, peer := range *p.table.Load() {
@@ -56,7 +56,7 @@ func unexplained(p *Peers) []string {
 	})
 }
 
-func recordFound(p *Peers, id placement.NodeID, addr string) {
+func (p *Peers) recordFound(id placement.NodeID, addr string) {
 	peer := (*p.table.Load())[id]
 	if peer == nil || p.Connected(id, wire.ClassRaft) || slices.Contains(p.addrs(id), addr) {
 		return

@@ -69,7 +69,7 @@ func New(opt Options) (*Peers, error) {
 		p.wg.Go(func() { p.accept(l) })
 	}
 	if opt.Recorded != nil {
-		p.wg.Go(func() { locateAlways(p) })
+		p.wg.Go(func() { p.locateAlways() })
 	}
 	return p, nil
 }

@@ -20,7 +20,7 @@ import (
 // overlap.
 func (s *Server) Apply(st *meta.State) {
 	old := s.view.Load()
-	noteEmptiedTrash(s, old.state, st)
+	s.noteEmptiedTrash(old.state, st)
 	s.apply(viewOf(st, old, s.c.Self))
 }
 

@@ -21,7 +21,7 @@ func (t *task) background() {
 	r.Key.Node, r.Merge = d.target(), d.merges
 	switch op.Kind {
 	case Move:
-		if st := prepareMove(t); st != wire.OK || op.Bad == 0 {
+		if st := t.prepareMove(); st != wire.OK || op.Bad == 0 {
 			t.reply(st)
 			return
 		}

@@ -132,7 +132,7 @@ func (s *Server) route(t *task) {
 	}
 	if op.Kind == Read {
 		if op.Ahead > 0 && t.l.readGate.Load() != nil {
-			prefetchRun(t)
+			t.prefetchRun()
 		}
 		t.reader.start(op.first(), op.count(), (*task).replyRead)
 		return

@@ -45,7 +45,7 @@ func (l *linkMember) answerInFlight(st wire.Status) {
 // Withhold sets whether a brick refuses all new operations with NotReady. Unlike a failure of the brick,
 // withholding does not change the brick's links or the operations in flight. A withheld brick refuses operations
 // even for links that have no other copy.
-func Withhold(s *Server, number uint32, withheld bool) {
+func (s *Server) Withhold(number uint32, withheld bool) {
 	for _, st := range s.bricks() {
 		if st.number == number {
 			st.withheld.Store(withheld)

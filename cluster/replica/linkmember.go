@@ -252,7 +252,7 @@ func (l *linkMember) stepAt(ev *link.Event, now time.Duration) {
 	}
 	l.now = now
 	t := l.s.c.Times.Current()
-	link.SetIntervals(l.m, t.Admission, t.Complain)
+	l.m.SetIntervals(t.Admission, t.Complain)
 	out := l.m.Step(ev, now)
 	for i := range out {
 		l.do(&out[i])

@@ -16,7 +16,7 @@ import (
 //
 // A chunk with seals is not moved either; the merge uses MoveSeals for it. The records of MoveSeals list
 // their seals, so a tally that is running at the same time sees them (see WatchSeals).
-func prepareMove(t *task) wire.Status {
+func (t *task) prepareMove() wire.Status {
 	l, r := t.l, t.rec
 	l.lock()
 	st := l.mayServe(t.s.now(), true)
@@ -61,7 +61,7 @@ func (v *view) childGone(move *brick.Record) bool {
 //
 // This happens only if the sender has an older cluster state than this node. Otherwise sendRange sends a list
 // of blocks instead of the move. The mutex is held.
-func hideIfMerged(l *linkMember, r *brick.Record) {
+func (l *linkMember) hideIfMerged(r *brick.Record) {
 	if l.s.view.Load().childGone(r) {
 		l.addMissing(r.Bucket, changedBy(r)[:1])
 	}

@@ -56,12 +56,12 @@ func (t *task) completeLast() {
 // endsDisk reports whether the operation reaches the end of the disk. A disk may end in the middle of a block. The
 // rest of that block holds no data, so a write need not read it. If a write did read the rest, a lost last block
 // could never be overwritten, because that read would always fail.
-func endsDisk(t *task) bool {
+func (t *task) endsDisk() bool {
 	return uint64(t.op.Key.Chunk)*placement.ChunkSize+uint64(t.op.To) == t.d.size
 }
 
 // padLast fills the part of the last block that lies beyond the end of the disk with zeros.
-func padLast(t *task) {
+func (t *task) padLast() {
 	op, i := t.op, t.op.count()-1
 	block := op.Buf.Bytes()[i*bs:]
 	clear(block[op.To%bs:])

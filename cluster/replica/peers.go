@@ -231,7 +231,7 @@ func (l *linkMember) appendRecord(from placement.Member, m *wire.Message, msg *l
 	} else if m.Flags&wire.FlagMove != 0 {
 		r.Kind, r.Child = brick.Move, placement.Epoch(m.VVer)
 		if m.Flags&wire.FlagRecovery != 0 {
-			hideIfMerged(l, r)
+			l.hideIfMerged(r)
 		}
 	}
 	r.Merge, r.Ahead = m.Flags&wire.FlagMerge != 0, aheadOf(m.Code)

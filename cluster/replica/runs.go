@@ -26,7 +26,7 @@ func (d *diskView) storeOf(f placement.Family, c placement.Chunk) *store {
 }
 
 // aheadOnBrick returns how many of the chunks that the task's op announces go to the task's brick.
-func aheadOnBrick(t *task) (n int) {
+func (t *task) aheadOnBrick() (n int) {
 	for k := t.op.Key; n < t.op.Ahead && t.d.storeOf(k.Family, k.Chunk+placement.Chunk(n+1)) == t.l.store; {
 		n++
 	}
@@ -42,14 +42,14 @@ func (s *Server) Prefetch(key placement.Key, n int) {
 
 // prefetchRun prefetches the chunks that the task's Read announces. On a parity disk, these chunks have the same
 // place, and its holder prefetches the shards of those that are sealed.
-func prefetchRun(t *task) {
+func (t *task) prefetchRun() {
 	d, key, n := t.d, t.op.Key, 1+t.op.Ahead
 	k, _ := d.gmap.Scheme.Shards()
 	if k == 0 {
 		d.prefetch(key, n, true)
 		return
 	}
-	n = 1 + aheadOnBrick(t)
+	n = 1 + t.aheadOnBrick()
 	for i := 0; i < n; i += k {
 		if !d.cacheable(key.Family, key.Chunk+placement.Chunk(i)) {
 			n = i

@@ -166,14 +166,14 @@ func (t *task) locked() {
 		t.reader.start(op.first(), op.count(), (*task).nothingLost)
 	case op.Kind == CompareAndWrite:
 		t.reader.start(op.first(), op.count(), (*task).compare)
-	case op.Kind == Zero && (op.partialFirst() || op.partialLast() && !endsDisk(t)):
+	case op.Kind == Zero && (op.partialFirst() || op.partialLast() && !t.endsDisk()):
 		t.reader.start(op.first(), op.count(), (*task).zeroEdges)
 	case op.Kind == Zero:
 		t.submit(brick.Zero, nil)
 	case op.partialFirst():
 		t.reader.start(op.first(), 1, (*task).mergeFirst)
-	case op.partialLast() && endsDisk(t):
-		padLast(t)
+	case op.partialLast() && t.endsDisk():
+		t.padLast()
 	case op.partialLast():
 		t.reader.start(op.first()+op.count()-1, 1, (*task).mergeLast)
 	default:
@@ -189,10 +189,10 @@ func (t *task) submit(kind brick.Kind, buf *slab.Buf) {
 	t.buf = buf
 	r.Kind, r.Buf, r.Key, r.Mask, r.Link, r.Bucket, r.Op = kind, buf, op.Key, op.mask(), t.l.id, t.bucket, op.ID
 	r.Key.Node, r.Merge = t.d.target(), t.d.merges && change.MovingMerges.In(t.s.view.Load().release)
-	r.Ahead = aheadOnBrick(t)
+	r.Ahead = t.aheadOnBrick()
 	if kind == brick.Write && t.d.lowPriority {
 		if full := t.l.nearlyFull(); full != 0 && !t.hasSpace() {
-			t.reply(noSpaceStatus(t, full))
+			t.reply(t.noSpaceStatus(full))
 			return
 		}
 	}
@@ -224,7 +224,7 @@ func (t *task) admit() {
 		t.reply(wire.OK)
 	case lowOnSpace:
 		if t.mapped = t.hasSpace(); !t.mapped {
-			t.reply(noSpaceStatus(t, low))
+			t.reply(t.noSpaceStatus(low))
 			return
 		}
 		t.admit()
@@ -283,7 +283,7 @@ func (t *task) admitLocked(now time.Duration) wire.Status {
 			return admitted // wait for space to be freed; an operation that has waited too long gets NoSpace
 		}
 		if err == syscall.ENOSPC {
-			return noSpaceStatus(t, placement.Members(0).With(l.self))
+			return t.noSpaceStatus(placement.Members(0).With(l.self))
 		}
 		return s.statusOf(err)
 	}

@@ -12,7 +12,7 @@ import (
 // not fail.
 
 // noteEmptiedTrash records the time if an entry has left the trash between two states.
-func noteEmptiedTrash(s *Server, old, now *meta.State) {
+func (s *Server) noteEmptiedTrash(old, now *meta.State) {
 	if old == nil {
 		return
 	}
@@ -25,7 +25,7 @@ func noteEmptiedTrash(s *Server, old, now *meta.State) {
 
 // noSpaceStatus returns the status of a write for which some members have no space. It is NotReady if the trash
 // can give way on the bricks of all these members, or if the space of a removed entry may still be being freed.
-func noSpaceStatus(t *task, full placement.Members) wire.Status {
+func (t *task) noSpaceStatus(full placement.Members) wire.Status {
 	s := t.s.view.Load().state
 	switch {
 	case t.d.merges || s == nil:

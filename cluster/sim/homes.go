@@ -6,7 +6,7 @@ import "math/rand/v2"
 const homesFrom = 8_800_000
 
 // chooseHome returns the home with which the run creates its disks, or 0 for none.
-func chooseHome(s *Sim) uint32 {
+func (s *Sim) chooseHome() uint32 {
 	rng := s.e.rng("homes")
 	if s.cfg.Seed < homesFrom || s.cfg.Bare || s.scheme.Seals() || rng.IntN(2) == 0 {
 		return 0
@@ -15,7 +15,7 @@ func chooseHome(s *Sim) uint32 {
 }
 
 // nextHome draws the home for a copy of the disk, which may be none. It returns 0 in a run without homes.
-func nextHome(s *Sim, rng *rand.Rand) uint32 {
+func (s *Sim) nextHome(rng *rand.Rand) uint32 {
 	if s.home == 0 {
 		return 0
 	}
@@ -23,7 +23,7 @@ func nextHome(s *Sim, rng *rand.Rand) uint32 {
 }
 
 // homeReturns checks that the disk's home heads all links of which it has a copy, once the faults have ended.
-func homeReturns(s *Sim) {
+func (s *Sim) homeReturns() {
 	leads := func() bool {
 		st, g := s.state(), s.gmap()
 		for _, id := range st.LinksIn(g.ID) {

@@ -33,7 +33,7 @@ func Run(cfg Config) *Report {
 		return runPaths(cfg)
 	}
 	s := newSim(cfg)
-	return s.run(s.form, s.runWorkload, s.quiet, s.heal, s.outages.end, s.finishCopy, func() { homeReturns(s) }, s.finishSchedule, s.readAll,
+	return s.run(s.form, s.runWorkload, s.quiet, s.heal, s.outages.end, s.finishCopy, func() { s.homeReturns() }, s.finishSchedule, s.readAll,
 		s.readSnapshots, s.endReferences, s.deleteSnapshots, s.readAreas, s.upkeep.rest, s.upkeep.scrubAll, s.jobsRecover, s.upkeep.rest,
 		s.outages.audit, s.audit, s.judge)
 }
@@ -104,7 +104,7 @@ func newSim(cfg Config) *Sim {
 	s.upkeep = newUpkeep(s)
 	s.upkeep.choose(cfg)
 	s.outages.choose(s, cfg)
-	s.home = chooseHome(s)
+	s.home = s.chooseHome()
 	s.classes = newClasses(s, cfg)
 	if s.cfg.Faults&Lost != 0 && cfg.Faulty == 0 {
 		s.cfg.Faulty = s.scaled(replaceAfter + 2*lostMore)
@@ -336,7 +336,7 @@ func (s *Sim) runWorkload() {
 	end := s.e.now + s.cfg.Faulty
 	s.guests.watch()
 	s.faults.run(end)
-	startRescaling(s, end)
+	s.startRescaling(end)
 	if s.cfg.Faults&Revoke != 0 {
 		s.revokeAlways(s.e.rng("revoke"), end)
 	}

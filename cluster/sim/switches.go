@@ -25,7 +25,7 @@ func (s *Sim) switchDisk(m *machine, rng *rand.Rand) {
 	}
 	links, scheme, home := s.links(), s.scheme, s.home
 	if s.cfg.Faults&harmful == 0 { // keep the placement in a run with a victim, because only its present neighbours are spared from faults
-		links, home = []uint32{0, 16, 32}[rng.IntN(3)], nextHome(s, rng)
+		links, home = []uint32{0, 16, 32}[rng.IntN(3)], s.nextHome(rng)
 		if scheme = s.upkeep.nextScheme(); scheme.Seals() {
 			links = max(links, 16)
 		}

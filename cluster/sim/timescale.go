@@ -14,16 +14,16 @@ const rescaleFrom = 8_700_000
 
 // startRescaling keeps changing the cluster's time scale until the given time, if the configuration or the
 // seed asks for that.
-func startRescaling(s *Sim, until time.Duration) {
+func (s *Sim) startRescaling(until time.Duration) {
 	rng := s.e.rng("time scale")
 	if !s.cfg.Bare && (s.cfg.Rescale || s.cfg.Seed >= rescaleFrom && rng.IntN(3) == 0) {
-		rescale(s, rng, until)
+		s.rescale(rng, until)
 	}
 }
 
 // rescale proposes a time scale through any machine, often while an earlier change is in progress. The scale never
 // exceeds Config.Scale, because the timeouts of the simulated hosts are based on Config.Scale.
-func rescale(s *Sim, rng *rand.Rand, until time.Duration) {
+func (s *Sim) rescale(rng *rand.Rand, until time.Duration) {
 	if s.failed() {
 		return
 	}
@@ -42,6 +42,6 @@ func rescale(s *Sim, rng *rand.Rand, until time.Duration) {
 		s.report.Counts.Rescaled++
 	}
 	if s.e.now < until || scales.Current != most || scales.Next != 0 {
-		s.e.after(between(rng, 0, s.scaled(10*time.Second)), nil, nil, func() { rescale(s, rng, until) })
+		s.e.after(between(rng, 0, s.scaled(10*time.Second)), nil, nil, func() { s.rescale(rng, until) })
 	}
 }

@@ -185,7 +185,7 @@ func sample(size, stored uint64, disk meta.ID) (ranges []chunkRange) {
 func eachChanged(t *job.Task, v *volume.Volume, since placement.Epoch, r chunkRange, f func(replica.MappedChunk)) error {
 	for from := r.from; from < r.to; {
 		p, err := job.Call(t, func(done func(page, error)) {
-			volume.ChangedBefore(v, since, from, r.to, func(found []replica.MappedChunk, next placement.Chunk, err error) { done(page{found, next}, err) })
+			v.ChangedBefore(since, from, r.to, func(found []replica.MappedChunk, next placement.Chunk, err error) { done(page{found, next}, err) })
 		})
 		if err != nil || p.next == from { // the disk may have shrunk
 			return err

@@ -328,7 +328,7 @@ func (x *merge) moveEntries(chunks []replica.MappedChunk) (left []replica.Mapped
 // destage.
 func (x *merge) moveEntry(t *job.Task, c placement.Chunk) (bool, error) {
 	for {
-		moved, err := job.Call(t, func(done func(bool, error)) { volume.Move(x.to, c, done) })
+		moved, err := job.Call(t, func(done func(bool, error)) { x.to.Move(c, done) })
 		if !errors.Is(err, syscall.ENOSPC) {
 			return moved, err
 		}

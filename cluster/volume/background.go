@@ -15,7 +15,7 @@ import (
 // Coordinator.Merge). No data is sent, because each member changes its own map. If moved is false, the head
 // has declined, and the caller must copy the blocks. The error is syscall.ENOSPC if too many earlier moves
 // are still waiting to be destaged on the head's brick.
-func Move(v *Volume, c placement.Chunk, done func(moved bool, err error)) {
+func (v *Volume) Move(c placement.Chunk, done func(moved bool, err error)) {
 	v.background(replica.Move, uint64(c)*placement.ChunkSize, placement.ChunkSize, func(m placement.Mask, err error) { done(m != 0, err) })
 }
 

@@ -63,7 +63,7 @@ func (f *formerCaches) pending() *formerCaches {
 
 // cachesAtOpening returns the caches that a volume must assume when it is opened. Another node that holds all links may
 // have stopped caching a moment ago.
-func cachesAtOpening(c *Coordinator, r *routes) (x caches) {
+func (c *Coordinator) cachesAtOpening(r *routes) (x caches) {
 	if r.gmap.Scheme != placement.Stripe {
 		return x
 	}

@@ -243,12 +243,12 @@ func (v *Volume) Changed(since placement.Epoch, from placement.Chunk) (found []r
 
 // ChangedAsync is Changed for callers that must not block.
 func (v *Volume) ChangedAsync(since placement.Epoch, from placement.Chunk, done func(found []replica.MappedChunk, next placement.Chunk, err error)) {
-	ChangedBefore(v, since, from, math.MaxUint64/placement.ChunkSize, done)
+	v.ChangedBefore(since, from, math.MaxUint64/placement.ChunkSize, done)
 }
 
 // ChangedBefore is like Volume.ChangedAsync, but stops before the chunk "end" or at the end of the disk. If no chunk
 // is left, the result "next" equals "from".
-func ChangedBefore(v *Volume, since placement.Epoch, from, end placement.Chunk, done func(found []replica.MappedChunk, next placement.Chunk, err error)) {
+func (v *Volume) ChangedBefore(since placement.Epoch, from, end placement.Chunk, done func(found []replica.MappedChunk, next placement.Chunk, err error)) {
 	st, off := v.state.Load(), uint64(from)*placement.ChunkSize
 	size := min(st.size, uint64(end)*placement.ChunkSize)
 	if off >= size {

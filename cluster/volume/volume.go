@@ -80,7 +80,7 @@ func (v *Volume) update(d *disks.Disk, r *routes) {
 			revokedAt = v.Generation()
 		}
 	} else {
-		before = cachesAtOpening(v.c, r)
+		before = v.c.cachesAtOpening(r)
 	}
 	now, stopped := before.next(v.c, d, r)
 	v.state.Store(&volumeState{
@@ -95,8 +95,8 @@ func (v *Volume) update(d *disks.Disk, r *routes) {
 // Size returns the disk's current size in bytes.
 func (v *Volume) Size() uint64 { return v.state.Load().size }
 
-// FamilyOf returns the family in which a volume currently reads and writes.
-func FamilyOf(v *Volume) placement.Family { return v.state.Load().family }
+// Family returns the family in which a volume currently reads and writes.
+func (v *Volume) Family() placement.Family { return v.state.Load().family }
 
 // BlockSize returns the logical block length in bytes. It never changes.
 func (v *Volume) BlockSize() int { return v.blockSize }

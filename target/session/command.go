@@ -269,7 +269,7 @@ func (s *Session) forget(t *task) {
 		}
 	}
 	if s.dead {
-		reportProgress(s)
+		s.reportProgress()
 	}
 }
 

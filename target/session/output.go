@@ -135,7 +135,7 @@ func (o *output) sent(b *batch, err error) {
 	}
 	o.recycle(b)
 	o.spare, o.sending = b, false
-	reportProgress(o.s)
+	o.s.reportProgress()
 }
 
 // recycle releases the memory that the batch referred to.

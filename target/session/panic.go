@@ -36,10 +36,10 @@ func (s *Session) recoverSession(reader bool) {
 		if s.err == nil {
 			s.err = errBug
 		}
-		reportProgress(s)
+		s.reportProgress()
 		s.sessionLock.Unlock()
 	}
 	if reader {
-		markEnded(s)
+		s.markEnded()
 	}
 }

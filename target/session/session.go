@@ -374,7 +374,7 @@ func (s *Session) runPump() {
 }
 
 // markEnded closes the channel of Done, and stops the pump.
-func markEnded(s *Session) {
+func (s *Session) markEnded() {
 	s.endOnce.Do(func() { close(s.ended) })
 	s.pump.Wake()
 }
@@ -387,7 +387,7 @@ func (s *Session) fail(why error) {
 	s.dead, s.err = true, why
 	s.closing.Store(true)
 	s.conn.Close()
-	reportProgress(s)
+	s.reportProgress()
 }
 
 // finish ends the session after the reader has stopped. It aborts all tasks and waits for them.
@@ -412,7 +412,7 @@ func (s *Session) finish(err error) {
 	if !s.lost { // after a logout it is no error if the host closed the connection first
 		s.err = nil
 	}
-	markEnded(s)
+	s.markEnded()
 	if s.reset && s.cfg.Reset != nil {
 		s.cfg.Reset()
 	}
@@ -436,7 +436,7 @@ func (s *Session) await() {
 }
 
 // reportProgress ends await. The caller holds the session lock.
-func reportProgress(s *Session) {
+func (s *Session) reportProgress() {
 	if s.awaiting {
 		s.reader.Wake()
 	}
