@@ -105,7 +105,7 @@ var mutations = []mutation{
 	{"collected-while-filling", "Parity", "cluster/keeper/tally.go", "t.head.MissesForGood()", "true"},
 	{"moved-while-filling", "Parity", "cluster/keeper/tally.go", "false, ^shard.Holders(0),", "false, t.waits,"},
 	{"moved-without-shards", "Parity", "cluster/keeper/tally.go", "	t.fail(failed, err)\n", "	_ = failed\n"},
-	{"moved-shards-stay", "Parity", "cluster/upkeep.go", " || s.ShardsChanged(old)", ""},
+	{"moved-shards-stay", "Parity", "cluster/upkeep.go", " || s.ShardsChanged(&old.Layout)", ""},
 	{"lost-while-a-place-is-away", "Parity", "cluster/shard/gather.go", "x.Sure = x.asked == x.answered", "x.Sure = true"},
 	{"scrub-ignores-writes", "Scrub", "cluster/keeper/scrub.go", ":= x.watched(f, look)\n	if err == nil &&", ":= look()\n	if false &&"},
 	{"scrub-leaves-parity-out", "Scrub", "cluster/keeper/scrubshards.go", "			if c.Bad != 0 {", "			if c.Bad != 0 && i < x.K {"},

@@ -37,7 +37,7 @@ func MovingCluster(t *testing.T) *meta.State {
 	return s
 }
 
-// AddedOn and droppedFrom are the steps by which a link moves from one brick to another.
+// AddedOn and DroppedFrom are the steps by which a link moves from one brick to another.
 func AddedOn(s *meta.State, l placement.LinkID, server, brick uint32) *metapb.Command {
 	return meta.Command(&metapb.AddMember{Gmap: l.GMap, Position: l.Position, Ver: s.Link(l).Ver, Node: server, Brick: proto.Uint32(brick)})
 }
