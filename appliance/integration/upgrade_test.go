@@ -49,7 +49,7 @@ func upgradeAll(t *testing.T, from testenv.Tool, end func(*demo, int), leaderFir
 		t.Fatal(err)
 	}
 	const target, host = "iqn.2026-11.petal:locked", "iqn.2026-11.petal.test:one"
-	d.want(1, "", "disk", "create", "locked", "--size", "256MiB")
+	d.want(1, "", "disk", "create", "locked", "--size", testenv.Scale("16MiB", "256MiB"))
 	awaitLogin(t, "iscsi://"+d.portal(4)+"/"+target+"/0")
 	d.want(1, "", "target", "chap", target, "--user", "host", "--secret-file", secret)
 	d.want(1, "", "target", "acl", target, "--add", host)
@@ -177,7 +177,7 @@ func (d *demo) refusesRelease4(upgraded, older int) {
 // halfUpgradedParity seals, scrubs and reads a parity disk whose heads and shards are on nodes of both releases.
 func (d *demo) halfUpgradedParity(node int) {
 	d.t.Helper()
-	d.want(node, "", "disk", "create", "coded", "--size", "128MiB", "--scheme", "parity:2+1")
+	d.want(node, "", "disk", "create", "coded", "--size", testenv.Scale("32MiB", "128MiB"), "--scheme", "parity:2+1")
 	url := "iscsi://" + d.portal(node) + "/iqn.2026-11.petal:coded/0"
 	awaitLogin(d.t, url)
 	state := filepath.Join(d.t.TempDir(), "state")
@@ -188,7 +188,8 @@ func (d *demo) halfUpgradedParity(node int) {
 	}
 	bench("--verify", "--new", "--fill", "--read", "100", "--time", "100ms")
 	d.want(node, "", "disk", "seal", "coded")
-	d.want(node, "", "scrub", "now", "--wait")
+	// The scrub yields to the host, which never rests.
+	must(d.t, 10*runLimit, binary, "scrub", "now", "--wait", "--admin", filepath.Join(d.dir, fmt.Sprintf("n%d", node), "admin.sock"))
 	bench("--check")
 }
 

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -115,7 +116,7 @@ func (r *runner) arguments(j job, search time.Duration) []string {
 }
 
 // spawn runs a command with a temporary directory of its own, and returns its output and its CPU time. It ends any
-// processes that the command leaves in its process group.
+// processes that the command leaves.
 //
 // A command that mostly waits has nodes that must renew their leases in time. It gets a session of its own, because
 // Linux can divide the processors among sessions, so that another test's load does not starve it. Other commands yield.
@@ -149,11 +150,26 @@ func (r *runner) spawn(ctx context.Context, dir string, args []string, waits boo
 	}
 	err = cmd.Wait()
 	syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // fails if no process is left
+	if waits {
+		endOrphans(temp)
+	}
 	text, readErr := os.ReadFile(log.Name())
 	if readErr != nil {
 		return "", 0, readErr
 	}
 	return string(text), cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), err
+}
+
+// endOrphans kills the processes that have inherited a test's temporary directory. A node that the test has restarted
+// is in another process group, and would outlive a crash of the test.
+func endOrphans(temp string) {
+	files, _ := filepath.Glob("/proc/[0-9]*/environ")
+	for _, file := range files {
+		env, _ := os.ReadFile(file) // fails for other users' processes
+		if pid, err := strconv.Atoi(filepath.Base(filepath.Dir(file))); err == nil && slices.Contains(strings.Split(string(env), "\x00"), "TMPDIR="+temp) {
+			syscall.Kill(pid, syscall.SIGKILL)
+		}
+	}
 }
 
 func (r *runner) environment() []string {
