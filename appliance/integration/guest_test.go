@@ -248,7 +248,7 @@ func hasten(pid int) error {
 	if err := unix.Setpriority(unix.PRIO_PGRP, pid, -15); err != nil {
 		return err // pinning without priority is worse than no pinning
 	}
-	os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte("-8"), 0) // its session's priority, if the kernel has those
+	os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte("-5"), 0) // its session's priority, if the kernel has those
 	var allowed, one unix.CPUSet
 	if err := unix.SchedGetaffinity(0, &allowed); err != nil {
 		return err

@@ -53,7 +53,7 @@ func command() error {
 	flag.StringVar((*string)(&o.needs), "needs", "", "run the tests that need this `tool`")
 	flag.BoolVar(&o.strict, "strict", false, "fail if a tool is missing")
 	flag.DurationVar(&o.soakTime, "soaktime", time.Hour, "the time that the tests of soak share")
-	flag.IntVar(&o.waiters, "waiters", min(2*runtime.NumCPU(), 8), "how many tests of real processes run at a time")
+	flag.IntVar(&o.waiters, "waiters", min(runtime.NumCPU()+1, 8), "how many tests of real processes run at a time, besides those with a guest")
 	depsOnly := flag.Bool("deps", false, "only install the tools")
 	flag.Parse()
 	o.level = testenv.Level(flag.Arg(0))

@@ -69,12 +69,12 @@ func (r *report) resume(t *test) bool {
 	return done
 }
 
-// expected returns how long a test will probably take. For a new test it guesses, from whether it needs a guest.
+// expected returns how long a test will probably take. It assumes that a new test is slow if it is a search.
 func (r *report) expected(t *test) time.Duration {
 	if c, known := r.earlier[t.id()]; known {
 		return c.Time
 	}
-	if t.uses[string(testenv.Guest)] || t.shares > 1 {
+	if t.shares > 1 {
 		return time.Minute
 	}
 	return quick

@@ -4,10 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"os"
 	"runtime"
 	"slices"
 	"sync"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 // runner builds and runs tests, and gives their results to the report.
@@ -22,15 +25,35 @@ type job []*test
 // quick is the time below which the tests of a suite share a process, because starting one would cost as much.
 const quick = 500 * time.Millisecond
 
-// overlap runs the tests in two lanes. Tests of real processes mostly wait, and have priority. All others compute, and
-// get the time that is left. Each build's tests start as soon as it is ready.
+// lane is a kind of test that has its own queue and workers.
+type lane int
+
+const (
+	computing lane = iota // gets the time that the other lanes leave
+	waiting               // tests of real processes, which mostly wait
+	hosting               // those of them with a guest, which can use a whole processor
+)
+
+func (t *test) lane() lane {
+	switch {
+	case !t.processes:
+		return computing
+	case t.uses[string(testenv.Guest)] && os.Geteuid() == 0:
+		return hosting
+	}
+	return waiting
+}
+
+// overlap runs the tests of all lanes at the same time. Each build's tests start as soon as it is ready.
 func (r *runner) overlap(ctx context.Context, tests []*test) {
-	waiting, busy := make(chan job, len(tests)), make(chan job, len(tests))
+	var queues []chan job
 	var workers sync.WaitGroup
-	for lane, width := range map[chan job]int{waiting: r.waiters, busy: runtime.NumCPU() + 1} {
+	for _, width := range []int{computing: runtime.NumCPU() + 1, waiting: r.waiters, hosting: max(1, runtime.NumCPU()/2)} {
+		queue := make(chan job, len(tests))
+		queues = append(queues, queue)
 		for range width {
 			workers.Go(func() {
-				for j := range lane {
+				for j := range queue {
 					r.execute(ctx, j, 0)
 				}
 			})
@@ -38,15 +61,12 @@ func (r *runner) overlap(ctx context.Context, tests []*test) {
 	}
 	for _, together := range builds(tests) {
 		for _, j := range r.jobs(r.build(ctx, together)) {
-			if j[0].processes {
-				waiting <- j
-			} else {
-				busy <- j
-			}
+			queues[j[0].lane()] <- j
 		}
 	}
-	close(waiting)
-	close(busy)
+	for _, queue := range queues {
+		close(queue)
+	}
 	workers.Wait()
 }
 
