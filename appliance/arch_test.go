@@ -47,16 +47,34 @@ cluster/blocklock         > placement
 cluster/cache             > cluster/slab, placement
 cluster/wire              > cluster/cache, cluster/slab, placement
 cluster/link              > placement
+cluster/atomicfile        > journal/vfs
 cluster/credential
 cluster/dmcrypt
 cluster/mounts
-cluster/peer/pki          > cluster/credential, placement
+cluster/peer/pki          > cluster/credential, placement, cluster/atomicfile
 cluster/peer              > cluster/peer/pki, cluster/cache, cluster/loop, cluster/wire, cluster/slab, cluster/times, placement
+cluster/brick/defect
+cluster/brick/extent      > cluster/brick/defect, journal/vfs, placement
+cluster/brick/pmap        > cluster/brick/defect, cluster/brick/extent, journal, journal/vfs, placement
 cluster/brick             > journal, journal/vfs, journal/record, cluster/slab, cluster/cache, cluster/loop, cluster/mounts, placement
+                          > cluster/atomicfile, cluster/brick/defect, cluster/brick/extent, cluster/brick/pmap
 cluster/phrase
 cluster/meta/metapb
-cluster/meta              > cluster/meta/metapb, cluster/times, placement
-cluster/consensus         > cluster/meta, cluster/meta/metapb, cluster/times, journal, journal/vfs, placement
+cluster/meta/internal/table
+cluster/meta/internal/conv    > placement
+cluster/meta/internal/command > cluster/meta/metapb
+cluster/meta/change           > cluster/meta/metapb, placement
+cluster/meta/internal/uuid    > cluster/meta/change
+cluster/meta/logins       > cluster/meta/change, cluster/meta/metapb, placement
+cluster/meta/layout       > cluster/meta/change, cluster/meta/metapb, placement, cluster/times
+cluster/meta/disks        > cluster/meta/change, cluster/meta/metapb, placement, cluster/meta/layout, cluster/meta/logins
+cluster/meta/exports      > cluster/meta/change, cluster/meta/metapb, placement, cluster/meta/disks
+cluster/meta/plans        > cluster/meta/change, cluster/meta/metapb, cluster/meta/disks
+cluster/meta              > cluster/meta/change, cluster/meta/metapb, placement, cluster/meta/layout, cluster/meta/logins
+                          > cluster/meta/disks, cluster/meta/exports, cluster/meta/plans
+cluster/meta/control      > cluster/meta, cluster/meta/metapb, placement
+cluster/meta/internal/metatest > cluster/meta, cluster/meta/metapb, placement
+cluster/consensus         > cluster/meta, cluster/meta/metapb, cluster/times, journal, journal/vfs, placement, cluster/atomicfile
 cluster/shard             > cluster/brick, cluster/cache, cluster/meta, cluster/slab, cluster/times, cluster/wire, placement, placement/erasure
 cluster/replica           > cluster/blocklock, cluster/brick, cluster/cache, cluster/link, cluster/meta, cluster/shard, cluster/slab
                           > cluster/times, cluster/wire, placement
@@ -70,7 +88,7 @@ cluster/snapshot          > cluster/barrier, cluster/job, cluster/meta, cluster/
 cluster                   > cluster/barrier, cluster/query, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper
                           > cluster/shard, cluster/meta, cluster/meta/metapb, cluster/peer, cluster/peer/pki, cluster/qos, cluster/replica
                           > cluster/slab, cluster/times, cluster/volume, cluster/wire, journal, journal/vfs, placement, cluster/snapshot, cluster/loop
-                          > cluster/credential, cluster/dmcrypt, cluster/mounts
+                          > cluster/credential, cluster/dmcrypt, cluster/mounts, cluster/atomicfile
 cluster/sim               > cluster, cluster/volume, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper, cluster/link
                           > cluster/meta, cluster/meta/metapb, cluster/replica, cluster/slab, cluster/times, cluster/wire, journal, journal/vfs
                           > placement, placement/erasure
@@ -82,9 +100,9 @@ appliance/api             > appliance/api/internal/protocol
 appliance/api/server      > appliance/api, appliance/api/internal/protocol
 appliance/stream
 appliance/image           > appliance/stream
-appliance/backup          > appliance/api, appliance/stream, cluster/mounts
+appliance/backup          > appliance/api, appliance/stream, cluster/mounts, cluster/atomicfile
 appliance/backup/s3test
-appliance/drive           > cluster/dmcrypt
+appliance/drive           > cluster/dmcrypt, cluster/atomicfile
 appliance/health          > appliance/drive, appliance/api, appliance/config, cluster/meta, cluster/meta/metapb, cluster/times, placement
 appliance/apierr          > cluster, cluster/meta, cluster/volume, appliance/api
 appliance/people          > cluster/meta, cluster/meta/metapb, appliance/api, appliance/apierr
@@ -92,14 +110,16 @@ appliance/people/providertest
 appliance/notify          > cluster/job, appliance/api, appliance/config, appliance/health
 appliance/logging         > appliance/api, appliance/config
 appliance/audit           > appliance/api
-appliance/history
+appliance/history         > cluster/atomicfile
 appliance/hostscript      >
 appliance/keypair         > appliance/config
 appliance/export          > cluster, cluster/meta, cluster/query, cluster/volume, placement, target, target/lun, appliance/config
                           > cluster/loop, target/session
 appliance/doctor          > placement, cluster/meta, cluster/peer, appliance/api, appliance/config, appliance/export, appliance/keypair
+                          > appliance/drive, cluster/mounts
 appliance/offline         > cluster, cluster/brick, cluster/meta, cluster/slab, cluster/times, journal/vfs, placement, appliance/api
                           > appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging, cluster/credential, cluster/mounts
+                          > cluster/atomicfile
 appliance/telemetry       > cluster, cluster/job, cluster/meta, cluster/query, placement, target, target/scsi, appliance/api, appliance/config
                           > appliance/export, appliance/health, appliance/apierr, appliance/audit, appliance/history
 appliance/transfer        > cluster, cluster/job, cluster/meta, cluster/volume, placement, appliance/api, appliance/apierr, appliance/health
@@ -114,11 +134,11 @@ appliance/web             > appliance/admin, appliance/api, appliance/api/server
 appliance                 > cluster, cluster/meta, target, appliance/admin, appliance/api, appliance/api/server, appliance/config
                           > appliance/people
                           > appliance/export, appliance/keypair, appliance/logging, appliance/offline, appliance/telemetry, appliance/transfer
-                          > appliance/web, cluster/loop
+                          > appliance/web, cluster/loop, cluster/atomicfile
 appliance/setup           > appliance/drive, appliance/api, appliance/config, appliance/offline, cluster/credential
 appliance/demo            > appliance/api, appliance/config, target/initiator
-appliance/attach/host     > target/scsi
-appliance/attach          > appliance/attach/host, appliance/api, appliance/config
+appliance/attach/host     > target/scsi, cluster/atomicfile
+appliance/attach          > appliance/attach/host, appliance/api, appliance/config, cluster/atomicfile
 appliance/cli             > appliance/doctor, appliance/setup, appliance/demo, cluster/meta, target/initiator, target/initiator/load, target/iscsi
                           > appliance, appliance/api, appliance/config, appliance/attach, appliance/drive, placement
                           > appliance/health, appliance/image, appliance/offline, appliance/stream, appliance/transfer, appliance/backup
@@ -127,13 +147,25 @@ appliance/benchtab        > target/initiator, target/initiator/load, appliance/a
 appliance/operator        > appliance/api, cluster/brick, cluster/slab, journal/vfs
 appliance/integration     > appliance/api, appliance/stream, target/initiator, target/initiator/load
 appliance/csi/filesystem  > appliance/attach/host
-appliance/csi             > appliance/attach/host, appliance/csi/filesystem, appliance/api, appliance/config, placement
+appliance/csi             > appliance/attach/host, appliance/csi/filesystem, appliance/api, appliance/config, placement, cluster/atomicfile
 appliance/csi/cmd/petal-csi > appliance/csi, appliance/config
 target/peers/gotgt
 
 tools/testenv
 tools/test                > tools/testenv
 `
+
+// stateParts are the packages below cluster/meta that the cluster state is made of, and its controller.
+var stateParts = []string{"change", "logins", "layout", "disks", "exports", "plans", "control"}
+
+// mayImport reports whether a package with the given rules may import another. Three kinds of imports need no rule of
+// their own, but are subject to the walls.
+func mayImport(rules []string, to string) bool {
+	part, inMeta := strings.CutPrefix(to, "cluster/meta/")
+	return slices.Contains(rules, to) || to == "cluster/phrase" ||
+		inMeta && slices.Contains(stateParts, part) && slices.Contains(rules, "cluster/meta") ||
+		inMeta && strings.HasPrefix(part, "internal/") // the compiler limits these to cluster/meta
+}
 
 // Reasons for imports that may be surprising:
 //   - target > login, iscsi: the target runs the login phase itself, before a session exists.
@@ -159,6 +191,7 @@ var walls = []struct{ from, to, reason string }{
 	{"appliance/stream", "*", "its files must stay readable by every version"},
 	{"appliance/cmd", "appliance/backup/s3test", "it is only for tests"},
 	{"appliance/cmd", "appliance/people/providertest", "it is only for tests"},
+	{"appliance/cmd", "cluster/meta/internal/metatest", "it is only for tests"},
 	{"appliance/api", "*", "the API's types are a library for other programs"},
 }
 
@@ -180,6 +213,7 @@ var modules = map[string]string{
 	"golang.org/x/sync":                   "groups of concurrent requests to a backup store",
 	"github.com/BurntSushi/toml":          "petal.toml",
 	"github.com/anishathalye/porcupine":   "checks histories in tests; not in the binary petal",
+	"pgregory.net/rapid":                  "draws random commands in tests; not in the binary petal",
 	"github.com/cespare/xxhash/v2":        "digests by which a token for copy offload notices changed data; Pebble brings it anyway",
 	"github.com/cockroachdb/pebble/v2":    "a brick's physical map",
 	"github.com/coreos/go-oidc/v3":        "logging in through OpenID Connect",
@@ -194,7 +228,7 @@ var modules = map[string]string{
 	"github.com/prometheus/client_golang": "metrics",
 	"github.com/urfave/cli/v2":            "command line, completion, manual page",
 	"go.etcd.io/raft/v3":                  "agreement",
-	"github.com/moby/sys/mountinfo":       "finding the mounts of an attached disk",
+	"github.com/moby/sys/mountinfo":       "reading the mount table",
 	"golang.org/x/sys":                    "O_DIRECT, preadv, fallocate",
 	"golang.org/x/time":                   "throttles",
 	"google.golang.org/protobuf":          "the cluster state",
@@ -295,7 +329,7 @@ func TestImportsPointDown(t *testing.T) {
 				edges[s.pkg()] = map[string]bool{}
 			}
 			edges[s.pkg()][to] = true
-			if rules[s.pkg()] != nil && !slices.Contains(rules[s.pkg()], to) && to != "cluster/phrase" { // any package may import phrase, subject to the walls
+			if rules[s.pkg()] != nil && !mayImport(rules[s.pkg()], to) {
 				t.Errorf("%s imports %s: allowed are %v", s.path, to, rules[s.pkg()])
 			}
 		}
@@ -335,17 +369,36 @@ func TestPurity(t *testing.T) {
 		if s.test {
 			continue
 		}
-		for _, forbidden := range purity[s.pkg()] {
+		pkg := s.pkg()
+		if strings.HasPrefix(pkg, "cluster/meta/") {
+			pkg = "cluster/meta"
+		}
+		for _, forbidden := range purity[pkg] {
 			if slices.Contains(others, forbidden) {
 				t.Errorf("%s imports %s: package %s must get time, randomness and data from its events", s.path, forbidden, s.pkg())
 			}
 		}
-		if purity[s.pkg()] == nil {
+		if purity[pkg] == nil {
 			continue
 		}
 		ast.Inspect(s.file, func(n ast.Node) bool {
 			if g, ok := n.(*ast.GoStmt); ok {
 				t.Errorf("%s: a goroutine in a pure package; only its callers may start goroutines", fset.Position(g.Pos()))
+			}
+			return true
+		})
+	}
+}
+
+// TestStateIsOnlyRead checks that only the state machine makes the values that can change a cluster state.
+func TestStateIsOnlyRead(t *testing.T) {
+	for _, s := range sources(t) {
+		if strings.HasPrefix(s.path, "cluster/meta/") && s.pkg() != "cluster/meta/control" {
+			continue
+		}
+		ast.Inspect(s.file, func(n ast.Node) bool {
+			if sel, ok := n.(*ast.SelectorExpr); ok && (sel.Sel.Name == "Edit" || sel.Sel.Name == "Begin") && slices.Contains(stateParts, fmt.Sprint(sel.X)) {
+				t.Errorf("%s: a cluster state is immutable; propose a command instead", fset.Position(sel.Pos()))
 			}
 			return true
 		})

@@ -17,7 +17,9 @@ import (
 	"petal/appliance/keypair"
 	"petal/appliance/offline"
 	"petal/cluster"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
+	"petal/cluster/phrase"
 )
 
 // Reload holds the signals that ask a running node to reload its configuration, and the function that reads
@@ -102,7 +104,7 @@ func (a *appliance) Reload(ctx context.Context) error {
 		return ctx.Err()
 	}
 	if err := <-result; err != nil {
-		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the configuration was rejected: %v", err), Advice: meta.HintOf(err)}
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the configuration was rejected: %v", err), Advice: phrase.HintOf(err)}
 	}
 	return nil
 }
@@ -123,7 +125,7 @@ func (a *appliance) refuseReload(err error) {
 	}
 	a.refused.Store(new(all[0].Error()))
 	for _, err := range all {
-		a.log.Error("the configuration was rejected; nothing has changed", "err", err, "hint", meta.HintOf(err))
+		a.log.Error("the configuration was rejected; nothing has changed", "err", err, "hint", phrase.HintOf(err))
 	}
 }
 
@@ -173,7 +175,7 @@ func (a *appliance) applyBricks(next []config.Brick) {
 	}
 	member := a.node.State().Node(a.node.Self())
 	for _, b := range now {
-		removed := member != nil && !slices.ContainsFunc(member.AllBricks(), func(k meta.Brick) bool { return k.Path == b.Path })
+		removed := member != nil && !slices.ContainsFunc(member.AllBricks(), func(k layout.Brick) bool { return k.Path == b.Path })
 		if !slices.Contains(next, b) && !removed || !related {
 			a.log.Warn(needsRestartMessage, "key", "brick", "path", b.Path)
 		}
@@ -198,12 +200,12 @@ func (a *appliance) introduce(ctx context.Context) bool {
 	}
 	for what, i := range introductions {
 		err := a.node.Introduce(ctx, i)
-		if errors.Is(err, meta.ErrNoQuorum) || ctx.Err() != nil {
+		if errors.Is(err, change.ErrNoQuorum) || ctx.Err() != nil {
 			return false
 		}
 		if err != nil {
 			why := fmt.Sprintf("the cluster did not accept the node's %s from petal.toml: %v", what, err)
-			a.log.Warn(why, "hint", meta.HintOf(err))
+			a.log.Warn(why, "hint", phrase.HintOf(err))
 			refused = &why
 		}
 	}

@@ -1,14 +1,13 @@
 package cluster
 
-import "petal/cluster/meta"
+import "petal/cluster/meta/plans"
 
-// storeOwner is the owner name (see meta.Cipher) with which the secrets of backup stores are encrypted.
-const storeOwner = "backup"
-
-// EncryptStoreSecrets returns the value of meta.BackupStore.Secrets for the given secrets.
-func EncryptStoreSecrets(x *Trust, secrets []byte) []byte { return x.ring.encrypt(storeOwner, secrets) }
+// EncryptStoreSecrets returns the value of plans.BackupStore.Secrets for the given secrets.
+func (x *Trust) EncryptStoreSecrets(secrets []byte) []byte {
+	return x.ring.encrypt(plans.StoreOwner, secrets)
+}
 
 // StoreSecrets returns the decrypted secrets of a backup store.
-func StoreSecrets(x *Trust, store *meta.BackupStore) ([]byte, error) {
-	return x.ring.decrypt(storeOwner, store.Secrets)
+func (x *Trust) StoreSecrets(store *plans.BackupStore) ([]byte, error) {
+	return x.ring.decrypt(plans.StoreOwner, store.Secrets)
 }

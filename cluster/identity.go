@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"encoding/hex"
 	"encoding/json"
@@ -12,8 +11,11 @@ import (
 	"os"
 	"path/filepath"
 
+	"petal/cluster/atomicfile"
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/journal/vfs"
 	"petal/placement"
 )
@@ -66,9 +68,9 @@ func readIdentity(fsys vfs.FS) (*identity, error) {
 	}
 	id := new(identity)
 	if err := json.Unmarshal(b, id); err != nil || id.Node == 0 || id.Cluster == (hexID{}) {
-		return nil, &meta.Error{Kind: meta.ErrInvalid, Thing: identityName, Why: fmt.Sprintf("the file is not readable (%v)", err),
+		return nil, &change.Error{Kind: change.ErrInvalid, Thing: identityName, Why: fmt.Sprintf("the file is not readable (%v)", err),
 			Advice: "remove the file, so that petal recreates it from the node's certificate; if the certificate is lost too, " +
-				meta.AdviceRetake}
+				layout.AdviceRetake}
 	}
 	return id, nil
 }
@@ -78,7 +80,7 @@ func (id *identity) write(fsys vfs.FS) error {
 	if err != nil {
 		return err
 	}
-	return writeFile(fsys, identityName, append(b, '\n'))
+	return atomicfile.WriteFS(fsys, identityName, append(b, '\n'))
 }
 
 // refuseWithoutState decides whether a member that has no cluster state may start. A member that has never served is
@@ -93,9 +95,9 @@ func (n *Node) refuseWithoutState(id *identity) error {
 	if !served {
 		return nil
 	}
-	return &meta.Error{Kind: meta.ErrNotFound, Thing: "the cluster state in the directory meta",
+	return &change.Error{Kind: change.ErrNotFound, Thing: "the cluster state in the directory meta",
 		Why:    fmt.Sprintf("it is missing, although the file %s shows that this is node %d of cluster %x", identityName, id.Node, id.Cluster),
-		Advice: meta.AdviceRetake}
+		Advice: layout.AdviceRetake}
 }
 
 // lostState reports whether the directory has no cluster state although the first brick has been used.
@@ -126,29 +128,6 @@ func readFile(fsys vfs.FS, name string, most int64) ([]byte, error) {
 		return nil, err
 	}
 	return b, nil
-}
-
-// writeFile replaces a file atomically. The new content is durable on return.
-func writeFile(fsys vfs.FS, name string, b []byte) error {
-	temp := name + ".new"
-	if err := fsys.Remove(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	f, err := fsys.Create(temp, 0)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteAt(b, 0)
-	if err == nil {
-		err = f.Sync()
-	}
-	if err := cmp.Or(err, f.Close()); err != nil {
-		return err
-	}
-	if err := fsys.Rename(temp, name); err != nil {
-		return err
-	}
-	return fsys.SyncDir(filepath.Dir(name))
 }
 
 // A node that was removed while it was down is still a member according to its own state, and several such
@@ -194,6 +173,6 @@ func (n *Node) handleExpelled(by placement.NodeID) {
 }
 
 func (n *Node) notMemberError(by string) error {
-	return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %d", n.self), Why: "it is no longer a member of the cluster" + by,
+	return &change.Error{Kind: change.ErrNotFound, Thing: fmt.Sprintf("node %d", n.self), Why: "it is no longer a member of the cluster" + by,
 		Advice: "empty the node's directory and bricks, and let it join again; if another machine has taken its place, give this machine a new name"}
 }

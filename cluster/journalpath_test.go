@@ -11,6 +11,9 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
+	"petal/cluster/phrase"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -30,7 +33,7 @@ func TestJournalWaitsForItsDrive(t *testing.T) {
 				o.OpenPath = func(string) (vfs.FS, error) { return ssd, nil }
 			}
 			c.start(0)
-			if dir := brick.JournalDir(s.brickAt(0)); (dir == "") != (refusal != nil) {
+			if dir := s.brickAt(0).JournalDir(); (dir == "") != (refusal != nil) {
 				t.Errorf("the check returns %v, and the journal is in %q", refusal, dir)
 			}
 		}
@@ -87,14 +90,14 @@ func TestUnmountedJournal(t *testing.T) {
 			t.Fatalf("with a drive that /etc/fstab does not list, and a loss that was accepted for no particular brick: %+v", b)
 		}
 		eventually(t, s.Node, func(s *meta.State) bool { return !s.Node(1).Brick(1).Failed.IsZero() })
-		_, _, err := planBrickReplacement(s.Node, BrickReplacement{Old: "/second", Check: true})
-		if hint := meta.HintOf(err); !strings.Contains(hint, "only the brick's journal has failed") {
+		_, _, err := s.Node.planBrickReplacement(BrickReplacement{Old: "/second", Check: true})
+		if hint := phrase.HintOf(err); !strings.Contains(hint, "only the brick's journal has failed") {
 			t.Errorf("a replacement: %v (%s)", err, hint)
 		}
 		c.ssd = mounted
 		s.AddBricksIn(s.opt.Bricks, func(*BrickOptions) BrickEnv { return c.env(s).Bricks[1] })
 		eventually(t, s.Node, func(s *meta.State) bool {
-			return slices.ContainsFunc(s.Events(), func(e *meta.Event) bool { return e.Code == meta.BrickResponds })
+			return slices.ContainsFunc(s.Events(), func(e *change.Event) bool { return e.Code == change.BrickResponds })
 		})
 		l.check("the drive is mounted")
 		if !s.State().Disk("data").LostSince.IsZero() {
@@ -263,7 +266,7 @@ func TestLostJournalAndLostNode(t *testing.T) {
 		c.ssd = vfs.NewMemory(1 << 30)
 		d.start(0)
 		d.until("the node is down", func(s *meta.State) bool { return !s.Node(2).Down.IsZero() })
-		d.propose(meta.AcceptLoss([]placement.Brick{{Server: 2}}))
+		d.propose(layout.AcceptLoss([]placement.Brick{{Server: 2}}))
 		d.kill(0)
 		c.loseSSD()
 		d.holds("data", d.want)
@@ -295,7 +298,7 @@ func TestLostJournalOfParityDisk(t *testing.T) {
 		d.start(1)
 		d.until("all copies and shards are complete", func(s *meta.State) bool {
 			return whole(s) && !slices.ContainsFunc(s.Links(), func(id placement.LinkID) bool {
-				return slices.ContainsFunc(s.Shards(id).Places, func(p meta.ShardPlace) bool { return p.Lacks })
+				return slices.ContainsFunc(s.Shards(id).Places, func(p layout.ShardPlace) bool { return p.Lacks })
 			})
 		})
 		d.die(2)

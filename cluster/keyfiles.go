@@ -9,8 +9,9 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"petal/cluster/atomicfile"
 	"petal/cluster/credential"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/peer/pki"
 	"petal/journal/vfs"
 )
@@ -31,7 +32,7 @@ func checkCredential(opt *Options, dir vfs.FS) error {
 	for _, name := range keyFiles {
 		stored, _ := readFile(dir, name, maxKeyFile)
 		if _, err := opt.Credential.Unwrap(stored); errors.Is(err, credential.ErrMissing) || errors.Is(err, credential.ErrWrong) {
-			return &meta.Error{Kind: meta.ErrInvalid, Thing: "key file " + filepath.Join(opt.Dir, name), Why: err.Error(), Advice: adviceCredential}
+			return &change.Error{Kind: change.ErrInvalid, Thing: "key file " + filepath.Join(opt.Dir, name), Why: err.Error(), Advice: adviceCredential}
 		}
 	}
 	return nil
@@ -76,7 +77,7 @@ func wrapKeyFile(opt *Options, dir vfs.FS, name string, content []byte) error {
 		return err
 	}
 	defer old.Close()
-	if err := writeFile(dir, name, opt.Credential.Wrap(content)); err != nil || shared {
+	if err := atomicfile.WriteFS(dir, name, opt.Credential.Wrap(content)); err != nil || shared {
 		return err
 	}
 	_, err = old.WriteAt(make([]byte, len(content)), 0)

@@ -13,9 +13,10 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/atomicfile"
 	"petal/cluster/credential"
-	"petal/cluster/meta"
 	"petal/cluster/peer/pki"
+	"petal/cluster/phrase"
 	"petal/journal/vfs"
 )
 
@@ -123,7 +124,7 @@ func TestCredentialIsMissing(t *testing.T) {
 		_, opening := Open(o)
 		_, recovering := OpenRecovery(t.Context(), o, nil)
 		for i, err := range []error{opening, recovering, Init(t.Context(), o, ""), DiscardUnused(t.Context(), o)} {
-			if err == nil || !strings.Contains(err.Error(), want.Error()) || meta.HintOf(err) != adviceCredential {
+			if err == nil || !strings.Contains(err.Error(), want.Error()) || phrase.HintOf(err) != adviceCredential {
 				t.Errorf("operation %d: got %v, want %v", i, err, want)
 			}
 		}
@@ -144,7 +145,7 @@ func TestWrappingIsInterrupted(t *testing.T) {
 	dir := vfs.NewMemory(1 << 20)
 	err := dir.MkdirAll("tls")
 	for _, name := range keyFiles {
-		err = errors.Join(err, writeFile(dir, name, []byte("key in "+name)))
+		err = errors.Join(err, atomicfile.WriteFS(dir, name, []byte("key in "+name)))
 	}
 	var crashed []*vfs.Memory
 	dir.OnOp(func(vfs.Op) {
@@ -176,7 +177,7 @@ func TestClearKeyIsOverwritten(t *testing.T) {
 		t.Fatal(err)
 	}
 	key, backup := []byte("key"), filepath.Join(opt.Dir, "backup")
-	err = errors.Join(writeFile(dir, keyFile, key), writeFile(dir, nextKeyFile, key), os.Link(filepath.Join(opt.Dir, nextKeyFile), backup))
+	err = errors.Join(atomicfile.WriteFS(dir, keyFile, key), atomicfile.WriteFS(dir, nextKeyFile, key), os.Link(filepath.Join(opt.Dir, nextKeyFile), backup))
 	old, opening := dir.Open(keyFile, 0)
 	if err := errors.Join(err, opening, wrapKeyFiles(opt, dir)); err != nil {
 		t.Fatal(err)

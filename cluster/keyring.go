@@ -7,8 +7,10 @@ import (
 	"io/fs"
 	"sync/atomic"
 
+	"petal/cluster/atomicfile"
 	"petal/cluster/credential"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/peer/pki"
 	"petal/journal/vfs"
 )
@@ -107,7 +109,7 @@ func readKey(fsys vfs.FS, wrapping *credential.Key, name string) (key secretKey,
 		err = fmt.Errorf("it has %d bytes instead of %d", len(b), len(key))
 	}
 	if err != nil {
-		return key, &meta.Error{Kind: meta.ErrInvalid, Thing: name, Why: err.Error(), Advice: adviceKey}
+		return key, &change.Error{Kind: change.ErrInvalid, Thing: name, Why: err.Error(), Advice: adviceKey}
 	}
 	return secretKey(b), nil
 }
@@ -119,5 +121,5 @@ func loadKey(env *Env, wrapping *credential.Key, name string) (secretKey, error)
 		return key, err
 	}
 	env.Rand(key[:])
-	return key, writeFile(env.FS, name, wrapping.Wrap(key[:]))
+	return key, atomicfile.WriteFS(env.FS, name, wrapping.Wrap(key[:]))
 }

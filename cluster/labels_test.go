@@ -10,6 +10,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
@@ -96,7 +97,7 @@ func orphanedShards(t *testing.T, history string) {
 		<-time.After(10 * time.Second) // virtual time, in which a tally updates the labels
 	}
 	d.die(int(dead[1]) - 1)
-	d.until("both nodes are down", func(s *meta.State) bool { return len(meta.AwaitedBricks(s)) == 2 })
+	d.until("both nodes are down", func(s *meta.State) bool { return len(s.AwaitedBricks()) == 2 })
 	d.acceptLoss(dead...)
 	d.until("the seals are restored", func(s *meta.State) bool { return s.Family(d.family).Orphaned == placement.Positions{} })
 	<-time.After(10 * time.Second) // a tally would delete the shards to which no seal refers
@@ -136,7 +137,7 @@ func TestLabelsAreDeleted(t *testing.T) {
 		d := newModelled(t, 3, "parity:2+1", size, 0)
 		d.seal()
 		d.hasLabels(size / placement.ChunkSize * 3 / 2)
-		d.discard(meta.Run{Count: size / 2 / placement.BlockSize})
+		d.discard(disks.Run{Count: size / 2 / placement.BlockSize})
 		d.hasLabels(size / 2 / placement.ChunkSize * 3 / 2)
 	})
 }

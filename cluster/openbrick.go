@@ -10,7 +10,10 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 	"petal/placement"
 )
 
@@ -45,7 +48,7 @@ type openingBrick struct {
 
 // examineBricks reads the superblocks of the bricks that have not been tried yet. It does not wait for a drive
 // that is stalled.
-func examineBricks(n *Node) (list []*openingBrick) {
+func (n *Node) examineBricks() (list []*openingBrick) {
 	var reads []<-chan struct{}
 	for _, c := range n.bricks.takeUntried() {
 		x := &openingBrick{configuredBrick: c, n: n, id: brick.Identity{Cluster: n.State().ClusterID(), Server: uint32(n.self)}, done: make(chan struct{})}
@@ -60,7 +63,7 @@ func examineBricks(n *Node) (list []*openingBrick) {
 func (x *openingBrick) examine() {
 	super, err := x.env.peek()
 	if seemsLocked(x.n.State().Node(x.n.self), x.configuredBrick, err) {
-		err = meta.ErrDriveLocked
+		err = layout.ErrDriveLocked
 	}
 	x.env.isEncrypted() // the first call may wait for the drive, so it must happen here
 	if err != nil {
@@ -102,7 +105,7 @@ func isClosed(c <-chan struct{}) bool {
 
 // openBricks opens the bricks that examineBricks has returned. It waits for them only for a limited time, and the
 // rest continue in the background. It fails only if a required brick cannot be opened.
-func openBricks(n *Node, incarnation uint64, list []*openingBrick) error {
+func (n *Node) openBricks(incarnation uint64, list []*openingBrick) error {
 	var known, empty []*openingBrick
 	var opened []<-chan struct{}
 	for _, x := range list {
@@ -127,7 +130,7 @@ func openBricks(n *Node, incarnation uint64, list []*openingBrick) error {
 	}
 	// Register the known bricks first. If a known brick has moved, an empty directory may now be at its former path.
 	// The cluster must not mistake that directory for a replacement of the known brick.
-	registerBricks(append(known, empty...), func() { reportUnnamedBricks(n, incarnation) })
+	registerBricks(append(known, empty...), func() { n.reportUnnamedBricks(incarnation) })
 	if len(n.State().DataNodes()) > 1 {
 		n.awaitDrives(stallLeases, opened...)
 	} else {
@@ -156,7 +159,7 @@ func (x *openingBrick) identify() bool {
 	default:
 		x.id.Brick = x.super.Brick
 		if _, known := x.n.State().Node(x.n.self).BrickWithID(x.id.Brick); !known && len(x.super.Links) > 0 {
-			err = &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", x.id.Brick),
+			err = &change.Error{Kind: change.ErrInUse, Thing: fmt.Sprintf("brick %x", x.id.Brick),
 				Why:    "its data is out of date, because the node has continued without this brick",
 				Advice: "remove the brick from petal.toml, or put an empty directory in its place; do not erase the brick while you may still need its data"}
 		}
@@ -191,8 +194,8 @@ func registerInTurn(list []*openingBrick, then func()) {
 	}
 	x, n := list[0], list[0].n
 	cmd := &metapb.OpenBrick{Node: uint32(n.self), Incarnation: x.incarnation, Id: x.id.Brick[:], Path: x.Path, AcceptLoss: x.AcceptLoss}
-	cmd.JournalLost = x.losesWrites && n.State().Supports(meta.DriveClasses)
-	cmd.LastWrites = cmd.JournalLost && !x.restored && n.State().Supports(meta.LastWrites)
+	cmd.JournalLost = x.losesWrites && n.State().Supports(change.DriveClasses)
+	cmd.LastWrites = cmd.JournalLost && !x.restored && n.State().Supports(change.LastWrites)
 	if x.super != nil {
 		cmd.Witnessed, cmd.Links = uint64(x.super.Incarnation), seenLinks(x.super)
 	}
@@ -217,7 +220,7 @@ func registerInTurn(list []*openingBrick, then func()) {
 }
 
 // reportUnnamedBricks reports bricks as failed if they hold data but are missing from the configuration.
-func reportUnnamedBricks(n *Node, incarnation uint64) {
+func (n *Node) reportUnnamedBricks(incarnation uint64) {
 	s := n.State()
 	node := s.Node(n.self)
 	for _, b := range node.AllBricks() {
@@ -260,13 +263,13 @@ func (x *openingBrick) open(number uint32) error {
 		Encrypted: encryptionNews(n.State(), placement.Brick{Server: n.self, Number: number}, &x.env), Class: x.classNews(n.State(), n.self, number)}
 	n.proposeUntilDecided(meta.Command(confirm), func(_ *meta.State, err error) {
 		if err != nil {
-			brick.Fail(b, err) // if the brick was replaced meanwhile, this lets closeRemoved close it
+			b.Fail(err) // if the brick was replaced meanwhile, this lets closeRemoved close it
 			x.fail(err)
 			return
 		}
 		if x.hadFailed { // this resolves the alert; the number keeps the event from being dropped as a repetition
 			text := fmt.Sprintf("brick %s of node %s is back in service (start number %d)", x.Path, n.State().NameOf(n.self), x.incarnation)
-			n.logEvent(meta.BrickResponds, text, nil)
+			n.logEvent(change.BrickResponds, text, nil)
 		}
 		n.run(func() {
 			serve()
@@ -284,7 +287,7 @@ func (x *openingBrick) fail(err error) {
 	defer x.finish()
 	n, s := x.n, x.n.State()
 	n.bricks.markFailed(x.configuredBrick, err)
-	n.opt.Log.Error("a brick could not be opened; the node continues with its other bricks", "path", x.Path, "error", err, "hint", meta.HintOf(err))
+	n.opt.Log.Error("a brick could not be opened; the node continues with its other bricks", "path", x.Path, "error", err, "hint", phrase.HintOf(err))
 	node := s.Node(n.self)
 	if node == nil {
 		return
@@ -299,9 +302,9 @@ func (x *openingBrick) fail(err error) {
 		n.reportBrickFailed(x.incarnation, b.Number, err)
 		return
 	default: // it has never served
-		n.proposeUntilDecided(meta.RemoveBrick(s, node, b.Number), func(*meta.State, error) {})
+		n.proposeUntilDecided(s.RemoveBrickCommand(node, b.Number), func(*meta.State, error) {})
 	}
-	n.logEvent(meta.BrickNotOpened, fmt.Sprintf("brick %s of node %s could not be opened: %v", x.Path, node.Name, err), nil)
+	n.logEvent(change.BrickNotOpened, fmt.Sprintf("brick %s of node %s could not be opened: %v", x.Path, node.Name, err), nil)
 }
 
 // openingLate is how long a brick may take to open before the delay is logged.
@@ -334,7 +337,7 @@ func foreignBrickError(super *brick.Super, own brick.Identity) error {
 	if super.Cluster != own.Cluster {
 		why = fmt.Sprintf("it belongs to cluster %x, but this node belongs to cluster %x", super.Cluster, own.Cluster)
 	}
-	return &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick), Why: why,
+	return &change.Error{Kind: change.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick), Why: why,
 		Advice: "correct the path in the configuration, or give the node an empty directory"}
 }
 

@@ -5,8 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -32,9 +33,9 @@ type BrickReplacement struct {
 //
 // A brick that is in service is drained and then removed, so nothing is lost. A brick that has failed, hangs
 // or is missing is removed immediately, and the new brick rebuilds its data from the other nodes. If that
-// might lose data (see meta.OnlyOnBrick), the step fails with meta.ErrInUse unless AcceptLoss is set.
+// might lose data (see State.OnlyOnBrick), the step fails with change.ErrInUse unless AcceptLoss is set.
 func (n *Node) ReplaceBrick(r BrickReplacement, done func(finished bool, err error)) {
-	cmds, finished, err := planBrickReplacement(n, r)
+	cmds, finished, err := n.planBrickReplacement(r)
 	var next func(*meta.State, error)
 	next = func(_ *meta.State, err error) {
 		if err != nil || len(cmds) == 0 {
@@ -42,7 +43,7 @@ func (n *Node) ReplaceBrick(r BrickReplacement, done func(finished bool, err err
 			return
 		}
 		cmd := cmds[0]
-		if cmds = cmds[1:]; n.State().Supports(meta.Callers) {
+		if cmds = cmds[1:]; n.State().Supports(change.Callers) {
 			cmd.Caller = r.Caller
 		}
 		n.ProposeAsync(cmd, next)
@@ -51,18 +52,18 @@ func (n *Node) ReplaceBrick(r BrickReplacement, done func(finished bool, err err
 }
 
 // planBrickReplacement returns the commands of the next step, and whether they remove the old brick.
-func planBrickReplacement(n *Node, r BrickReplacement) (cmds []*metapb.Command, last bool, err error) {
+func (n *Node) planBrickReplacement(r BrickReplacement) (cmds []*metapb.Command, last bool, err error) {
 	s, st := n.State(), n.storage.Load()
 	node := s.Node(n.self)
 	if !n.Started() || node == nil {
-		return nil, false, &meta.Error{Kind: meta.ErrNoQuorum, Why: "the node has not started yet", Advice: "see `petal status`"}
+		return nil, false, &change.Error{Kind: change.ErrNoQuorum, Why: "the node has not started yet", Advice: "see `petal status`"}
 	}
 	old, known := node.BrickAt(r.Old)
 	thing := fmt.Sprintf("brick %s of node %s", r.Old, node.Name)
 	if !known {
-		return nil, false, &meta.Error{Kind: meta.ErrNotFound, Thing: thing, Advice: "see `petal brick list`"}
+		return nil, false, &change.Error{Kind: change.ErrNotFound, Thing: thing, Advice: "see `petal brick list`"}
 	}
-	if err := meta.CheckSupported(s, meta.EqualBricks); err != nil {
+	if err := s.CheckSupported(change.EqualBricks); err != nil {
 		return nil, false, err
 	}
 	var open openBrick
@@ -76,7 +77,7 @@ func planBrickReplacement(n *Node, r BrickReplacement) (cmds []*metapb.Command, 
 	awaitsConfirm := func(b openBrick) bool { return b.conf.Path == r.New && b.Failed() == nil && node.Absent(b.number) }
 	switch {
 	case r.New == r.Old && working:
-		return nil, false, &meta.Error{Kind: meta.ErrInUse, Thing: thing, Why: "the node is still using that directory",
+		return nil, false, &change.Error{Kind: change.ErrInUse, Thing: thing, Why: "the node is still using that directory",
 			Advice: "name a new drive with --drive, or another directory with --with"}
 	case !r.Check && slices.ContainsFunc(st.bricks, awaitsConfirm):
 		return nil, false, nil
@@ -86,7 +87,7 @@ func planBrickReplacement(n *Node, r BrickReplacement) (cmds []*metapb.Command, 
 		}
 		return planDrain(s, node, old, r.New)
 	}
-	if err := meta.CheckReplaceable(s, placement.Brick{Server: n.self, Number: old.Number}); err != nil && !r.AcceptLoss {
+	if err := s.CheckReplaceable(placement.Brick{Server: n.self, Number: old.Number}); err != nil && !r.AcceptLoss {
 		return nil, false, err
 	}
 	if r.Check {
@@ -94,7 +95,7 @@ func planBrickReplacement(n *Node, r BrickReplacement) (cmds []*metapb.Command, 
 	}
 	self, incarnation := uint32(n.self), n.incarnation.Load()
 	if open.Brick != nil { // the brick must not resume serving if its drive responds again (R6)
-		brick.Fail(open.Brick, errBeingReplaced)
+		open.Brick.Fail(errBeingReplaced)
 		cmds = append(cmds, meta.Command(&metapb.BrickFailed{Node: self, Incarnation: incarnation, Brick: old.Number, Why: errBeingReplaced.Error()}))
 	}
 	replace := &metapb.ReplaceBrick{Node: self, Incarnation: incarnation, Brick: old.Number, Path: r.New, AcceptLoss: r.AcceptLoss}
@@ -102,19 +103,19 @@ func planBrickReplacement(n *Node, r BrickReplacement) (cmds []*metapb.Command, 
 }
 
 // planDrain does the work of planBrickReplacement for a brick that is in service.
-func planDrain(s *meta.State, node *meta.Node, old meta.Brick, to string) (cmds []*metapb.Command, last bool, err error) {
+func planDrain(s *meta.State, node *layout.Node, old layout.Brick, to string) (cmds []*metapb.Command, last bool, err error) {
 	next, known := node.BrickAt(to)
 	switch {
 	case len(s.PartsOn(node.ID, old.Number)) == 0 && old.Draining:
-		return append(cmds, meta.RemoveBrick(s, node, old.Number)), true, nil
+		return append(cmds, s.RemoveBrickCommand(node, old.Number)), true, nil
 	case !known || next.Draining || !s.Serves(placement.Brick{Server: node.ID, Number: next.Number}):
-		return nil, false, &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("brick %s of node %s", to, node.Name),
+		return nil, false, &change.Error{Kind: change.ErrInvalid, Thing: fmt.Sprintf("brick %s of node %s", to, node.Name),
 			Why: "it accepts no data, because it is out of service or being drained", Advice: "`petal status` shows its state"}
-	case old.Encrypted && meta.Barred(s, next):
-		return nil, false, &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("brick %s of node %s", to, node.Name),
+	case old.Encrypted && s.Barred(next):
+		return nil, false, &change.Error{Kind: change.ErrInvalid, Thing: fmt.Sprintf("brick %s of node %s", to, node.Name),
 			Why: "it is not encrypted, and the cluster requires encryption", Advice: "remove it with `petal brick remove`, and use an encrypted drive"}
 	}
-	class, err := meta.Succeeds(s, node, old, next)
+	class, err := s.Succeeds(node, old, next)
 	if err != nil {
 		return nil, false, err
 	}

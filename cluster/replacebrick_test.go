@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -141,7 +142,7 @@ func replaceKeepsOnlyCopy(t *testing.T) {
 		return own
 	}
 	own := withoutDrive()
-	if err := c.replaceOnly(0, BrickReplacement{Old: "/brick", New: "/brick"}); !errors.Is(err, meta.ErrInUse) {
+	if err := c.replaceOnly(0, BrickReplacement{Old: "/brick", New: "/brick"}); !errors.Is(err, change.ErrInUse) {
 		t.Fatalf("the only copy is given up: %v", err)
 	}
 	c.kill(0)
@@ -251,7 +252,7 @@ func replaceAwaitsNewBrick(t *testing.T) {
 	for len(s.storage.Load().bricks) < 2 {
 		<-time.After(time.Millisecond)
 	}
-	if cmds, last, err := planBrickReplacement(s.Node, BrickReplacement{Old: "/brick", New: "/new"}); len(cmds) > 0 || last || err != nil {
+	if cmds, last, err := s.Node.planBrickReplacement(BrickReplacement{Old: "/brick", New: "/new"}); len(cmds) > 0 || last || err != nil {
 		t.Errorf("the step has the commands %v, is the last: %v, and fails with %v", cmds, last, err)
 	}
 }

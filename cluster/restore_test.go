@@ -9,7 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/atomicfile"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/phrase"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -108,8 +111,8 @@ func (x *restoreTest) wantRefused(kind error) {
 		if err == nil {
 			s.Node = n
 		}
-		if !errors.Is(err, kind) || !strings.Contains(meta.HintOf(err), "petal cluster recover") {
-			x.t.Fatalf("start %d: error %v with hint %q, want %v and a hint to recover", attempt+1, err, meta.HintOf(err), kind)
+		if !errors.Is(err, kind) || !strings.Contains(phrase.HintOf(err), "petal cluster recover") {
+			x.t.Fatalf("start %d: error %v with hint %q, want %v and a hint to recover", attempt+1, err, phrase.HintOf(err), kind)
 		}
 	}
 }
@@ -146,7 +149,7 @@ func (x *restoreTest) saveCopies(s *memMachine) (restore func()) {
 	}
 	return func() {
 		for name, old := range files {
-			x.must(writeFile(s.disk, name, old))
+			x.must(atomicfile.WriteFS(s.disk, name, old))
 		}
 	}
 }
@@ -205,17 +208,17 @@ func (x *restoreTest) checkFreshClone() {
 // TestRestoredStateLosesNothing checks that a state older than the brick is refused, and that a recovery
 // keeps all writes.
 func TestRestoredStateLosesNothing(t *testing.T) {
-	for change := range laterChanges {
-		t.Run(change, func(t *testing.T) {
+	for edit := range laterChanges {
+		t.Run(edit, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
-				x := changedAfterBackup(t, change, false)
-				x.wantRefused(meta.ErrOld)
+				x := changedAfterBackup(t, edit, false)
+				x.wantRefused(change.ErrOld)
 				if r := x.recoverFrom(0); r.Source != "/brick" || r.Stale {
 					t.Errorf("recovered from %q, stale %t", r.Source, r.Stale)
 				}
 				x.restartTwice()
 				x.verify()
-				if change != "delete" {
+				if edit != "delete" {
 					x.checkFreshClone()
 				}
 			})
@@ -228,7 +231,7 @@ func TestRecoverWithoutState(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		x := changedAfterBackup(t, "clone", true)
 		x.nodes[0].dir = vfs.NewMemory(1 << 30)
-		x.wantRefused(meta.ErrInUse)
+		x.wantRefused(change.ErrInUse)
 		x.recoverFrom(0)
 		x.restartTwice()
 		x.verify()
@@ -251,7 +254,7 @@ func TestRestoredStateWithoutCopy(t *testing.T) {
 			virtual(t, func(t *testing.T) {
 				x := changedAfterBackup(t, c.change, c.restart)
 				x.removeCopies(x.nodes[0].disk)
-				x.wantRefused(meta.ErrOld)
+				x.wantRefused(change.ErrOld)
 				if r := x.recoverFrom(0); !r.Stale || slices.Contains(r.Salvage.Outdated, "data") != c.outdated {
 					t.Errorf("stale %t, %+v", r.Stale, r.Salvage)
 				}
@@ -295,7 +298,7 @@ func TestRecoverFromNewestCopy(t *testing.T) {
 		restoreCopies()
 		x.removeCopies(s.more[0].disk)
 		s.dir = backup
-		x.wantRefused(meta.ErrOld)
+		x.wantRefused(change.ErrOld)
 		if r := x.recoverFrom(0); r.Source != "/brick2" || r.Stale {
 			t.Errorf("recovered from %q, stale %t", r.Source, r.Stale)
 		}
@@ -313,7 +316,7 @@ func TestRecoverRestoredSurvivor(t *testing.T) {
 		x.kill(0)
 		x.kill(1)
 		x.nodes[0].dir = backup
-		x.wantRefused(meta.ErrOld)
+		x.wantRefused(change.ErrOld)
 		if r := x.recoverFrom(0); !slices.Equal(r.Lost, []string{"n2"}) || r.Stale {
 			t.Errorf("lost %v, stale %t", r.Lost, r.Stale)
 		}
@@ -365,7 +368,7 @@ func TestBrickMissesRecovery(t *testing.T) {
 		x.start(0)
 		x.kill(0)
 		s.more[0] = absent
-		x.wantRefused(meta.ErrOld)
+		x.wantRefused(change.ErrOld)
 		if r := x.recoverFrom(0); !slices.Equal(r.Salvage.Outdated, []string{"data"}) {
 			t.Errorf("%+v", r.Salvage)
 		}
@@ -391,7 +394,7 @@ func TestRecoverRestoredCluster(t *testing.T) {
 				x.open(i)
 			}
 			for i, s := range x.nodes {
-				if <-s.Ready(); !errors.Is(s.Failed(), meta.ErrOld) {
+				if <-s.Ready(); !errors.Is(s.Failed(), change.ErrOld) {
 					t.Fatalf("node %d starts with an old state: %v", i+1, s.Failed())
 				}
 			}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
 )
 
@@ -26,7 +27,7 @@ func revoke(t *testing.T, n *Node) {
 			t.Fatal(err)
 		}
 	}
-	_, pinned, err := n.Trust.CreateAccess(ctx, meta.Access{Name: "ci", Role: "admin"}, 0)
+	_, pinned, err := n.Trust.CreateAccess(ctx, logins.Access{Name: "ci", Role: "admin"}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +36,7 @@ func revoke(t *testing.T, n *Node) {
 		t.Fatal(err)
 	}
 	s := n.State()
-	_, key := meta.AccessAuthority(s)
+	_, key := s.AccessAuthority()
 	if _, err := stolen.Decrypt(caOwner, key); err == nil || n.Trust.Authority() == pinned || len(s.Access())+len(s.Tokens()) > 0 {
 		t.Errorf("after the revocation: %v, %d access tokens, %d join tokens", err, len(s.Access()), len(s.Tokens()))
 	}
@@ -83,7 +84,7 @@ func TestRevokeAlone(t *testing.T) {
 func TestRevoke(t *testing.T) {
 	c := newTestCluster(t, 5)
 	ctx, one := t.Context(), c.nodes[0]
-	_, pinned, err := one.Trust.CreateAccess(ctx, meta.Access{Name: "old", Role: "viewer"}, 0)
+	_, pinned, err := one.Trust.CreateAccess(ctx, logins.Access{Name: "old", Role: "viewer"}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

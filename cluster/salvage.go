@@ -12,6 +12,9 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/shard"
 	"petal/cluster/times"
 	"petal/cluster/volume"
@@ -20,25 +23,25 @@ import (
 
 // salvageJob fills the lost blocks of disks from the kept copies on this node's bricks (docs/internals/protocol.md,
 // Kept copies).
-func salvageJob(n *Node) job.Job {
+func (n *Node) salvageJob() job.Job {
 	lease := n.times.Current().Lease
 	return job.Job{Name: "salvage", Local: true, Every: lease / 2, Scale: n.times, Pause: lease / 2, MaxPause: 8 * lease,
-		ReportAfter: 30 * lease, Gone: "has ended", Items: func() []job.Item { return salvageItems(n) }}
+		ReportAfter: 30 * lease, Gone: "has ended", Items: func() []job.Item { return n.salvageItems() }}
 }
 
 // salvageItems returns an item for each disk and kept copy. The newest copy of a link goes first, because a block is
 // filled only once.
-func salvageItems(n *Node) (items []job.Item) {
+func (n *Node) salvageItems() (items []job.Item) {
 	s := n.State()
 	for _, k := range s.Kept() {
-		at, exists := k.At(s)
+		at, exists := s.KeptAt(k)
 		if !exists || k.Node != n.self {
 			continue
 		}
 		all := s.KeptOf(k.Link)
-		newer := all[1+slices.IndexFunc(all, func(o meta.KeptCopy) bool { return o.Brick == k.Brick }):]
+		newer := all[1+slices.IndexFunc(all, func(o layout.KeptCopy) bool { return o.Brick == k.Brick }):]
 		for _, disk := range k.Salvages {
-			if slices.ContainsFunc(newer, func(o meta.KeptCopy) bool { return o.Salvaging(disk) }) {
+			if slices.ContainsFunc(newer, func(o layout.KeptCopy) bool { return o.Salvaging(disk) }) {
 				continue
 			}
 			type key struct {
@@ -51,7 +54,7 @@ func salvageItems(n *Node) (items []job.Item) {
 				name = "disk " + d.Name
 			}
 			items = append(items, job.Item{Subject: fmt.Sprintf("%x", disk[:]), Key: key{k.Link, at.Number}, Lane: lane(at.Number),
-				Name: "the filling of the lost blocks of " + name, Run: func(t *job.Task) error { return runSalvage(n, t, k, disk) }})
+				Name: "the filling of the lost blocks of " + name, Run: func(t *job.Task) error { return n.runSalvage(t, k, disk) }})
 		}
 	}
 	return items
@@ -60,21 +63,21 @@ func salvageItems(n *Node) (items []job.Item) {
 // salvage is the filling of one disk from one kept copy.
 type salvage struct {
 	n       *Node
-	kept    meta.KeptCopy
+	kept    layout.KeptCopy
 	from    *brick.Brick
 	to      *volume.Volume
-	disk    *meta.Disk
-	family  *meta.Family
+	disk    *disks.Disk
+	family  *disks.Family
 	lineage []placement.Epoch
 
 	mu        sync.Mutex
 	postponed []source // chunks with read errors, and the older sources of these chunks, in order
 }
 
-func runSalvage(n *Node, t *job.Task, k meta.KeptCopy, disk meta.ID) (err error) {
+func (n *Node) runSalvage(t *job.Task, k layout.KeptCopy, disk meta.ID) (err error) {
 	s := n.State()
 	d := s.DiskByID(disk)
-	at, exists := k.At(s)
+	at, exists := s.KeptAt(k)
 	if !exists || d == nil {
 		return job.ErrInterrupted
 	}
@@ -104,7 +107,7 @@ func runSalvage(n *Node, t *job.Task, k meta.KeptCopy, disk meta.ID) (err error)
 func (x *salvage) current() error {
 	s := x.n.State()
 	d := s.DiskByID(x.disk.ID)
-	wanted := slices.ContainsFunc(s.KeptOf(x.kept.Link), func(k meta.KeptCopy) bool { return k.Brick == x.kept.Brick && k.Salvaging(x.disk.ID) })
+	wanted := slices.ContainsFunc(s.KeptOf(x.kept.Link), func(k layout.KeptCopy) bool { return k.Brick == x.kept.Brick && k.Salvaging(x.disk.ID) })
 	if !wanted || d == nil || d.Family != x.disk.Family || d.Revoked != x.disk.Revoked || s.Family(d.Family).Losses != x.family.Losses {
 		return job.ErrInterrupted
 	}
@@ -113,7 +116,7 @@ func (x *salvage) current() error {
 
 // reads reports whether the disk reads the blocks that were written in an epoch, which may have been merged since.
 func (x *salvage) reads(epoch placement.Epoch) bool {
-	heir, ok := meta.HeirOf(x.family, epoch)
+	heir, ok := x.family.HeirOf(epoch)
 	return ok && slices.Contains(x.lineage, heir)
 }
 
@@ -245,7 +248,7 @@ func (x *salvage) giveUp(t *job.Task) error {
 		"they are not used to fill lost blocks", x.disk.Name, x.n.State().NameOf(x.n.self), uint64(x.postponed[0].chunk)*placement.ChunkSize)
 	x.postponed = nil
 	_, err := job.Call(t, func(done func(*meta.State, error)) {
-		x.n.ProposeAsync(meta.Note("loss.salvage", meta.AboutDisk(x.disk), text), done)
+		x.n.ProposeAsync(change.Note("loss.salvage", disks.AboutDisk(x.disk), text), done)
 	})
 	return err
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/wire"
 	"petal/placement"
@@ -32,7 +33,7 @@ func (d *flaky) giveUpAndReturn(x *memMachine) {
 func (d *flaky) returnGivenUp(x *memMachine) {
 	d.t.Helper()
 	<-time.After(10 * time.Second) // its lease expires
-	_, err := d.up()[0].Propose(d.t.Context(), meta.Command(meta.AcceptLoss([]placement.Brick{{Server: x.id}})))
+	_, err := d.up()[0].Propose(d.t.Context(), meta.Command(layout.AcceptLoss([]placement.Brick{{Server: x.id}})))
 	d.must(err)
 	d.start(int(x.id - 1))
 	d.until("the copy is readable, and the disk writable", func(s *meta.State) bool {
@@ -48,7 +49,7 @@ func (d *flaky) beginSalvage() {
 func (d *flaky) salvageEnds() {
 	d.t.Helper()
 	d.until("the salvage has ended", func(s *meta.State) bool {
-		return !slices.ContainsFunc(s.Kept(), func(k meta.KeptCopy) bool { return len(k.Salvages) > 0 })
+		return !slices.ContainsFunc(s.Kept(), func(k layout.KeptCopy) bool { return len(k.Salvages) > 0 })
 	})
 }
 

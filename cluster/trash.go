@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"petal/cluster/brick"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
 	"petal/placement"
@@ -17,41 +17,41 @@ import (
 // trashJob returns the job that removes entries from the trash. The first node that is up removes the expired entries. Every
 // node removes entries early while one of its own bricks is short of space. It measures the bricks directly, because
 // their fullness in the cluster state is too coarse.
-func trashJob(n *Node) job.Job {
+func (n *Node) trashJob() job.Job {
 	t, freeing := n.times.Current(), map[uint32]freeingProgress{}
-	items := func() []job.Item { return append(expiredTrashItems(n), crowdedTrashItems(n, freeing)...) }
+	items := func() []job.Item { return append(n.expiredTrashItems(), n.crowdedTrashItems(freeing)...) }
 	return job.Job{Name: "trash", Local: true, Items: items, Every: t.Renewal, Pause: t.Renewal, ReportAfter: 30 * t.Lease, Scale: n.times, Gone: "has ended"}
 }
 
-func expiredTrashItems(n *Node) (items []job.Item) {
+func (n *Node) expiredTrashItems() (items []job.Item) {
 	s, now := n.State(), n.env.Wall()
 	if !n.isFirstUp(s) {
 		return nil
 	}
-	if expired := meta.ExpiredTrash(s, now); len(expired) > 0 {
-		cmd := meta.Command(meta.EmptyTrash(metapb.EmptyTrash_EXPIRED, expired))
-		items = append(items, proposalItem(n, "expired", "the removal of expired entries from the trash", cmd))
+	if expired := s.ExpiredTrash(now); len(expired) > 0 {
+		cmd := meta.Command(disks.EmptyTrash(metapb.EmptyTrash_EXPIRED, expired))
+		items = append(items, n.proposalItem("expired", "the removal of expired entries from the trash", cmd))
 	}
-	if meta.TrashSettingsOf(s).Due(s, now) {
-		items = append(items, proposalItem(n, "settings", "the change of the trash's settings", meta.Command(&metapb.ShortenTrash{})))
+	if s.TrashChangeDue(now) {
+		items = append(items, n.proposalItem("settings", "the change of the trash's settings", meta.Command(&metapb.ShortenTrash{})))
 	}
 	return items
 }
 
-// crowdedTrashItems returns an item for each brick of this node that is beyond meta.TrashPercent. The item removes
+// crowdedTrashItems returns an item for each brick of this node that is beyond disks.TrashPercent. The item removes
 // as many of the oldest entries as are needed to bring the brick below that limit.
-func crowdedTrashItems(n *Node, freeing map[uint32]freeingProgress) (items []job.Item) {
+func (n *Node) crowdedTrashItems(freeing map[uint32]freeingProgress) (items []job.Item) {
 	st, s := n.storage.Load(), n.State()
 	if st == nil {
 		return nil
 	}
 	for _, b := range st.bricks {
 		space := b.space(s)
-		limit := space.Total / 100 * meta.TrashPercent
+		limit := space.Total / 100 * disks.TrashPercent
 		if b.Failed() != nil || space.Used <= limit {
 			continue
 		}
-		entries := slices.Collect(meta.RemovableOn(s, placement.Brick{Server: n.self, Number: b.number}))
+		entries := slices.Collect(s.RemovableOn(placement.Brick{Server: n.self, Number: b.number}))
 		if len(entries) == 0 {
 			continue
 		}
@@ -61,16 +61,16 @@ func crowdedTrashItems(n *Node, freeing map[uint32]freeingProgress) (items []job
 		if used <= limit {
 			continue
 		}
-		cmd := meta.EmptyTrash(metapb.EmptyTrash_SPACE, enoughEntries(entries, meta.TrashSizes(s, entries, sizesOn(b)), used-limit))
+		cmd := disks.EmptyTrash(metapb.EmptyTrash_SPACE, enoughEntries(entries, s.TrashSizes(entries, sizesOn(b)), used-limit))
 		cmd.Node = uint32(n.self)
 		name := fmt.Sprintf("the removal of entries from the trash to make room on brick %s of node %s", b.conf.Path, s.NameOf(n.self))
-		items = append(items, proposalItem(n, fmt.Sprint("brick ", b.number), name, meta.Command(cmd)))
+		items = append(items, n.proposalItem(fmt.Sprint("brick ", b.number), name, meta.Command(cmd)))
 	}
 	return items
 }
 
 // enoughEntries returns the shortest prefix of the entries whose sizes add up to need, or all of them.
-func enoughEntries(entries []*meta.Disk, sizes []uint64, need uint64) []*meta.Disk {
+func enoughEntries(entries []*disks.Disk, sizes []uint64, need uint64) []*disks.Disk {
 	var sum uint64
 	for i, size := range sizes {
 		if sum += size; sum >= need {
@@ -92,7 +92,7 @@ func sizesOn(b openBrick) func(placement.Family, placement.Epoch) uint64 {
 
 // deletedBytes returns the space on a brick that belongs to deleted disks and snapshots, and has not been freed yet.
 func deletedBytes(s *meta.State, b openBrick) uint64 {
-	return uint64(brick.UsageOf(b.Brick, func(id placement.Family, at placement.Epoch) bool {
+	return uint64(b.Brick.UsageOf(func(id placement.Family, at placement.Epoch) bool {
 		if s.FamilyGone(id.Disks()) {
 			return at == 0 && id != id.Disks().Seals() // sealed blocks take no space of their own
 		}

@@ -11,7 +11,8 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/api/server"
 	"petal/appliance/apierr"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 )
@@ -33,11 +34,11 @@ func (a tokens) AccessTokens(context.Context) ([]api.Access, error) {
 	return out, nil
 }
 
-func (a tokens) describeAccess(t meta.Access) api.Access {
+func (a tokens) describeAccess(t logins.Access) api.Access {
 	out := api.Access{Name: t.Name, Role: api.Role(t.Role), Created: t.Created, State: "good",
 		AccessLimits: api.AccessLimits{Prefix: t.Prefix, Quota: t.Quota, KeepFor: uint64(t.KeepFor / time.Second), FollowRules: t.FollowRules}}
-	if t.Prefix != "" || t.Role == meta.ReplicaRole {
-		out.Used = meta.QuotaUsed(a.node.State(), t)
+	if t.Prefix != "" || t.Role == logins.ReplicaRole {
+		out.Used = a.node.State().QuotaUsed(t)
 	}
 	if !t.Expires.IsZero() {
 		out.Expires = &t.Expires
@@ -57,7 +58,7 @@ func (a tokens) CreateAccess(ctx context.Context, n api.NewAccess) (api.Access, 
 		return api.Access{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("an access token cannot be valid for %d seconds", n.Seconds),
 			Advice: "omit the lifetime to create a token that is valid until it is removed"}
 	}
-	token := meta.Access{Name: n.Name, Role: string(n.Role), Prefix: n.Prefix, Quota: n.Quota, FollowRules: n.FollowRules,
+	token := logins.Access{Name: n.Name, Role: string(n.Role), Prefix: n.Prefix, Quota: n.Quota, FollowRules: n.FollowRules,
 		KeepFor: time.Duration(min(n.KeepFor, uint64(maxAccessLife/time.Second))) * time.Second}
 	if n.Role == api.Replica {
 		token.KeepFor = cmp.Or(token.KeepFor, defaultKeepFor)
@@ -78,12 +79,12 @@ func (a tokens) CreateAccess(ctx context.Context, n api.NewAccess) (api.Access, 
 
 // ChangeAccess changes the limits of a token.
 func (a tokens) ChangeAccess(ctx context.Context, name string, c api.AccessChange) (api.Access, error) {
-	old, _ := meta.AccessNamed(a.node.State(), name)
+	old, _ := a.node.State().AccessNamed(name)
 	err := a.node.Submit(ctx, &metapb.ChangeAccess{Name: name, Quota: c.Quota, KeepForS: c.KeepFor, FollowRules: c.FollowRules})
 	if err := a.publish(ctx, err); err != nil {
 		return api.Access{}, err
 	}
-	if now, found := meta.AccessNamed(a.node.State(), name); found && now.KeepFor < old.KeepFor { // this deletes nothing, so it need not wait
+	if now, found := a.node.State().AccessNamed(name); found && now.KeepFor < old.KeepFor { // this deletes nothing, so it need not wait
 		api.Warn(ctx, fmt.Sprintf("the snapshots that token %s releases from now on stay for %s instead of %s; released ones keep their dates",
 			name, phrase.Duration(now.KeepFor), phrase.Duration(old.KeepFor)))
 	}
@@ -92,7 +93,7 @@ func (a tokens) ChangeAccess(ctx context.Context, name string, c api.AccessChang
 
 // changedAccess describes a token that was just created or changed, and warns if its quota is exceeded.
 func (a tokens) changedAccess(ctx context.Context, name string) (api.Access, error) {
-	t, found := meta.AccessNamed(a.node.State(), name)
+	t, found := a.node.State().AccessNamed(name)
 	if !found { // removed concurrently
 		return api.Access{}, apierr.NotFound("access token", name, "petal access list")
 	}
@@ -106,7 +107,7 @@ func (a tokens) changedAccess(ctx context.Context, name string) (api.Access, err
 
 // ownAccess describes the token of the caller. It returns nil if the caller has no token.
 func (a tokens) ownAccess(ctx context.Context) *api.Access {
-	if t, found := meta.AccessNamed(a.node.State(), server.CallerOf(ctx).Access); found {
+	if t, found := a.node.State().AccessNamed(server.CallerOf(ctx).Access); found {
 		return new(a.describeAccess(t))
 	}
 	return nil
@@ -154,9 +155,9 @@ type audit struct{ *core }
 // that name.
 func (a audit) Attribute(ctx context.Context, who string, from netip.Addr) context.Context {
 	if from.IsValid() {
-		return meta.WithCaller(ctx, who+" from "+from.String())
+		return change.WithCaller(ctx, who+" from "+from.String())
 	}
-	return meta.WithCaller(ctx, who+" on "+a.conf.Node.Name)
+	return change.WithCaller(ctx, who+" on "+a.conf.Node.Name)
 }
 
 // Audited writes a line of the audit log. docs/api.md describes the format.

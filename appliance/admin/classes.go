@@ -14,6 +14,8 @@ import (
 	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 	"petal/placement"
@@ -37,7 +39,7 @@ func (a classes) SetBrickClass(ctx context.Context, node string, brick uint32, t
 	if err := cmp.Or(errNode, errClass); err != nil {
 		return err
 	}
-	b, misplaced := member.Brick(brick), meta.Misplaced(s, placement.Brick{Server: member.ID, Number: brick})
+	b, misplaced := member.Brick(brick), s.Misplaced(placement.Brick{Server: member.ID, Number: brick})
 	if b.Class != class && len(s.PartsOn(member.ID, brick)) > len(misplaced) {
 		if err := a.checkLeavesClass(ctx, s, member, b, class); err != nil {
 			return err
@@ -49,13 +51,13 @@ func (a classes) SetBrickClass(ctx context.Context, node string, brick uint32, t
 }
 
 // checkLeavesClass returns an error if the other bricks of b's class are too few or too small for the data of b.
-func (a classes) checkLeavesClass(ctx context.Context, s *meta.State, member *meta.Node, b meta.Brick, to placement.Class) error {
+func (a classes) checkLeavesClass(ctx context.Context, s *meta.State, member *layout.Node, b layout.Brick, to placement.Class) error {
 	kind, why := api.InUse, health.ClassObstacle(s, member, b.Number, b.Class, time.Now())
 	if why == "" {
 		ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 		defer cancel()
 		used, total, space := uint64(0), uint64(0), cluster.ClassSpace(ctx, a.node, b.Class)
-		for _, v := range meta.NodesWith(s.DataNodes(), b.Class) {
+		for _, v := range layout.NodesWith(s.DataNodes(), b.Class) {
 			c, answered := space[v.ID]
 			if used, total = used+c.Used, total+c.Total; !answered {
 				return nil
@@ -65,7 +67,7 @@ func (a classes) checkLeavesClass(ctx context.Context, s *meta.State, member *me
 		if b.OffersSpace() {
 			left -= min(total, b.Capacity)
 		}
-		if used <= left/100*meta.FullPercent+a.api.trash.reclaimable(ctx, s)[b.Class] {
+		if used <= left/100*layout.FullPercent+a.api.trash.reclaimable(ctx, s)[b.Class] {
 			return nil
 		}
 		kind, why = api.NoSpace, fmt.Sprintf("the class holds %s, and its other bricks have a size of only %s", phrase.Size(used), phrase.Size(left))
@@ -77,7 +79,7 @@ func (a classes) checkLeavesClass(ctx context.Context, s *meta.State, member *me
 
 // orLeaveClass returns the end of a hint about a class that has too few bricks, or "" if the cluster has no other class.
 func orLeaveClass(s *meta.State) string {
-	if len(meta.Classes(s)) < 2 {
+	if len(s.Classes()) < 2 {
 		return ""
 	}
 	return "; or move the disks to another class (`petal disk set NAME --class CLASS`, or --sealed-class for sealed data)"
@@ -89,9 +91,16 @@ func (a classes) RenameClass(ctx context.Context, name string, to api.ClassChoic
 	if err := cmp.Or(errFrom, errNext); err != nil {
 		return err
 	}
-	merges := from != next && slices.Contains(meta.Classes(a.node.State()), next)
-	err := a.commit(ctx, a.node.Submit(ctx, &metapb.RenameClass{From: from.String(), To: next.String()}),
-		"class renamed", "from", from.String(), "to", next.String())
+	s := a.node.State()
+	merges := from != next && slices.Contains(s.Classes(), next)
+	// A name that begins with hdd or ssd decides by itself. The latter is the way to correct a class that has no hard disks.
+	inherits := (s.HardDisks(from) || merges && s.HardDisks(next)) && !next.HardDisks() && !strings.HasPrefix(string(next), "ssd")
+	cmd := &metapb.RenameClass{From: from.String(), To: next.String(), HardDisks: inherits && s.Supports(change.HardDiskClasses)}
+	err := a.commit(ctx, a.node.Submit(ctx, cmd), "class renamed", "from", from.String(), "to", next.String())
+	if err == nil && inherits && !cmd.HardDisks {
+		api.Warn(ctx, fmt.Sprintf("reads of class %s are no longer ordered for hard disks; until all nodes run petal 0.4, "+
+			"that needs a name that begins with hdd", next))
+	}
 	if err == nil && merges {
 		api.Warn(ctx, fmt.Sprintf("class %s existed already, so the disks of both classes will be spread over the bricks of both", next))
 	}
@@ -102,7 +111,7 @@ func (a classes) RenameClass(ctx context.Context, name string, to api.ClassChoic
 // of the placement "from". If that is nil, the disk is new, and an empty scheme is left for the cluster to choose.
 func (a *core) layout(ctx context.Context, from *placement.GMap, scheme, class, sealed string) (_ string, c placement.Classes, err error) {
 	s := a.node.State()
-	if c = placement.OneClass(meta.DefaultClass(s)); from != nil {
+	if c = placement.OneClass(s.DefaultClass()); from != nil {
 		c = from.Classes
 	}
 	seals := strings.HasPrefix(scheme, api.AnyParity) || scheme == "" && from != nil && from.Scheme.Seals()
@@ -128,8 +137,8 @@ func (a *core) layout(ctx context.Context, from *placement.GMap, scheme, class, 
 			api.Warn(ctx, text)
 		}
 	}
-	if kind, err := placement.ParseScheme(cmp.Or(scheme, meta.DefaultScheme(s))); err == nil && class+sealed != "" {
-		return scheme, c, apierr.From(meta.CheckClasses(s, kind, c))
+	if kind, err := placement.ParseScheme(cmp.Or(scheme, s.DefaultScheme())); err == nil && class+sealed != "" {
+		return scheme, c, apierr.From(s.CheckClasses(kind, c))
 	}
 	return scheme, c, nil // the cluster refuses an invalid scheme
 }
@@ -144,15 +153,15 @@ func describeClasses(c placement.Classes) (class, sealed string) {
 
 // classSpaces asks the nodes for the space of each class, until ctx ends.
 func (a *core) classSpaces(ctx context.Context, s *meta.State) []api.ClassSpace {
-	all := meta.Classes(s)
+	all := s.Classes()
 	out := make([]api.ClassSpace, len(all))
 	var wg sync.WaitGroup
 	for i, class := range all {
 		wg.Go(func() {
 			space := cluster.ClassSpace(ctx, a.node, class)
-			x := api.ClassSpace{Class: class.String(), Default: class == meta.DefaultClass(s),
+			x := api.ClassSpace{Class: class.String(), Default: class == s.DefaultClass(),
 				Capacity: capacities(newDiskNodes(s, class, time.Now()), limitByHomes(homeHolders(s, class), space))}
-			for _, v := range meta.NodesWith(s.DataNodes(), class) {
+			for _, v := range layout.NodesWith(s.DataNodes(), class) {
 				x.Nodes, x.Bricks = x.Nodes+1, x.Bricks+len(v.BricksIn(class))
 			}
 			out[i] = x

@@ -12,6 +12,8 @@ import (
 	"petal/appliance/apierr"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/exports"
 	"petal/cluster/phrase"
 )
 
@@ -73,7 +75,7 @@ func inheritGuard(ctx context.Context, node *cluster.Node, spec *cluster.DiskSpe
 	s := node.State()
 	source := s.Disk(spec.FromDisk)
 	if source == nil {
-		return nil, apierr.From(meta.NoDisk(spec.FromDisk))
+		return nil, apierr.From(disks.NoDisk(spec.FromDisk))
 	}
 	g, skipped, err := node.Targets.GuardOf(s, source)
 	if spec.Guard = g; err != nil || spec.Target == "" {
@@ -118,7 +120,7 @@ func (a *core) exportDisk(ctx context.Context, name string, w exportRequest, g *
 	}
 	err = a.publish(ctx, err)
 	if e, ok := errors.AsType[*api.Error](err); ok {
-		return &api.Error{Kind: e.Kind, Message: fmt.Sprintf("disk %q is complete, but not exported: %s", name, e.Message),
+		return &api.Error{Kind: e.Kind, Code: e.Code, Message: fmt.Sprintf("disk %q is complete, but not exported: %s", name, e.Message),
 			Advice: e.Advice + "; `petal target map` exports it"}
 	}
 	return err
@@ -158,7 +160,7 @@ func describeGuard(g *cluster.Guard) string {
 }
 
 // storedRules describes the access rules of a disk that is in no target. It is empty if there are none.
-func storedRules(node *cluster.Node, s *meta.State, d *meta.Disk) string {
+func storedRules(node *cluster.Node, s *meta.State, d *disks.Disk) string {
 	if len(s.Exports(d.ID)) > 0 {
 		return ""
 	}
@@ -180,7 +182,7 @@ func warnNotApplied(ctx context.Context, before, after *meta.State, target, disk
 	if d == nil || t == nil || len(before.Exports(d.ID)) > 0 {
 		return
 	}
-	masked := slices.ContainsFunc(t.LUNs, func(l meta.LUN) bool { return l.Disk == d.ID && len(l.Mask) > 0 })
+	masked := slices.ContainsFunc(t.LUNs, func(l exports.LUN) bool { return l.Disk == d.ID && len(l.Mask) > 0 })
 	var lacks []string
 	for _, g := range before.Guards(d.ID) {
 		if (g.Closed || len(g.ACL) > 0) && len(t.ACL) == 0 && !masked {

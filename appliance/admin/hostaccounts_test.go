@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"petal/appliance/api"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 )
 
@@ -21,7 +21,7 @@ func TestHostWithoutCHAPIsRecorded(t *testing.T) {
 		target := a.defaultTarget(prefix + name)
 		must(c.CreateDisk(ctx, api.NewDisk{Name: prefix + name, Size: 1 << 20}))
 		must(c.SetACL(ctx, target, initiators))
-		recorded := slices.ContainsFunc(a.node.State().Events(), func(e *meta.Event) bool {
+		recorded := slices.ContainsFunc(a.node.State().Events(), func(e *change.Event) bool {
 			return e.Code == "target.host-without-chap" && e.About.Name == target && strings.Contains(e.Text, "db1")
 		})
 		if !recorded || strings.Contains(warnings, "db1") != (prefix == "") {

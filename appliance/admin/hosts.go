@@ -13,15 +13,17 @@ import (
 	"petal/appliance/apierr"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 )
 
-// hosts adds, changes and removes hosts. Each change is one command of the cluster state; see meta.HostNamed.
+// hosts adds, changes and removes hosts. Each change is one command of the cluster state; see State.HostNamed.
 type hosts struct{ *core }
 
-func findHost(s *meta.State, name string) (*meta.InitiatorGroup, error) {
-	if h := meta.HostNamed(s, targetName(name)); h != nil {
+func findHost(s *meta.State, name string) (*exports.InitiatorGroup, error) {
+	if h := s.HostNamed(targetName(name)); h != nil {
 		return h, nil
 	}
 	return nil, apierr.NotFound("host", name, "petal host list")
@@ -88,14 +90,14 @@ func (a hosts) change(ctx context.Context, cmd *metapb.ChangeHost, c api.HostCha
 
 // gifts chooses a target for each disk that the host gets. If the secret is renewed, it adds the host's other targets.
 func (a hosts) gifts(ctx context.Context, s *meta.State, cmd *metapb.ChangeHost, disks []string) (out []*metapb.ChangeHost_Gift, _ error) {
-	held, who := meta.LUNsOfHost(s, cmd.Name), server.CallerOf(ctx)
+	held, who := s.LUNsOfHost(cmd.Name), server.CallerOf(ctx)
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(disks))) {
 		d := s.Disk(name)
 		if d == nil {
 			return nil, apierr.NoDisk(name)
 		}
 		target := targetName(a.defaultTarget(name))
-		if i := slices.IndexFunc(held, func(x meta.HostLUN) bool { return x.Disk == d.ID }); i >= 0 {
+		if i := slices.IndexFunc(held, func(x exports.HostLUN) bool { return x.Disk == d.ID }); i >= 0 {
 			target = held[i].Target.Name
 		} else if exports := s.Exports(d.ID); len(exports) > 0 {
 			target = exports[0].Target
@@ -140,9 +142,9 @@ func newSecret() string {
 }
 
 // openAt reports whether any initiator can use a disk at a target without a secret. t may be nil.
-func openAt(t *meta.Target, d *meta.Disk) bool {
+func openAt(t *exports.Target, d *disks.Disk) bool {
 	return t != nil && len(t.ACL) == 0 && !t.NeedsCHAP() &&
-		slices.ContainsFunc(t.LUNs, func(l meta.LUN) bool { return l.Disk == d.ID && len(l.Mask) == 0 })
+		slices.ContainsFunc(t.LUNs, func(l exports.LUN) bool { return l.Disk == d.ID && len(l.Mask) == 0 })
 }
 
 // checkNobodyLockedOut returns an error if the command would take a disk from an initiator that is logged in. Like
@@ -159,7 +161,7 @@ func (a hosts) checkNobodyLockedOut(ctx context.Context, s *meta.State, cmd *met
 			return err
 		}
 	}
-	for _, x := range meta.LUNsOfHost(s, cmd.Name) {
+	for _, x := range s.LUNsOfHost(cmd.Name) {
 		disk, losers := s.DiskByID(x.Disk).Name, cmd.Remove
 		if cmd.Delete || slices.Contains(cmd.Take, disk) {
 			losers = members
@@ -187,15 +189,17 @@ func (a hosts) checkLogins(ctx context.Context, disk, target string, loses func(
 	}
 	slices.Sort(losers)
 	var why string
+	code := api.HasSessions
 	switch losers = slices.Compact(losers); {
 	case len(losers) > 0:
 		why = fmt.Sprintf("%s %s logged in to its target, and would lose the disk", someNames(losers), phrase.Pick(len(losers), "is", "are"))
 	case len(in.Silent) > 0:
+		code = api.NodeSilent
 		why, advice = "it may be in use at "+nodeList(a.node.State(), in.Silent)+", which did not answer", "check that with `petal node list`"
 	default:
 		return nil
 	}
-	return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q: %s", disk, why), Advice: advice + ", or use --force: " + harmOfRemoval}
+	return &api.Error{Kind: api.InUse, Code: code, Message: fmt.Sprintf("disk %q: %s", disk, why), Advice: advice + ", or use --force: " + harmOfRemoval}
 }
 
 // someNames lists initiators and groups in a message. An initiator chooses its name, so the name is quoted, and cannot
@@ -213,7 +217,7 @@ func someNames(names []string) string {
 func (a hosts) warnAboutChange(ctx context.Context, before *meta.State, cmd *metapb.ChangeHost, given []string) {
 	after := a.node.State()
 	warnAboutLostDisks(ctx, before, after, cmd.Name)
-	host := meta.HostNamed(after, cmd.Name)
+	host := after.HostNamed(cmd.Name)
 	if host == nil {
 		return
 	}
@@ -227,7 +231,7 @@ func (a hosts) warnAboutChange(ctx context.Context, before *meta.State, cmd *met
 		api.Warn(ctx, fmt.Sprintf("host %s needs its new secret at its next login, also after a lost connection: "+
 			"log it out when you can, remove its stored logins on Windows, and run `petal host script %[1]s`", host.Name))
 	}
-	for _, x := range meta.LUNsOfHost(after, host.Name) {
+	for _, x := range after.LUNsOfHost(host.Name) {
 		if d := after.DiskByID(x.Disk); slices.Contains(given, d.Name) {
 			a.warnAboutGift(ctx, before, host, d, x)
 		}
@@ -237,7 +241,7 @@ func (a hosts) warnAboutChange(ctx context.Context, before *meta.State, cmd *met
 
 // warnAboutOldSessions reports the machines that are logged in to a target at which they now need the host's account.
 // Their sessions continue, so the loss of access would otherwise show only at the next restart of a node.
-func (a hosts) warnAboutOldSessions(ctx context.Context, before, after *meta.State, host *meta.InitiatorGroup) {
+func (a hosts) warnAboutOldSessions(ctx context.Context, before, after *meta.State, host *exports.InitiatorGroup) {
 	sessions, _ := a.sessionsByInitiator(ctx) // the response also lists the sessions, and reports the error
 	members := before.Initiators(host.Name)
 	for _, t := range after.TargetsNaming(host.Name) {
@@ -257,7 +261,7 @@ func (a hosts) warnAboutOldSessions(ctx context.Context, before, after *meta.Sta
 	}
 }
 
-func (a hosts) warnAboutGift(ctx context.Context, before *meta.State, host *meta.InitiatorGroup, d *meta.Disk, x meta.HostLUN) {
+func (a hosts) warnAboutGift(ctx context.Context, before *meta.State, host *exports.InitiatorGroup, d *disks.Disk, x exports.HostLUN) {
 	warn := func(format string, args ...any) { api.Warn(ctx, fmt.Sprintf(format, args...)) }
 	t, state := x.Target, a.node.State()
 	if openAt(before.Target(t.Name), d) {
@@ -289,13 +293,13 @@ func (a hosts) warnAboutGift(ctx context.Context, before *meta.State, host *meta
 // still use them under another name.
 func warnAboutLostDisks(ctx context.Context, before, after *meta.State, host string) {
 	var unexported, reachable []string
-	kept, members := meta.LUNsOfHost(after, host), before.Initiators(host)
-	for _, x := range meta.LUNsOfHost(before, host) {
+	kept, members := after.LUNsOfHost(host), before.Initiators(host)
+	for _, x := range before.LUNsOfHost(host) {
 		d := after.DiskByID(x.Disk)
-		if d == nil || slices.ContainsFunc(kept, func(y meta.HostLUN) bool { return y.Disk == x.Disk }) {
+		if d == nil || slices.ContainsFunc(kept, func(y exports.HostLUN) bool { return y.Disk == x.Disk }) {
 			continue
 		}
-		admits := func(g *meta.Guard) bool {
+		admits := func(g *exports.Guard) bool {
 			return slices.ContainsFunc(after.Initiators(g.ACL...), func(name string) bool { return slices.Contains(members, name) })
 		}
 		if len(after.Exports(d.ID)) == 0 {

@@ -9,6 +9,8 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 	"petal/placement"
@@ -23,9 +25,9 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 	}
 	out := api.AcceptedLoss{Nodes: []string{}}
 	var bricks []placement.Brick
-	var kept []meta.KeptCopy // on bricks in service
+	var kept []layout.KeptCopy // on bricks in service
 	for _, id := range ids {
-		own, wanted := meta.OutOfService(s, id), slices.DeleteFunc(s.Wanted(), func(k meta.KeptCopy) bool { return k.Node != id })
+		own, wanted := s.OutOfService(id), slices.DeleteFunc(s.Wanted(), func(k layout.KeptCopy) bool { return k.Node != id })
 		switch {
 		case len(own) > 0:
 			bricks = append(bricks, own...)
@@ -37,18 +39,18 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 		}
 		out.Nodes = append(out.Nodes, s.NameOf(id))
 	}
-	given := append(slices.Clone(bricks), meta.KeptBricks(s, kept)...)
-	out.GivenUp = append([]string{}, meta.BrickNames(s, given)...)
-	out.Losses = append(append([]string{}, meta.ForecastLoss(s, bricks)...), meta.ForecastRisks(s, bricks, given)...)
+	given := append(slices.Clone(bricks), s.KeptBricks(kept)...)
+	out.GivenUp = append([]string{}, s.BrickNames(given)...)
+	out.Losses = append(append([]string{}, s.ForecastLoss(bricks)...), s.ForecastRisks(bricks, given)...)
 	if in.DryRun || len(given) == 0 {
 		return out, nil
 	}
 	err = checkMayLoseData(ctx, s)
 	if err == nil && len(bricks) > 0 {
-		err = a.node.Submit(ctx, meta.AcceptLoss(bricks))
+		err = a.node.Submit(ctx, layout.AcceptLoss(bricks))
 	}
 	if err == nil && len(kept) > 0 {
-		err = a.node.Submit(ctx, meta.ReleaseKept(kept))
+		err = a.node.Submit(ctx, layout.ReleaseKept(kept))
 	}
 	return out, a.commit(ctx, err, "loss accepted", "nodes", out.Nodes)
 }
@@ -58,7 +60,7 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 // for which the cluster is waiting.
 func nodesToGiveUp(s *meta.State, names []string) (ids []placement.NodeID, _ error) {
 	var awaited []placement.NodeID
-	for _, b := range meta.AwaitedBricks(s) {
+	for _, b := range s.AwaitedBricks() {
 		awaited = append(awaited, b.Server)
 	}
 	if len(names) == 0 {
@@ -81,11 +83,11 @@ func nodesToGiveUp(s *meta.State, names []string) (ids []placement.NodeID, _ err
 
 // checkClearable refuses a request that only clears a disk's loss, if the disk has lost blocks and the request would have no
 // effect. Blocks that were lost individually, as in a received disk, stay unreadable until a host overwrites them.
-func checkClearable(s *meta.State, d *meta.Disk, c api.DiskChange) error {
-	if c != (api.DiskChange{ClearLoss: true}) || d.Loss != (meta.Loss{}) || len(s.NeededBy(d)) > 0 {
+func checkClearable(s *meta.State, d *disks.Disk, c api.DiskChange) error {
+	if c != (api.DiskChange{ClearLoss: true}) || d.Loss != (disks.Loss{}) || len(s.NeededBy(d)) > 0 {
 		return nil
 	}
-	for _, x := range meta.ListLost(s) {
+	for _, x := range s.ListLost() {
 		if x.Disk.ID != d.ID || x.Snapshot != nil {
 			continue
 		}
@@ -105,11 +107,11 @@ const salvageWait = 20 * time.Second
 
 // salvage clears the loss of a disk after filling its lost blocks from the kept copies. If that takes long, it continues
 // in the background.
-func (a disks) salvage(ctx context.Context, d *meta.Disk) error {
+func (a diskService) salvage(ctx context.Context, d *disks.Disk) error {
 	if err := a.node.Submit(ctx, &metapb.Salvage{Disk: d.ID[:]}); err != nil {
 		return apierr.From(err)
 	}
-	for end := time.Now().Add(salvageWait); slices.ContainsFunc(a.node.State().Kept(), func(k meta.KeptCopy) bool { return k.Salvaging(d.ID) }); {
+	for end := time.Now().Add(salvageWait); slices.ContainsFunc(a.node.State().Kept(), func(k layout.KeptCopy) bool { return k.Salvaging(d.ID) }); {
 		if time.Now().After(end) {
 			api.Warn(ctx, "the lost blocks are still being filled from an older copy; the loss is cleared afterwards (see `petal job list`)")
 			return nil
@@ -120,7 +122,7 @@ func (a disks) salvage(ctx context.Context, d *meta.Disk) error {
 		case <-time.After(100 * time.Millisecond):
 		}
 	}
-	if now := a.node.State().DiskByID(d.ID); now != nil && now.Loss != (meta.Loss{}) {
+	if now := a.node.State().DiskByID(d.ID); now != nil && now.Loss != (disks.Loss{}) {
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the filling of the lost blocks of disk %q was interrupted, so its loss remains", d.Name),
 			Advice: "`petal events` shows the reason; repeat the command"}
 	}

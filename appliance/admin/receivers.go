@@ -12,7 +12,7 @@ import (
 	"petal/appliance/config"
 	"petal/appliance/notify"
 	"petal/cluster"
-	"petal/cluster/meta"
+	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 )
@@ -20,7 +20,7 @@ import (
 // receivers manages the notification settings of the cluster.
 type receivers struct{ *core }
 
-// storedSettings is the content of meta.Destination.Settings, before its encryption. It is stored as JSON.
+// storedSettings is the content of logins.Destination.Settings, before its encryption. It is stored as JSON.
 type storedSettings struct {
 	URL      string   `json:"url,omitempty"`
 	To       []string `json:"to,omitempty"`
@@ -38,8 +38,8 @@ func (x storedSettings) config() config.Notify {
 
 var errUnreadableSettings = errors.New("the settings cannot be decrypted with this node's key; set them again with `petal notify`")
 
-func (a receivers) settingsOf(d meta.Destination) (x storedSettings, err error) {
-	text, err := cluster.Settings{Trust: a.node.Trust}.Decrypt(meta.DestinationOwner, d.Settings)
+func (a receivers) settingsOf(d logins.Destination) (x storedSettings, err error) {
+	text, err := cluster.Settings{Trust: a.node.Trust}.Decrypt(logins.DestinationOwner, d.Settings)
 	if err != nil || json.Unmarshal(text, &x) != nil {
 		return storedSettings{}, errUnreadableSettings
 	}
@@ -56,7 +56,7 @@ func (a receivers) NotifySettings(context.Context) (api.NotifySettings, error) {
 		}
 		out.Receivers = append(out.Receivers, r)
 	}
-	for _, d := range meta.Destinations(s) {
+	for _, d := range s.NotifyDestinations() {
 		progress := s.Delivery(d.Receiver)
 		r := api.Receiver{Kind: d.Kind, Source: "cluster", Since: &d.Created, Error: progress.Failed}
 		x, err := a.settingsOf(d)
@@ -127,16 +127,16 @@ func (a receivers) setDestination(ctx context.Context, kind string, change setti
 	if err := a.node.Sync(ctx); err != nil {
 		return api.NotifySettings{}, apierr.From(err)
 	}
-	d, _ := meta.DestinationOf(a.node.State(), kind)
+	d, _ := a.node.State().DestinationOf(kind)
 	old, _ := a.settingsOf(d) // empty if there are none, or if they are unreadable
 	x, text, err := change(old)
 	if err != nil {
-		return api.NotifySettings{}, &api.Error{Kind: api.Invalid, Message: err.Error(), Advice: config.HintOf(err)}
+		return api.NotifySettings{}, &api.Error{Kind: api.Invalid, Message: err.Error(), Advice: phrase.HintOf(err)}
 	}
 	was, _ := json.Marshal(old)
 	if now, _ := json.Marshal(x); string(now) != string(was) {
 		cmd := &metapb.SetDestination{Kind: kind, Replaces: d.Receiver, Text: text, SameAddress: notify.SameAddress(kind, old.config(), x.config()),
-			EncryptedSettings: cluster.Settings{Trust: a.node.Trust}.Encrypt(meta.DestinationOwner, now)}
+			EncryptedSettings: cluster.Settings{Trust: a.node.Trust}.Encrypt(logins.DestinationOwner, now)}
 		if err := a.publish(ctx, a.node.Submit(ctx, cmd)); err != nil {
 			return api.NotifySettings{}, err
 		}
@@ -156,12 +156,12 @@ func (a receivers) removeDestination(ctx context.Context, kind string) error {
 	if err := a.node.Sync(ctx); err != nil {
 		return apierr.From(err)
 	}
-	d, _ := meta.DestinationOf(a.node.State(), kind)
+	d, _ := a.node.State().DestinationOf(kind)
 	return a.publish(ctx, a.node.Submit(ctx, &metapb.SetDestination{Kind: kind, Replaces: d.Receiver}))
 }
 
 func (n notifiedNode) Destinations() (out []notify.Destination) {
-	for _, d := range meta.Destinations(n.a.node.State()) {
+	for _, d := range n.a.node.State().NotifyDestinations() {
 		x, err := receivers(n.a).settingsOf(d)
 		out = append(out, notify.Destination{Receiver: d.Receiver, Kind: d.Kind, Settings: x.config(), Err: err, After: d.After, Until: d.Until})
 	}

@@ -7,6 +7,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/cluster/meta"
+	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
 )
 
@@ -45,7 +46,7 @@ func (a tokens) describeRevocation(s *meta.State) api.Revocation {
 			out.CHAPTargets = append(out.CHAPTargets, t.Name)
 		}
 	}
-	s.StoredGuards(func(id meta.ID, g *meta.Guard) {
+	s.StoredGuards(func(id meta.ID, g *exports.Guard) {
 		if d := s.DiskByID(id); d != nil && len(g.Secrets()) > 0 {
 			out.CHAPDisks = append(out.CHAPDisks, d.Name)
 		}
@@ -53,14 +54,14 @@ func (a tokens) describeRevocation(s *meta.State) api.Revocation {
 	for _, r := range s.Replications() {
 		out.Replications = append(out.Replications, s.DiskByID(r.Disks[0]).Name)
 	}
-	for _, x := range meta.BackupStores(s) {
+	for _, x := range s.BackupStores() {
 		out.BackupStores = append(out.BackupStores, x.Name)
 	}
 	out.Users = describeUsers(s)
-	if x := meta.PeopleOf(s).OpenID; x != nil {
+	if x := s.People().OpenID; x != nil {
 		out.OIDCIssuer = x.Issuer
 	}
-	for _, d := range meta.Destinations(s) {
+	for _, d := range s.NotifyDestinations() {
 		if d.Until == 0 {
 			out.Notify = append(out.Notify, d.Kind)
 		}

@@ -12,6 +12,8 @@ import (
 	"petal/appliance/export"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/phrase"
 )
 
@@ -87,14 +89,14 @@ func (a *core) checkUnused(ctx context.Context, thing, harm string, targets func
 	return cutOff, inUse(s.Nodes(), thing, harm, list, count)
 }
 
-func (a *core) checkDiskUnused(ctx context.Context, d *meta.Disk, harm string) (cutOff bool, err error) {
+func (a *core) checkDiskUnused(ctx context.Context, d *disks.Disk, harm string) (cutOff bool, err error) {
 	return a.checkUnused(ctx, fmt.Sprintf("disk %q", d.Name), harm, func(s *meta.State) []string {
 		return exportingTargets(s, d.ID)
 	})
 }
 
 // inUse returns an error if the targets have sessions, or if a node has not answered.
-func inUse(members []*meta.Node, thing, harm string, targets []string, count cluster.SessionCount) error {
+func inUse(members []*layout.Node, thing, harm string, targets []string, count cluster.SessionCount) error {
 	if len(targets) == 0 {
 		return nil
 	}
@@ -116,7 +118,9 @@ func inUse(members []*meta.Node, thing, harm string, targets []string, count clu
 		return nil
 	}
 	var what, advice []string
+	code := api.NodeSilent
 	if total > 0 {
+		code = api.HasSessions
 		used, list := "in use by "+phrase.Count(total, "session"), "`petal session list` shows them"
 		if len(members) > 1 {
 			used, list = used+", "+strings.Join(at, ", "), "`petal session list` on "+phrase.And(nodes)+" shows them"
@@ -127,6 +131,6 @@ func inUse(members []*meta.Node, thing, harm string, targets []string, count clu
 		who := phrase.And(silent)
 		what, advice = append(what, "it may be in use at "+who+", which did not answer"), append(advice, "check "+who+" with `petal node list`")
 	}
-	return &api.Error{Kind: api.InUse, Message: thing + ": " + strings.Join(what, "; and "),
+	return &api.Error{Kind: api.InUse, Code: code, Message: thing + ": " + strings.Join(what, "; and "),
 		Advice: strings.Join(advice, ", and ") + ", or use --force: " + harm}
 }

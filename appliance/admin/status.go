@@ -14,6 +14,7 @@ import (
 	"petal/cluster"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/query"
 	"petal/placement"
 	"petal/target"
@@ -130,7 +131,7 @@ func describePortal(p target.PortalInfo, group uint16) api.Portal {
 func describeBrick(b cluster.BrickStatus) api.Brick {
 	out := api.Brick{Path: b.Path, State: "ok", Direct: b.Direct, Used: b.Used, Available: b.Available, Total: b.Total,
 		JournalUsed: b.JournalUsed, JournalCapacity: b.JournalCapacity, JournalDir: b.JournalDir, ChecksumErrors: b.ChecksumErrors,
-		Encrypted: b.Encrypted, Locked: errors.Is(b.Failed, meta.ErrDriveLocked), JournalFailed: b.JournalFailed}
+		Encrypted: b.Encrypted, Locked: errors.Is(b.Failed, layout.ErrDriveLocked), JournalFailed: b.JournalFailed}
 	if b.Failed != nil {
 		out.State, out.Error, out.Opening = "failed", b.Failed.Error(), errors.Is(b.Failed, cluster.ErrOpening)
 	}
@@ -143,7 +144,7 @@ func (a status) clusterStatus(s *meta.State) api.Cluster {
 	out := api.Cluster{ID: meta.UUID(s.ClusterID()), Name: s.Name(), Voters: []string{},
 		Quorum: agreed.Quorum, Lease: a.node.Leased(), CutOff: a.node.Isolation.From(),
 		Alone: a.conf.Cluster.Listen == "", Plain: a.conf.Cluster.Listen != "" && a.conf.Cluster.Plain, Release: s.Release(),
-		TimeScale: describeTimeScale(s, a.node.Times()), Encrypted: meta.RequiresEncryption(s)}
+		TimeScale: describeTimeScale(s, a.node.Times()), Encrypted: s.RequiresEncryption()}
 	if agreed.Leader != 0 {
 		out.Leader = s.NameOf(agreed.Leader)
 	}

@@ -14,6 +14,7 @@ import (
 	"petal/appliance/people"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
 )
 
@@ -24,13 +25,13 @@ const adviceDashboard = "set `listen` under [admin] in petal.toml, and run `syst
 
 func (a users) settings() cluster.Settings { return cluster.Settings{Trust: a.node.Trust} }
 
-func describeUser(u meta.User) api.User {
+func describeUser(u logins.User) api.User {
 	return api.User{Name: u.Name, Role: api.Role(u.Role), Created: u.Created, Changed: u.Changed}
 }
 
 func describeUsers(s *meta.State) []api.User {
 	out := []api.User{}
-	for _, u := range meta.PeopleOf(s).Users() {
+	for _, u := range s.People().Users() {
 		out = append(out, describeUser(u))
 	}
 	return out
@@ -42,7 +43,7 @@ func (a users) ListUsers(context.Context) ([]api.User, error) {
 
 // prepare precedes a command that admits somebody. It returns the current state, at a time at which the caller was
 // still admitted. It also makes sure that a standalone node has a certificate for its dashboard.
-func (a users) prepare(ctx context.Context) (*meta.People, error) {
+func (a users) prepare(ctx context.Context) (*logins.People, error) {
 	if err := a.node.Sync(ctx); err != nil {
 		return nil, apierr.From(err)
 	}
@@ -50,7 +51,7 @@ func (a users) prepare(ctx context.Context) (*meta.People, error) {
 	if err := cmp.Or(server.CheckCaller(ctx), s.CheckRelease(meta.Command(&metapb.AddUser{}))); err != nil {
 		return nil, apierr.From(err)
 	}
-	return meta.PeopleOf(s), apierr.From(a.settings().EnsureAuthority(ctx))
+	return s.People(), apierr.From(a.settings().EnsureAuthority(ctx))
 }
 
 func (a users) encryptedPassword(ctx context.Context, name, password string) ([]byte, error) {
@@ -58,7 +59,7 @@ func (a users) encryptedPassword(ctx context.Context, name, password string) ([]
 	if err != nil {
 		return nil, err
 	}
-	return a.settings().Encrypt(meta.PasswordOwner(name), hash), nil
+	return a.settings().Encrypt(logins.PasswordOwner(name), hash), nil
 }
 
 // AddUser adds a user. On return, all nodes accept the password.
@@ -100,7 +101,7 @@ func (a users) changedUser(ctx context.Context, name string, err error) (api.Use
 	if err := a.publish(ctx, err); err != nil {
 		return api.User{}, err
 	}
-	u, found := meta.PeopleOf(a.node.State()).User(name)
+	u, found := a.node.State().People().User(name)
 	if !found { // removed concurrently
 		return api.User{}, apierr.NotFound("user", name, "petal user list")
 	}
@@ -116,8 +117,9 @@ func (a users) RemoveUser(ctx context.Context, name string) error {
 }
 
 func (a users) warnOfNoAdmin(ctx context.Context) {
-	p := meta.PeopleOf(a.node.State())
-	if !slices.ContainsFunc(p.Users(), func(u meta.User) bool { return api.Role(u.Role) == api.Admin }) && (p.OpenID == nil || len(p.OpenID.AdminGroups) == 0) {
+	p := a.node.State().People()
+	if !slices.ContainsFunc(p.Users(), func(u logins.User) bool { return api.Role(u.Role) == api.Admin }) &&
+		(p.OpenID == nil || len(p.OpenID.AdminGroups) == 0) {
 		api.Warn(ctx, "no user has the role admin; `petal user link` on a node prints a link that logs in as one")
 	}
 }
@@ -134,13 +136,13 @@ func (a users) CreateLoginLink(ctx context.Context) (api.LoginLink, error) {
 	if err := a.publish(ctx, a.node.Submit(ctx, &metapb.CreateLoginLink{Hash: hash})); err != nil {
 		return api.LoginLink{}, err
 	}
-	link, _ := meta.PeopleOf(a.node.State()).Link(hash)
-	return api.LoginLink{URL: url, Expires: link.Created.Add(meta.LoginLinkLife)}, nil
+	link, _ := a.node.State().People().Link(hash)
+	return api.LoginLink{URL: url, Expires: link.Created.Add(logins.LoginLinkLife)}, nil
 }
 
 func (a users) OIDCProvider(ctx context.Context) (api.OIDCProvider, error) {
 	out := api.OIDCProvider{}
-	if x := meta.PeopleOf(a.node.State()).OpenID; x != nil {
+	if x := a.node.State().People().OpenID; x != nil {
 		out = api.OIDCProvider{Issuer: x.Issuer, ClientID: x.ClientID, Confidential: len(x.Secret) > 0, OwnCA: len(x.CA) > 0, Scopes: x.Scopes,
 			GroupsClaim: x.GroupsClaim, AdminGroups: x.AdminGroups, OperatorGroups: x.OperatorGroups, ViewerGroups: x.ViewerGroups}
 	}
@@ -161,8 +163,8 @@ func (a users) SetOIDCProvider(ctx context.Context, c api.OIDCChange) (api.OIDCP
 	if err != nil {
 		return api.OIDCProvider{}, err
 	}
-	old := *cmp.Or(before.OpenID, &meta.OpenID{})
-	x, err := people.ChangedProvider(old, c, func(secret []byte) []byte { return a.settings().Encrypt(meta.OpenIDOwner, secret) })
+	old := *cmp.Or(before.OpenID, &logins.OpenID{})
+	x, err := people.ChangedProvider(old, c, func(secret []byte) []byte { return a.settings().Encrypt(logins.OpenIDOwner, secret) })
 	if err == nil && (x.Issuer != old.Issuer || !bytes.Equal(x.CA, old.CA)) {
 		err = people.CheckProvider(ctx, &x)
 		if e, ok := errors.AsType[*api.Error](err); ok {
@@ -175,7 +177,7 @@ func (a users) SetOIDCProvider(ctx context.Context, c api.OIDCChange) (api.OIDCP
 	if err != nil {
 		return api.OIDCProvider{}, err
 	}
-	groups := func(x meta.OpenID) []string { return slices.Concat(x.AdminGroups, x.OperatorGroups, x.ViewerGroups) }
+	groups := func(x logins.OpenID) []string { return slices.Concat(x.AdminGroups, x.OperatorGroups, x.ViewerGroups) }
 	if dropped := without(groups(old), groups(x)); len(dropped) > 0 {
 		api.Warn(ctx, "these groups no longer have a role: "+someNames(dropped))
 	}

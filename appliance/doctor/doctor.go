@@ -10,12 +10,13 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"petal/appliance/api"
 	"petal/appliance/config"
-	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 )
 
 // code identifies a kind of finding. A released code never changes. Each has a row in docs/doctor.md.
@@ -86,7 +87,9 @@ func (r *report) findings() []api.Condition {
 	return Sorted(r.found)
 }
 
-func advice(text string) api.Fix { return api.Fix{Description: text} }
+func advice(text string, suggested ...string) api.Fix {
+	return api.Fix{Description: text, Suggested: strings.Join(suggested, "\n")}
+}
 
 // Sorted joins lists of findings, and puts the most severe first. The result is not nil.
 func Sorted(lists ...[]api.Condition) []api.Condition {
@@ -108,7 +111,7 @@ type Machine struct {
 
 	// The remaining fields are known only to a running node.
 	Portals []api.Portal
-	Others  []*meta.Node             // the other members
+	Others  []*layout.Node           // the other members
 	Clocks  map[string]time.Duration // how far the clock of each other node is ahead of this one's
 }
 

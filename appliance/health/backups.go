@@ -9,6 +9,9 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/plans"
 	"petal/cluster/phrase"
 )
 
@@ -16,17 +19,17 @@ import (
 const firstBackupTime = 24 * time.Hour
 
 // SortedBackupPlans returns all plans, sorted by the name of their first disk and then by their store.
-func SortedBackupPlans(s *meta.State) []*meta.BackupPlan {
-	all := meta.BackupPlans(s)
-	slices.SortFunc(all, func(a, b *meta.BackupPlan) int {
+func SortedBackupPlans(s *meta.State) []*plans.BackupPlan {
+	all := s.BackupPlans()
+	slices.SortFunc(all, func(a, b *plans.BackupPlan) int {
 		return cmp.Or(cmp.Compare(s.DiskByID(a.Disks[0]).Name, s.DiskByID(b.Disks[0]).Name), cmp.Compare(a.Store, b.Store))
 	})
 	return all
 }
 
 // BackupPlan describes a plan, and whether it is late or failing. It does not fill in Percent.
-func BackupPlan(s *meta.State, x *meta.BackupPlan, now time.Time) api.BackupPlan {
-	out := api.BackupPlan{Replicas: x.Follows(s), Error: x.Failed, Hint: x.Advice, Failures: x.Failures,
+func BackupPlan(s *meta.State, x *plans.BackupPlan, now time.Time) api.BackupPlan {
+	out := api.BackupPlan{Replicas: s.PlanFollows(x), Error: x.Failed, Hint: x.Advice, Failures: x.Failures,
 		NewBackupPlan: api.NewBackupPlan{Disks: DiskNames(s, x.Disks), Store: x.Store, Every: uint64(x.Every / time.Second),
 			At: TimeOfDay(x.Schedule), Zone: x.Zone, Keep: uint64(x.KeepFor / time.Second), Lock: x.Lock}}
 	lacking := func(id meta.ID) bool { return SnapshotOfCut(s, id, x.Sent) == nil } // a disk may have joined the plan since
@@ -41,8 +44,8 @@ func BackupPlan(s *meta.State, x *meta.BackupPlan, now time.Time) api.BackupPlan
 	if next := SnapshotOfCut(s, x.Disks[0], x.Sending); next != nil {
 		out.Sending = next.Name
 	}
-	if out.Damage = backupDamage(s, x, sent); !x.ExpiryPaused.Passed(s, now) {
-		out.ExpiryPaused = new(x.ExpiryPaused.Expected(s, now))
+	if out.Damage = backupDamage(s, x, sent); !s.Passed(x.ExpiryPaused, now) {
+		out.ExpiryPaused = new(s.ExpectedEnd(x.ExpiryPaused, now))
 	}
 	if !x.Since.IsZero() {
 		out.Failing = &x.Since
@@ -61,12 +64,12 @@ func BackupPlan(s *meta.State, x *meta.BackupPlan, now time.Time) api.BackupPlan
 
 // backupDamage returns the latest report of damaged backups since the plan's last snapshot was taken, or "". The report
 // thus remains while the damaged backups are replaced, and until one more backup is complete. sent may be nil.
-func backupDamage(s *meta.State, x *meta.BackupPlan, sent *meta.Snapshot) string {
+func backupDamage(s *meta.State, x *plans.BackupPlan, sent *disks.Snapshot) string {
 	for _, e := range slices.Backward(s.Events()) {
 		if sent != nil && e.Time.Before(sent.Created) {
 			break
 		}
-		if e.Code == meta.BackupChainBroken && e.ID == meta.UUID(x.ID) {
+		if e.Code == plans.BackupChainBroken && e.ID == meta.UUID(x.ID) {
 			return e.Text
 		}
 	}
@@ -74,7 +77,7 @@ func backupDamage(s *meta.State, x *meta.BackupPlan, sent *meta.Snapshot) string
 }
 
 // TimeOfDay returns the time of day of a schedule, such as "02:00", or "" if the schedule has the default.
-func TimeOfDay(x *meta.Schedule) string {
+func TimeOfDay(x *plans.Schedule) string {
 	if x.At == 0 && x.Zone == "" {
 		return ""
 	}
@@ -82,7 +85,7 @@ func TimeOfDay(x *meta.Schedule) string {
 }
 
 // planCommand returns the command that creates a plan with its present settings.
-func planCommand(s *meta.State, x *meta.BackupPlan) string {
+func planCommand(s *meta.State, x *plans.BackupPlan) string {
 	command := fmt.Sprintf("petal backup set %s --to %s --every %s --keep %s", strings.Join(DiskNames(s, x.Disks), ","), x.Store,
 		phrase.Duration(x.Every), phrase.Duration(x.KeepFor))
 	if at := TimeOfDay(x.Schedule); at != "" {
@@ -101,7 +104,7 @@ func (c *checker) lacksData(disk meta.ID) bool {
 
 func checkBackups(c *checker) {
 	for _, x := range SortedBackupPlans(c.s) {
-		b, subject := BackupPlan(c.s, x, c.Now), subjectOf(c.s, x.About(c.s))
+		b, subject := BackupPlan(c.s, x, c.Now), subjectOf(c.s, c.s.AboutPlan(x))
 		opening := fmt.Sprintf("%s %s not backed up to store %s", phrase.Named("disk", b.Disks), phrase.Pick(len(b.Disks), "is", "are"), b.Store)
 		switch {
 		case x.Failed != "": // a failing schedule has its own condition
@@ -115,7 +118,7 @@ func checkBackups(c *checker) {
 				look("restore the lost data from the last whole backup, which is kept if there is one", "petal backup list URL"),
 				look("when the disk is whole again, make a new backup", again))
 		}
-		if !c.s.Supports(meta.TravellingLoss) && slices.ContainsFunc(x.Disks, c.lacksData) {
+		if !c.s.Supports(change.TravellingLoss) && slices.ContainsFunc(x.Disks, c.lacksData) {
 			c.add(backupIncomplete, subject, fmt.Sprintf("a disk that is backed up to store %s has lost data, "+
 				"and nodes of petal 0.3 let its last whole backup expire like any other", b.Store),
 				look("restore the lost data, or upgrade all nodes; until then, keep the backups for longer",

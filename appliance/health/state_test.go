@@ -14,6 +14,8 @@ import (
 	"petal/appliance/api"
 	"petal/cluster/consensus"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
 	"petal/journal/vfs"
@@ -35,7 +37,9 @@ func (nobody) Send(placement.NodeID, []byte) bool { return false }
 func TestHealthOfAState(t *testing.T) { synctest.Test(t, healthOfAState) }
 
 // agreeing returns a function that applies commands to the state of a new cluster.
-func agreeing(t *testing.T) func(...*metapb.Command) *meta.State { return agreeingAt(t, meta.Release) }
+func agreeing(t *testing.T) func(...*metapb.Command) *meta.State {
+	return agreeingAt(t, change.Release)
+}
 
 func agreeingAt(t *testing.T, release uint32) func(...*metapb.Command) *meta.State {
 	g, err := consensus.Open(consensus.Config{FS: vfs.NewMemory(64 << 20), Dir: "meta", Self: 1, Clock: still{time.Now().Add(-time.Hour)},
@@ -61,11 +65,11 @@ func agreeingAt(t *testing.T, release uint32) func(...*metapb.Command) *meta.Sta
 }
 
 func start(id uint32) *metapb.Command {
-	return meta.Command(&metapb.Start{Node: id, Release: meta.Release})
+	return meta.Command(&metapb.Start{Node: id, Release: change.Release})
 }
 
 func join(name string) *metapb.Command {
-	return meta.Command(&metapb.Join{Name: name, Release: meta.Release})
+	return meta.Command(&metapb.Join{Name: name, Release: change.Release})
 }
 
 func create(name string, id byte, scheme string) *metapb.Command {
@@ -112,7 +116,7 @@ func healthOfAState(t *testing.T) {
 	says(s, well, "quorum-at-risk", "only n1 is a voter: its loss would stop the whole cluster")
 	says(s, api.Cluster{}, "no-lease no-quorum", "`petal config peers ADDRESSES && systemctl restart petal`")
 	says(s, api.Cluster{CutOff: []string{"n2", "n3"}}, "no-lease no-quorum node-cut-off", "n1 (h1:1)")
-	changing := s.ApplyConf(s.Term(), s.Index()+1, meta.Conf{Voters: []placement.NodeID{1, 2, 3}, Outgoing: []placement.NodeID{1}}, nil)
+	changing := s.ApplyConf(s.Term(), s.Index()+1, layout.Conf{Voters: []placement.NodeID{1, 2, 3}, Outgoing: []placement.NodeID{1}}, nil)
 	if needed := NeededVoters(changing); !slices.Equal(needed, []string{"n1"}) {
 		t.Errorf("while the only voter is joined by two others, the needed nodes are %v", needed)
 	}

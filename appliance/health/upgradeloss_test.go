@@ -8,6 +8,7 @@ import (
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/plans"
 )
 
 // TestLossDuringUpgrade checks that the status warns of a backed-up disk with a loss while older nodes may delete backups.
@@ -20,7 +21,7 @@ func TestLossDuringUpgrade(t *testing.T) {
 			warns := func(s *meta.State) bool {
 				return strings.Contains(fmt.Sprint(Problems(s, Facts{Self: 1, Cluster: working})), "let its last whole backup expire")
 			}
-			whole := agree(meta.Command((&meta.BackupStore{Name: "nas", URL: "s3://b", Recipients: []string{"age1"}, Secrets: []byte("x")}).Command(nil)),
+			whole := agree(meta.Command((&plans.BackupStore{Name: "nas", URL: "s3://b", Recipients: []string{"age1"}, Secrets: []byte("x")}).Command(nil)),
 				meta.Command(&metapb.BackupPlan{Id: plan[:], Store: "nas", EveryS: 3600, KeepS: 86400, Disks: [][]byte{disk[:]}}))
 			lossy := agree(meta.Command(&metapb.Note{Kind: "loss", Text: "lost", Lost: []*metapb.SeenLink{{Gmap: s.Links()[0].GMap}}}))
 			if warns(whole) || warns(lossy) != want {

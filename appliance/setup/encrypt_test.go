@@ -15,6 +15,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/config"
 	"petal/cluster/credential"
+	"petal/cluster/phrase"
 )
 
 const (
@@ -275,7 +276,7 @@ func TestWrappedNodeGetsNoNewKey(t *testing.T) {
 	wrapping, _ := credential.New([]byte(key))
 	r.write(config.DefaultDir+"/seal.key", string(wrapping.Wrap([]byte("secret"))))
 	for _, given := range []NodeKey{"", newNodeKey(), key} {
-		err := keysOf(r.m).provideKey(t.Context(), &facts{}, Encryption{aKeyFile, given}, nil, r.say)
+		err := r.m.keysOf().provideKey(t.Context(), &facts{}, Encryption{aKeyFile, given}, nil, r.say)
 		if (err == nil) != (given == key) || r.m.exists(keyFile) != (given == key) {
 			t.Errorf("with the recovery key %q: %v", given, err)
 		}
@@ -361,8 +362,8 @@ func TestSourceIsChecked(t *testing.T) {
 		r.write("/media/short", "password\n")
 		r.write("/media/shared", "")
 		os.Chmod(r.m.root+"/media/shared", 0o777)
-		if err := r.add(source); err == nil || !strings.Contains(err.Error()+config.HintOf(err), want) || r.label != "" || r.m.exists(keyFile) {
-			t.Errorf("%s: %v, hint %q, want %s", source, err, config.HintOf(err), want)
+		if err := r.add(source); err == nil || !strings.Contains(err.Error()+phrase.HintOf(err), want) || r.label != "" || r.m.exists(keyFile) {
+			t.Errorf("%s: %v, hint %q, want %s", source, err, phrase.HintOf(err), want)
 		}
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/config"
 	"petal/appliance/offline"
+	"petal/cluster/phrase"
 )
 
 // Machine is the computer to set up. Setup changes the machine only by running programs. It runs them through the
@@ -86,7 +87,7 @@ func (m *Machine) inspect(ctx context.Context, o *Options) (*facts, error) {
 		return nil, err
 	}
 	f.systemd, f.kept = m.exists("/run/systemd/system"), m.exists(keptConfig)
-	if err := keysOf(m).inspectKey(f, o.Encryption); err != nil {
+	if err := m.keysOf().inspectKey(f, o.Encryption); err != nil {
 		return nil, err
 	}
 	if conf, err := config.Parse(config.DefaultFile, f.config); err == nil {
@@ -238,7 +239,7 @@ func (m *Machine) runStep(ctx context.Context, s step, progress func(string)) er
 
 // addHint appends a hint to the one that the error may already have.
 func addHint(err error, hint string) error {
-	if first := config.HintOf(err); first != "" {
+	if first := phrase.HintOf(err); first != "" {
 		hint = first + "; " + hint
 	}
 	return config.WithHint(err, hint)

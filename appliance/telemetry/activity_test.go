@@ -17,6 +17,7 @@ import (
 	"petal/appliance/api"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/query"
 )
 
@@ -191,7 +192,7 @@ func FuzzReports(f *testing.F) {
 }
 
 func TestReachableAt(t *testing.T) {
-	member := &meta.Node{Addresses: []string{"0.0.0.0:3259", "[2001:db8::1]:3259"}}
+	member := &layout.Node{Addresses: []string{"0.0.0.0:3259", "[2001:db8::1]:3259"}}
 	for listen, want := range map[string]string{"": "", "127.0.0.1:9": "127.0.0.1:9", "name:9": "name:9",
 		":9": "[2001:db8::1]:9", "0.0.0.0:9": "[2001:db8::1]:9", "[::]:9": "[2001:db8::1]:9"} {
 		if got := reachableAt(listen, member); got != want {
@@ -247,7 +248,7 @@ func FuzzGrowthFile(f *testing.F) {
 		now, bricks := time.Unix(100, 0), []cluster.BrickStatus{{Number: 0}}
 		dir := t.TempDir()
 		os.WriteFile(filepath.Join(dir, growthFile), []byte(text), 0o600)
-		g.restore(dir, openStore(dir), &meta.Node{Bricks: []meta.ID{{1}}}, now)
+		g.restore(dir, openStore(dir), nodeWithBrick(meta.ID{1}), now)
 		g.sample(bricks, now)
 		if _, err := json.Marshal(g.describe(bricks, now)); err != nil {
 			t.Error(err)

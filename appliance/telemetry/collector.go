@@ -13,6 +13,8 @@ import (
 	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/control"
+	"petal/cluster/meta/disks"
 	"petal/placement"
 )
 
@@ -129,8 +131,8 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descNodes, float64(st.Cluster.Nodes-st.Cluster.Up), "down")
 	state := c.Node.State()
 	c.collectNodes(gauge, st, state)
-	gauge(descMoves, float64(len(state.Moves(time.Now()))))
-	for _, x := range meta.BackupPlans(state) {
+	gauge(descMoves, float64(len(control.Moves(state, time.Now()))))
+	for _, x := range state.BackupPlans() {
 		b := health.BackupPlan(state, x, time.Now())
 		for _, disk := range b.Disks {
 			gauge(descBackupFails, float64(b.Failures), disk, b.Store)
@@ -155,7 +157,7 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, a := range state.Access() {
 		if a.Quota != 0 {
 			gauge(descQuota, float64(a.Quota), a.Name)
-			gauge(descQuotaUsed, float64(meta.QuotaUsed(state, a)), a.Name)
+			gauge(descQuotaUsed, float64(state.QuotaUsed(a)), a.Name)
 		}
 	}
 	gauge(descResynced, float64(c.resynced()))
@@ -269,7 +271,7 @@ func (c nodeCollector) collectLimits(ch chan<- prometheus.Metric) {
 		if p == nil { // this node does not serve the disk
 			continue
 		}
-		if held, waited := p.Stats(); held > 0 || waited > 0 || d.Limits != (meta.Limits{}) {
+		if held, waited := p.Stats(); held > 0 || waited > 0 || d.Limits != (disks.Limits{}) {
 			ch <- prometheus.MustNewConstMetric(descHeld, prometheus.GaugeValue, float64(held), d.Name)
 			ch <- prometheus.MustNewConstMetric(descHeldFor, prometheus.CounterValue, waited.Seconds(), d.Name)
 		}

@@ -12,7 +12,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/appliance/history"
-	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/phrase"
 	"petal/cluster/query"
 )
@@ -70,7 +70,7 @@ func (m *Monitor) History(ctx context.Context, q api.HistoryQuery) (api.History,
 		}
 		question.Key = diskKey(d.ID)
 	case q.Node != "":
-		if members = slices.DeleteFunc(slices.Clone(state.Nodes()), func(v *meta.Node) bool { return v.Name != q.Node }); len(members) == 0 {
+		if members = slices.DeleteFunc(slices.Clone(state.Nodes()), func(v *layout.Node) bool { return v.Name != q.Node }); len(members) == 0 {
 			return api.History{}, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("there is no node %q", q.Node),
 				Advice: "`petal node list` shows the nodes"}
 		}
@@ -83,7 +83,7 @@ func (m *Monitor) History(ctx context.Context, q api.HistoryQuery) (api.History,
 			out.Problems = append(out.Problems, name+": "+problem)
 		}
 	}
-	if q.Disk != "" && len(out.Points) == 0 && len(meta.AllDisks(state)) >= history.MaxSeries-len(members) {
+	if q.Disk != "" && len(out.Points) == 0 && len(state.AllDisks()) >= history.MaxSeries-len(members) {
 		out.Problems = append(out.Problems, "the history has room for about "+phrase.Count(history.MaxSeries, "disk")+", and the cluster has more")
 	}
 	return out, nil
@@ -102,7 +102,7 @@ type intervalSum struct {
 //
 // It divides the sum of the counts by the longest time that a node has recorded. Adding each node's own rate would
 // count a host twice if it moved from a node that stopped to another one.
-func mergeHistory(answers map[string]historyAnswer, members []*meta.Node, step time.Duration, key history.Key, withPromised bool) []api.HistoryPoint {
+func mergeHistory(answers map[string]historyAnswer, members []*layout.Node, step time.Duration, key history.Key, withPromised bool) []api.HistoryPoint {
 	sums := map[int64]*intervalSum{}
 	for name, a := range answers {
 		for _, x := range a.Intervals {

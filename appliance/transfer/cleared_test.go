@@ -7,14 +7,16 @@ import (
 
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/plans"
 )
 
 // TestBackupLearnsOfClearedLoss checks that only the first backup after a loss is told of it, also in a replica.
 func TestBackupLearnsOfClearedLoss(t *testing.T) {
 	ctx, node := t.Context(), loneNode(t)
 	d := must(node.CreateDisk(ctx, cluster.DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 512}))
-	plan, created := &meta.BackupPlan{Schedule: &meta.Schedule{Disks: []meta.ID{d.ID}}}, time.Now()
+	plan, created := &plans.BackupPlan{Schedule: &plans.Schedule{Disks: []meta.ID{d.ID}}}, time.Now()
 	backUp := func(name string, want bool, labels ...string) {
 		t.Helper()
 		created = created.Add(time.Minute)
@@ -40,7 +42,7 @@ func TestKeptForLoss(t *testing.T) {
 		list string
 		age  time.Duration
 		want string
-	}{{"abc", 0, ""}, {"ABc", 0, ""}, {"abCDe", 0, "bD"}, {"abCDe", meta.WeakeningDelay, "b"}} {
+	}{{"abc", 0, ""}, {"ABc", 0, ""}, {"abCDe", 0, "bD"}, {"abCDe", disks.WeakeningDelay, "b"}} {
 		kept := keptForLoss(strings.Split(x.list, ""), func(s string) bool { return s < "a" }, func(string) time.Duration { return x.age })
 		if got := strings.Join(kept, ""); got != x.want {
 			t.Errorf("%+v: %q stay", x, got)

@@ -13,6 +13,8 @@ import (
 	"petal/appliance/health"
 	"petal/appliance/stream"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
 	"petal/placement"
@@ -22,7 +24,7 @@ import (
 // from being sent. The receiver makes the marked blocks unreadable too.
 
 // loss returns the record of lost data that the selected snapshot or disk has in a state.
-func (c *contents) loss(s *meta.State) *meta.Loss {
+func (c *contents) loss(s *meta.State) *disks.Loss {
 	if c.snapshot != nil {
 		return &cmp.Or(health.SnapshotOfCut(s, c.disk.ID, c.snapshot.Cut), c.snapshot).Loss
 	}
@@ -31,20 +33,20 @@ func (c *contents) loss(s *meta.State) *meta.Loss {
 
 // mayBeUnreadable reports whether the cluster knows of unreadable blocks in a snapshot. It also counts those of the
 // snapshot's disk, because the heads list a new snapshot only after a moment, and only a limited number of them.
-func mayBeUnreadable(s *meta.State, x *meta.Snapshot) bool {
+func mayBeUnreadable(s *meta.State, x *disks.Snapshot) bool {
 	listed := func(p *metapb.LostPart) bool {
 		return meta.ID(p.Disk) == x.Disk && (meta.ID(p.Cut) == x.Cut || meta.ID(p.Cut) == meta.ID{})
 	}
 	family := s.Family(x.Family)
 	return x.Gaps != nil || family != nil &&
-		slices.ContainsFunc(s.LinksIn(family.GMap), func(id placement.LinkID) bool { return slices.ContainsFunc(meta.LostBlocks(s, id), listed) })
+		slices.ContainsFunc(s.LinksIn(family.GMap), func(id placement.LinkID) bool { return slices.ContainsFunc(s.LostBlocks(id), listed) })
 }
 
 // followsLoss reports whether the snapshot x is whole, although its disk has lost data since the snapshot base was taken.
 // A loss marks all existing snapshots, and clearing it does not change them. In a replica, only the labels show it.
-func followsLoss(s *meta.State, base, x *meta.Snapshot) bool {
-	lacksData := func(x *meta.Snapshot) bool { return !x.LostSince.IsZero() || mayBeUnreadable(s, x) }
-	labelled := func(y *meta.Snapshot) bool { return y.Created.After(base.Created) && hasLossLabel(y) }
+func followsLoss(s *meta.State, base, x *disks.Snapshot) bool {
+	lacksData := func(x *disks.Snapshot) bool { return !x.LostSince.IsZero() || mayBeUnreadable(s, x) }
+	labelled := func(y *disks.Snapshot) bool { return y.Created.After(base.Created) && hasLossLabel(y) }
 	return !lacksData(x) && (lacksData(base) || slices.ContainsFunc(s.Snapshots(x.Disk), labelled))
 }
 
@@ -92,13 +94,13 @@ const (
 	clearedLabel = lossKey + "=cleared"
 )
 
-func hasLossLabel(x *meta.Snapshot) bool {
+func hasLossLabel(x *disks.Snapshot) bool {
 	return slices.Contains(x.Labels, lossLabel) || slices.Contains(x.Labels, clearedLabel)
 }
 
 // keptForLoss takes the received snapshots of a replica, oldest first, and returns those that must stay because of the
 // latest one that is labelled with a loss. The last unlabelled one before it may be the last copy of the lost data, and
-// stays for as long as the labelled one exists. That one stays for meta.WeakeningDelay, however few snapshots are kept.
+// stays for as long as the labelled one exists. That one stays for disks.WeakeningDelay, however few snapshots are kept.
 func keptForLoss[T any](list []T, labelled func(T) bool, age func(T) time.Duration) []T {
 	last := len(list) - 1
 	for last >= 0 && !labelled(list[last]) {
@@ -111,7 +113,7 @@ func keptForLoss[T any](list []T, labelled func(T) bool, age func(T) time.Durati
 	switch {
 	case whole < 0:
 		return nil
-	case age(list[last]) < meta.WeakeningDelay:
+	case age(list[last]) < disks.WeakeningDelay:
 		return []T{list[whole], list[last]}
 	}
 	return []T{list[whole]}
@@ -162,11 +164,11 @@ func (c *contents) sendsAsLost(bad *volume.MediumError) bool {
 		return c.since == nil || !x.Gaps.In(link.Position).Covers(chunk)
 	}
 	last := s.Scrubbed(link)
-	listed := slices.ContainsFunc(last.Findings, func(f meta.Finding) bool {
-		return f.Kind == meta.FoundLost && f.Family == x.Family && f.Chunk == chunk
+	listed := slices.ContainsFunc(last.Findings, func(f layout.Finding) bool {
+		return f.Kind == layout.FoundLost && f.Family == x.Family && f.Chunk == chunk
 	})
 	lasting := !bad.Drive || time.Since(last.Ended).Abs() >= c.node.Times().Current().Replace
-	return lasting && last.Awaited == 0 && (listed || last.Lost > 0 && len(last.Findings) == meta.MaxFindings)
+	return lasting && last.Awaited == 0 && (listed || last.Lost > 0 && len(last.Findings) == layout.MaxFindings)
 }
 
 // errCannotLose refuses a stream with lost blocks if some node of this cluster is too old to mark blocks as

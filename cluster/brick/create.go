@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"slices"
 
+	"petal/cluster/atomicfile"
+	"petal/cluster/brick/defect"
 	"petal/journal"
 	"petal/journal/vfs"
 )
@@ -62,7 +64,8 @@ func Create(o Options, id Identity) error {
 func (o *Options) prepareDirectory() error {
 	if _, _, err := readSuper(o.FS); !errors.Is(err, ErrNoBrick) {
 		if err == nil {
-			err = &FormatError{ErrForeign, "super", "the directory already contains a brick", "use that brick, or specify an empty directory"}
+			err = &defect.Error{Kind: ErrForeign, Thing: "super", Why: "the directory already contains a brick",
+				Advice: "use that brick, or specify an empty directory"}
 		}
 		return err
 	}
@@ -78,8 +81,8 @@ func (o *Options) prepareDirectory() error {
 	}
 	for _, n := range names {
 		if n != "lost+found" && n != "lock" {
-			return &FormatError{ErrForeign, "directory", fmt.Sprintf("the directory is not empty: it contains %q", n),
-				"specify an empty directory; if this directory was a brick, its superblock is missing: run `petal brick check` for details"}
+			return &defect.Error{Kind: ErrForeign, Thing: "directory", Why: fmt.Sprintf("the directory is not empty: it contains %q", n),
+				Advice: "specify an empty directory; if this directory was a brick, its superblock is missing: run `petal brick check` for details"}
 		}
 	}
 	f, err := o.FS.Create(CreateMarker, 0)
@@ -113,7 +116,7 @@ func (o *Options) makeParts(id Identity) error {
 	if err != nil {
 		return err
 	}
-	if err := m.close(); err != nil {
+	if err := m.Close(); err != nil {
 		return fmt.Errorf("brick: map: %w", err)
 	}
 	jo := o.journalOptions(id.Brick)
@@ -146,7 +149,7 @@ func (o *Options) clearParts() error {
 			}
 		}
 	}
-	for _, name := range append(stateNames[:], bookmarkName, superName+".new", placeFile+".new") {
+	for _, name := range append(stateNames[:], bookmarkName, superName+".new", placeFile+atomicfile.Suffix) {
 		if err := o.FS.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}

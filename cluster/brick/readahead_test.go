@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"petal/cluster/brick/pmap"
 	"petal/journal/vfs"
 	"petal/placement"
 )
@@ -49,18 +50,18 @@ func TestReadAhead(t *testing.T) {
 		t.Errorf("%d chunks were read ahead, although only 2 are adjacent", n)
 	}
 
-	g.b.sweep.waiting = make([]sweepTurn, aheadShared/5-1)
-	for i := range g.b.sweep.waiting {
-		g.b.sweep.waiting[i].start = make(chan struct{})
+	g.b.reader.sweep.waiting = make([]sweepTurn, aheadShared/5-1)
+	for i := range g.b.reader.sweep.waiting {
+		g.b.reader.sweep.waiting[i].start = make(chan struct{})
 	}
 	if n := ahead("cccccccc", 20); n != 5 {
 		t.Errorf("%d chunks were read ahead in front of a long queue, want 5", n)
 	}
-	g.b.sweep = sweep{}
+	g.b.reader.sweep = sweep{}
 
-	var e entry
-	must(g.b.pmap.lookup(key(26), &e))
-	plan, err := vfs.ParsePlan(fmt.Sprintf("read data/* at=%d+512 fail EIO", e.place(0).offset()))
+	var e pmap.Entry
+	must(g.b.pmap.Lookup(key(26), &e))
+	plan, err := vfs.ParsePlan(fmt.Sprintf("read data/* at=%d+512 fail EIO", e.Place(0).Offset()))
 	must(err)
 	fault.SetPlan(plan)
 	ahead("cccccccc", 20)

@@ -247,7 +247,7 @@ func (g *Group) applyEntries(entries []*raftpb.Entry) {
 // reportReservations calls OnReservation for each reservation that has changed since before.
 func (g *Group) reportReservations(before *meta.State) {
 	if f, s := g.cfg.OnReservation, g.view; f != nil {
-		s.ReservationsSince(before, func(disk meta.ID) { g.later(func() { f(disk, s.Reservation(disk)) }) })
+		s.ReservationsSince(&before.Catalog, func(disk meta.ID) { g.later(func() { f(disk, s.Reservation(disk)) }) })
 	}
 }
 
@@ -271,7 +271,7 @@ func (g *Group) applyConf(e *raftpb.Entry, cc interface {
 func (g *Group) applyNormal(e *raftpb.Entry) {
 	n, p, outcome := g.view.ApplyEntry(e.GetTerm(), e.GetIndex(), e.GetData())
 	g.view = n
-	followScale(g)
+	g.followScale()
 	if p == nil {
 		return
 	}
@@ -293,7 +293,7 @@ func (g *Group) adoptState(s *meta.State) {
 		return
 	}
 	g.view = s
-	followScale(g)
+	g.followScale()
 	g.proposalsAfterState()
 }
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
 	"petal/tools/testenv"
@@ -14,7 +15,7 @@ import (
 func scaledWorld(t *testing.T, seed uint64) *world {
 	w := clusterWorld(t, seed, 3)
 	h := w.hosts[1]
-	h.incarnation = w.must(1, meta.Command(&metapb.Start{Node: 1, Release: meta.Release, TimesPermille: 1000})).Node(1).Incarnation
+	h.incarnation = w.must(1, meta.Command(&metapb.Start{Node: 1, Release: change.Release, TimesPermille: 1000})).Node(1).Incarnation
 	w.crash(1)
 	w.open(1)
 	w.restarted()
@@ -30,7 +31,7 @@ func (w *world) setScale(p times.Permille) {
 
 func (w *world) awaitScales(want times.Scales) {
 	w.t.Helper()
-	w.until(time.Hour, "the expected scales", func() bool { now, _ := meta.TimeScales(w.state()); return now == want })
+	w.until(time.Hour, "the expected scales", func() bool { now, _ := w.state().TimeScales(); return now == want })
 }
 
 // TestScaleChangeKeepsLeases checks that the greatest changes in both directions cost no node its lease, cause

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"petal/cluster/brick"
-	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/shard"
 	"petal/cluster/wire"
@@ -19,7 +19,7 @@ func (x *scrub) shards(f placement.Family) error {
 	for _, h := range holders {
 		unread = append(unread, h.Brick)
 	}
-	return walkBy(x.work, f, x.MaxRun(), func(g group) bool { return len(g.seals()) > 0 }, func(run []group) (int, error) {
+	return x.work.walkBy(f, x.MaxRun(), func(g group) bool { return len(g.seals()) > 0 }, func(run []group) (int, error) {
 		if err := x.awaitPasses(unread, func(i int) placement.Key { return x.Key(f, 0, holders[i].Place) }); err != nil {
 			return 0, err
 		}
@@ -144,7 +144,7 @@ func (x *scrub) judge(left *findings, g group, s *shard.Stripe, found *checkedSt
 		exposed := named & weak &^ lost &^ short.awaited &^ short.lost
 		left.add(metapb.ScrubFindingKind_UNREPAIRED, c.Key, exposed, at...)
 		if s.Sure && exposed&s.Lacking() != 0 {
-			noteWeak(x.work, s.Seal)
+			x.work.noteWeak(s.Seal)
 		}
 	}
 }
@@ -157,9 +157,9 @@ type shortage struct {
 	awaited    placement.Mask     // other damaged rows, which can be repaired only when those places return
 }
 
-// shortageOf returns the shortage of a stripe. The result is empty until all nodes support meta.ExactLoss.
+// shortageOf returns the shortage of a stripe. The result is empty until all nodes support change.ExactLoss.
 func (x *scrub) shortageOf(s *shard.Stripe, found *checkedStripe) (out shortage) {
-	if !x.state.Supports(meta.ExactLoss) {
+	if !x.state.Supports(change.ExactLoss) {
 		return out
 	}
 	var bad [placement.BlocksPerChunk]int

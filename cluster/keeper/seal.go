@@ -8,6 +8,7 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/replica"
 	"petal/cluster/shard"
 	"petal/cluster/wire"
@@ -17,7 +18,7 @@ import (
 // seal seals those groups of a family that would take less space as stripes. It normally considers only the
 // epochs that take no more writes. If freeze is true, a freeze has occurred, and it considers all epochs.
 // Epochs that are being merged are always left out.
-func (w *work) seal(f *meta.Family, freeze bool) error {
+func (w *work) seal(f *disks.Family, freeze bool) error {
 	merging := mergingEpochs(w.state, f)
 	seals := func(e placement.Epoch) bool { return f.Has(e) && (freeze || f.Epoch(e).Frozen) && !merging[e] }
 	found := false
@@ -30,12 +31,12 @@ func (w *work) seal(f *meta.Family, freeze bool) error {
 		return nil
 	}
 	selects := func(g group) bool { return seals(g[0].Key.Node) && w.selects(g) }
-	return walkBy(w, f.ID, w.MaxRun(), selects, func(run []group) (int, error) {
+	return w.walkBy(f.ID, w.MaxRun(), selects, func(run []group) (int, error) {
 		old := 0 // the old stripes of a group are in memory together with the new one
 		for _, g := range run {
 			old = max(old, len(g.seals()))
 		}
-		n, err := step(w, len(run), (1+old)*(w.K+w.M), restUsual, func(n int) (int, error) { return w.sealRun(f.ID, run[:n]) })
+		n, err := w.step(len(run), (1+old)*(w.K+w.M), restUsual, func(n int) (int, error) { return w.sealRun(f.ID, run[:n]) })
 		if err == nil && w.task.Outranked() { // another link needs a rebuild
 			err = job.ErrInterrupted
 		}
@@ -44,7 +45,7 @@ func (w *work) seal(f *meta.Family, freeze bool) error {
 }
 
 // mergingEpochs returns the epochs of a family whose blocks a merge is moving.
-func mergingEpochs(s *meta.State, f *meta.Family) map[placement.Epoch]bool {
+func mergingEpochs(s *meta.State, f *disks.Family) map[placement.Epoch]bool {
 	merging := map[placement.Epoch]bool{}
 	for _, x := range s.Merges(f) {
 		if !x.Stays {
@@ -158,7 +159,7 @@ func (w *work) readCopies(run []group, stripes []*shard.Stripe) error {
 func (w *work) readSealed(f placement.Family, run []group, stripes []*shard.Stripe) error {
 	old, of := w.stripesOf(run)
 	defer release(old)
-	if err := gatherBy(w, f, max(len(run), brick.RunChunks), old); err != nil {
+	if err := w.gatherBy(f, max(len(run), brick.RunChunks), old); err != nil {
 		return err
 	}
 	for n, x := range old {

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"petal/cluster/brick"
-	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -43,12 +43,12 @@ func (t *task) replaceLost() {
 // blocks for which a drive has returned an error, unless the last scrub has failed to read them too.
 func (t *task) lostBlocks() (placement.Mask, error) {
 	op, lost, s := t.op, t.op.Bad, t.s.view.Load().state
-	if found := s.Scrubbed(t.l.id).Findings; op.Cause == DriveError && len(found) < meta.MaxFindings &&
-		!slices.ContainsFunc(found, func(f meta.Finding) bool { return f.Family == op.Key.Family && f.Chunk == op.Key.Chunk }) {
+	if found := s.Scrubbed(t.l.id).Findings; op.Cause == DriveError && len(found) < layout.MaxFindings &&
+		!slices.ContainsFunc(found, func(f layout.Finding) bool { return f.Family == op.Key.Family && f.Chunk == op.Key.Chunk }) {
 		return 0, nil
 	}
 	above, inGap := t.d.gapAt(op.Key.Family, op.Key.Chunk)
-	if !inGap || slices.ContainsFunc(s.KeptOf(t.l.id), func(k meta.KeptCopy) bool { return k.Latest && k.Readable(s) }) {
+	if !inGap || slices.ContainsFunc(s.KeptOf(t.l.id), func(k layout.KeptCopy) bool { return k.Latest && s.KeptReadable(k) }) {
 		return lost, nil
 	}
 	hidden, err := t.l.store.Provisioned(op.Key.Family, t.d.lineage[len(above):], op.Key.Chunk, true)

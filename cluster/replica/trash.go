@@ -2,6 +2,7 @@ package replica
 
 import (
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -11,11 +12,11 @@ import (
 // not fail.
 
 // noteEmptiedTrash records the time if an entry has left the trash between two states.
-func noteEmptiedTrash(s *Server, old, now *meta.State) {
+func (s *Server) noteEmptiedTrash(old, now *meta.State) {
 	if old == nil {
 		return
 	}
-	now.DisksSince(old, func(then, now *meta.Disk) {
+	now.DisksSince(&old.Catalog, func(then, now *disks.Disk) {
 		if now == nil && then.Trash != nil {
 			s.meter.trashFreedBy.Store(int64(s.now() + s.c.Times.Current().Barrier))
 		}
@@ -24,7 +25,7 @@ func noteEmptiedTrash(s *Server, old, now *meta.State) {
 
 // noSpaceStatus returns the status of a write for which some members have no space. It is NotReady if the trash
 // can give way on the bricks of all these members, or if the space of a removed entry may still be being freed.
-func noSpaceStatus(t *task, full placement.Members) wire.Status {
+func (t *task) noSpaceStatus(full placement.Members) wire.Status {
 	s := t.s.view.Load().state
 	switch {
 	case t.d.merges || s == nil:
@@ -44,7 +45,7 @@ func noSpaceStatus(t *task, full placement.Members) wire.Status {
 }
 
 func hasRemovableTrash(s *meta.State, b placement.Brick) bool {
-	for range meta.RemovableOn(s, b) {
+	for range s.RemovableOn(b) {
 		return true
 	}
 	return false

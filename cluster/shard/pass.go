@@ -23,7 +23,7 @@ type pass struct {
 	began    time.Duration
 	saved    time.Duration                  // when the pass was last stored, or when it was created
 	families map[placement.Family]*progress // by the family of the disks
-	// damaged holds the chunks in which the pass may have read a bad block, without their epochs. brick.MayBeDamaged
+	// damaged holds the chunks in which the pass may have read a bad block, without their epochs. Brick.MayBeDamaged
 	// knows them too, but only until a restart.
 	damaged map[placement.Key]bool
 }
@@ -65,7 +65,7 @@ type membership struct {
 // Round identifies one scrub of a link. Everything that a brick has read for a round was read after that scrub was
 // requested and after the previous one ended.
 type Round struct {
-	Asked   uint64 // meta.Scrub.Asked; a pass also serves lower values
+	Asked   uint64 // layout.Scrub.Asked; a pass also serves lower values
 	AfterMs int64  // distinguishes the scrubs with the same Asked
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/placement"
 )
 
@@ -35,7 +36,7 @@ func newCheckpoint(m *Manager, gmap uint32) *checkpoint {
 // reached asks the members in sync, and reports whether the wait is over. It may be called again after an error.
 func (c *checkpoint) reached(t *job.Task) (bool, error) {
 	s := c.m.c.State()
-	if !s.Supports(meta.Checkpoints) {
+	if !s.Supports(change.Checkpoints) {
 		return true, nil
 	}
 	var behind []placement.Brick
@@ -44,7 +45,7 @@ func (c *checkpoint) reached(t *job.Task) (bool, error) {
 		if err == job.ErrInterrupted {
 			return false, err
 		} else if err != nil {
-			return false, job.Explain(err, meta.BrickNames(s, []placement.Brick{b})[0]+" does not answer", "bring back that node or drive")
+			return false, job.Explain(err, s.BrickNames([]placement.Brick{b})[0]+" does not answer", "bring back that node or drive")
 		}
 		if last, known := c.last[b]; !known || got.Last < last { // a new journal may use lower LSNs
 			c.last[b] = got.Last
@@ -54,7 +55,7 @@ func (c *checkpoint) reached(t *job.Task) (bool, error) {
 		}
 	}
 	if len(behind) > 0 && c.m.c.Clock.Now()-c.began > checkpointWaitMax {
-		return false, fmt.Errorf("%s has not caught up with its journal: check its drive, or reduce the load", meta.BrickNames(s, behind)[0])
+		return false, fmt.Errorf("%s has not caught up with its journal: check its drive, or reduce the load", s.BrickNames(behind)[0])
 	}
 	return len(behind) == 0, nil
 }

@@ -12,6 +12,8 @@ import (
 
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
 	"petal/cluster/volume"
@@ -40,7 +42,7 @@ const (
 	catchUpPause = 50 * time.Millisecond
 )
 
-// mergeItems lists the merges that are due (see meta.Merge). They run one at a time. If two nodes run
+// mergeItems lists the merges that are due (see disks.Merge). They run one at a time. If two nodes run
 // the same merge for a moment, they write the same data.
 func (m *Manager) mergeItems() (items []job.Item) {
 	s := m.c.State()
@@ -49,19 +51,19 @@ func (m *Manager) mergeItems() (items []job.Item) {
 		if len(merges) == 0 {
 			continue
 		}
-		if d := f.AnyDisk(s); d != nil {
+		if d := s.AnyDisk(f); d != nil {
 			name = d.Name
 		}
 		subject, name := fmt.Sprint(uint32(f.ID)), "the merge of deleted snapshots of disk "+name
 		until := ""
-		if f.MergesPaused(s) {
+		if s.MergesPaused(f) {
 			until = "all copies of the disk are up to date again, or a brick is 80% full"
 		}
 		for _, x := range merges {
 			items = append(items, job.Item{
 				Subject: subject, Name: name, Key: x, Lane: MergeJob, PausedUntil: until,
 				Space: func() error {
-					if s := m.c.State(); x.Due(s) && s.MergeAwaitsSpace(x) {
+					if s := m.c.State(); s.MergeDue(x) && s.MergeAwaitsSpace(x) {
 						return explainMerge(x, syscall.ENOSPC)
 					}
 					return nil
@@ -73,7 +75,7 @@ func (m *Manager) mergeItems() (items []job.Item) {
 	return items
 }
 
-func explainMerge(x meta.Merge, err error) error {
+func explainMerge(x disks.Merge, err error) error {
 	switch {
 	case errors.Is(err, volume.ErrClosed): // the merge is no longer due
 		return job.ErrInterrupted
@@ -90,21 +92,21 @@ func explainMerge(x meta.Merge, err error) error {
 // mergePosition records the progress of the most recent merge, so that the merge need not start over after a
 // failure.
 type mergePosition struct {
-	meta.Merge
+	disks.Merge
 	at placement.Chunk // all chunks before this one are done
 
 	// skipped is set if an error kept some blocks before the chunk "at" from moving out of the child. The
 	// other blocks still move and free their space, but the merge needs another pass.
 	skipped error
-	// provisional means that meta.Merge.MayComplete was false during this pass, so another pass must follow. Some
+	// provisional means that disks.Merge.MayComplete was false during this pass, so another pass must follow. Some
 	// link then had only one member in sync. If that member has since been lost, the link may have continued with
 	// an outdated copy, which lacks the changes of this pass.
 	provisional bool
 }
 
 // merge is an attempt at a merge. It may stop at any time, because none of its steps changes the data that a
-// disk or snapshot reads. In this file, "the epoch" is the epoch of the deleted snapshot (meta.Merge.Into),
-// and "the child" is its child (meta.Merge.From).
+// disk or snapshot reads. In this file, "the epoch" is the epoch of the deleted snapshot (disks.Merge.Into),
+// and "the child" is its child (disks.Merge.From).
 type merge struct {
 	*mergePosition
 	blockCopier // from and to are the same volume, which reads the child and writes into the epoch
@@ -114,12 +116,12 @@ type merge struct {
 	lossReported atomic.Bool
 }
 
-func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
+func (m *Manager) merge(t *job.Task, fold disks.Merge) error {
 	s := m.c.State()
-	if !fold.Due(s) {
+	if !s.MergeDue(fold) {
 		return job.ErrInterrupted
 	}
-	maps.DeleteFunc(m.ending, func(x meta.Merge, _ *checkpoint) bool { return !x.Due(s) })
+	maps.DeleteFunc(m.ending, func(x disks.Merge, _ *checkpoint) bool { return !s.MergeDue(x) })
 	if m.ending[fold] != nil {
 		return m.endMerge(t, fold)
 	}
@@ -133,7 +135,7 @@ func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
 	gmap := s.Family(fold.Family).GMap
 	x := &merge{mergePosition: &m.merged, task: t, sealed: s.GMap(gmap).Scheme.Seals()}
 	x.blockCopier = blockCopier{m: m, from: v, to: v, family: fold.Family, gmap: gmap, onLoss: x.reportLoss}
-	x.provisional = x.provisional || !x.MayComplete(s, m.c.Wall())
+	x.provisional = x.provisional || !s.MergeMayComplete(x.Merge, m.c.Wall())
 	switch {
 	case x.Stays:
 		return x.eraseCovered(s)
@@ -148,7 +150,7 @@ func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
 	if err, x.skipped = x.skipped, nil; err != nil {
 		return err
 	}
-	if x.provisional || !x.MayComplete(m.c.State(), m.c.Wall()) {
+	if x.provisional || !m.c.State().MergeMayComplete(x.Merge, m.c.Wall()) {
 		x.provisional = false
 		t.Postpone(m.c.Times.Current().Lease)
 		return nil
@@ -159,13 +161,13 @@ func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
 
 // endMerge completes a merge that has processed all its blocks, or postpones it until its checkpoint is reached. Other
 // merges run meanwhile.
-func (m *Manager) endMerge(t *job.Task, x meta.Merge) error {
+func (m *Manager) endMerge(t *job.Task, x disks.Merge) error {
 	reached, err := m.ending[x].reached(t)
 	if err != nil {
 		return err
 	}
 	// A member that has left during the last moves needs the child too, because it may have the only good copy of a block.
-	if s := m.c.State(); !reached || s.Family(x.Family).MergesPaused(s) || !x.MayComplete(s, m.c.Wall()) {
+	if s := m.c.State(); !reached || s.MergesPaused(s.Family(x.Family)) || !s.MergeMayComplete(x, m.c.Wall()) {
 		t.Postpone(m.c.Times.Current().Renewal)
 		return nil
 	}
@@ -184,13 +186,13 @@ func (x *merge) reportLoss(t *job.Task, bad *volume.MediumError) error {
 	if bad.Final || x.lossReported.Load() || s.Family(x.Family) == nil {
 		return nil
 	}
-	d := s.Family(x.Family).AnyDisk(s)
+	d := s.AnyDisk(s.Family(x.Family))
 	if d == nil {
 		return nil
 	}
 	text := fmt.Sprintf("disk %s or its snapshots have unreadable blocks, because they were already damaged when the space of a deleted snapshot "+
 		"was freed: `petal scrub now --wait` lists them; overwrite them from a host", d.Name)
-	_, err := x.m.propose(t, meta.Note("loss.merge", meta.AboutDisk(d), text))
+	_, err := x.m.propose(t, change.Note("loss.merge", disks.AboutDisk(d), text))
 	x.lossReported.Store(err == nil)
 	return err
 }
@@ -199,7 +201,7 @@ func (x *merge) reportLoss(t *job.Task, bad *volume.MediumError) error {
 // merge too, but only at its next call of mergeItems.
 func (x *merge) paused() bool {
 	s := x.m.c.State()
-	return s.Family(x.Family).MergesPaused(s)
+	return s.MergesPaused(s.Family(x.Family))
 }
 
 // eraseCovered performs a merge in which the children stay. It erases the covered blocks from the epoch,
@@ -253,7 +255,7 @@ func (x *merge) changedSince(epoch placement.Epoch) lister {
 // endingReferences lists the chunks that refer to a snapshot which is being deleted.
 func (x *merge) endingReferences(from placement.Chunk) (page, error) {
 	s, p := x.m.c.State(), page{next: from}
-	if !x.Due(s) {
+	if !s.MergeDue(x.Merge) {
 		return p, job.ErrInterrupted
 	}
 	for _, r := range s.Family(x.Family).Epoch(x.Into).References.From(from) {
@@ -277,7 +279,7 @@ func (x *merge) sweep(list lister, n int, do func(*job.Task, blockRun) error) er
 			x.at = 0
 			return nil
 		}
-		if x.Moves() && x.m.c.State().Supports(meta.MovingMerges) {
+		if x.Moves() && x.m.c.State().Supports(change.MovingMerges) {
 			if p.found, err = x.moveEntries(p.found); err != nil {
 				return err
 			}
@@ -326,7 +328,7 @@ func (x *merge) moveEntries(chunks []replica.MappedChunk) (left []replica.Mapped
 // destage.
 func (x *merge) moveEntry(t *job.Task, c placement.Chunk) (bool, error) {
 	for {
-		moved, err := job.Call(t, func(done func(bool, error)) { volume.Move(x.to, c, done) })
+		moved, err := job.Call(t, func(done func(bool, error)) { x.to.Move(c, done) })
 		if !errors.Is(err, syscall.ENOSPC) {
 			return moved, err
 		}
@@ -394,7 +396,7 @@ func (x *merge) rewrite(t *job.Task, r blockRun) error { return x.copy(t, &r) }
 // move copies blocks from the child into the epoch, and erases them in the child. For sealed blocks it copies
 // only the seals, and the shards stay where they are.
 func (x *merge) move(t *job.Task, r blockRun) (err error) {
-	if !x.m.c.State().Supports(meta.MovingMerges) {
+	if !x.m.c.State().Supports(change.MovingMerges) {
 		return x.rewrite(t, r)
 	}
 	if !x.sealed {

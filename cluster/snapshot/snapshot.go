@@ -28,7 +28,9 @@ import (
 	"petal/cluster/barrier"
 	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/plans"
 	"petal/cluster/times"
 	"petal/cluster/volume"
 	"petal/placement"
@@ -37,7 +39,7 @@ import (
 // The names of the jobs. The comment on each name describes the subject that identifies an item of that job.
 const (
 	ScheduleJob = meta.ScheduleTrouble // the result of meta.State.ScheduleSubject
-	MergeJob    = meta.MergeTrouble    // the number of the family
+	MergeJob    = disks.MergeTrouble   // the number of the family
 	CopyJob     = "copy"               // the ID of the new disk, in hexadecimal
 	GapJob      = "gap"                // the number of the gmap
 	CleanupJob  = "cleanup"            // the ID of the snapshot's disk, in hexadecimal
@@ -78,7 +80,7 @@ type Manager struct {
 	merged   mergePosition // used only by the merge that is running
 
 	// ending holds the merges that have processed all their blocks. It is used only by the merge that is running.
-	ending map[meta.Merge]*checkpoint
+	ending map[disks.Merge]*checkpoint
 
 	driveErrors driveErrors
 
@@ -88,7 +90,7 @@ type Manager struct {
 
 // New returns a Manager whose jobs have not started.
 func New(c Config) *Manager {
-	return &Manager{c: c, sourceCuts: map[meta.ID][]func(){}, ending: map[meta.Merge]*checkpoint{}}
+	return &Manager{c: c, sourceCuts: map[meta.ID][]func(){}, ending: map[disks.Merge]*checkpoint{}}
 }
 
 // Start adds the jobs to Config.Jobs. The node calls it when it begins to serve.
@@ -97,7 +99,7 @@ func (m *Manager) Start() {
 	m.c.Jobs.Add(job.Job{
 		Name: ScheduleJob, Items: m.scheduleItems, Every: lease, Scale: m.c.Times,
 		Pause: lease, MaxPause: time.Minute, // each attempt may delay writes by a second
-		ReportAfter: 3 * lease, MaxReports: meta.MaxSchedules + meta.MaxReplications + meta.MaxBackupPlans, Gone: "no longer exists",
+		ReportAfter: 3 * lease, MaxReports: plans.MaxSchedules + plans.MaxReplications + plans.MaxBackupPlans, Gone: "no longer exists",
 	})
 	m.c.Jobs.Add(job.Job{
 		Name: ClockJob, Items: func() []job.Item { return clockItems(m) }, Every: lease, Scale: m.c.Times,

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/placement"
 )
 
@@ -27,9 +28,9 @@ type routes struct {
 type route struct {
 	link placement.LinkID
 	placement.Config
-	nodes  []placement.NodeID // indexed by Member; 0 for an empty slot
-	copies int                // number of distinct nodes among the members
-	data   []meta.ShardPlace  // places of the data shards, for a parity link
+	nodes  []placement.NodeID  // indexed by Member; 0 for an empty slot
+	copies int                 // number of distinct nodes among the members
+	data   []layout.ShardPlace // places of the data shards, for a parity link
 }
 
 // head returns the node that orders the link's writes.
@@ -84,6 +85,7 @@ func newRoutes(s *meta.State, g *placement.GMap) *routes {
 	}
 	r := routesOf(g, links)
 	r.setCachers(s)
+	r.setStream(s)
 	return r
 }
 
@@ -102,7 +104,7 @@ func routesOf(g *placement.GMap, links []route) *routes {
 			r.sole = 0
 		}
 	}
-	r.cacher, r.stream = r.sole, newStreamRing(g, r.slots)
+	r.cacher = r.sole
 	return r
 }
 

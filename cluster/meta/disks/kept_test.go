@@ -1,0 +1,96 @@
+package disks_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/internal/conv"
+	. "petal/cluster/meta/internal/metatest"
+	"petal/cluster/meta/layout"
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// withBrickIDs returns a cluster of three nodes whose bricks have IDs, as kept copies require.
+func withBrickIDs(t *testing.T) *meta.State {
+	s := ClusterOf(t, 3)
+	for _, node := range s.Nodes() {
+		node.SetBrick(layout.Brick{ID: meta.ID{byte(node.ID)}})
+	}
+	return s
+}
+
+// giveUpKeeping returns the command that gives up some nodes, and lets their bricks keep their copies.
+func giveUpKeeping(nodes ...uint32) *metapb.Command {
+	c := layout.AcceptLoss(conv.Map(nodes, func(id uint32) placement.Brick { return placement.Brick{Server: placement.NodeID(id)} }))
+	c.Over = nodes
+	cmd := meta.Command(c)
+	cmd.Keeps = true
+	return cmd
+}
+
+// lostJournalOf returns a command that records the loss of the last writes to one link of a disk.
+func lostJournalOf(s *meta.State, disk string) *metapb.Command {
+	cmd := change.Note(change.JournalLoss, change.AboutNode(1), "the journal is damaged")
+	cmd.GetNote().Lost, cmd.GetNote().LastWrites = []*metapb.SeenLink{{Gmap: s.Family(s.Disk(disk).Family).GMap}}, true
+	return cmd
+}
+
+// TestInterruptedSalvage checks that a disk keeps its loss, and that an event says so, unless its salvage is complete.
+func TestInterruptedSalvage(t *testing.T) {
+	s := With(t, withBrickIDs(t), DiskOf("data", 1, "stripe"), keepCmd(time.Hour))
+	s = With(t, s, CutOf(s, "data", 1, &metapb.CutDisk{Snapshot: "one"})...)
+	id := s.Disk("data").ID
+	s = With(t, s, giveUpKeeping(2, 3), meta.Command(&metapb.Salvage{Disk: id[:]}))
+	for name, cmds := range map[string][]*metapb.Command{
+		"nothing":           nil,
+		"copy released":     {meta.Command(layout.ReleaseKept(s.Kept()[:1]))},
+		"node given up":     {giveUpKeeping(3)},
+		"journal lost":      {lostJournalOf(s, "data")},
+		"disk in the trash": {deleteAllCmd("data")},
+		"rollback":          CutOf(s, "data", 2, &metapb.CutDisk{BackTo: "one"}),
+	} {
+		after := With(t, s, cmds...)
+		for _, k := range after.Kept() {
+			after = With(t, after, meta.Command(k.Salvaged(id)))
+		}
+		canceled := slices.ContainsFunc(after.Events(), func(e *change.Event) bool { return e.Code == "disk.salvage-canceled" })
+		if lost := after.DiskByID(id).Gaps != nil; lost != (cmds != nil) || canceled != lost {
+			t.Errorf("%s: the disk has its loss: %t; the salvage is reported as canceled: %t", name, lost, canceled)
+		}
+	}
+}
+
+// TestKeptCopiesAreOrdered checks that the current copy counts as the newest, if an outdated one is given up with it or after it.
+func TestKeptCopiesAreOrdered(t *testing.T) {
+	s := With(t, withBrickIDs(t), DiskOf("data", 1, "mirror"))
+	l := s.LinkInfo(s.LinksIn(s.Family(s.Disk("data").Family).GMap)[0])
+	current, outdated := uint32(l.Nodes[0]), uint32(l.Nodes[1])
+	s = With(t, s, ReconfigureCmd(s, l.ID, placement.Members(0).With(0), 0))
+	for _, after := range []*meta.State{With(t, s, giveUpKeeping(current, outdated)), With(t, s, giveUpKeeping(current, outdated), giveUpKeeping(outdated))} {
+		again, err := Decode(Encode(after))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if all := again.KeptOf(l.ID); len(all) != 2 || uint32(all[1].Node) != current {
+			t.Errorf("node %d was in sync, and the copies are %+v", current, all)
+		}
+	}
+}
+
+// TestLostJournalRestartsWork checks that neither a merge nor a copy can complete with writes that a journal may have lost.
+func TestLostJournalRestartsWork(t *testing.T) {
+	s := With(t, withBrickIDs(t), DiskOf("data", 1, "stripe"))
+	s = With(t, s, CutOf(s, "data", 1, &metapb.CutDisk{Snapshot: "one"})...)
+	s = With(t, s, CutOf(s, "data", 2, &metapb.CutDisk{Snapshot: "two"})...)
+	s = With(t, s, deleteSnapshotCmd("one"), CopyOf("copy", 2, "data", "stripe"))
+	family := s.Disk("data").Family
+	early := s.Merges(s.Family(family))[0]
+	s = With(t, s, lostJournalOf(s, "data"))
+	if s.MergeDue(early) || len(s.Merges(s.Family(family))) != 1 || len(s.Copies()) > 0 {
+		t.Errorf("the merge %v has become %v, and %d copies continue", early, s.Merges(s.Family(family)), len(s.Copies()))
+	}
+}
