@@ -61,12 +61,32 @@ func TestLostJournalKeepsOldWrites(t *testing.T) {
 				d.snapshot("two")
 				d.holdUpDestager(20 * time.Second)
 				c.work(d)
-				maps := d.nodes[0].maps.CrashClone(pebblefs.CrashCloneCfg{}) // kill would let the brick flush its map
-				d.kill(0)
-				d.nodes[0].maps = maps
-				ssd.openWithoutSSD()
+				ssd.crashWithoutSSD()
 				d.holds("data", d.want)
 			})
 		})
 	}
+}
+
+// TestLostJournalKeepsSalvagedBlocks loses the journal just after a salvage, which lets the older copy be released.
+func TestLostJournalKeepsSalvagedBlocks(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		ssd := newWithSSD(t, 3, 0)
+		d := &flaky{modelled: ssd.flushedDisk("stripe")}
+		d.propose(&metapb.Rebalance{Off: true})
+		d.giveUpAndReturn(d.nodes[1])
+		d.holdUpDestager(20 * time.Second)
+		d.beginSalvage()
+		d.salvageEnds()
+		ssd.crashWithoutSSD()
+		d.holds("data", d.want)
+	})
+}
+
+// crashWithoutSSD cuts the power of the first node, and starts it without its journal.
+func (c *withSSD) crashWithoutSSD() {
+	maps := c.nodes[0].maps.CrashClone(pebblefs.CrashCloneCfg{}) // kill would let the brick flush its map
+	c.kill(0)
+	c.nodes[0].maps = maps
+	c.openWithoutSSD()
 }

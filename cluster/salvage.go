@@ -96,7 +96,10 @@ func (n *Node) runSalvage(t *job.Task, k layout.KeptCopy, disk meta.ID) (err err
 	if err := x.shards(t, g.Scheme, k.Link.Position); err != nil {
 		return err
 	}
-	if err := cmp.Or(x.retry(t, 0), x.current()); err != nil {
+	if err := x.retry(t, 0); err != nil {
+		return err
+	}
+	if err := cmp.Or(n.snapshots.AwaitCheckpoint(t, k.Link.GMap), x.current()); err != nil {
 		return err
 	}
 	_, err = job.Call(t, func(done func(*meta.State, error)) { n.ProposeAsync(meta.Command(k.Salvaged(disk)), done) })

@@ -2,6 +2,7 @@ package brick
 
 import (
 	"sync/atomic"
+	"time"
 
 	"petal/journal"
 )
@@ -25,7 +26,27 @@ func (b *Brick) Checkpoint() (safe, last uint64) {
 }
 
 // checkpoint holds the LSN for which Checkpoint has asked, and the applied mark of the last flush since the brick was opened.
-type checkpoint struct{ wanted, reached atomic.Uint64 }
+type checkpoint struct {
+	wanted, reached atomic.Uint64
+
+	seen   uint64 // the value of wanted that overdue has seen last
+	seenAt int64  // when it saw that value first, in nanoseconds of Options.Now
+}
+
+// checkpointGrace is longer than a record waits for its commit in a link that works, even across a takeover.
+const checkpointGrace = 10 * time.Second
+
+// overdue returns the wanted LSN if it has not been reached for checkpointGrace, and otherwise 0. Only the destager calls it.
+func (c *checkpoint) overdue(b *Brick) journal.LSN {
+	switch wanted := c.wanted.Load(); {
+	case wanted <= c.reached.Load():
+	case wanted != c.seen:
+		c.seen, c.seenAt = wanted, b.now()
+	case b.now()-c.seenAt > checkpointGrace.Nanoseconds():
+		return journal.LSN(wanted)
+	}
+	return 0
+}
 
 // due reports whether a flush of the map would reach the wanted LSN. Only the destager calls it.
 func (c *checkpoint) due(o *order) bool {

@@ -139,12 +139,19 @@ func (o *order) skip(l journal.LSN) {
 	o.advance()
 }
 
-// oldUncommitted returns the records in the older half of the journal that are durable but not committed.
-// They prevent all later records from being trimmed.
-func (o *order) oldUncommitted() (all []*pendingRecord) {
+// oldUncommitted returns the records that are durable but not committed: those up to an LSN, and with olderHalf those in
+// the older half of the journal. They prevent all later records from being trimmed.
+func (o *order) oldUncommitted(upTo journal.LSN, olderHalf bool) (all []*pendingRecord) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for k := 0; k < o.n/2 && len(all) < batchRecords; k++ {
+	count := 0
+	if olderHalf {
+		count = o.n / 2
+	}
+	if uint64(upTo) > o.committed.Load() {
+		count = max(count, min(o.n, int(upTo-o.base)+1))
+	}
+	for k := 0; k < count && len(all) < batchRecords; k++ {
 		p := o.slots[(o.first+k)&(len(o.slots)-1)]
 		if p != nil && p != doneRecord && p.typ.ordered() && p.state.Load() == stateDurable|stateSettled {
 			all = append(all, p)

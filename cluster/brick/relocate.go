@@ -13,7 +13,8 @@ import (
 // relocate prevents uncommitted records from blocking the trimming of the journal. When another member of a
 // link dies, that link commits nothing for several seconds, while other links keep filling the journal. Once
 // the journal is half full, relocate copies the uncommitted records in its older half to its end. Each copy
-// keeps the original's position in the order of records, through its origin field.
+// keeps the original's position in the order of records, through its origin field. Records that hold up a
+// Checkpoint are relocated too, so that a link that is down does not stop the merges of other links.
 //
 //	before   [ 7 prepared | 8 | 9 ......... | 90 ]            7 pins 8 .. 90
 //	after    [ 7 -------- | 8 | 9 ......... | 90 | 91: 7 ]    8 .. 90 may be trimmed
@@ -37,14 +38,15 @@ import (
 // been appended.
 func (b *Brick) relocate() {
 	used, capacity := b.journal.Fill()
-	if used < capacity/2 {
+	halfFull, overdue := used >= capacity/2, b.destager.checkpoint.overdue(b)
+	if !halfFull && overdue == 0 {
 		return
 	}
-	if b.destager.trimWaitsForQueue(b) && b.journal.Extend() {
+	if halfFull && b.destager.trimWaitsForQueue(b) && b.journal.Extend() {
 		b.o.Log.Warn("the brick's journal has filled up behind an unfinished write; petal lets it use one more file")
 	}
 	bytes := int64(0)
-	for _, p := range b.order.oldUncommitted() {
+	for _, p := range b.order.oldUncommitted(overdue, halfFull) {
 		if bytes >= capacity/8 {
 			return
 		}

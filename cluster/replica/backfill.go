@@ -427,6 +427,7 @@ func (p *backfill) fill(m brick.Mark, kind brick.Kind, mask placement.Mask, f *f
 			p.end()
 			if err == nil {
 				p.full = false
+				p.lastFill = 0 // an earlier checkpoint would not cover these blocks
 				p.copied += uint64(mask.Len())
 				p.left -= min(p.left, uint64(mask.Len()))
 				p.rate.add(l.s.now(), uint64(mask.Len())*placement.BlockSize)

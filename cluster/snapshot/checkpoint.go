@@ -18,7 +18,7 @@ const checkpointWaitMax = 30 * time.Minute
 // JournalMarks holds the results of brick.Brick.Checkpoint. It is the same type as query.JournalMarks.
 type JournalMarks = struct{ Safe, Last uint64 }
 
-// checkpoint is the wait until the writes of a merge or a copy would survive the loss of a journal on another device.
+// checkpoint is the wait until the writes of a merge, a copy or a salvage would survive the loss of a journal on another device.
 // Their source must not be freed sooner, because that loss would then cost old data, and not only the last writes of hosts.
 // A checkpoint is not safe for concurrent use.
 type checkpoint struct {
@@ -60,13 +60,15 @@ func (c *checkpoint) reached(t *job.Task) (bool, error) {
 	return len(behind) == 0, nil
 }
 
-// await returns when the checkpoint is reached.
-func (c *checkpoint) await(t *job.Task) error {
+// AwaitCheckpoint returns when the writes that the links of a placement have acknowledged so far would survive the loss of
+// a journal on another device. It fails if a brick does not answer, or is still behind after 30 minutes.
+func (m *Manager) AwaitCheckpoint(t *job.Task, gmap uint32) error {
+	c := newCheckpoint(m, gmap)
 	for {
 		if ok, err := c.reached(t); ok || err != nil {
 			return err
 		}
-		if err := t.Sleep(c.m.c.Times.Current().Renewal); err != nil {
+		if err := t.Sleep(m.c.Times.Current().Renewal); err != nil {
 			return err
 		}
 	}

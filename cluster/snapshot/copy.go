@@ -150,7 +150,7 @@ func (c *copier) copyDisk(t *job.Task) error {
 			return err
 		}
 		if f := c.m.c.State().Family(d.Family); f != nil && !c.hurries { // later passes copy only recent writes of hosts
-			if err := newCheckpoint(c.m, f.GMap).await(t); err != nil {
+			if err := c.m.AwaitCheckpoint(t, f.GMap); err != nil {
 				return err
 			}
 		}
