@@ -67,14 +67,16 @@ func WriteFS(fsys vfs.FS, name string, data []byte) error {
 // SyncDir makes the creations, renames and removals in a directory of the machine durable.
 func SyncDir(dir string) error { return SyncDirIn(machine{}, dir) }
 
-// SyncDirIn is like SyncDir for a directory below a root.
+// SyncDirIn is like SyncDir for a directory below a root. A root may be a network share that cannot sync directories,
+// which is not an error.
 func SyncDirIn(root Root, dir string) error {
 	f, err := root.OpenFile(dir, os.O_RDONLY, 0)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if err := f.Sync(); !errors.Is(err, syscall.EINVAL) { // some network file systems cannot sync a directory
+	_, local := root.(machine)
+	if err := f.Sync(); local || !errors.Is(err, syscall.EINVAL) {
 		return err
 	}
 	return nil

@@ -163,15 +163,7 @@ func (n Edit) reportCanceled(disks layout.Interrupted, why string) {
 // CancelOutdatedSalvages cancels the salvages whose disks have other contents or other losses than in the state before a
 // command. The blocks that were filled so far would not justify clearing the loss.
 func (n Edit) CancelOutdatedSalvages(old *Catalog) {
-	var disks []uuid.ID
-	for _, k := range n.Kept() {
-		for _, id := range k.Salvages {
-			if !slices.Contains(disks, id) {
-				disks = append(disks, id)
-			}
-		}
-	}
-	for _, id := range disks {
+	for _, id := range n.SalvagingDisks() {
 		switch was, d := old.disks.Get(id), n.disks.Get(id); {
 		case d == nil || d.Trash != nil:
 			n.reportCanceled(n.layout().CancelSalvages(id), "the disk was deleted")

@@ -73,6 +73,20 @@ func (s *Layout) KeptOf(id placement.LinkID) []KeptCopy { return s.kept.Get(id) 
 // Kept returns the kept copies of all links, sorted by link.
 func (s *Layout) Kept() []KeptCopy { return slices.Concat(s.kept.Values()...) }
 
+// SalvagingDisks returns the disks that wait for the blocks of any kept copy, in the order of the links.
+func (s *Layout) SalvagingDisks() (disks []uuid.ID) {
+	for _, copies := range s.kept.All() {
+		for _, k := range copies {
+			for _, id := range k.Salvages {
+				if !slices.Contains(disks, id) {
+					disks = append(disks, id)
+				}
+			}
+		}
+	}
+	return disks
+}
+
 // KeptChanged reports whether the kept copies may differ from those of an older state.
 func (s *Layout) KeptChanged(old *Layout) bool { return !s.kept.Same(&old.kept) }
 
