@@ -222,7 +222,8 @@ func (a targets) completeAccount(c *api.CHAPAccount, target string, old exports.
 	if c.MutualUser != "" && c.MutualUser == old.MutualUser && c.MutualSecret == "" {
 		was, err := a.node.Targets.DecryptCHAPUser(target, old)
 		if err != nil {
-			return apierr.From(err)
+			return &api.Error{Kind: api.Invalid, Message: "the mutual secret cannot be kept, because this node cannot decrypt it",
+				Advice: `give --mutual-user and --mutual-secret-file, or remove the mutual user with --mutual-user ""`}
 		}
 		c.MutualSecret = was.MutualSecret
 	}
