@@ -1,7 +1,6 @@
 package meta
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -38,9 +37,8 @@ func (n edit) restoreTrash(c *metapb.RestoreTrash) error {
 func (n edit) emptyTrash(c *metapb.EmptyTrash) error {
 	var names []string
 	for _, number := range c.Entries {
-		// Released versions take an unknown number to mean the zero ID. No real disk has that ID, but a log may name it.
-		switch d := cmp.Or(n.InTrash(disks.TrashNumber(number)), n.DiskByID(ID{})); {
-		case d == nil || d.Trash == nil:
+		switch d := n.InTrash(disks.TrashNumber(number)); {
+		case d == nil:
 		case c.Reason == metapb.EmptyTrash_REQUESTED && n.HasLocks(d.ID):
 			return change.Refuse(change.ErrInUse, disks.EntryThing(d.Name), "it has a locked snapshot, so it stays in the trash until the lock ends",
 				"`petal trash list` shows when")
