@@ -19,7 +19,7 @@ SIMFIRST    ?= 0
 SIMTIME     ?= 3m
 RUN          = PETAL_BIN='$(CURDIR)/bin/petal' go run ./tools/test -only '$(value ONLY)' -strict=$(STRICT)
 
-.PHONY: help build csi install deb rpm demo test long soak trial deps sim bench lint proto clean
+.PHONY: help build csi install deb rpm demo test long soak fuzz trial deps sim bench lint proto clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -56,12 +56,15 @@ test: STRICT ?= 0
 test: build ## run every kind of test in its short form, as CI does (ONLY=PATTERN selects tests)
 	@$(RUN) test
 
-long soak trial deps: STRICT ?= 1
+long soak fuzz trial deps: STRICT ?= 1
 long: build ## run every test once, in full; a second run continues the first (STRICT=0 tolerates missing tools)
 	@$(RUN) long
 
 soak: build $(if $(value ONLY),,long) ## after make long, run the searches, the fuzzers and the mutations for SOAKTIME=1h in all
 	@$(RUN) -soaktime $(SOAKTIME) soak
+
+fuzz: build ## run the part of make soak that fuzzes, for SOAKTIME=1h in all
+	@$(RUN) -soaktime $(SOAKTIME) -only '\.Fuzz' soak
 
 trial: build ## run the part of make long that installs the packages on fresh machines
 	@$(RUN) -needs Packages long

@@ -46,7 +46,8 @@ func TestTrashByClass(t *testing.T) {
 // TestHintNamesFullClass checks that the hint for a copy that does not fit adds a drive to the class that is full.
 func TestHintNamesFullClass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		err := noSpaceForCopy(twoClasses(t)(), "fast", cluster.DiskSpec{Classes: &placement.Classes{Copies: "ssd", Shards: "hdd"}}, 0)
+		s := twoClasses(t)(meta.Command(&metapb.SetTrash{KeepS: 3600}))
+		err := noSpaceForCopy(s, "fast", cluster.DiskSpec{Classes: &placement.Classes{Copies: "ssd", Shards: "hdd"}}, 0)
 		if hint := phrase.HintOf(err); !strings.Contains(hint, "`petal brick add --drive DRIVE --class hdd`") {
 			t.Errorf("the hint is %q", hint)
 		}

@@ -118,7 +118,7 @@ func TestMakefile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"build", "install", "deb", "rpm", "trial", "demo", "test", "bench", "soak", "fuzz", "lint"} {
+	for _, name := range []string{"build", "install", "deb", "rpm", "trial", "demo", "test", "bench", "long", "soak", "fuzz", "lint"} {
 		if !regexp.MustCompile(`(?m)^` + name + `:.*## .+`).Match(text) {
 			t.Errorf("make does not list %q: it needs a ## comment", name)
 		}
