@@ -91,8 +91,9 @@ func (v *view) describe(family placement.Family, first placement.Epoch, old *dis
 	if disk == nil {
 		return nil
 	}
-	d := &diskView{vver: disk.VVer, held: disk.Held, readsHeld: disk.ReadsHeld, lowPriority: disk.Copy != nil || disks.IsPart(disk.Name),
-		family: v.family(family), gmap: v.gmaps[f.GMap], routes: v.routes[f.GMap], gaps: disk.Gaps, size: disk.Size}
+	d := &diskView{vver: disk.VVer, revoked: disk.Revoked, held: disk.Held, readsHeld: disk.ReadsHeld,
+		lowPriority: disk.Copy != nil || disks.IsPart(disk.Name),
+		family:      v.family(family), gmap: v.gmaps[f.GMap], routes: v.routes[f.GMap], gaps: disk.Gaps, size: disk.Size}
 	d.hardDisks = v.state.HardDisks(d.gmap.Classes.Copies)
 	if old != nil && old.lineage[0] == disk.Epoch {
 		d.lineage = old.lineage

@@ -283,7 +283,8 @@ func (x *blockReader) endIncomplete() {
 	l.runLocked(func() { l.suspicions.add(l, key) })
 	if t.op.Kind == Read {
 		x.merge()
-		t.op.Bufs, x.rd.Bufs = x.rd.Bufs, t.op.Bufs
+		t.replyData(wire.Medium)
+		return
 	}
 	t.reply(wire.Medium)
 }

@@ -140,10 +140,19 @@ func (s *Server) route(t *task) {
 	t.begin()
 }
 
-func (t *task) replyRead() {
+func (t *task) replyRead() { t.replyData(wire.OK) }
+
+// replyData answers a read with its blocks, unless a host has lost a right in the meantime. A barrier does not wait for
+// reads, so the blocks may then hold what the next host has written.
+func (t *task) replyData(st wire.Status) {
 	op, rd := t.op, &t.reader.rd
+	if d := t.s.view.Load().disk(op.Key); d != nil && d.revoked > op.VVer {
+		op.VVerHere = d.vver
+		t.reply(wire.OldVVer)
+		return
+	}
 	op.Bufs, rd.Bufs = rd.Bufs, op.Bufs
-	t.reply(wire.OK)
+	t.reply(st)
 }
 
 // awaitState makes a task wait up to maxWait for a newer cluster state.

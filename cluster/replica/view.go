@@ -82,6 +82,7 @@ type diskKey struct {
 // diskView describes a disk, a snapshot or a merge as a target of operations.
 type diskView struct {
 	vver        uint64
+	revoked     uint64            // the last version that took a right from a host
 	size        uint64            // bytes
 	held        bool              // new writes wait for a cut
 	readsHeld   bool              // reads wait too
