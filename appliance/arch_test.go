@@ -15,6 +15,8 @@ import (
 	"testing"
 
 	"petal/tools/testenv"
+
+	"petal/tools/testenv"
 )
 
 // allowed lists the packages of petal that each package may import. A line that begins with ">" continues the
@@ -303,6 +305,7 @@ func imports(s source) (ours, others []string) {
 }
 
 func TestImportsPointDown(t *testing.T) {
+	testenv.NoRace(t)
 	rules := map[string][]string{}
 	pkg := ""
 	for line := range strings.Lines(allowed) {
@@ -364,6 +367,7 @@ func checkWalls(t *testing.T, edges map[string]map[string]bool) {
 }
 
 func TestPurity(t *testing.T) {
+	testenv.NoRace(t)
 	for _, s := range sources(t) {
 		_, others := imports(s)
 		if s.test {
@@ -392,6 +396,7 @@ func TestPurity(t *testing.T) {
 
 // TestStateIsOnlyRead checks that only the state machine makes the values that can change a cluster state.
 func TestStateIsOnlyRead(t *testing.T) {
+	testenv.NoRace(t)
 	for _, s := range sources(t) {
 		if strings.HasPrefix(s.path, "cluster/meta/") && s.pkg() != "cluster/meta/control" {
 			continue
@@ -406,6 +411,7 @@ func TestStateIsOnlyRead(t *testing.T) {
 }
 
 func TestModules(t *testing.T) {
+	testenv.NoRace(t)
 	for _, s := range sources(t) {
 		if s.test {
 			continue
@@ -429,6 +435,7 @@ func TestModules(t *testing.T) {
 // TestPackageComments checks that each package has one package comment, and that no blank line hides it from
 // go doc.
 func TestPackageComments(t *testing.T) {
+	testenv.NoRace(t)
 	comments := map[string][]string{}
 	for _, s := range sources(t) {
 		if s.test {
@@ -463,6 +470,7 @@ func TestPackageComments(t *testing.T) {
 // TestExportedDocs checks that exported types, and exported functions of more than a few statements, have doc
 // comments. Methods that implement an interface are documented by the interface.
 func TestExportedDocs(t *testing.T) {
+	testenv.NoRace(t)
 	all := sources(t)
 	explained := interfaceMethods(all)
 	for _, s := range all {

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"petal/tools/testenv"
 )
 
 // receiver returns the name of the type that a method belongs to, or "" for a function.
@@ -46,6 +48,7 @@ var timerUsers = map[string]string{
 // TestTimers checks that the node's background work runs in package job, which reports its failures and
 // progress, and not on separate timers.
 func TestTimers(t *testing.T) {
+	testenv.NoRace(t)
 	timerCalls := []string{"time.After", "time.NewTicker", "time.NewTimer", "time.Sleep", "time.Tick"}
 	unused := maps.Clone(timerUsers)
 	for _, s := range sources(t) {
@@ -88,6 +91,7 @@ const (
 
 // TestLineLengths checks that code can be read without scrolling sideways.
 func TestLineLengths(t *testing.T) {
+	testenv.NoRace(t)
 	for _, s := range sources(t) {
 		for i, line := range strings.Split(string(s.text), "\n") {
 			limit := maxColumns

@@ -36,7 +36,10 @@ func inSyncOn(s *meta.State, node placement.NodeID, brick uint32) (all, inSync i
 
 // TestTwoBricks checks that a disk is spread evenly over all bricks, and that nodes return with both bricks
 // after a crash and after a power failure of the whole cluster.
-func TestTwoBricks(t *testing.T) { virtual(t, twoBricks) }
+func TestTwoBricks(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, twoBricks)
+}
 
 func twoBricks(t *testing.T) {
 	c := newMemClusterWith(t, 3, 1, secondBrick)
@@ -73,7 +76,10 @@ func twoBricks(t *testing.T) {
 
 // TestOneOfTwoBricksFails checks that a failed drive affects only its own links. The node continues with its
 // other brick, and hosts notice nothing.
-func TestOneOfTwoBricksFails(t *testing.T) { virtual(t, oneOfTwoBricksFails) }
+func TestOneOfTwoBricksFails(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, oneOfTwoBricksFails)
+}
 
 func oneOfTwoBricksFails(t *testing.T) {
 	c := newMemClusterWith(t, 3, 1, secondBrick)

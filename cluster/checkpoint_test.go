@@ -12,6 +12,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/journal"
+	"petal/tools/testenv"
 )
 
 // holdUpDestager flushes the maps of the first node, and then lets the destager of its first brick pause, as a busy hard disk does.
@@ -35,6 +36,7 @@ func (d *modelled) holdUpDestager(pause time.Duration) {
 
 // TestLostJournalKeepsOldWrites loses the journal of the only copy just after background work has rewritten old data.
 func TestLostJournalKeepsOldWrites(t *testing.T) {
+	testenv.SlowRace(t)
 	for name, c := range map[string]struct {
 		nodes int
 		work  func(*modelled)
@@ -70,6 +72,7 @@ func TestLostJournalKeepsOldWrites(t *testing.T) {
 
 // TestLostJournalKeepsSalvagedBlocks loses the journal just after a salvage, which lets the older copy be released.
 func TestLostJournalKeepsSalvagedBlocks(t *testing.T) {
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		ssd := newWithSSD(t, 3, 0)
 		d := &flaky{modelled: ssd.flushedDisk("stripe")}

@@ -13,6 +13,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
+	"petal/tools/testenv"
 )
 
 // testCluster runs several nodes in this process, connected by TCP and TLS.
@@ -104,6 +105,7 @@ func (c *testCluster) volume(i int, name string) *volume.Volume {
 
 // TestFourNodes checks that each node reads what the others write, and that a disk is spread over all nodes.
 func TestFourNodes(t *testing.T) {
+	testenv.SlowRace(t)
 	c := newTestCluster(t, 4)
 	if _, err := c.nodes[2].CreateDisk(t.Context(), DiskSpec{Name: "data", Size: 64 << 20, BlockSize: 512}); err != nil {
 		t.Fatal(err)

@@ -205,7 +205,10 @@ func convertSnapshots(t *testing.T) {
 
 // TestConvertUnrelatedSnapshots checks a conversion of sibling snapshots whose parent is deleted, and of
 // snapshots that an earlier change of scheme has left in another family.
-func TestConvertUnrelatedSnapshots(t *testing.T) { virtual(t, convertUnrelatedSnapshots) }
+func TestConvertUnrelatedSnapshots(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, convertUnrelatedSnapshots)
+}
 
 func convertUnrelatedSnapshots(t *testing.T) {
 	h := newHistory(t, 2)

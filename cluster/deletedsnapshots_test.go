@@ -9,6 +9,7 @@ import (
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 func (d *modelled) snapshot(name string) {
@@ -32,7 +33,10 @@ func (d *modelled) hasEpochs(n int) {
 
 // TestDeletedSnapshotsDoNotCount creates and deletes more snapshots than a disk may have while one of three nodes
 // is down. Snapshots, clones and rollbacks keep working, and the node frees the space when it returns.
-func TestDeletedSnapshotsDoNotCount(t *testing.T) { virtual(t, deletedSnapshotsDoNotCount) }
+func TestDeletedSnapshotsDoNotCount(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, deletedSnapshotsDoNotCount)
+}
 
 func deletedSnapshotsDoNotCount(t *testing.T) {
 	const size = 1 << 20

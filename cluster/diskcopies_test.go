@@ -11,11 +11,15 @@ import (
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // This test copies a disk while a host writes to it. The copying node is killed, another node continues, and
 // then the first one takes over again. The copy must equal the snapshot, including its holes.
-func TestCopyDisk(t *testing.T) { virtual(t, copyDisk) }
+func TestCopyDisk(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, copyDisk)
+}
 
 func copyDisk(t *testing.T) {
 	c := newMemClusterWith(t, 3, 1, func(_ int, o *Options) { o.ResyncRate = 16 << 10 })
@@ -84,7 +88,10 @@ func chunksIn(t *testing.T, v *volume.Volume) (out []replica.MappedChunk) {
 
 // This test changes a disk to three copies while hosts write to it through two nodes at full speed. No write
 // may be lost or refused, the disk keeps its identity, and no temporary disk or snapshot remains.
-func TestReplaceDisk(t *testing.T) { virtual(t, replaceDisk) }
+func TestReplaceDisk(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, replaceDisk)
+}
 
 func replaceDisk(t *testing.T) {
 	c := newMemCluster(t, 4, 1)

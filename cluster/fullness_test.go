@@ -9,6 +9,7 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 func TestFullness(t *testing.T) {
@@ -28,7 +29,10 @@ func TestFullness(t *testing.T) {
 
 // One brick of three fills up while the others are nearly empty. All nodes know of it
 // before a write fails, and when there is space again.
-func TestFullBrickIsTold(t *testing.T) { virtual(t, fullBrickIsTold) }
+func TestFullBrickIsTold(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, fullBrickIsTold)
+}
 
 func fullBrickIsTold(t *testing.T) {
 	c := newMemClusterWith(t, 3, 1, func(i int, o *Options) {

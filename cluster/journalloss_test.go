@@ -10,6 +10,7 @@ import (
 	"petal/cluster/brick"
 	"petal/journal/record"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestJournalLoss checks that lost journal records are tolerated only if another member has them, or if the
@@ -69,7 +70,10 @@ func journalLoss(t *testing.T) {
 
 // TestRefusedStartUndoesNothing checks that a start that is refused for lost records does not change the
 // journal, so that nothing is missing if the drive becomes readable again.
-func TestRefusedStartUndoesNothing(t *testing.T) { virtual(t, refusedStartUndoesNothing) }
+func TestRefusedStartUndoesNothing(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, refusedStartUndoesNothing)
+}
 
 func refusedStartUndoesNothing(t *testing.T) {
 	c := newMemCluster(t, 3, 1)

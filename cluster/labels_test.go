@@ -15,6 +15,7 @@ import (
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // labelsOn returns the keys of the labels that a node has for the disk.
@@ -40,6 +41,7 @@ func (d *modelled) hasLabels(want int) {
 // copy, and are served after the loss is cleared. The labels of the shards may be older than a merge, or may have been added to
 // stripes that had none, like those of petal 0.2. A merge in a degraded link may have replaced newer stripes by older ones.
 func TestOrphanedShards(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, history := range []string{"merged", "unlabelled", "degraded"} {
 		t.Run(history, func(t *testing.T) { virtual(t, func(t *testing.T) { orphanedShards(t, history) }) })
 	}

@@ -12,11 +12,13 @@ import (
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestLongSteps checks that sealing, scrubbing and moving shards send the drives long requests, except on a node that
 // serves hosts. That node refuses the long runs of the other heads, which must then continue with short ones.
 func TestLongSteps(t *testing.T) {
+	testenv.SlowRace(t)
 	t.Run("idle", func(t *testing.T) { virtual(t, func(t *testing.T) { longSteps(t, 4, nil) }) })
 	t.Run("hosts on one node", func(t *testing.T) { virtual(t, func(t *testing.T) { longSteps(t, 4, copyToRead) }) })
 	t.Run("hosts read a shard", func(t *testing.T) { virtual(t, func(t *testing.T) { longSteps(t, 5, shardToRead) }) })

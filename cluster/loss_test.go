@@ -17,6 +17,7 @@ import (
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // until waits, in virtual time, for a state of the first node.
@@ -178,7 +179,10 @@ func lostLinks(t *testing.T) {
 }
 
 // TestOutdatedCopyIsHidden checks that hosts read an outdated copy only after the administrator has cleared the loss.
-func TestOutdatedCopyIsHidden(t *testing.T) { virtual(t, outdatedCopyIsHidden) }
+func TestOutdatedCopyIsHidden(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, outdatedCopyIsHidden)
+}
 
 func outdatedCopyIsHidden(t *testing.T) {
 	const size, block = 8 << 20, placement.BlockSize
@@ -210,7 +214,10 @@ func outdatedCopyIsHidden(t *testing.T) {
 
 // TestOnlyIncompleteCopyRemains checks that exactly the blocks which a returning node has not copied yet are lost with the
 // node that has them, and that they stay unreadable when the link moves to other nodes.
-func TestOnlyIncompleteCopyRemains(t *testing.T) { virtual(t, onlyIncompleteCopyRemains) }
+func TestOnlyIncompleteCopyRemains(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, onlyIncompleteCopyRemains)
+}
 
 func onlyIncompleteCopyRemains(t *testing.T) {
 	const size, missed = 8 << 20, 4 * placement.ChunkSize
@@ -304,6 +311,7 @@ func referenceToGap(t *testing.T) {
 // TestDamageWhileOtherCopyIsAway checks that a corrupt block waits for the other copy's node, whose brick is not replaced
 // without consent. The block is repaired if that node returns, and the drain of that node completes if the loss is accepted.
 func TestDamageWhileOtherCopyIsAway(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, returns := range []bool{true, false} {
 		t.Run(fmt.Sprint("returns=", returns), func(t *testing.T) { virtual(t, func(t *testing.T) { damageWhileAway(t, returns) }) })
 	}
@@ -347,6 +355,7 @@ func damageWhileAway(t *testing.T, returns bool) {
 // TestTooFewShards checks that exactly the blocks without enough shards are lost, whether two nodes are lost, or one node is
 // lost and another has a corrupt shard.
 func TestTooFewShards(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, corrupt := range []bool{true, false} {
 		t.Run(fmt.Sprint("corrupt=", corrupt), func(t *testing.T) { virtual(t, func(t *testing.T) { tooFewShards(t, corrupt) }) })
 	}

@@ -490,7 +490,10 @@ func cleanStopIsShort(t *testing.T) {
 }
 
 // TestPowerLossEverywhere checks that acknowledged writes survive a power failure of all nodes.
-func TestPowerLossEverywhere(t *testing.T) { virtual(t, powerLossEverywhere) }
+func TestPowerLossEverywhere(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, powerLossEverywhere)
+}
 
 func powerLossEverywhere(t *testing.T) {
 	c := newMemCluster(t, 4, 1)

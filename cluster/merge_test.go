@@ -20,6 +20,7 @@ import (
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // newCramped makes a cluster with an empty disk. Hosts can fill each brick with about room bytes.
@@ -83,6 +84,7 @@ func (d *modelled) merged(nodes, extra int) {
 // TestMergeOnFullBricks deletes a snapshot whose successor holds nearly all data, when hosts cannot write any more.
 // One node of the mirror is down, so its merge has to copy the blocks.
 func TestMergeOnFullBricks(t *testing.T) {
+	testenv.SlowRace(t)
 	for scheme, nodes := range map[string]int{"stripe": 1, "mirror3": 3} {
 		t.Run(scheme, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
@@ -148,6 +150,7 @@ func mergeOfScatteredBlocks(t *testing.T) {
 
 // TestMergeMovesEntries bounds the bytes that a merge reads and writes in the journals and data files, for each copy.
 func TestMergeMovesEntries(t *testing.T) {
+	testenv.SlowRace(t)
 	const chunks, block = 256, placement.BlockSize
 	for name, c := range map[string]struct{ changed, most int }{
 		"whole chunks":     {placement.ChunkSize, chunks * block * 3 / 2},
@@ -257,7 +260,10 @@ func (d *modelled) reportsLost(blocks int) {
 
 // TestLossMovesWithTheBlock follows a block without a good copy through two merges, a restart, a copy and a change
 // of scheme, until it is overwritten. Older data lie below it, and must never show.
-func TestLossMovesWithTheBlock(t *testing.T) { virtual(t, lossMovesWithTheBlock) }
+func TestLossMovesWithTheBlock(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, lossMovesWithTheBlock)
+}
 
 func lossMovesWithTheBlock(t *testing.T) {
 	const size, bad = 1 << 20, 2*placement.ChunkSize + 7*placement.BlockSize
@@ -382,7 +388,10 @@ func copyLeavesSpaceToHosts(t *testing.T) {
 
 // TestMergeWithAFullMember fills the bricks to the last byte with a disk that has one copy. The members that do not
 // lead a link then have to borrow space, too, and none may leave its link.
-func TestMergeWithAFullMember(t *testing.T) { virtual(t, mergeWithAFullMember) }
+func TestMergeWithAFullMember(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, mergeWithAFullMember)
+}
 
 func mergeWithAFullMember(t *testing.T) {
 	const size = 2 << 20
@@ -411,7 +420,10 @@ func mergeWithAFullMember(t *testing.T) {
 }
 
 // TestNewMemberLeavesSpaceToHosts drains a node although the others have no room for all of its copies.
-func TestNewMemberLeavesSpaceToHosts(t *testing.T) { virtual(t, newMemberLeavesSpaceToHosts) }
+func TestNewMemberLeavesSpaceToHosts(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, newMemberLeavesSpaceToHosts)
+}
 
 func newMemberLeavesSpaceToHosts(t *testing.T) {
 	const size, room = 14 << 20, 12 << 20

@@ -13,6 +13,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 const mergeableSize = 8 << 20
@@ -44,6 +45,7 @@ func isMove(m *wire.Message) bool { return m.Kind == wire.Replicate && m.Flags&w
 // TestNodeFailsDuringMoves checks that the copies stay equal when a node fails while moves are in doubt, because
 // either their records or their acknowledgements were lost. The node returns before or after it is excluded.
 func TestNodeFailsDuringMoves(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, lost := range []wire.Kind{wire.Replicate, wire.Ack} {
 		for _, excluded := range []bool{false, true} {
 			t.Run(fmt.Sprint(lost, "-excluded-", excluded), func(t *testing.T) {
@@ -104,7 +106,10 @@ func noMovesWhileAMemberCatchesUp(t *testing.T) {
 // TestMemberLosesMoves checks a member that has lost the moves of a completed merge from its journal, and drops the child
 // when it restarts. The other members have committed the moves, or have them in doubt if this member was the head. The
 // member must copy the parent's blocks, and the cluster state must record that it lacks them.
-func TestMemberLosesMoves(t *testing.T) { virtual(t, memberLosesMoves) }
+func TestMemberLosesMoves(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, memberLosesMoves)
+}
 
 func memberLosesMoves(t *testing.T) {
 	d := newMergeable(t)

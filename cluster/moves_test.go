@@ -9,11 +9,15 @@ import (
 	"petal/cluster/meta/control"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestDrain drains one node after the other under load. No write may be lost or refused, and no brick may
 // keep data of links that have moved away.
-func TestDrain(t *testing.T) { virtual(t, drain) }
+func TestDrain(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, drain)
+}
 
 func drain(t *testing.T) {
 	c := newMemCluster(t, 4, 1)

@@ -19,6 +19,7 @@ import (
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // memoryNode is a real standalone node with two drives in memory, for its state and its brick.
@@ -125,7 +126,10 @@ func linearizableOnBrick(t *testing.T) {
 
 // TestTwinOnBrick checks concurrent random commands on separate ranges of a real brick against a model, with
 // destaging and occasional restarts.
-func TestTwinOnBrick(t *testing.T) { virtual(t, twinOnBrick) }
+func TestTwinOnBrick(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, twinOnBrick)
+}
 
 func twinOnBrick(t *testing.T) {
 	const size, part = 8 << 20, 2 << 20
@@ -207,7 +211,10 @@ func twinOn(v *volume.Volume, twin []byte, base, seed uint64) error {
 
 // TestPowerLoss stops the drive during writes. Each block must then hold the last acknowledged write (with a
 // write cache, the last flushed one) or a later write, and no write within a chunk may be torn.
-func TestPowerLoss(t *testing.T) { virtual(t, powerLosses) }
+func TestPowerLoss(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, powerLosses)
+}
 
 func powerLosses(t *testing.T) {
 	seeds := uint64(20)

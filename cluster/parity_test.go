@@ -15,6 +15,7 @@ import (
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // modelled is the disk "data" of a memCluster, with its expected content.
@@ -131,7 +132,10 @@ func (d *modelled) takes(copies, shards int) {
 }
 
 // TestSealing checks the exact space that a parity disk takes at each stage of its life.
-func TestSealing(t *testing.T) { virtual(t, sealing) }
+func TestSealing(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, sealing)
+}
 
 func sealing(t *testing.T) {
 	const size, stripe, block = 4 << 20, 4 * placement.ChunkSize, placement.BlockSize
@@ -225,7 +229,10 @@ func writeWhileSealed(t *testing.T) {
 
 // TestShardsAreRebuilt checks that the shards of a dead node are rebuilt in runs of 1 MiB, after which
 // another node may die. The first node deletes its shards when it returns.
-func TestShardsAreRebuilt(t *testing.T) { virtual(t, shardsAreRebuilt) }
+func TestShardsAreRebuilt(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, shardsAreRebuilt)
+}
 
 func shardsAreRebuilt(t *testing.T) {
 	const size = modelledLinks * 2 << 20

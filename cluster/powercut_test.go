@@ -18,12 +18,16 @@ import (
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestLivesOfABrick runs one brick several times, and ends each run with a power failure at a random device
 // call, sometimes during recovery. The runs include writes of all sizes, short and long zeroing,
 // compare-and-write, a write cache, lack of space, and disks that are created and deleted.
-func TestLivesOfABrick(t *testing.T) { virtual(t, livesOfABrick) }
+func TestLivesOfABrick(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, livesOfABrick)
+}
 
 func livesOfABrick(t *testing.T) {
 	seeds := uint64(6)

@@ -16,6 +16,7 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // badRange is a range of bytes that cannot be read, in all files whose names have a prefix.
@@ -122,6 +123,7 @@ func (d *flaky) reports(code change.EventCode) {
 
 // TestPassingReadErrors checks that no background work gives up data whose drive fails its reads for a minute.
 func TestPassingReadErrors(t *testing.T) {
+	testenv.SlowRace(t)
 	for name, test := range map[string]func(*testing.T){
 		"drain of the only copy": func(t *testing.T) {
 			d := newFlaky(t, 2, "stripe")
@@ -193,6 +195,7 @@ func longReadErrors(t *testing.T) {
 
 // TestBadSectors checks that work continues past a sector that stays unreadable, and that an event reports the loss.
 func TestBadSectors(t *testing.T) {
+	testenv.SlowRace(t)
 	const chunk1Block3 = placement.BlocksPerChunk + 3
 	lacksOneBlock := func(d *flaky, disk string) {
 		d.t.Helper()

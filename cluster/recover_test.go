@@ -10,6 +10,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // recoverFrom recovers the cluster from the stopped node i.
@@ -40,7 +41,10 @@ func (c *memCluster) recoverFrom(i int, keep ...string) *Recovery {
 
 // TestRecoverKeepsWrites loses the only voter of two nodes while the other takes writes. After a recovery
 // from the other node, every acknowledged write must be present.
-func TestRecoverKeepsWrites(t *testing.T) { virtual(t, recoverKeepsWrites) }
+func TestRecoverKeepsWrites(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, recoverKeepsWrites)
+}
 
 func recoverKeepsWrites(t *testing.T) {
 	c := newMemCluster(t, 2, 1)

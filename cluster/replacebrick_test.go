@@ -198,6 +198,7 @@ func hangingDriveIsReported(t *testing.T) {
 // TestDriveHangsAtStart checks that a node votes, serves and stops although one of its drives does not respond
 // from the start, and that it opens the brick if the drive responds later.
 func TestDriveHangsAtStart(t *testing.T) {
+	testenv.SlowRace(t)
 	for hanging := range 2 {
 		t.Run(fmt.Sprint(hanging), func(t *testing.T) { virtual(t, func(t *testing.T) { driveHangsAtStart(t, hanging) }) })
 	}

@@ -16,6 +16,7 @@ import (
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // restoreTest is a cluster whose nodes lose their directories, or get them back from backups.
@@ -208,6 +209,7 @@ func (x *restoreTest) checkFreshClone() {
 // TestRestoredStateLosesNothing checks that a state older than the brick is refused, and that a recovery
 // keeps all writes.
 func TestRestoredStateLosesNothing(t *testing.T) {
+	testenv.SlowRace(t)
 	for edit := range laterChanges {
 		t.Run(edit, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
@@ -242,6 +244,7 @@ func TestRecoverWithoutState(t *testing.T) {
 // TestRestoredStateWithoutCopy checks that later data is detected and kept even if the brick has no copy of
 // the state, and that no number is reused.
 func TestRestoredStateWithoutCopy(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, c := range []struct {
 		change, holder string // holder is the disk that has the last write afterwards
 		restart        bool   // without it, only the data shows that the state is old

@@ -11,6 +11,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
+	"petal/tools/testenv"
 )
 
 const revokedTarget = "iqn.2026-11.petal:locked"
@@ -82,6 +83,7 @@ func TestRevokeAlone(t *testing.T) {
 // TestRevoke checks that the authority for access tokens survives two removals but no revocation, and that a
 // node which was down during the revocation gets the new keys.
 func TestRevoke(t *testing.T) {
+	testenv.SlowRace(t)
 	c := newTestCluster(t, 5)
 	ctx, one := t.Context(), c.nodes[0]
 	_, pinned, err := one.Trust.CreateAccess(ctx, logins.Access{Name: "old", Role: "viewer"}, 0)

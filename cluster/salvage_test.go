@@ -14,6 +14,7 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // useOlderData does what `petal disk set data --clear-loss` does.
@@ -44,6 +45,7 @@ func (c *memCluster) stop(i int) {
 // TestNoOrderErasesTheLastCopy loses the journal of one copy of a mirror, and the node of the other. All data must survive,
 // whichever loss is accepted first, and even if the node with the journal is given up by mistake.
 func TestNoOrderErasesTheLastCopy(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, order := range []string{"journal, node", "clean stop, journal, node", "node, journal", "both nodes, journal"} {
 		t.Run(order, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
@@ -113,6 +115,7 @@ func TestLostJournalAfterCleanStop(t *testing.T) {
 // TestReplacedCopyIsKept lets a node return after its copies were rebuilt elsewhere and a snapshot was merged. Meanwhile, two
 // blocks have become corrupt on all current copies, which no read has noticed. A host overwrites one of them.
 func TestReplacedCopyIsKept(t *testing.T) {
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
 		d.snapshot("first")

@@ -11,6 +11,7 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // newSalvageable returns a disk with one copy and the snapshot "one". Its node was given up, and has returned.
@@ -56,6 +57,7 @@ func (d *flaky) salvageEnds() {
 // TestSalvageOutlastsReadErrors checks that a salvage skips no block because of an error that passes, and that it reports a
 // bad sector instead of waiting for good.
 func TestSalvageOutlastsReadErrors(t *testing.T) {
+	testenv.SlowRace(t)
 	t.Run("outage", func(t *testing.T) {
 		virtual(t, func(t *testing.T) {
 			d, holder := newSalvageable(t)

@@ -11,6 +11,7 @@ import (
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/meta/plans"
+	"petal/tools/testenv"
 )
 
 // scheduling is a cluster in virtual time with the disks "data" and "log".
@@ -75,6 +76,7 @@ func (c scheduling) told(kind string, want ...string) {
 }
 
 func TestSchedulesShareADisk(t *testing.T) {
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		c := newScheduling(t, 1)
 		c.set("a", 2, c.data)
@@ -95,6 +97,7 @@ func TestSchedulesShareADisk(t *testing.T) {
 }
 
 func TestScheduleWithAWrongClock(t *testing.T) {
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		c := newScheduling(t, 1)
 		c.set("a", 2, c.data)
@@ -111,6 +114,7 @@ func TestScheduleWithAWrongClock(t *testing.T) {
 // TestScheduleFails checks that a failure causes one event, does not delay other schedules, and ends
 // automatically.
 func TestScheduleFails(t *testing.T) {
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		c := newScheduling(t, 1)
 		n, ctx := c.nodes[0], t.Context()
@@ -141,6 +145,7 @@ func TestScheduleFails(t *testing.T) {
 }
 
 func TestWrongClockIsReported(t *testing.T) {
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		c := newScheduling(t, 3)
 		for _, n := range c.nodes {

@@ -17,6 +17,7 @@ import (
 	"petal/journal/vfs"
 	"petal/placement"
 	"petal/placement/erasure"
+	"petal/tools/testenv"
 )
 
 // find returns the offset of a block or a chunk in a node's data file, or -1.
@@ -147,7 +148,10 @@ func scrubUnderWrites(t *testing.T) {
 	}
 }
 
-func TestScrubOfShards(t *testing.T) { virtual(t, scrubOfShards) }
+func TestScrubOfShards(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, scrubOfShards)
+}
 
 func scrubOfShards(t *testing.T) {
 	const size = 2 << 20

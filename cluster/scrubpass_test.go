@@ -15,7 +15,10 @@ import (
 
 // TestScrubPasses checks that the links of a mirror share long reads, that each round reads everything once and within
 // its rate, and that a brick which restarts during a round is still read completely.
-func TestScrubPasses(t *testing.T) { virtual(t, scrubPasses) }
+func TestScrubPasses(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, scrubPasses)
+}
 
 func scrubPasses(t *testing.T) {
 	const size = modelledLinks << 20

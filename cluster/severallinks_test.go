@@ -11,11 +11,15 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestSeveralLinksAtOnce checks that idle nodes seal and rebuild several small links at once, and that they stop doing so when a
 // host begins to use one node. The other heads learn of that host only because the node refuses their long runs.
-func TestSeveralLinksAtOnce(t *testing.T) { virtual(t, severalLinksAtOnce) }
+func TestSeveralLinksAtOnce(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, severalLinksAtOnce)
+}
 
 func severalLinksAtOnce(t *testing.T) {
 	const links, size = 64, 64 * 2 * 2 << 20 // each place of a link has 2 MiB

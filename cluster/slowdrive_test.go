@@ -10,6 +10,7 @@ import (
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // slowWrite is the latency of a slow drive. A record waits for up to two writes, which is longer than
@@ -85,7 +86,10 @@ func secondIsOut(c *memCluster) bool {
 
 // TestSlowDriveLeavesAlone checks that a slow brick leaves its links while its node keeps the lease and its other
 // brick, that writes are fast without it, and that it returns when the drive has recovered.
-func TestSlowDriveLeavesAlone(t *testing.T) { virtual(t, slowDriveLeavesAlone) }
+func TestSlowDriveLeavesAlone(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, slowDriveLeavesAlone)
+}
 
 func slowDriveLeavesAlone(t *testing.T) {
 	c, l, slow := slowCluster(t, 2)

@@ -9,6 +9,7 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 func spaceAt(t *testing.T, n interface {
@@ -23,6 +24,7 @@ func spaceAt(t *testing.T, n interface {
 // TestSpace checks that all nodes report the same figures although one brick is much smaller than the others,
 // and that about the reported amount can be written.
 func TestSpace(t *testing.T) {
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		c := newMemClusterWith(t, 3, 1, func(i int, o *Options) {
 			if i == 2 {

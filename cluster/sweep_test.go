@@ -8,11 +8,15 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/meta"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestLateRecordOfADeletedDisk checks that a record that arrives after its disk has been freed does not take
 // space forever.
-func TestLateRecordOfADeletedDisk(t *testing.T) { virtual(t, lateRecordOfADeletedDisk) }
+func TestLateRecordOfADeletedDisk(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, lateRecordOfADeletedDisk)
+}
 
 func lateRecordOfADeletedDisk(t *testing.T) {
 	m := newMemoryNode(t, nil)

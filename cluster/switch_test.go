@@ -19,6 +19,7 @@ import (
 	"petal/cluster/volume/volumetest"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // manyPaths is a disk that sends each command through a different node.
@@ -110,7 +111,10 @@ func (n *Node) switchTo(ctx context.Context, to, name string, last func(context.
 
 // TestSwitchDisk changes a disk from two copies to three and back several times, while hosts use it through
 // all nodes and verify their reads. The disk keeps its settings and its snapshots.
-func TestSwitchDisk(t *testing.T) { virtual(t, switchDisk) }
+func TestSwitchDisk(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, switchDisk)
+}
 
 func switchDisk(t *testing.T) {
 	c := newMemCluster(t, 3, 1)

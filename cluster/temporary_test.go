@@ -6,11 +6,15 @@ import (
 
 	"petal/cluster/meta"
 	"petal/cluster/snapshot"
+	"petal/tools/testenv"
 )
 
 // A temporary snapshot stays for as long as it is reserved. It is deleted when it is released, when its owner restarts,
 // and when its owner stays down.
-func TestTemporarySnapshots(t *testing.T) { virtual(t, temporarySnapshots) }
+func TestTemporarySnapshots(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, temporarySnapshots)
+}
 
 func temporarySnapshots(t *testing.T) {
 	c := newMemCluster(t, 3, 1)

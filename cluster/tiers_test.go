@@ -15,6 +15,7 @@ import (
 	"petal/cluster/replica"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // newTiered returns a cluster with the classes ssd and hdd, and the tiered disk "data". No periodic freeze occurs.
@@ -37,7 +38,10 @@ func newTiered(t *testing.T) *memCluster {
 
 // TestFullTiers writes to a tiered disk until both classes are full. Sealing must make room in the fast class long before the next
 // periodic freeze, and must name the slow class when that is full.
-func TestFullTiers(t *testing.T) { virtual(t, fullTiers) }
+func TestFullTiers(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, fullTiers)
+}
 
 func fullTiers(t *testing.T) {
 	const piece = 1 << 20
@@ -70,7 +74,10 @@ func fullTiers(t *testing.T) {
 
 // TestFastClassStaysFull checks that a link whose last pass has found nothing to seal makes no further pass over all its data
 // after each few writes, and that it resumes when the brick fills further.
-func TestFastClassStaysFull(t *testing.T) { virtual(t, fastClassStaysFull) }
+func TestFastClassStaysFull(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, fastClassStaysFull)
+}
 
 func fastClassStaysFull(t *testing.T) {
 	const stripe = 2 * placement.ChunkSize

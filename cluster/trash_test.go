@@ -12,6 +12,7 @@ import (
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // trashCluster is a cluster whose trash is on.
@@ -51,6 +52,7 @@ func (c trashCluster) entries() (names []string) {
 // TestTrashGivesWay checks that a writer who fills the bricks faster than the trash is removed sees no error, that only
 // the oldest entries are lost, and that writes fail once the trash is empty and the bricks are full.
 func TestTrashGivesWay(t *testing.T) {
+	testenv.SlowRace(t)
 	for nodes, capacity := range map[int]int64{1: 48 << 20, 2: 112 << 20} { // with two nodes, 64 MiB are reserved
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
@@ -108,6 +110,7 @@ func TestTrashOnFullPeer(t *testing.T) {
 // TestTrashOutlivesRestarts checks that the contents before a rollback and a deleted disk survive a power failure, and that
 // the entries expire.
 func TestTrashOutlivesRestarts(t *testing.T) {
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		c := newTrashCluster(t, 3, time.Minute, 256<<20)
 		_, err := c.fill("data", placement.ChunkSize)

@@ -17,12 +17,14 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/meta/plans"
 	"petal/cluster/peer/pki"
+	"petal/tools/testenv"
 )
 
 // TestRemovedNodeKnowsNothing checks that removing a node replaces the authority and the key without
 // breaking any connection, that a node that was down and a new node are both accepted afterwards, and that
 // the removed node's keys decrypt nothing new.
 func TestRemovedNodeKnowsNothing(t *testing.T) {
+	testenv.SlowRace(t)
 	c := newTestCluster(t, 4)
 	ctx := t.Context()
 	one, removed := c.nodes[0], c.nodes[1]

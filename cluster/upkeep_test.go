@@ -20,6 +20,7 @@ import (
 	"petal/cluster/volume/volumetest"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // writeSameSum changes the first block. It ends with its own CRC32C, so its checksum is always the same.
@@ -222,7 +223,10 @@ func newStuck(t *testing.T) (d *modelled, dead, rotten *memMachine) {
 
 // TestDeadNodeAndRottenShard checks that a place with a block that cannot be rebuilt waits for the dead node
 // until the link is forced. Only that row is then lost, and the node can be removed.
-func TestDeadNodeAndRottenShard(t *testing.T) { virtual(t, deadNodeAndRottenShard) }
+func TestDeadNodeAndRottenShard(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, deadNodeAndRottenShard)
+}
 
 func deadNodeAndRottenShard(t *testing.T) {
 	d, dead, rotten := newStuck(t)

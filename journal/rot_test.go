@@ -10,6 +10,7 @@ import (
 
 	"petal/journal/record"
 	"petal/journal/vfs"
+	"petal/tools/testenv"
 )
 
 // sample creates a journal with a few groups in one segment, with heads and data of several sizes, and
@@ -94,6 +95,7 @@ func views(t *testing.T, m *vfs.Memory, groups []group) map[LSN]record.View {
 // belongs to it or to its group's header. The record is reported as corrupt if later data proves that it was
 // durable; otherwise it is discarded with all later records.
 func TestFlipEachByte(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, closed := range []bool{true, false} {
 		t.Run(fmt.Sprintf("closed=%v", closed), func(t *testing.T) { flipEachByte(t, closed) })
 	}

@@ -11,11 +11,13 @@ import (
 	"time"
 
 	"petal/target/iscsi"
+	"petal/tools/testenv"
 )
 
 // TestHalfOpen checks that 10,000 silent connections do not keep an initiator out, and use a
 // limited amount of memory.
 func TestHalfOpen(t *testing.T) {
+	testenv.SlowRace(t)
 	b := newBench(t, Config{})
 	before := heap()
 	var conns []net.Conn

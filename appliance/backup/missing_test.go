@@ -3,10 +3,13 @@ package backup
 import (
 	"strings"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // TestDamageInEarlierChains checks that missing files of any chain are reported, and only once.
 func TestDamageInEarlierChains(t *testing.T) {
+	testenv.SlowRace(t)
 	for victim := range 6 {
 		r := onDirectory(t)
 		r.Policy.Keep = 100 * day

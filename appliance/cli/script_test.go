@@ -23,6 +23,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 // TestScripts runs testdata/*.txtar, which specify what command lines do. In addition to the
@@ -44,6 +45,7 @@ import (
 //	occupy PORT    listen on PORT
 //	status ARGS    print the exit status of petal ARGS
 func TestScripts(t *testing.T) {
+	testenv.SlowRace(t)
 	testscript.Run(t, testscript.Params{Dir: "testdata", UpdateScripts: *rewrite, RequireExplicitExec: true,
 		Setup: func(env *testscript.Env) error {
 			env.Setenv("PETAL_ADMIN", env.WorkDir+"/none.sock")

@@ -102,6 +102,7 @@ func wantRefusal(t *testing.T, err error, text string) {
 // TestFormats checks that every format that qemu-img writes is imported, and that a truncated file is either
 // rejected or still yields the right disk.
 func TestFormats(t *testing.T) {
+	testenv.SlowRace(t)
 	disk, cuts := sample(), testenv.Scale(3, 40)
 	for _, c := range []struct{ name, args, cut string }{
 		{"d.qcow2", "qcow2", ""},

@@ -26,6 +26,7 @@ const csiLimit = 3 * time.Hour // for one run of those tests
 func startCSI(t *testing.T) csiHost {
 	t.Helper()
 	root, dir := needGuests(t), t.TempDir()
+	testenv.Need(t, testenv.CSIModules)
 	must(t, csiLimit, "go", "-C", "../csi", "build", "-trimpath", "-o", dir, "./cmd/petal-csi")
 	must(t, csiLimit, "go", "-C", "../csi", "test", "-trimpath", "-vet=off", "-tags", "guest", "-c", "-o", dir)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB", "--scale", "5")

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // sidecarPrograms maps the names of the sidecars in the chart's values to their programs.
@@ -19,6 +21,7 @@ func kubeImage(name string) string { return "localhost/" + name + ":test" } // t
 // The driver's image has the packages that its Containerfile names, without the rest of the base image.
 func (k *kubernetes) buildImages(t *testing.T) {
 	t.Helper()
+	testenv.Need(t, testenv.CSIModules)
 	must(t, csiLimit, "go", "-C", "../csi", "build", "-trimpath", "-ldflags=-s -w", "-o", k.dir, "./cmd/petal-csi")
 	k.buildImage(t, "driver", `["/petal-csi"]`, "-C", filepath.Join(k.programs, "driver"), ".", "-C", k.dir, "petal-csi")
 	k.buildImage(t, "busybox", `["/busybox", "sleep", "inf"]`, "-C", filepath.Join(k.root, "usr/bin"), "busybox")

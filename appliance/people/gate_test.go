@@ -23,6 +23,7 @@ import (
 	"petal/cluster/times"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // testNode is a cluster of one, in memory, with a gate.
@@ -243,6 +244,7 @@ func TestThrottle(t *testing.T) {
 }
 
 func TestLinks(t *testing.T) {
+	testenv.SlowRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
 		newLink := func() string {

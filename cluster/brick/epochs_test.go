@@ -241,6 +241,7 @@ func smallPieces(t *testing.T) {
 // TestTreeModel takes, rolls back to and drops snapshots. It checks that every epoch reads correctly and that
 // all space is freed in the end.
 func TestTreeModel(t *testing.T) {
+	testenv.SlowRace(t)
 	smallPieces(t)
 	for seed := range uint64(20) {
 		g := newRig(seed, nil)

@@ -7,12 +7,14 @@ import (
 	"petal/cluster/brick/extent"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestFullFileSystemAfterCrash crashes on a file system that is full up to the reserve, with the last
 // acknowledged chunks only in the journal. It checks that they can be destaged and that the brick has as much
 // space as before.
 func TestFullFileSystemAfterCrash(t *testing.T) {
+	testenv.SlowRace(t)
 	const left = 20
 	g := newRig(12, func(o *Options) { o.CapacityBytes = 0 })
 	g.mem = vfs.NewMemory(112 << 20)

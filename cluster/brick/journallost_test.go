@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"petal/journal/vfs"
+	"petal/tools/testenv"
 )
 
 // acts is like runActs, without the crash at the end.
@@ -23,6 +24,7 @@ func (g *rig) acts(n int) (err error) {
 // TestGiveUpJournal loses the journal of a closed brick, and cuts the power at every call of GiveUpJournal. The brick must
 // have all its data afterwards, and its new journal must keep further writes through a crash.
 func TestGiveUpJournal(t *testing.T) {
+	testenv.SlowRace(t)
 	for at, more := 1, true; more; at++ {
 		g := rigWithDevices(t, 1, "/a")
 		if err := errors.Join(g.acts(30), g.destageAll(), g.b.Close()); err != nil {

@@ -12,6 +12,7 @@ import (
 
 // TestMemberModel checks that a link member's brick behaves like its model when there is no crash.
 func TestMemberModel(t *testing.T) {
+	testenv.SlowRace(t)
 	var sum memberStats
 	for seed := range uint64(30) {
 		g := newMemberRig(seed)

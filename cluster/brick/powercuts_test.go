@@ -18,12 +18,14 @@ import (
 	"petal/cluster/slab"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestRandomPowerCuts runs a brick with all its goroutines through several restarts. The power fails at a
 // random device call of each run and of some recoveries. Space is short, and families are created and
 // dropped. Unlike in TestCrashAtEveryCall, the map may keep working briefly after the drive has stopped.
 func TestRandomPowerCuts(t *testing.T) {
+	testenv.SlowRace(t)
 	seeds := uint64(8)
 	if testing.Short() {
 		seeds = 2

@@ -17,6 +17,7 @@ import (
 	"petal/cluster/brick/pmap"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // capacityFor returns the capacity of a small brick with the given number of extents.
@@ -171,6 +172,7 @@ func TestMapped(t *testing.T) {
 
 // TestFileSystemFull is like TestFull, for a file system that other users have filled.
 func TestFileSystemFull(t *testing.T) {
+	testenv.SlowRace(t)
 	g := newRig(12, func(o *Options) { o.CapacityBytes = 0 })
 	if err := g.start(); err != nil {
 		t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 	"petal/cluster/brick/pmap"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // destageFor destages and flushes the map once a second, while the rig's clock advances by d.
@@ -51,6 +52,7 @@ func (g moveRig) entry(k placement.Key) (e pmap.Entry) {
 // TestUnreadableBlocksStayInPlace checks every case in which the destager copies blocks within the data files. The
 // blocks must survive read errors of any duration, and must not delay other work meanwhile.
 func TestUnreadableBlocksStayInPlace(t *testing.T) {
+	testenv.SlowRace(t)
 	for name, c := range map[string]struct {
 		parent, child, later placement.Mask
 		source               placement.Key // a block of it is copied

@@ -6,6 +6,7 @@ import (
 
 	"petal/cluster/slab"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // parents is a tree of epochs: 2 is the child of 1, and has two children.
@@ -81,6 +82,7 @@ func (x *twinFill) end(t *testing.T, pool *slab.Pool) {
 // snapshots. The cache may forget, but what it has must be right, and its budget
 // must hold.
 func TestTwin(t *testing.T) {
+	testenv.SlowRace(t)
 	for seed := range uint64(12) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		const budget = 1 << 20

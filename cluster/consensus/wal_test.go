@@ -20,6 +20,7 @@ import (
 	"petal/journal"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // recordsOfWords parses a log. "1:5 1:6" are entries as term:index, and "|" separates records. "reset 3:9"
@@ -182,6 +183,7 @@ func proposeAlone(g *Group, cmd *metapb.Command) error {
 // TestPowerCuts checks that a group keeps all acknowledged commands and reuses no session when the power
 // fails at any drive operation, twice in a row.
 func TestPowerCuts(t *testing.T) {
+	testenv.SlowRace(t)
 	count := vfs.NewMemory(64 << 20)
 	ops := 0
 	count.OnOp(func(vfs.Op) { ops++ })

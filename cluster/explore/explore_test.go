@@ -3,11 +3,13 @@ package explore
 import (
 	"testing"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 //testenv:norace A search shares nothing with another.
 
-// smallCases are the cases that go test searches completely.
+// smallCases are the cases that make long searches completely. make test stops early in the larger ones.
 var smallCases = []Case{
 	{Name: "crash", Members: 2, Blocks: []uint8{0}, Writes: []uint8{0}, MaxVer: 4, Max: Budget{Reads: 2, Crashes: 1}},
 	{Name: "cut", Members: 2, Blocks: []uint8{0}, Writes: []uint8{0, 0}, MaxVer: 3, Max: Budget{Reads: 2, Disconnects: 2}},
@@ -70,9 +72,9 @@ func TestSmall(t *testing.T) {
 	for _, k := range smallCases {
 		t.Run(k.Name, func(t *testing.T) {
 			t0 := time.Now()
-			r := Search(&k, 400_000)
+			r := Search(&k, testenv.Scale(30_000, 400_000))
 			t.Log(time.Since(t0).Round(time.Millisecond), r)
-			if r.Trace != nil || !r.Complete {
+			if r.Trace != nil || !r.Complete && testenv.Full() {
 				t.Fail()
 			}
 		})

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"petal/cluster/link"
+	"petal/tools/testenv"
 )
 
 // mutations test the search itself: each breaks one rule, and the search must find a violation. If a second
@@ -119,6 +120,7 @@ func three(at Start, maxVer uint8, b Budget) Case {
 }
 
 func TestMutationsAreFound(t *testing.T) {
+	testenv.Long(t)
 	for _, m := range mutations {
 		t.Run(m.name, func(t *testing.T) {
 			k := m.k

@@ -16,6 +16,8 @@ import (
 	"petal/placement"
 )
 
+//testenv:norace The package starts no goroutines.
+
 // TestGiveUp checks, for each scheme, that giving up a node is refused while it may be alive, leaves it without data, and
 // makes gaps exactly in the links that had no other copy. Replacing its brick makes the same gaps.
 func TestGiveUp(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petal/cluster/times"
+	"petal/tools/testenv"
 )
 
 // clock is the virtual clock of the current synctest bubble.
@@ -153,6 +154,7 @@ func TestNoAnswerWaitsInVain(t *testing.T) {
 // TestShares checks that a heavily loaded disk does not starve another disk, but can use all the capacity
 // that the other leaves. Many cores must not change that if the drive is slow.
 func TestShares(t *testing.T) {
+	testenv.SlowRace(t)
 	testShares(t, 2)
 	testShares(t, 64)
 }

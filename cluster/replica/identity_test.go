@@ -99,7 +99,6 @@ func TestResendOfARangeIsKnown(t *testing.T) {
 // record was destaged and left all journals, and all nodes then lost power.
 func TestResendAfterAllRestartedIsKnown(t *testing.T) {
 	testenv.NoRace(t)
-	testenv.NoRace(t)
 	for name, data := range map[string][]byte{"block": pattern(1, 4096), "chunk": pattern(1, 65536), "zero": nil} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, 1, 2, placement.Mirror)

@@ -65,7 +65,6 @@ func (w *world) restartAll() {
 // has them in its history, only in its journal after a restart, or only as destaged data.
 func TestLostRecordsComeBack(t *testing.T) {
 	testenv.NoRace(t)
-	testenv.NoRace(t)
 	for _, lost := range []int{0, 1} { // the head, and the other
 		for name, other := range map[string]func(n *node){
 			"remembered":     func(*node) {},

@@ -9,6 +9,7 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // add adds a node to a link as a blank member, in the first empty slot.
@@ -111,6 +112,7 @@ func (w *world) load(id placement.LinkID) (stop func()) {
 // TestMembersMove checks, under load, that an added node joins and copies all data, and that a dropped node
 // keeps nothing. If the dropped node is added again in another slot, it starts empty.
 func TestMembersMove(t *testing.T) {
+	testenv.SlowRace(t)
 	w := newWorldOf(t, 3, 4, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 	w.opened()
 	cs, data := w.chunks(0, 8)

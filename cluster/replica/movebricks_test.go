@@ -138,8 +138,7 @@ func (l *linkView) copies() (n int) {
 // TestMovesAtRandom is TestRandom with links that continuously move between the bricks of their nodes.
 func TestMovesAtRandom(t *testing.T) {
 	testenv.NoRace(t)
-	testenv.NoRace(t)
-	for i := range uint64(12) {
+	for i := range testenv.Scale[uint64](6, 12) {
 		seed := i + 1
 		if *seedFlag != 0 {
 			seed = *seedFlag

@@ -152,7 +152,6 @@ func (c *cell) holding(tag byte) []byte {
 // return an older value than an earlier read.
 func TestRandom(t *testing.T) {
 	testenv.NoRace(t)
-	testenv.NoRace(t)
 	const seeds = 10
 	for i := range uint64(seeds) {
 		seed := i + 1

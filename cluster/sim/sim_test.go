@@ -84,7 +84,7 @@ func chosen(t *testing.T) (f Faults) {
 // seeds that have all workloads.
 func TestFreshSeeds(t *testing.T) {
 	length := cmp.Or(*timeFlag, time.Until(testenv.Search(t, 80)))
-	first, least := cmp.Or(*firstFlag, 9100000), testenv.Scale(6, 30)
+	first, least := cmp.Or(*firstFlag, 9100000), testenv.Scale(2, 30)
 	if length > 0 {
 		first, least = cmp.Or(*firstFlag, uint64(time.Now().UnixMicro())), 1
 	}
@@ -161,7 +161,7 @@ func TestPastFailures(t *testing.T) {
 
 // TestSameSeedSameTrace checks that a seed always gives the same run, with or without a trace.
 func TestSameSeedSameTrace(t *testing.T) {
-	for _, seed := range []uint64{1, 2, 3, 8300036} { // the last has parity, rot and scrubs
+	for _, seed := range testenv.Scale([]uint64{1, 8300036}, []uint64{1, 2, 3, 8300036}) { // the last has parity, rot and scrubs
 		var a, b bytes.Buffer
 		ra, rb := Run(Config{Seed: seed, Trace: &a}), Run(Config{Seed: seed, Trace: &b})
 		if !bytes.Equal(a.Bytes(), b.Bytes()) {

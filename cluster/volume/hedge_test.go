@@ -11,6 +11,7 @@ import (
 	"petal/cluster/volume/volumetest"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // readBench returns a bench whose nodes answer reads with the delay and status that late returns. Node 1 is
@@ -149,6 +150,7 @@ func TestHedgesArePaidFor(t *testing.T) {
 // TestHedgesUnderTrouble checks that every read completes exactly once, with correct data or an error,
 // however the copies behave.
 func TestHedgesUnderTrouble(t *testing.T) {
+	testenv.SlowRace(t)
 	seeds := uint64(10)
 	if testing.Short() {
 		seeds = 2

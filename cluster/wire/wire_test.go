@@ -10,6 +10,8 @@ import (
 	"petal/placement"
 )
 
+//testenv:norace The package starts no goroutines.
+
 // TestHeaderByteForByte checks the header against the layout in the package comment.
 func TestHeaderByteForByte(t *testing.T) {
 	m := Message{

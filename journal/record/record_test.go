@@ -8,6 +8,8 @@ import (
 	"testing"
 )
 
+//testenv:norace The package starts no goroutines.
+
 var testUUID = [16]byte{0xde, 0xad, 1, 2, 3}
 
 // item is a record of a test group.

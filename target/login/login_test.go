@@ -15,6 +15,8 @@ import (
 	"petal/target/iscsi"
 )
 
+//testenv:norace The package starts no goroutines.
+
 // TestCHAPResponses compares with hashes computed by Python's hashlib over 0x11, the secret and
 // bytes 0 to 15.
 func TestCHAPResponses(t *testing.T) {

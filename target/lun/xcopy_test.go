@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"petal/target/scsi"
+	"petal/tools/testenv"
 )
 
 // sprinkle writes random runs to the first n bytes of a disk, and leaves holes between them.
@@ -31,6 +32,7 @@ func (r *copyRig) sprinkle(rng *rand.Rand, n int) {
 // TestCopiesAgainstAModel copies sparse data between both block lengths, at any alignment, by
 // EXTENDED COPY and by tokens of several ranges, with and without references.
 func TestCopiesAgainstAModel(t *testing.T) {
+	testenv.SlowRace(t)
 	const size = 12 * mib
 	for seed := range uint64(24) {
 		rng := rand.New(rand.NewPCG(seed, 0))

@@ -4,6 +4,8 @@ import (
 	"testing"
 )
 
+//testenv:norace The package starts no goroutines.
+
 func TestCommandTable(t *testing.T) {
 	seen := map[[2]int]bool{}
 	last := Opcode(0)

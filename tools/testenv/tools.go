@@ -20,6 +20,7 @@ const (
 	Axe         Tool = "Axe" // the script axe-core
 	Chromium    Tool = "Chromium"
 	Compiler    Tool = "Compiler"
+	CSIModules  Tool = "CSIModules" // nothing; the Go modules of the Kubernetes driver are in the module cache
 	Debootstrap Tool = "Debootstrap"
 	Guest       Tool = "Guest"      // the root file system of a Linux host
 	Kubernetes  Tool = "Kubernetes" // the directory that kubelet.sh describes
@@ -54,6 +55,7 @@ var Sources = map[Tool]Source{
 	Axe:         {Debian: "npm", Check: "./axe.sh || command -v npm", Script: "./axe.sh"},
 	Chromium:    {Debian: "chromium-driver", Check: "command -v chromedriver"},
 	Compiler:    {Debian: "gcc libc6-dev", Check: "test -e /usr/include/stdlib.h && command -v cc"},
+	CSIModules:  {Script: "go -C ../../appliance/csi list -deps -test -tags guest ./... >/dev/null && true"},
 	Debootstrap: {Debian: "debootstrap", Check: "command -v debootstrap", Long: true},
 	Guest:       {Script: "./guest.sh"},
 	Kubernetes:  {Script: "./kubelet.sh", Long: true},

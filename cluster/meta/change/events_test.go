@@ -10,6 +10,8 @@ import (
 	. "petal/cluster/meta/internal/metatest"
 )
 
+//testenv:norace The package starts no goroutines.
+
 // TestEventsSurviveEncoding checks that codes and subjects are part of the stored state.
 func TestEventsSurviveEncoding(t *testing.T) {
 	s := With(t, ClusterOf(t, 1), CreateCmd("a", 4, ""), change.Note(change.BrickNotOpened, change.AboutBrick(1, 2, "/b"), "text"))

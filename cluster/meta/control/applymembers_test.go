@@ -11,6 +11,8 @@ import (
 	"petal/placement"
 )
 
+//testenv:norace The package starts no goroutines.
+
 // TestDeathDuringAMove checks that a leaving member stays if its copy is needed after all, and that a link
 // never continues with only a member that was never complete.
 func TestDeathDuringAMove(t *testing.T) {

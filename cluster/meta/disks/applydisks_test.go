@@ -11,6 +11,8 @@ import (
 	"petal/placement"
 )
 
+//testenv:norace The package starts no goroutines.
+
 // TestBarrierCompletion checks M13, M17 and the cases in between.
 func TestBarrierCompletion(t *testing.T) {
 	s := With(t, ClusterOf(t, 2), DiskOf("a", 1, "mirror"))

@@ -9,6 +9,8 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
+//testenv:norace The package starts no goroutines.
+
 func TestListVersions(t *testing.T) {
 	const name = "iqn.2026-11.petal:t"
 	s := With(t, ClusterOf(t, 3), DiskOf("data", 1, "mirror"), meta.Command(&metapb.MapLun{Target: name, Disk: "data", Make: true}))

@@ -11,6 +11,8 @@ import (
 	"petal/placement"
 )
 
+//testenv:norace The package starts no goroutines.
+
 // TestTakeAddresses checks that a rotation keeps every address in the state, each for one node, and that a
 // Start without the field is refused as in petal 0.2.
 func TestTakeAddresses(t *testing.T) {

@@ -10,6 +10,8 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
+//testenv:norace The package starts no goroutines.
+
 // TestAccessTokens checks that a token is found by its hash until it is removed, that only an expired token's
 // name can be reused, and that older releases refuse the command.
 func TestAccessTokens(t *testing.T) {

@@ -14,6 +14,8 @@ import (
 	"petal/cluster/meta/plans"
 )
 
+//testenv:norace The package starts no goroutines.
+
 func planCmd(s *meta.State, id byte, store string, lock bool, disks ...string) *metapb.Command {
 	key := meta.ID{id}
 	return meta.Command(&metapb.BackupPlan{Id: key[:], Store: store, EveryS: 3600, KeepS: 86400, Lock: lock,

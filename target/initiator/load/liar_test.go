@@ -14,6 +14,7 @@ import (
 
 	"petal/target"
 	"petal/target/lun"
+	"petal/tools/testenv"
 )
 
 // liar is a disk that returns wrong data when a test wants it. Its hooks are called under a lock.
@@ -174,6 +175,7 @@ func flip(data []byte) { data[SectorBytes+100] ^= 4 }
 // in sixteen operations is falsified, because a single error may have no effect: the next write
 // may cover it before it is read, or it may be read at a time when it looks like another kind.
 func TestPlantedLies(t *testing.T) {
+	testenv.SlowRace(t)
 	const every, sure = 16, 1000
 	var told int
 	now := func(n int) bool {
@@ -266,6 +268,7 @@ func TestPlantedLies(t *testing.T) {
 }
 
 func TestHonestDisk(t *testing.T) {
+	testenv.SlowRace(t)
 	for name, change := range map[string]func(*Config){
 		"plain":        func(*Config) {},
 		"filled":       func(c *Config) { c.Fill, c.Prime = true, true },

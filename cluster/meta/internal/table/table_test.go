@@ -7,6 +7,8 @@ import (
 	"testing"
 )
 
+//testenv:norace The package starts no goroutines.
+
 // TestTableTwin checks that the versions of a table behave like copied maps, and that since reports all
 // differences.
 func TestTableTwin(t *testing.T) {
