@@ -31,6 +31,7 @@ func TestConformance(t *testing.T) {
 
 // TestConformanceOfFour runs it against two nodes of four, on mirrored disks.
 func TestConformanceOfFour(t *testing.T) {
+	testenv.Long(t)
 	testenv.Need(t, testenv.Libiscsi)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--scale", "3") // libiscsi would not survive an expired lease
 	conformance(t, &node{dir: filepath.Join(d.dir, "n2"), portals: [2]string{d.portal(2), d.portal(3)}})

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // mouse clicks in a browser, and counts the clicks.
@@ -56,6 +57,7 @@ func (g *guest) runScript(t *testing.T, text string) (status int, output string)
 // TestConnectHost does what a new administrator does with an empty cluster, in the browser alone: create a disk with a
 // schedule, connect a Linux host, and run the downloaded script there. Text fields are reached with the Tab key.
 func TestConnectHost(t *testing.T) {
+	testenv.Long(t)
 	root := needGuests(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "1MiB", "--scale", "5")
 	d.well("target", "delete", "iqn.2026-11.petal:demo")

@@ -83,6 +83,7 @@ func (h csiHost) passes(t *testing.T, tests, args string) {
 // TestCSI checks that the Kubernetes driver passes csi-sanity on a real kernel, preserves data, and survives
 // the failure of the node that it uses.
 func TestCSI(t *testing.T) {
+	testenv.Long(t)
 	h := startCSI(t)
 	h.passes(t, "Sanity", "-repeats 1")
 	h.passes(t, "KeepsData|Outage|Reader", "-test.parallel 5")

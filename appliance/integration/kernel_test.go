@@ -144,6 +144,7 @@ func kernelResize(t *testing.T, d *demo, g *guest) {
 
 // TestKernelCluster connects two hosts with real kernels to several nodes.
 func TestKernelCluster(t *testing.T) {
+	testenv.Long(t)
 	root := needGuests(t)
 	d := startCluster(t, t.TempDir(), "--size", "256MiB", "--scale", "3") // an expired lease would end reservations and cause unit attentions
 	d.awaitHealthy()

@@ -441,6 +441,7 @@ func TestTooFewServers(t *testing.T) {
 // whole disk must then be served with any two nodes down, and report what a third failure would do. The nodes
 // return and catch up, and finally the disk goes back to two copies.
 func TestThreeCopies(t *testing.T) {
+	testenv.Long(t)
 	testenv.Timed(t)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--unsupervised")
 	state := filepath.Join(t.TempDir(), "state")
