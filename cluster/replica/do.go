@@ -143,11 +143,10 @@ func (s *Server) route(t *task) {
 func (t *task) replyRead() { t.replyData(wire.OK) }
 
 // replyData answers a read with its blocks, unless a host has lost a right in the meantime. A barrier does not wait for
-// reads, so the blocks may then hold what the next host has written.
+// reads, so the blocks may then hold what the next host has written. The same may be true if the disk has gone.
 func (t *task) replyData(st wire.Status) {
 	op, rd := t.op, &t.reader.rd
-	if d := t.s.view.Load().disk(op.Key); d != nil && d.revoked > op.VVer {
-		op.VVerHere = d.vver
+	if d := t.s.view.Load().disk(op.Key); d == nil || d.revoked > op.VVer {
 		t.reply(wire.OldVVer)
 		return
 	}
