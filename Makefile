@@ -64,7 +64,7 @@ soak: build $(if $(value ONLY),,long) ## after make long, run the searches, the 
 	@$(RUN) -soaktime $(SOAKTIME) soak
 
 fuzz: build ## run the part of make soak that fuzzes, for SOAKTIME=1h in all
-	@$(RUN) -soaktime $(SOAKTIME) -only '\.Fuzz' soak
+	@$(RUN) -soaktime $(SOAKTIME) $(if $(value ONLY),,-only '\.Fuzz') soak
 
 trial: build ## run the part of make long that installs the packages on fresh machines
 	@$(RUN) -needs Packages long

@@ -15,8 +15,6 @@ import (
 	"testing"
 
 	"petal/tools/testenv"
-
-	"petal/tools/testenv"
 )
 
 // allowed lists the packages of petal that each package may import. A line that begins with ">" continues the

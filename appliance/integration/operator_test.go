@@ -37,6 +37,9 @@ func operate(t *testing.T, p operator.Plan) operator.Outcome {
 // failures, and loses nothing that could be saved. See package operator.
 func TestOperator(t *testing.T) {
 	start, count := cmp.Or(*soakSeed, operatorSeed), testenv.Scale[uint64](1, 6)
+	if *soakSeed == 0 && testenv.Soaking() {
+		start = uint64(time.Now().Unix())
+	}
 	for first, until := start, testenv.Search(t, 20); first == start || time.Now().Before(until); first += count {
 		t.Run(fmt.Sprint("from-", first), func(t *testing.T) {
 			for seed := first; seed < first+count; seed++ {

@@ -46,8 +46,13 @@ func (t *test) id() string {
 
 func (t *test) isFuzz() bool { return strings.HasPrefix(t.name, "Fuzz") }
 
+// propertyTest stands in test.uses for package rapid, which gets a fresh seed only in make soak.
+const propertyTest = "rapid"
+
 // soaks reports whether make soak repeats the test.
-func (t *test) soaks() bool { return !t.race && (t.shares > 0 || t.uses["Timed"]) }
+func (t *test) soaks() bool {
+	return !t.race && (t.shares > 0 || t.uses["Timed"] || t.uses[propertyTest])
+}
 
 // discover finds the tests in the source, so that their tools can be checked before anything is compiled.
 func discover(modules []string) ([]*test, error) {
@@ -168,6 +173,9 @@ func (d *declaration) note(n ast.Node) bool {
 	switch n := n.(type) {
 	case *ast.Ident:
 		d.names = append(d.names, n.Name)
+		if n.Name == propertyTest {
+			d.uses = append(d.uses, propertyTest)
+		}
 	case *ast.CallExpr:
 		if testenvName(n.Fun) == "Search" && len(n.Args) == 2 {
 			if literal, ok := n.Args[1].(*ast.BasicLit); ok {

@@ -10,8 +10,13 @@ if [ -n "$unformatted" ]; then
 fi
 go -C tools/pinned build -o ../../bin/staticcheck honnef.co/go/tools/cmd/staticcheck
 staticcheck=$PWD/bin/staticcheck status=0
-for module in . appliance/csi; do
-	go -C $module vet -tags guest,trial ./... || status=1
-	(cd $module && "$staticcheck" -tags guest,trial ./...) || status=1
-done
+check() {
+	go vet "$@" || status=1
+	"$staticcheck" "$@" || status=1
+}
+# With the tag of the unit tests, the packages are not compiled once more.
+check -tags invariants,trial ./...
+check $(grep -rl --include='*.go' '^//go:build.*!invariants' . | xargs dirname | sort -u)
+cd appliance/csi
+check -tags guest ./...
 exit $status

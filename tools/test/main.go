@@ -37,6 +37,7 @@ type options struct {
 	dir      string // for binaries, logs and the list of passed tests; absolute
 	history  string // the file with the times of earlier runs
 	source   string // identifies the state of the source, if the run is to resume an earlier one
+	again    bool   // run even the tests that have passed on that source
 	out      io.Writer
 }
 
@@ -60,7 +61,7 @@ func command() error {
 	if flag.NArg() != 1 || o.waiters < 1 || !slices.Contains([]testenv.Level{testenv.LevelShort, testenv.LevelLong, testenv.LevelSoak}, o.level) {
 		return errors.New("usage: go run ./tools/test [FLAGS] test|long|soak; -help lists the flags")
 	}
-	if os.Geteuid() != 0 {
+	if !hasNamespaces() {
 		o.waiters = 1 // without network namespaces, the tests would compete for ports
 	}
 	cache, err := os.UserCacheDir()
@@ -71,8 +72,9 @@ func command() error {
 	if o.dir, err = filepath.Abs("bin/test"); err != nil {
 		return err
 	}
-	if o.level == testenv.LevelLong && o.only.String() == "" && o.needs == "" { // tests that were asked for always run
+	if o.level == testenv.LevelLong {
 		o.source = sourceState()
+		o.again = o.only.String() != "" || o.needs != ""
 	}
 	tests, err := o.selectTests()
 	if err != nil {

@@ -37,8 +37,9 @@ func newReport(o *options) (*report, error) {
 		json.Unmarshal(text, &r.earlier) // a damaged file costs only time
 	}
 	if text, err := os.ReadFile(r.passedFile()); err == nil {
-		for id := range strings.Lines(string(text)) {
-			r.done[id] = true // with its newline, so that a torn line matches nothing
+		for line := range strings.Lines(string(text)) {
+			id, whole, _ := strings.Cut(line, " ")
+			r.done[id] = whole == "true\n" // the latest result counts
 		}
 	}
 	return r, errors.Join(os.MkdirAll(filepath.Join(o.dir, "logs"), 0o755), os.MkdirAll(filepath.Dir(o.history), 0o755))
@@ -62,7 +63,7 @@ func (r *report) logFile(t *test) string {
 
 // resume reports whether the test has already passed on this source, and counts it if so.
 func (r *report) resume(t *test) bool {
-	done := r.done[t.id()+"\n"]
+	done := r.done[t.id()] && !r.again
 	if done {
 		r.resumed++
 	}
@@ -92,8 +93,8 @@ func (r *report) add(res *result) {
 	if res.outcome == failed {
 		fmt.Fprint(r.out, ends(res.log, 100))
 	}
-	if r.source != "" && res.outcome == passed && !res.incomplete() {
-		r.err = cmp.Or(r.err, appendLine(r.passedFile(), res.id()))
+	if r.source != "" {
+		r.err = cmp.Or(r.err, appendLine(r.passedFile(), fmt.Sprint(res.id(), " ", res.outcome == passed && !res.incomplete())))
 	}
 }
 

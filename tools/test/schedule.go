@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"os"
+	"os/exec"
 	"runtime"
 	"slices"
 	"sync"
@@ -34,11 +34,14 @@ const (
 	hosting               // those of them with a guest, which can use a whole processor
 )
 
+// hasNamespaces reports whether each test of processes can have a network of its own.
+var hasNamespaces = sync.OnceValue(func() bool { return exec.Command("unshare", "--net", "true").Run() == nil })
+
 func (t *test) lane() lane {
 	switch {
 	case !t.processes:
 		return computing
-	case t.uses[string(testenv.Guest)] && os.Geteuid() == 0:
+	case t.uses[string(testenv.Guest)] && hasNamespaces():
 		return hosting
 	}
 	return waiting
@@ -72,7 +75,10 @@ func (r *runner) overlap(ctx context.Context, tests []*test) {
 
 // builds divides tests into those that one go command can build, in the order in which they should start.
 func builds(tests []*test) (all [][]*test) {
-	rank := func(t *test) int { return slices.Index([]bool{t.processes, t.script != "", !t.race, true}, true) }
+	// The lint script follows the unit tests, because it reuses their compiled packages.
+	rank := func(t *test) int {
+		return slices.Index([]bool{t.processes, !t.race && t.script == "", !t.race, true}, true)
+	}
 	order := func(a, b *test) int { return cmp.Or(rank(a)-rank(b), cmp.Compare(a.module, b.module)) }
 	tests = slices.SortedStableFunc(slices.Values(tests), order)
 	for i, t := range tests {
