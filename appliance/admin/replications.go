@@ -88,9 +88,13 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 	if !counted && !n.DeleteNow {
 		x.Uncounted = before.Supports(change.DelayedRetention)
 		// Without a snapshot in common, no transfer reaches an existing replica.
-		if !x.Uncounted && slices.ContainsFunc(x.Disks, func(id meta.ID) bool { return len(before.Snapshots(id)) > 0 }) {
+		if slices.ContainsFunc(x.Disks, func(id meta.ID) bool { return len(before.Snapshots(id)) > 0 }) {
 			api.Warn(ctx, "the other cluster does not answer, so existing replicas may hold more snapshots than the replication would keep")
-			kept = disks.MaxKeep
+			if x.Uncounted {
+				api.Warn(ctx, "if they do, the shorter retention waits for 24 hours from its first answer")
+			} else {
+				kept = disks.MaxKeep
+			}
 		}
 	}
 	if wait, err := mustWait(ctx, before, n.DeleteNow, kept > x.Keep); err != nil {
