@@ -76,7 +76,9 @@ func FileName(i int) string { return fmt.Sprintf("data/%08x", i) }
 
 // Exists reports whether there is a data file for an extent.
 func (a *Allocator) Exists(extent uint64) bool {
-	return extent/PerFile < uint64(a.Counts().Files)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return extent/PerFile < uint64(len(a.files))
 }
 
 func bit(extent uint64) (word int, mask uint64) {
