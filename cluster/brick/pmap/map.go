@@ -23,7 +23,7 @@ var ErrClosed = errors.New("brick: closed")
 
 // Map is an open map. Reads are safe for concurrent use, also with Close, and may wait for the drive unless they say otherwise.
 type Map struct {
-	// DB is for writes, and for reads that the methods do not cover. Whoever changes an entry must then call Changed or
+	// DB is for writes, and for reads that the methods do not cover. A caller that changes an entry must then call Changed or
 	// ForgetAll. A read that may overlap Close needs BeginRead.
 	DB    *pebble.DB
 	Cache *pebble.Cache // of the blocks of DB
