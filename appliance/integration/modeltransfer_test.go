@@ -188,7 +188,7 @@ func (m *modelRun) setReplication(p *shadowPair) {
 		to = append(to, n.admin)
 	}
 	m.do(p.source.site, "replicate", "set", p.source.name, "--to", strings.Join(to, ","), "--to-token-file", file,
-		"--as", p.replica.name, "--keep", "1")
+		"--as", p.replica.name, "--keep", "1", "--delete-now") // a disk that has yielded may hold more received snapshots
 	m.replicateNow(p)
 }
 
