@@ -2,13 +2,8 @@ package sim
 
 import (
 	"cmp"
-	"encoding/json"
-	"errors"
 	"flag"
 	"math/rand/v2"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -20,7 +15,6 @@ import (
 
 var (
 	mutationFlag = flag.String("mutations", "", "look for these deliberate bugs, names with commas, or all")
-	mutationBin  = flag.String("mutationbin", "", "only build them, into this directory, one program for each")
 	mutationTime = flag.Duration("mutationtime", 3*time.Minute, "how long to look for each")
 )
 
@@ -133,25 +127,24 @@ var foundBy = map[string]string{
 	"lost-while-a-place-is-away": "TestTooManyPlacesAway",
 }
 
-// TestMutationsApply checks that each mutation still matches exactly one place in the code.
-func TestMutationsApply(t *testing.T) {
-	for _, m := range mutations {
-		if _, err := m.mutate(); err != nil {
-			t.Errorf("%s (%s): %v", m.name, m.rule, err)
-		}
-	}
+// ruleFlags gives the simulator's flag for the bugs that need a certain workload.
+var ruleFlags = map[string]string{
+	"Parity":     "-parity",
+	"Scrub":      "-parity",
+	"WriteBack":  "-writeback",
+	"Paths":      "-paths",
+	"Outages":    "-outages",
+	"Classes":    "-classes",
+	"Hosts":      "-faults=" + hostFaults.String(), // without Revoke, whose guarantee the clients check
+	"Jobs":       "-faults=" + jobFaults.String(),
+	"References": "-faults=" + referenceFaults.String(),
 }
 
-// mutate returns the file with the bug in it.
-func (m *mutation) mutate() (string, error) {
-	text, err := os.ReadFile(filepath.Join("../..", m.file))
-	if err != nil {
-		return "", err
+// TestMutationsApply checks that each mutation still matches exactly one place in a function.
+func TestMutationsApply(t *testing.T) {
+	if _, err := plant(mutations); err != nil {
+		t.Error(err)
 	}
-	if n := strings.Count(string(text), m.old); n != 1 {
-		return "", errors.New(m.file + " no longer has this text once: " + m.old)
-	}
-	return strings.Replace(string(text), m.old, m.new, 1), nil
 }
 
 // TestMutations checks the simulator: fresh seeds must find each bug within -mutationtime. It tries the bugs that
@@ -167,84 +160,39 @@ func TestMutations(t *testing.T) {
 			t.Fatalf("only %d of %q are names of mutations", len(chosen), names)
 		}
 	}
+	program := buildMutant(t)
+	if out, err := program.command("", "-test.run=TestFreshSeeds").CombinedOutput(); err != nil {
+		t.Fatalf("the simulator fails without a bug: %v\n%s", err, out)
+	}
 	for _, i := range rand.Perm(len(chosen)) {
-		m := chosen[i]
-		t.Run(m.name, func(t *testing.T) {
+		t.Run(chosen[i].name, func(t *testing.T) {
 			if testenv.Soaking() && time.Now().After(until) {
 				t.Skip("SOAKTIME leaves no time for this mutation")
 			}
-			dir := *mutationBin
-			if dir == "" {
-				dir = t.TempDir()
-			}
-			bin := m.build(t, dir)
-			if *mutationBin != "" {
-				return
-			}
-			began, test := time.Now(), cmp.Or(foundBy[m.name], "TestFreshSeeds")
-			cmd := exec.Command(bin, "-test.run="+test, "-test.timeout=0", "-simtime="+mutationTime.String())
-			cmd.Env = append(os.Environ(), testenv.LevelVariable+"=") // or each test would search for as long as this one
-			if m.rule == "Parity" || m.rule == "Scrub" {
-				cmd.Args = append(cmd.Args, "-parity")
-			}
-			if m.rule == "WriteBack" || m.rule == "Paths" {
-				cmd.Args = append(cmd.Args, "-"+strings.ToLower(m.rule))
-			}
-			if m.rule == "Outages" {
-				cmd.Args = append(cmd.Args, "-outages")
-			}
-			if m.rule == "Classes" {
-				cmd.Args = append(cmd.Args, "-classes")
-			}
-			if m.rule == "Hosts" { // without Revoke, whose guarantee the clients check
-				cmd.Args = append(cmd.Args, "-faults="+hostFaults.String())
-			}
-			if m.rule == "Jobs" {
-				cmd.Args = append(cmd.Args, "-faults="+jobFaults.String())
-			}
-			if m.rule == "References" {
-				cmd.Args = append(cmd.Args, "-faults="+referenceFaults.String())
-			}
-			out, err := cmd.CombinedOutput()
-			switch seed := strings.Index(string(out), "seed"); {
-			case err == nil:
-				t.Errorf("%s was not found in %v:\n%s", m.rule, *mutationTime, out)
-			case seed < 0 || !strings.Contains(string(out), "--- FAIL: "+test):
-				t.Errorf("%s: %v\n%s", m.rule, err, out)
-			default:
-				used := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
-				t.Logf("%s, found after %v, %v of CPU, %s: %.300s", m.rule, time.Since(began).Round(time.Second), used.Round(time.Second),
-					runsOf.Find(out), out[seed:])
-			}
+			chosen[i].find(t, program)
 		})
+	}
+}
+
+// find fails the test unless the simulator reports a failed seed while the bug is enabled.
+func (m *mutation) find(t *testing.T, program mutant) {
+	began, test := time.Now(), cmp.Or(foundBy[m.name], "TestFreshSeeds")
+	cmd := program.command(m.name, "-test.run="+test, "-simtime="+mutationTime.String())
+	if flag, ok := ruleFlags[m.rule]; ok {
+		cmd.Args = append(cmd.Args, flag)
+	}
+	out, err := cmd.CombinedOutput()
+	switch seed := strings.Index(string(out), "seed"); {
+	case err == nil:
+		t.Errorf("%s was not found in %v:\n%s", m.rule, *mutationTime, out)
+	case seed < 0 || !strings.Contains(string(out), "--- FAIL: "+test):
+		t.Errorf("%s: %v\n%s", m.rule, err, out)
+	default:
+		used := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+		t.Logf("%s, found after %v, %v of CPU, %s: %.300s", m.rule, time.Since(began).Round(time.Second), used.Round(time.Second),
+			runsOf.Find(out), out[seed:])
 	}
 }
 
 // runsOf finds the number of runs in the output of TestFreshSeeds.
 var runsOf = regexp.MustCompile(`\d+ runs, \S+ simulated`)
-
-// build compiles this package's tests against the mutated file.
-func (m *mutation) build(t *testing.T, dir string) string {
-	text, err := m.mutate()
-	if err != nil {
-		t.Fatal(err)
-	}
-	original, err := filepath.Abs(filepath.Join("../..", m.file))
-	if err != nil {
-		t.Fatal(err)
-	}
-	mutated, overlay, bin := filepath.Join(dir, m.name+".go"), filepath.Join(dir, m.name+".json"), filepath.Join(dir, m.name+".test")
-	replace, err := json.Marshal(map[string]map[string]string{"Replace": {original: mutated}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for name, content := range map[string][]byte{mutated: []byte(text), overlay: replace} {
-		if err := os.WriteFile(name, content, 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if out, err := exec.Command("go", "test", "-c", "-vet=off", "-overlay", overlay, "-o", bin, ".").CombinedOutput(); err != nil {
-		t.Fatalf("it does not compile: %v\n%s", err, out)
-	}
-	return bin
-}
