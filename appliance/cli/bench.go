@@ -49,6 +49,7 @@ is lost, torn or misplaced, or if the disk returns data that was never written.`
 		&cli.StringFlag{Name: "depth", Usage: "commands in flight in each session: `NUMBERS` separated by commas", Value: "32"},
 		&cli.StringFlag{Name: "read", Usage: "`PERCENTAGES` of reads, separated by commas", Value: "70"},
 		&cli.IntFlag{Name: "unmap", Usage: "send UNMAP in place of `PERCENT` of the writes"},
+		&cli.IntFlag{Name: "rate", Usage: "send at most `N` commands a second in all, in bursts of --depth", DefaultText: "no limit"},
 		&cli.BoolFlag{Name: "sequential", Usage: "access the disk sequentially instead of randomly"},
 		&cli.IntFlag{Name: "sessions", Usage: "run `N` sessions concurrently", Value: 1},
 		durationFlag("time", "measure each job for `TIME`", 10*time.Second),
@@ -232,7 +233,7 @@ func benchJobs(c *call) (jobs []load.Job, err error) {
 		for _, depth := range depths {
 			for _, read := range reads {
 				jobs = append(jobs, load.Job{BlockSize: int(block), Depth: depth, Sessions: c.Int("sessions"), ReadPercent: read,
-					UnmapPercent: c.Int("unmap"), Sequential: c.Bool("sequential")})
+					UnmapPercent: c.Int("unmap"), Sequential: c.Bool("sequential"), Rate: c.Int("rate")})
 			}
 		}
 	}

@@ -28,6 +28,17 @@ type Job struct {
 	// Sequential makes each session go through its share of the region in order. Otherwise every
 	// command goes to a random multiple of BlockSize.
 	Sequential bool `json:"sequential"`
+	// Rate limits the commands per second of all sessions together. They are sent in bursts of up to Depth
+	// commands for each session. 0 means no limit.
+	Rate int `json:"rate,omitempty"`
+}
+
+// interval returns the least time between the commands of one slot.
+func (j Job) interval() time.Duration {
+	if j.Rate == 0 {
+		return 0
+	}
+	return time.Duration(j.Sessions*j.Depth) * time.Second / time.Duration(j.Rate)
 }
 
 // The limits of a Job.
@@ -173,6 +184,8 @@ func (j Job) withDefaults() (Job, error) {
 		return j, configErrorf("job %s: cannot use %d sessions; the range is 1 to %d", j.Name, j.Sessions, MaxSessions)
 	case j.ReadPercent < 0 || j.ReadPercent > 100 || j.UnmapPercent < 0 || j.UnmapPercent > 100:
 		return j, configErrorf("job %s: percentages must be between 0 and 100", j.Name)
+	case j.Rate < 0:
+		return j, configErrorf("job %s: the rate %d is negative; 0 means no limit", j.Name, j.Rate)
 	}
 	return j, nil
 }

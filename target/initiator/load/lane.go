@@ -33,8 +33,9 @@ type plan interface {
 // phase is one run of a plan on one disk, using one or more of the disk's sessions (lanes).
 type phase struct {
 	plan      plan
-	stop      atomic.Bool // no new operations begin
-	measuring atomic.Bool // latencies are counted
+	interval  time.Duration // the least time between the operations of one slot
+	stop      atomic.Bool   // no new operations begin
+	measuring atomic.Bool   // latencies are counted
 	active    sync.WaitGroup
 	failed    chan struct{} // closed when a session has ended
 	failure   error         // why the session ended
@@ -49,8 +50,8 @@ func (p *phase) fail(err error) {
 	})
 }
 
-// lane is one session and the slots that it keeps busy. The lock is needed only because start runs outside
-// the session's goroutine.
+// lane is one session and the slots that it keeps busy. The lock is needed only because start and postponed
+// operations run outside the session's goroutine.
 type lane struct {
 	subject *subject
 	session *initiator.Session
@@ -109,6 +110,9 @@ func (l *lane) start(p *phase, index, of, depth, blockSize int) error {
 
 // next sends the slot's next operation, or retires the slot.
 func (l *lane) next(sl *slot) {
+	if l.postpone(sl) {
+		return
+	}
 	if l.phase.stop.Load() || !l.plan(sl) {
 		l.phase.active.Done()
 		return
@@ -116,6 +120,27 @@ func (l *lane) next(sl *slot) {
 	l.subject.prepare(sl)
 	sl.began = time.Now()
 	l.submit(sl)
+}
+
+// longestPause limits how late a waiting slot notices the end of its phase.
+const longestPause = 100 * time.Millisecond
+
+// postpone reports whether the slot's next operation is not due yet. If so, it calls next again later.
+func (l *lane) postpone(sl *slot) bool {
+	if l.phase.interval == 0 || l.phase.stop.Load() {
+		return false
+	}
+	wait := time.Until(sl.began.Add(l.phase.interval))
+	if wait <= 0 {
+		return false
+	}
+	time.AfterFunc(min(wait, longestPause), func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.next(sl)
+		l.session.Flush()
+	})
+	return true
 }
 
 // plan asks the plan for the next operation, and inserts syncs where the verifier needs them.

@@ -136,7 +136,7 @@ func (s *subject) sample() (sample, error) {
 // job runs one job on one disk.
 func (r *runner) job(ctx context.Context, s *subject, job Job, round int) (Measure, error) {
 	var m Measure
-	ph, err := s.begin(ctx, &mixed{job: job, size: s.size}, job.Sessions, job.Depth, job.BlockSize)
+	ph, err := s.begin(ctx, &mixed{job: job, size: s.size}, job)
 	if err != nil {
 		return m, err
 	}

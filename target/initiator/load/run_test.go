@@ -98,6 +98,27 @@ func TestRunSurvivesARestart(t *testing.T) {
 	}
 }
 
+// TestRate checks that a job stays below its rate, that waiting slots continue, and that they do not delay its end.
+func TestRate(t *testing.T) {
+	_, url := serve(t, &liar{MemoryDisk: lun.NewMemoryDisk(regionBytes, 512)})
+	for _, c := range []struct {
+		job   Job
+		least uint64
+	}{
+		{Job{Sessions: 2, Depth: 2, Rate: 200}, 12},
+		{Job{Sessions: 1, Depth: MaxDepth, Rate: 1}, 0}, // the second burst would be due after 17 minutes
+	} {
+		config := Config{URLs: []string{url}, Jobs: []Job{c.job}, Time: 200 * time.Millisecond, Overwrite: true}
+		runUntil(t, config, func(r Result) bool {
+			sent := r.Jobs[0].Rounds[0][0].IOs
+			if most := time.Since(r.Began).Seconds()*float64(c.job.Rate) + float64(c.job.Sessions*c.job.Depth); float64(sent) > most {
+				t.Errorf("%+v: %d commands, want at most %.0f", c.job, sent, most)
+			}
+			return sent >= c.least
+		})
+	}
+}
+
 // TestLossInACrash checks that a disk that reports write-back may lose unsynced data in a crash,
 // and that one that reports write-through may not.
 func TestLossInACrash(t *testing.T) {
@@ -271,6 +292,7 @@ func TestConfigIsChecked(t *testing.T) {
 		"block size 100":              func(c *Config) { c.Jobs = []Job{{BlockSize: 100}} },
 		"depth 5000":                  func(c *Config) { c.Jobs = []Job{{Depth: 5000}} },
 		"percentages":                 func(c *Config) { c.Jobs = []Job{{ReadPercent: 101}} },
+		"rate -1":                     func(c *Config) { c.Jobs = []Job{{Rate: -1}} },
 		"-1 sessions":                 func(c *Config) { c.Jobs = []Job{{Sessions: -1}} },
 		"state file":                  func(c *Config) { c.CheckOnly = true },
 		"power of two":                func(c *Config) { c.AtomicBytes = 1000 },

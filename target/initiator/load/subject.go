@@ -194,13 +194,13 @@ func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Mi
 const drainTime = 60 * time.Second
 
 // begin starts a phase on the given number of sessions, opening more if necessary.
-func (s *subject) begin(ctx context.Context, p plan, sessions, depth, blockSize int) (*phase, error) {
-	if err := s.grow(ctx, sessions); err != nil {
+func (s *subject) begin(ctx context.Context, p plan, job Job) (*phase, error) {
+	if err := s.grow(ctx, job.Sessions); err != nil {
 		return nil, err
 	}
-	ph := &phase{plan: p, failed: make(chan struct{})}
-	for i, l := range s.lanes[:sessions] {
-		if err := l.start(ph, i, sessions, depth, blockSize); err != nil {
+	ph := &phase{plan: p, interval: job.interval(), failed: make(chan struct{})}
+	for i, l := range s.lanes[:job.Sessions] {
+		if err := l.start(ph, i, job.Sessions, job.Depth, job.BlockSize); err != nil {
 			return nil, err
 		}
 	}
@@ -260,7 +260,7 @@ func (s *subject) close() {
 func (s *subject) sweep(ctx context.Context, op operation, show func(done string)) error {
 	const depth, step = 8, 256 << 10
 	p := &pass{op: op, size: s.size, step: step}
-	ph, err := s.begin(ctx, p, 1, depth, step)
+	ph, err := s.begin(ctx, p, Job{Sessions: 1, Depth: depth, BlockSize: step})
 	if err != nil {
 		return err
 	}
@@ -287,7 +287,7 @@ func (s *subject) sync(ctx context.Context) error {
 	if !s.info.WriteCache {
 		return nil
 	}
-	ph, err := s.begin(ctx, &once{op: opSync}, 1, 1, SectorBytes)
+	ph, err := s.begin(ctx, &once{op: opSync}, Job{Sessions: 1, Depth: 1, BlockSize: SectorBytes})
 	if err != nil {
 		return err
 	}
