@@ -71,7 +71,7 @@ func TestAcceptLoss(t *testing.T) {
 	}
 	d.play("start", 2)
 	d.awaitHealthy()
-	l := d.loadOn(1, 2)
+	l := d.loadOn(1, 2, scaledLoad())
 	d.play("kill", 3)
 	d.awaitHealth(1, "n3 is down", func(h api.Health) bool { return h.State == api.DiskDegraded })
 	d.well("node", "drain", "n3")

@@ -91,7 +91,7 @@ func startMovable(t *testing.T, count int) *movable {
 	m.awaitUp()
 	m.nodes[0].createDisk(t, "data", 16<<20)
 	awaitLogin(t, m.nodes[1].url("data"))
-	m.load = startLoad(t, m.nodes[0].url("data"), "--portals", m.nodes[1].portals[0], "--sessions", "2")
+	m.load = startLoad(t, m.nodes[0].url("data"), "--portals", m.nodes[1].portals[0], "--sessions", "2", scaledLoad())
 	return m
 }
 

@@ -122,7 +122,7 @@ func (d *demo) wantMetrics(patterns ...string) {
 	}
 }
 
-func fetch(t *testing.T, c *http.Client, url string) string {
+func fetch(t testing.TB, c *http.Client, url string) string {
 	t.Helper()
 	resp, err := c.Get(url)
 	if err != nil {

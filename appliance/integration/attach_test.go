@@ -16,7 +16,7 @@ import (
 )
 
 // installClient gives a guest the command petal and its udev rule, and points the command at a node of a demo.
-func (g *guest) installClient(t *testing.T, d *demo, node int, access api.NewAccess) {
+func (g *guest) installClient(t testing.TB, d *demo, node int, access api.NewAccess) {
 	t.Helper()
 	token, err := d.client().CreateAccess(t.Context(), access)
 	if err != nil {
@@ -54,7 +54,7 @@ func (g *guest) refuses(t *testing.T, command string, status int, texts ...strin
 }
 
 // wantNoTrace checks that nothing of any disk is left on a host.
-func (g *guest) wantNoTrace(t *testing.T) {
+func (g *guest) wantNoTrace(t testing.TB) {
 	t.Helper()
 	if _, left := g.run(t, `
 		shopt -s nullglob
@@ -102,8 +102,7 @@ func kernelAttach(t *testing.T, d *demo, a, b *guest) {
 }
 
 // startAttach starts three nodes, and a host with petal. The second node is the one that the host asks. The options are those of startGuest.
-func startAttach(t *testing.T, options ...string) (*demo, *guest) {
-	testenv.Long(t)
+func startAttach(t testing.TB, options ...string) (*demo, *guest) {
 	root := needGuests(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB", "--scale", "5")
 	g := startGuest(t, root, 1, options...)
@@ -114,6 +113,7 @@ func startAttach(t *testing.T, options ...string) (*demo, *guest) {
 
 // TestAttach runs petal attach and petal detach on two hosts with open-iscsi and multipathd.
 func TestAttach(t *testing.T) {
+	testenv.Long(t)
 	d, a := startAttach(t)
 	b := startGuest(t, needGuests(t), 2)
 	b.startMultipath(t)
@@ -299,21 +299,22 @@ func attachNodeDown(t *testing.T, d *demo, a, _ *guest) {
 	a.must(t, "petal detach early late")
 }
 
-// TestAttachFigures measures petal attach, and the same work done by iscsiadm, udev and multipathd alone.
-func TestAttachFigures(t *testing.T) {
-	d, g := startAttach(t, "mem=1G")
+// BenchmarkAttach measures petal attach, and the same work done by iscsiadm, udev and multipathd alone.
+func BenchmarkAttach(b *testing.B) {
+	useShippedCollector(b)
+	d, g := startAttach(b, "mem=1G")
 	var disks []string
 	for i := range 20 {
 		disks = append(disks, fmt.Sprint("d", i))
 		d.well("disk", "create", disks[i], "--size", "16MiB")
 	}
 	measure := func(what, script string) {
-		g.must(t, "udevadm settle")
+		g.must(b, "udevadm settle")
 		began := time.Now()
-		g.must(t, script)
+		g.must(b, script)
 		took := time.Since(began)
 		load, _ := os.ReadFile("/proc/loadavg")
-		t.Logf("%s: %.1f s, at a load of %.4s", what, took.Seconds(), load)
+		b.Logf("%s: %.1f s, at a load of %.4s", what, took.Seconds(), load)
 	}
 	measure("first start of petal", "petal version")
 	measure("second start of petal", "petal version")
@@ -322,10 +323,10 @@ func TestAttachFigures(t *testing.T) {
 		complete := fmt.Sprintf(`paths=(/sys/block/dm-*/slaves/*) links=(/dev/disk/by-id/dm-uuid-mpath-3*)
 			[ ${#paths[@]} = %d -a ${#links[@]} = %d -a -b $links ]`, 3*len(some), len(some))
 		measure(fmt.Sprint("attach ", len(some)), "petal attach --timeout 4m "+names+" && await eval '"+complete+"'")
-		g.must(t, `petal detach --shutdown --timeout 4m && # leaves the records
+		g.must(b, `petal detach --shutdown --timeout 4m && # leaves the records
 			find /etc/iscsi/nodes -type f -exec sed -i 's/scan = manual/scan = auto/' {} +`)
 		measure(fmt.Sprint("the host's own programs for ", len(some)), "iscsiadm -m node --loginall=all && await eval '"+complete+"'")
 		measure(fmt.Sprint("detach ", len(some)), "petal detach --timeout 4m "+names)
-		g.wantNoTrace(t)
+		g.wantNoTrace(b)
 	}
 }

@@ -24,13 +24,13 @@ import (
 
 // vault is what an administrator keeps outside the cluster in order to restore backups.
 type vault struct {
-	t                   *testing.T
+	t                   testing.TB
 	store               []string // the URL, and the options that lead to it
 	identity, recipient string
 }
 
 // newVault returns a vault for the bucket of a server, or for a new directory if the server is nil.
-func newVault(t *testing.T, server *s3test.Server) *vault {
+func newVault(t testing.TB, server *s3test.Server) *vault {
 	t.Helper()
 	identity, recipient, err := backup.NewKey()
 	if err != nil {
@@ -43,7 +43,7 @@ func newVault(t *testing.T, server *s3test.Server) *vault {
 	return v
 }
 
-func fileWith(t *testing.T, text string) string {
+func fileWith(t testing.TB, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {

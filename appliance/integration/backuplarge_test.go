@@ -26,7 +26,7 @@ import (
 )
 
 // backupSize returns the size of the disk in bytes, which PETAL_BACKUP_SIZE can change.
-func backupSize(t *testing.T, usual string) int {
+func backupSize(t testing.TB, usual string) int {
 	size, err := config.ParseSize(cmp.Or(os.Getenv("PETAL_BACKUP_SIZE"), usual))
 	if err != nil || size < 64<<20 || size%(1<<20) != 0 {
 		t.Fatalf("PETAL_BACKUP_SIZE must be at least 64MiB, in whole MiB: %v", err)
@@ -36,7 +36,7 @@ func backupSize(t *testing.T, usual string) int {
 
 // patterned writes incompressible data to a disk, and can recreate each block of 4 KiB from one byte of memory.
 type patterned struct {
-	t        *testing.T
+	t        testing.TB
 	disk     *initiator.Disk
 	noise    []byte
 	versions []uint8 // of each block; 0 means zeros
@@ -45,7 +45,7 @@ type patterned struct {
 const blocksPerMiB = 256
 
 // fillPatterned writes version 1 of every block.
-func fillPatterned(t *testing.T, disk *initiator.Disk, size int) *patterned {
+func fillPatterned(t testing.TB, disk *initiator.Disk, size int) *patterned {
 	p := &patterned{t, disk, make([]byte, 64<<20), make([]uint8, size/4096)}
 	rand.NewChaCha8([32]byte{}).Read(p.noise)
 	p.eachMiB(func(block int, buffer []byte) { p.write(block, 1, buffer) })
@@ -183,6 +183,7 @@ func (d *demo) awaitFirstBackup(store string) api.BackupPlan {
 // an empty cluster, and compares every block. It needs about 2.2 times the size of the disk as free space.
 func TestBackupLarge(t *testing.T) {
 	testenv.Long(t)
+	useShippedCollector(t)
 	usual := "2GiB" // eight times the memory that the restore may use
 	if time.Until(testenv.Search(t, 20)) > 10*time.Minute {
 		usual = "20GiB"
@@ -220,16 +221,16 @@ func TestBackupLarge(t *testing.T) {
 	p.compare(restored)
 }
 
-// TestBackupFigures logs the backup figures for docs/performance.md, without checking them. It needs about six times
+// BenchmarkBackup logs the backup figures for docs/performance.md, without checking them. It needs about six times
 // the size of the disk as free space.
-func TestBackupFigures(t *testing.T) {
-	testenv.Long(t)
-	size := backupSize(t, "256MiB")
-	d := startDemo(t, t.TempDir(), "--size", fmt.Sprint(size, "B"), "--set", `cache.size="64MiB"`)
-	p, file := fillPatterned(t, d.disk(1), size), filepath.Join(t.TempDir(), "file")
+func BenchmarkBackup(b *testing.B) {
+	useShippedCollector(b)
+	size := backupSize(b, "256MiB")
+	d := startDemo(b, b.TempDir(), "--size", fmt.Sprint(size, "B"), "--set", `cache.size="64MiB"`)
+	p, file := fillPatterned(b, d.disk(1), size), filepath.Join(b.TempDir(), "file")
 	remove := func(path string) {
 		if err := os.RemoveAll(path); err != nil {
-			t.Fatal(err)
+			b.Fatal(err)
 		}
 		syscall.Sync()
 	}
@@ -240,7 +241,7 @@ func TestBackupFigures(t *testing.T) {
 		send, _ = d.timeCommand("snapshot", "send", "demo@s", "-o", file)
 	}
 	report := func(what string, took time.Duration, memory string, bytes int) {
-		t.Logf("%-34s %5.0f MiB/s, %3.0f %% of send; %s %d MiB", what, float64(size>>20)/took.Seconds(), 100*send.Seconds()/took.Seconds(), memory, bytes>>20)
+		b.Logf("%-34s %5.0f MiB/s, %3.0f %% of send; %s %d MiB", what, float64(size>>20)/took.Seconds(), 100*send.Seconds()/took.Seconds(), memory, bytes>>20)
 	}
 	report("snapshot send to a file", send, "size", size)
 	took, peak := d.timeCommand("snapshot", "receive", file, "received")
@@ -248,12 +249,12 @@ func TestBackupFigures(t *testing.T) {
 	d.well("disk", "delete", "received", "--snapshots")
 	remove(file)
 
-	near, far := newVault(t, nil), newVault(t, s3test.StartSeaweed(t, testenv.Need(t, testenv.Weed)))
+	near, far := newVault(b, nil), newVault(b, s3test.StartSeaweed(b, testenv.Need(b, testenv.Weed)))
 	for i, v := range []*vault{near, far} {
 		name := []string{"directory", "seaweedfs"}[i]
 		d.well(v.add(name)...)
 		if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", d.pid()), []byte("5"), 0); err != nil { // resets VmHWM
-			t.Fatal(err)
+			b.Fatal(err)
 		}
 		before := memoryOf(d.pid(), "VmRSS")
 		d.well("backup", "set", "demo", "--to", name, "--every", "366d")
@@ -268,7 +269,7 @@ func TestBackupFigures(t *testing.T) {
 		d.well("disk", "delete", "restored", "--snapshots")
 	}
 	changed := p.change(rand.New(rand.NewPCG(1, 2)), 2, size/100)
-	t.Logf("increment: %d KiB changed, %d KiB stored", changed>>10, d.backUp("demo", "--to", "seaweedfs").Bytes>>10)
+	b.Logf("increment: %d KiB changed, %d KiB stored", changed>>10, d.backUp("demo", "--to", "seaweedfs").Bytes>>10)
 	measureHosts(d, near.store[0])
 }
 

@@ -23,7 +23,7 @@ func (d *demo) diskNamed(node int, name string) *initiator.Disk {
 }
 
 // openDisk logs in to LUN 0 of a target.
-func openDisk(t *testing.T, portal, target string) *initiator.Disk {
+func openDisk(t testing.TB, portal, target string) *initiator.Disk {
 	t.Helper()
 	awaitLogin(t, "iscsi://"+portal+"/"+target+"/0")
 	ctx, cancel := context.WithTimeout(context.Background(), healLimit)
@@ -41,7 +41,7 @@ func openDisk(t *testing.T, portal, target string) *initiator.Disk {
 }
 
 // retryTimeouts retries a command for as long as it times out, as hosts do.
-func retryTimeouts(t *testing.T, command func() error) {
+func retryTimeouts(t testing.TB, command func() error) {
 	t.Helper()
 	var err error
 	eventually(t, healLimit, "a command that is not BUSY", func() bool {

@@ -94,7 +94,7 @@ func TestDisksComeAndGo(t *testing.T) {
 		return a.brick(t, "n1", 2).State == "ok" && a.brick(t, "n2", 1).State == "ok"
 	})
 	a.createDisk(t, "data", 128<<20)
-	l := startLoad(t, a.url("data"), "--portals", b.portals[0], "--sessions", "2")
+	l := startLoad(t, a.url("data"), "--portals", b.portals[0], "--sessions", "2", scaledLoad())
 
 	fresh := filepath.Join(t.TempDir(), "disk3")
 	if o := b.petal(t, "brick", "add", fresh, "--force", "--journal", "256MiB"); o.status != 0 {

@@ -17,7 +17,7 @@ import (
 
 // browser is a headless Chromium, driven through chromedriver with the WebDriver protocol.
 type browser struct {
-	t       *testing.T
+	t       testing.TB
 	session string // URL of the WebDriver session
 	origin  string // the only origin that pages may contact
 	driver  int    // the process group of chromedriver and all of Chromium
@@ -29,7 +29,7 @@ type object = map[string]any
 var watched = object{"browser": "WARNING", "performance": "ALL"}
 
 // startBrowser starts a browser for the dashboard at an address. logs selects what it records.
-func startBrowser(t *testing.T, address string, logs object) *browser {
+func startBrowser(t testing.TB, address string, logs object) *browser {
 	t.Helper()
 	testenv.Need(t, testenv.Chromium)
 	port, profile := freePort(t), t.TempDir()

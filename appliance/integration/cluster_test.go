@@ -33,11 +33,11 @@ const (
 	superviseTook = 500 * time.Millisecond // a supervisor reports the failure
 )
 
-// healLimit is how long four nodes on two cores may take to be healthy again.
-const healLimit = 2 * time.Minute
+// healLimit is how long a cluster that shares two cores with other tests may take to be healthy again.
+const healLimit = 5 * time.Minute
 
 // startCluster starts four nodes.
-func startCluster(t *testing.T, dir string, args ...string) *demo {
+func startCluster(t testing.TB, dir string, args ...string) *demo {
 	t.Helper()
 	return startDemo(t, dir, append([]string{"--nodes", "4"}, args...)...)
 }
@@ -86,11 +86,11 @@ func (d *demo) awaitHealthyAt(node int) {
 func (d *demo) awaitHealth(node int, what string, ok func(api.Health) bool) {
 	d.t.Helper()
 	var last api.Health
-	for deadline := time.Now().Add(healLimit); ; time.Sleep(20 * time.Millisecond) {
+	for began := time.Now(); ; backOff(began) {
 		if last = d.health(node); ok(last) {
 			return
 		}
-		if time.Now().After(deadline) {
+		if time.Since(began) > healLimit {
 			d.t.Fatalf("not within %v: %s: %+v", healLimit, what, last)
 		}
 	}
@@ -98,12 +98,19 @@ func (d *demo) awaitHealth(node int, what string, ok func(api.Health) bool) {
 
 // background is a verified load that runs during a test.
 type background struct {
-	t        *testing.T
+	t        testing.TB
 	cmd      *exec.Cmd
 	stdout   bytes.Buffer
 	progress *progressWriter
 	ended    chan struct{}
 }
+
+// lightLoad is the option of a load that leaves most of the processors to other work.
+const lightLoad = "--rate=100"
+
+// scaledLoad returns the option of a load that is light in the short form of a test, and unlimited in full. It is for
+// tests that wait for background work, which yields to hosts.
+func scaledLoad() string { return testenv.Scale(lightLoad, "--rate=0") }
 
 // loadOn starts a load with a session through each of two nodes.
 func (d *demo) loadOn(a, b int, args ...string) *background {
@@ -113,16 +120,16 @@ func (d *demo) loadOn(a, b int, args ...string) *background {
 }
 
 // startLoad starts petal bench --verify and waits until commands complete.
-func startLoad(t *testing.T, url string, args ...string) *background {
+func startLoad(t testing.TB, url string, args ...string) *background {
 	t.Helper()
 	awaitLogin(t, url)
 	return loadAtOnce(t, url, args...)
 }
 
 // loadAtOnce is like startLoad, for targets with an access list.
-func loadAtOnce(t *testing.T, url string, args ...string) *background {
+func loadAtOnce(t testing.TB, url string, args ...string) *background {
 	t.Helper()
-	all := append([]string{"bench", url, "--depth", "4", "--read", "50", "--time", "10m", "--progress", "--json", "--verify", "--reconnect", "60s"}, args...)
+	all := append([]string{"bench", url, "--depth", "4", "--read", "50", "--time", "2h", "--progress", "--json", "--verify", "--reconnect", "60s"}, args...)
 	l := &background{t: t, cmd: command(t, binary, all...), progress: newProgress(), ended: make(chan struct{})}
 	l.cmd.Stdout, l.cmd.Stderr = &l.stdout, l.progress
 	if err := l.cmd.Start(); err != nil {

@@ -45,7 +45,7 @@ func (m *mouse) follow(name string) {
 
 // runScript copies a script to the guest, and runs it in a shell without bash's extensions. It sends small pieces,
 // because the guest's console can stop reading for good once its buffer of 4 KiB has been full.
-func (g *guest) runScript(t *testing.T, text string) (status int, output string) {
+func (g *guest) runScript(t testing.TB, text string) (status int, output string) {
 	t.Helper()
 	g.must(t, ": >/tmp/script.sh")
 	for lines := range slices.Chunk(slices.Collect(strings.Lines(text)), 20) {

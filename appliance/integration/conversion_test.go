@@ -25,7 +25,7 @@ type countingRelay struct {
 	broken  atomic.Bool // connections are closed instead
 }
 
-func startCountingRelay(t *testing.T, to string) *countingRelay {
+func startCountingRelay(t testing.TB, to string) *countingRelay {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -126,7 +126,7 @@ func conversionKeepsReplication(t *testing.T, otherProgram string) {
 	first.importRandom("template", "mirror")
 	first.well("snapshot", "create", "template", "--name", "gold")
 	first.well("snapshot", "clone", "template@gold", "data")
-	load := startLoad(t, first.dataURL(), "--size", "1MiB")
+	load := startLoad(t, first.dataURL(), "--size", "1MiB", scaledLoad())
 	relay := first.replicateTo(second)
 	if sent := first.replicate("full", relay, second); sent < randomBytes*3/4 {
 		t.Fatalf("the first transfer has only %d bytes, so the count proves nothing", sent)
@@ -177,7 +177,7 @@ func conversionKeepsReplication(t *testing.T, otherProgram string) {
 func (d *demo) stripeBecomesMirror() (load *background, sum [32]byte) {
 	d.t.Helper()
 	d.importRandom("data", "stripe")
-	load = startLoad(d.t, d.dataURL(), "--size", "1MiB")
+	load = startLoad(d.t, d.dataURL(), "--size", "1MiB", scaledLoad())
 	d.well("snapshot", "create", "data", "--name", "old")
 	sum = d.sumOf("old")
 	d.well("disk", "set", "data", "--scheme", "mirror")

@@ -188,7 +188,7 @@ func (b *browser) audit(axe, name string) {
 
 // part runs a subtest, so that a page which never shows what is expected does not hide the faults of the others.
 func (in *inspector) part(name string, f func()) {
-	whole := in.t
+	whole := in.t.(*testing.T)
 	defer func() { in.t = whole }()
 	whole.Run(name, func(t *testing.T) {
 		in.t = t
@@ -282,7 +282,7 @@ func TestDashboardPages(t *testing.T) {
 	axe := axeSource(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "256MiB", "--scale", "5")
 	d.furnish()
-	d.loadOn(1, 2, "--time", "2h")
+	d.loadOn(1, 2, lightLoad)
 	in := &inspector{browser: d.browse(watched), axe: axe, thorough: testenv.Full()}
 	in.until("Number(document.querySelector('.flows tbody td').innerText) > 0 && points.some((p) => p.write.p99_seconds > 0)")
 	in.hasNoComplaints("the login")

@@ -37,6 +37,9 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, "a network namespace for the tests:", err)
 		os.Exit(1)
 	}
+	if !testenv.Soaking() {
+		os.Setenv("GOGC", "300") // small nodes would otherwise spend up to a fifth of their processor time on garbage collection
+	}
 	code, err := withBinary(m.Run)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -44,6 +47,10 @@ func TestMain(m *testing.M) {
 	}
 	os.Exit(code)
 }
+
+// useShippedCollector makes the programs that a test starts collect garbage as they do for users. A test that measures
+// memory or speed calls it first.
+func useShippedCollector(t testing.TB) { t.Setenv("GOGC", "") }
 
 // withBinary runs f with the binary that PETAL_BIN names, or with a freshly built one.
 func withBinary(f func() int) (int, error) {
@@ -68,7 +75,7 @@ func withBinary(f func() int) (int, error) {
 // with slack, because on a shared machine a process or the drive may stall for seconds. make soak, which
 // needs an idle machine, checks them exactly.
 const (
-	runLimit = 3 * time.Minute
+	runLimit = 10 * time.Minute
 	slack    = 10 * time.Second
 )
 
@@ -82,7 +89,7 @@ func within(promise time.Duration) time.Duration {
 
 // freePort returns a port that is free on every address that a node may use. It is below the kernel's
 // ephemeral range, so that an outgoing connection cannot take it while the node is down.
-func freePort(t *testing.T) int {
+func freePort(t testing.TB) int {
 	t.Helper()
 	for range 1000 {
 		if port := 10000 + rand.IntN(20000); !portsGiven[port] && portFree(port) {
@@ -110,7 +117,7 @@ func portFree(port int) bool {
 }
 
 // command is like exec.Command, but the process cannot outlive the test.
-func command(t *testing.T, name string, args ...string) *exec.Cmd {
+func command(t testing.TB, name string, args ...string) *exec.Cmd {
 	t.Helper()
 	cmd := exec.Command(name, args...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -124,7 +131,7 @@ type outcome struct {
 }
 
 // run runs a program to its end, within limit.
-func run(t *testing.T, limit time.Duration, name string, args ...string) outcome {
+func run(t testing.TB, limit time.Duration, name string, args ...string) outcome {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
@@ -143,7 +150,7 @@ func run(t *testing.T, limit time.Duration, name string, args ...string) outcome
 }
 
 // must is run for programs that have to succeed.
-func must(t *testing.T, limit time.Duration, name string, args ...string) string {
+func must(t testing.TB, limit time.Duration, name string, args ...string) string {
 	t.Helper()
 	o := run(t, limit, name, args...)
 	if o.status != 0 {
@@ -158,7 +165,7 @@ const longLeases = "time.scale=5"
 
 // demo is a running `petal demo` without --exec.
 type demo struct {
-	t      *testing.T
+	t      testing.TB
 	cmd    *exec.Cmd
 	dir    string
 	port   int
@@ -170,13 +177,13 @@ type demo struct {
 
 // startDemo starts a demo of one node, unless args say otherwise, on dir and
 // waits for its ready line.
-func startDemo(t *testing.T, dir string, args ...string) *demo {
+func startDemo(t testing.TB, dir string, args ...string) *demo {
 	t.Helper()
 	return startDemoOf(t, binary, dir, args...)
 }
 
 // startDemoOf is like startDemo, with a different binary.
-func startDemoOf(t *testing.T, program, dir string, args ...string) *demo {
+func startDemoOf(t testing.TB, program, dir string, args ...string) *demo {
 	t.Helper()
 	if !slices.Contains(args, "--nodes") {
 		args = append([]string{"--nodes", "1", "--set", longLeases}, args...)
@@ -324,7 +331,7 @@ func (d *demo) well(args ...string) string {
 // awaitLogin waits until a portal accepts logins, because petal bench does not retry its first login. A node
 // closes its portal briefly after stalling for longer than its lease, and learns of a new target slightly
 // later than the node that created it.
-func awaitLogin(t *testing.T, url string) {
+func awaitLogin(t testing.TB, url string) {
 	t.Helper()
 	at, err := initiator.ParseURL(url)
 	if err != nil {
@@ -342,13 +349,19 @@ func awaitLogin(t *testing.T, url string) {
 }
 
 // eventually polls a condition that another process brings about.
-func eventually(t *testing.T, limit time.Duration, what string, ok func() bool) {
+func eventually(t testing.TB, limit time.Duration, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(limit); !ok(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
+	for began := time.Now(); !ok(); backOff(began) {
+		if time.Since(began) > limit {
 			t.Fatalf("not within %v: %s", limit, what)
 		}
 	}
+}
+
+// backOff pauses between two polls of a wait that started at the given time. The pauses grow with the wait, because
+// polling takes processor time from the nodes.
+func backOff(began time.Time) {
+	time.Sleep(min(5*time.Millisecond+time.Since(began)/8, 250*time.Millisecond))
 }
 
 // running reports whether a process exists and is no zombie.

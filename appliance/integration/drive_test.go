@@ -17,7 +17,7 @@ func TestReplaceDrive(t *testing.T) {
 	d := startCluster(t, t.TempDir(), "--size", "64MiB")
 	const victim = 3
 	path := func(name string) string { return filepath.Join(d.dir, "n3", name) }
-	l := d.loadOn(1, 2)
+	l := d.loadOn(1, 2, scaledLoad())
 	d.play("kill", victim)
 	if err := os.RemoveAll(path("brick")); err != nil {
 		t.Fatal(err)

@@ -59,7 +59,7 @@ func (h tokenHolder) send(request string, upload []byte) (response []byte, refus
 }
 
 // changingRoutes returns the patterns of all operations in an OpenAPI description whose method is not GET.
-func changingRoutes(t *testing.T, description []byte) (patterns []string) {
+func changingRoutes(t testing.TB, description []byte) (patterns []string) {
 	t.Helper()
 	var parsed struct{ Paths map[string]map[string]any }
 	if err := json.Unmarshal(description, &parsed); err != nil || len(parsed.Paths) == 0 {

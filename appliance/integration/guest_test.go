@@ -130,7 +130,7 @@ func makeTap(name string, address net.IP) error {
 
 // needGuests returns the directory of the guests' root file system, or skips the test with a visible message
 // if guests cannot run.
-func needGuests(t *testing.T) string {
+func needGuests(t testing.TB) string {
 	t.Helper()
 	switch _, err := os.Stat("/dev/net/tun"); {
 	case os.Geteuid() != 0:
@@ -187,7 +187,7 @@ setting() { iscsiadm -m node -o update -n "$1" -v "$2"; }
 `
 
 // startGuest boots a guest, number 1 to 200. The options are further arguments for its kernel, such as mem=1G.
-func startGuest(t *testing.T, root string, number int, options ...string) *guest {
+func startGuest(t testing.TB, root string, number int, options ...string) *guest {
 	t.Helper()
 	gateway, address := net.IPv4(10, 77, byte(number), 1), net.IPv4(10, 77, byte(number), 2)
 	g := &guest{shell: shell{name: fmt.Sprintf("iqn.2026-11.petal.test:host%d", number)}, address: address}
@@ -210,7 +210,7 @@ func startGuest(t *testing.T, root string, number int, options ...string) *guest
 }
 
 // boot starts a kernel with the given arguments, and waits for its shell.
-func (g *guest) boot(t *testing.T, root string, log io.Writer, args ...string) {
+func (g *guest) boot(t testing.TB, root string, log io.Writer, args ...string) {
 	t.Helper()
 	dir := t.TempDir()
 	g.cmd = exec.Command(filepath.Join(root, "usr/bin/linux.uml"), append([]string{"uml_dir=" + dir + "/", "con=null"}, args...)...)
@@ -265,7 +265,7 @@ func hasten(pid int) error {
 }
 
 // started waits for the shell of a kernel that boots.
-func (g *guest) started(t *testing.T) {
+func (g *guest) started(t testing.TB) {
 	t.Helper()
 	if out, err := g.await("started", bootLimit); err != nil {
 		t.Fatalf("the guest does not start: %v\n%s", err, out)
@@ -273,7 +273,7 @@ func (g *guest) started(t *testing.T) {
 }
 
 // startMultipath starts multipathd with the settings that petal ships.
-func (g *guest) startMultipath(t *testing.T) {
+func (g *guest) startMultipath(t testing.TB) {
 	t.Helper()
 	conf, err := os.ReadFile("../../packaging/multipath/petal.conf")
 	if err != nil {
@@ -327,7 +327,7 @@ func (s *shell) do(script string, limit time.Duration) (status int, output strin
 }
 
 // run runs a script and returns its status and all that it printed.
-func (s *shell) run(t *testing.T, script string) (status int, output string) {
+func (s *shell) run(t testing.TB, script string) (status int, output string) {
 	t.Helper()
 	status, output, err := s.do(script, guestLimit)
 	if _, what, ok := strings.Cut(output, gaveUp); ok {
@@ -340,7 +340,7 @@ func (s *shell) run(t *testing.T, script string) (status int, output string) {
 }
 
 // must is run for scripts of which every command has to succeed.
-func (s *shell) must(t *testing.T, script string) string {
+func (s *shell) must(t testing.TB, script string) string {
 	t.Helper()
 	status, output := s.run(t, script)
 	if status != 0 {
@@ -351,7 +351,7 @@ func (s *shell) must(t *testing.T, script string) string {
 
 // fail fails the test because of a script. The first line has the key information, because summaries show
 // only that line.
-func (s *shell) fail(t *testing.T, why, script, output string) {
+func (s *shell) fail(t testing.TB, why, script, output string) {
 	t.Helper()
 	words := strings.Join(strings.Fields(output), " ")
 	t.Fatalf("%s: %s; the output ends with %q\n%s\n%s", s.name, why, words[max(0, len(words)-200):], strings.TrimSpace(script), output)

@@ -44,7 +44,7 @@ func (a *kubeApp) claimYAML(v kubeVolume, more string) string {
 
 // start creates the application and waits for its pod. If restore is set, each claim is restored from the
 // snapshot of the same name.
-func (a *kubeApp) start(t *testing.T, restore bool) {
+func (a *kubeApp) start(t testing.TB, restore bool) {
 	t.Helper()
 	var objects []string
 	var volumes, mounts, devices string

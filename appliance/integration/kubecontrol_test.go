@@ -78,7 +78,7 @@ func newSigningKey(t *testing.T) string {
 }
 
 // file writes a file in k.dir and returns its path.
-func (k *kubernetes) file(t *testing.T, name, text string) string {
+func (k *kubernetes) file(t testing.TB, name, text string) string {
 	t.Helper()
 	path := filepath.Join(k.dir, name)
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -137,14 +137,14 @@ func (k *kubernetes) expose(t *testing.T, address string) string {
 }
 
 // try runs kubectl as the administrator.
-func (k *kubernetes) try(t *testing.T, args ...string) outcome {
+func (k *kubernetes) try(t testing.TB, args ...string) outcome {
 	t.Helper()
 	return run(t, kubeLimit, filepath.Join(k.programs, "conda/bin/kubectl"),
 		append([]string{"--kubeconfig=" + filepath.Join(k.dir, "kubeconfig"), "--cache-dir=" + filepath.Join(k.dir, "cache")}, args...)...)
 }
 
 // kubectl is like try, for commands that must succeed. It returns their output.
-func (k *kubernetes) kubectl(t *testing.T, args ...string) string {
+func (k *kubernetes) kubectl(t testing.TB, args ...string) string {
 	t.Helper()
 	o := k.try(t, args...)
 	if o.status != 0 {
@@ -160,19 +160,19 @@ func (k *kubernetes) helm(t *testing.T, args ...string) {
 }
 
 // create creates objects, each of which is given in YAML.
-func (k *kubernetes) create(t *testing.T, objects ...string) {
+func (k *kubernetes) create(t testing.TB, objects ...string) {
 	t.Helper()
 	k.kubectl(t, "create", "--filename="+k.file(t, "objects.yaml", "---\n"+strings.Join(objects, "\n---\n")))
 }
 
 // wait waits until an object exists and meets a condition of kubectl wait.
-func (k *kubernetes) wait(t *testing.T, object, condition string) {
+func (k *kubernetes) wait(t testing.TB, object, condition string) {
 	t.Helper()
 	k.await(t, object+" has "+condition, func() bool { return k.try(t, "wait", object, "--for="+condition).status == 0 })
 }
 
 // await is like eventually, with fewer attempts, because each one starts a large program.
-func (k *kubernetes) await(t *testing.T, what string, ok func() bool) {
+func (k *kubernetes) await(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(kubeLimit); !ok(); time.Sleep(2 * time.Second) {
 		if time.Now().After(deadline) {

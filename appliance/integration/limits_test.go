@@ -39,10 +39,10 @@ func TestLimits(t *testing.T) {
 	d.wantMetrics(`petal_disk_limit{disk="demo",kind="iops"} 1000`, `petal_disk_held_seconds_total{disk="demo"} `)
 }
 
-// TestShareFigures logs the performance of a disk next to a disk under maximum load.
-func TestShareFigures(t *testing.T) {
-	testenv.Long(t)
-	g := startGauged(t)
+// BenchmarkShare logs the performance of a disk next to a disk under maximum load.
+func BenchmarkShare(b *testing.B) {
+	useShippedCollector(b)
+	g := startGauged(b)
 	g.full("loud", 256<<20)
 	g.full("other", 256<<20)
 	for _, depth := range []string{"1", "32"} {
@@ -53,6 +53,6 @@ func TestShareFigures(t *testing.T) {
 		})
 		other := g.iops(g.urlOf("other"), "--read", "0", "--depth", depth, "--time", "5s")
 		all.Wait()
-		t.Logf("4k writes a second: %.0f at depth %s beside %.0f at depth 512", other, depth, loud)
+		b.Logf("4k writes a second: %.0f at depth %s beside %.0f at depth 512", other, depth, loud)
 	}
 }

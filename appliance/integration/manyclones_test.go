@@ -32,6 +32,7 @@ const (
 func TestManyClones(t *testing.T) {
 	testenv.Timed(t)
 	testenv.Long(t)
+	useShippedCollector(t)
 	dir := cmp.Or(os.Getenv("PETAL_MANY"), t.TempDir())
 	g := gauged{nodes: 3, demo: startDemo(t, dir, "--nodes", "3", "--size", "64MiB", "--scale", "3", "--set", `cache.size="64MiB"`)}
 	if g.status().Disks == 1 {

@@ -129,6 +129,7 @@ func (d *demo) useDisks(disks int) {
 func TestManyDisks(t *testing.T) {
 	testenv.Timed(t)
 	testenv.Long(t)
+	useShippedCollector(t)
 	const disks, snapshots = 1000, 10
 	d := startDemo(t, cmp.Or(os.Getenv("PETAL_MANY"), t.TempDir()), "--nodes", "3", "--size", "256MiB", "--scale", "3")
 	if d.status().Disks == 1 {

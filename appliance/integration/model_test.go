@@ -405,20 +405,17 @@ func (m *modelRun) must(err error) {
 	}
 }
 
-// await waits until a function returns no error, and otherwise fails the run with the last error. It backs
-// off, because polling takes CPU time from the nodes.
+// await waits until a function returns no error, and otherwise fails the run with the last error.
 func (m *modelRun) await(what string, complaint func() error) {
 	m.t.Helper()
-	deadline := time.Now().Add(runLimit)
-	for pause := 5 * time.Millisecond; ; pause = min(2*pause, 250*time.Millisecond) {
+	for began := time.Now(); ; backOff(began) {
 		err := complaint()
 		if err == nil {
 			return
 		}
-		if time.Now().After(deadline) {
+		if time.Since(began) > runLimit {
 			m.fatalf("not within %v: %s: %v", runLimit, what, err)
 		}
-		time.Sleep(pause)
 	}
 }
 

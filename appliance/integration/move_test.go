@@ -20,7 +20,7 @@ const goneLimit = 5*time.Minute + healLimit
 // permanently; its data must be rebuilt without any command.
 func TestNodesComeAndGo(t *testing.T) {
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "256MiB", "--unsupervised")
-	l := d.loadOn(1, 2)
+	l := d.loadOn(1, 2, scaledLoad())
 
 	n4 := d.join(4)
 	d.await(4, "has data, or will have", func(n api.Node) bool { return n.Links > 0 })

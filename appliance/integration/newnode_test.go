@@ -26,14 +26,14 @@ chmod +x /usr/local/bin/systemctl
 
 // console is the terminal of a machine on which petal has just been installed.
 type console struct {
-	t      *testing.T
+	t      testing.TB
 	keys   io.Writer
 	screen *syncBuffer
 	read   int // the length of the part of the screen that has been answered
 }
 
 // runOnNewMachine starts a command at the terminal of a fresh machine, which stays on until the test ends.
-func runOnNewMachine(t *testing.T, line string) *console {
+func runOnNewMachine(t testing.TB, line string) *console {
 	packaged, err := filepath.Abs("../../packaging/petal.toml")
 	if err != nil {
 		t.Fatal(err)

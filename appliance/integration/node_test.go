@@ -53,7 +53,7 @@ const stopLimit = 90 * time.Second
 
 // startNode starts a node and waits until it serves. brick is the text of its
 // [[brick]] table; if empty it has the default one.
-func startNode(t *testing.T, brick string) *node {
+func startNode(t testing.TB, brick string) *node {
 	t.Helper()
 	n := &node{dir: t.TempDir(), log: &syncBuffer{}}
 	n.writeConfig(t, brick)
@@ -64,13 +64,13 @@ func startNode(t *testing.T, brick string) *node {
 func (n *node) file() string { return filepath.Join(n.dir, "petal.toml") }
 
 // start starts a configured node that is not running.
-func (n *node) start(t *testing.T) {
+func (n *node) start(t testing.TB) {
 	t.Helper()
 	n.run(t, command(t, binary, "serve", "--config", n.file()))
 }
 
 // run starts cmd, which runs the node, and waits until the node serves.
-func (n *node) run(t *testing.T, cmd *exec.Cmd) {
+func (n *node) run(t testing.TB, cmd *exec.Cmd) {
 	t.Helper()
 	cmd.Stderr = n.log
 	if err := cmd.Start(); err != nil {
@@ -105,7 +105,7 @@ func (n *node) run(t *testing.T, cmd *exec.Cmd) {
 }
 
 // writeConfig writes the node's petal.toml, with long leases like a single-node demo.
-func (n *node) writeConfig(t *testing.T, brick string) {
+func (n *node) writeConfig(t testing.TB, brick string) {
 	t.Helper()
 	for i := range n.portals {
 		n.portals[i] = fmt.Sprintf("127.0.0.%d:%d", i+1, freePort(t))
@@ -118,7 +118,7 @@ func (n *node) writeConfig(t *testing.T, brick string) {
 }
 
 // edit replaces old by new in the node's configuration; without old, new is added.
-func (n *node) edit(t *testing.T, old, new string) {
+func (n *node) edit(t testing.TB, old, new string) {
 	t.Helper()
 	text, err := os.ReadFile(n.file())
 	if err == nil && old == "" {

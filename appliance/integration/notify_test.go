@@ -26,7 +26,7 @@ type hook struct {
 
 const hookSecret = "T0ps3cretOfTheHook"
 
-func startHook(t *testing.T) *hook {
+func startHook(t testing.TB) *hook {
 	h := &hook{}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var m struct {
@@ -47,7 +47,7 @@ func startHook(t *testing.T) *hook {
 }
 
 // await waits for events whose marked text has these words, and returns how many there are.
-func (h *hook) await(t *testing.T, words string) (count int) {
+func (h *hook) await(t testing.TB, words string) (count int) {
 	t.Helper()
 	eventually(t, healLimit, fmt.Sprintf("the webhook is told %q", words), func() bool {
 		h.mu.Lock()

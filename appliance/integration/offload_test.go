@@ -58,7 +58,7 @@ func offloadQEMU(t *testing.T, d *demo) {
 // offloader sends copy commands to a disk.
 type offloader struct {
 	*initiator.Disk
-	t *testing.T
+	t testing.TB
 }
 
 func (o offloader) send(action uint8, id uint32, list []byte) error {
@@ -285,6 +285,7 @@ var offloadMiB = flag.Int("offload-mib", 256, "how much TestOffloadFigures copie
 // empty source. It checks only that the copies are correct.
 func TestOffloadFigures(t *testing.T) {
 	testenv.Long(t)
+	useShippedCollector(t)
 	g, size := startGauged(t), uint64(*offloadMiB)<<20
 	g.well("disk", "create", "large", "--size", fmt.Sprint(2*size, "B"))
 	c := gaugedCopy{offloader{g.diskNamed(1, "large"), t}, size / 512}

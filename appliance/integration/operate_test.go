@@ -405,7 +405,7 @@ func TestStrangers(t *testing.T) {
 		st, err := api.NewClient(filepath.Join(twin, "admin.sock")).Status(context.Background())
 		return err == nil && st.Cluster.Lease
 	})
-	l := d.loadOn(1, 2)
+	l := d.loadOn(1, 2, scaledLoad())
 	l.await(8)
 	l.finish()
 	cmd.Process.Signal(syscall.SIGKILL)
@@ -510,7 +510,7 @@ func (d *demo) becomes(disk, scheme string, during func()) {
 	if err != nil {
 		d.t.Fatal(err)
 	}
-	l := startLoad(d.t, "iscsi://"+d.portal(3)+"/iqn.2026-11.petal:"+disk+"/0", "--portals", d.portal(4), "--sessions", "2", "--size", "64MiB")
+	l := startLoad(d.t, d.urlOf(disk, 3), "--portals", d.portal(4), "--sessions", "2", "--size", "64MiB", scaledLoad())
 	if o := d.at(3, "disk", "set", disk, "--scheme", scheme, "--no-wait"); o.status != 0 {
 		d.t.Fatalf("status %d\n%s", o.status, o.stderr)
 	}

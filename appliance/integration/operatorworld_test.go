@@ -133,9 +133,6 @@ func (m *processMachine) signal(s os.Signal) {
 	}
 }
 
-// rareCollections saves the fifth of their processor time that these small nodes would spend on garbage collection.
-const rareCollections = "GOGC=300"
-
 func (w *processWorld) start(m *processMachine) error {
 	if m.running() {
 		return nil
@@ -146,7 +143,7 @@ func (w *processWorld) start(m *processMachine) error {
 	}
 	defer log.Close()
 	cmd, ended := command(w.t, binary, "serve", "--config", m.file()), make(chan struct{})
-	cmd.Stderr, cmd.Env = log, append(os.Environ(), rareCollections)
+	cmd.Stderr = log
 	if err := cmd.Start(); err != nil {
 		return err
 	}
@@ -280,15 +277,18 @@ func (w *processWorld) Run(node string, words ...string) operator.Result {
 	return operator.Result{}
 }
 
-// petal runs bin/petal on a machine. The operator interrupts a command that takes longer than healLimit.
+// commandPatience is how long the operator waits for a command before interrupting it.
+const commandPatience = 2 * time.Minute
+
+// petal runs bin/petal on a machine.
 func (w *processWorld) petal(m *processMachine, args []string) operator.Result {
-	ctx, cancel := context.WithTimeout(w.ctx, healLimit)
+	ctx, cancel := context.WithTimeout(w.ctx, commandPatience)
 	defer cancel()
 	var out, errs strings.Builder
 	cmd := exec.CommandContext(ctx, binary, args...)
-	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), rareCollections, "PETAL_ADMIN="+m.socket()), &out, &errs
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), "PETAL_ADMIN="+m.socket()), &out, &errs
 	if operator.Line(args).Is("brick replace") {
-		cmd.Stderr = io.MultiWriter(&errs, drainWatch{time.AfterFunc(healLimit, cancel)})
+		cmd.Stderr = io.MultiWriter(&errs, drainWatch{time.AfterFunc(commandPatience, cancel)})
 	}
 	w.wait(cmd, cmd.Run)
 	return operator.Result{Status: cmd.ProcessState.ExitCode(), Out: out.String(), Err: errs.String()}

@@ -94,7 +94,7 @@ func (p *progressWriter) Write(b []byte) (int, error) {
 }
 
 // next waits for a piece from a running program.
-func (p *progressWriter) next(t *testing.T, ended <-chan struct{}) string {
+func (p *progressWriter) next(t testing.TB, ended <-chan struct{}) string {
 	t.Helper()
 	select {
 	case line := <-p.wrote:
@@ -108,7 +108,7 @@ func (p *progressWriter) next(t *testing.T, ended <-chan struct{}) string {
 }
 
 // await waits for n updates of the progress line, which come four times a second.
-func (p *progressWriter) await(t *testing.T, n int, ended <-chan struct{}) {
+func (p *progressWriter) await(t testing.TB, n int, ended <-chan struct{}) {
 	t.Helper()
 	for range n {
 		p.next(t, ended)
@@ -116,7 +116,7 @@ func (p *progressWriter) await(t *testing.T, n int, ended <-chan struct{}) {
 }
 
 // flows waits until the progress line shows newly completed commands.
-func (p *progressWriter) flows(t *testing.T, ended <-chan struct{}) {
+func (p *progressWriter) flows(t testing.TB, ended <-chan struct{}) {
 	t.Helper()
 	select {
 	case <-p.wrote: // it may be old

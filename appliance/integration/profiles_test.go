@@ -18,7 +18,7 @@ import (
 // profiledHost is a test host with its own disk. The first half of the disk has data, which it copies to the second.
 type profiledHost struct {
 	*hosttest.Host
-	t    *testing.T
+	t    testing.TB
 	disk string
 	half uint64
 }

@@ -126,7 +126,7 @@ func TestOnePath(t *testing.T) {
 
 // path is a session of a host at a node.
 type path struct {
-	t *testing.T
+	t testing.TB
 	*initiator.Disk
 }
 

@@ -182,7 +182,7 @@ func (b *box) fill(disk, scheme, size string) (check func(at *box)) {
 // load starts a verified load on a new disk of 1 MiB.
 func (b *box) load(scheme string) *background {
 	b.want(b.petal("disk", "create", "busy", "--size", "1MiB", "--scheme", scheme), "")
-	return startLoad(b.t, b.url("busy"), "--depth", "1")
+	return startLoad(b.t, b.url("busy"), "--depth", "1", scaledLoad())
 }
 
 // copied returns the bytes that a node has copied from others since its start.

@@ -14,23 +14,22 @@ import (
 
 	"petal/appliance/api"
 	"petal/target/initiator"
-	"petal/tools/testenv"
 )
 
-// TestSnapshotFigures logs the snapshot figures for docs/performance.md, without checking them. Its sleeps
+// BenchmarkSnapshot logs the snapshot figures for docs/performance.md, without checking them. Its sleeps
 // are measurement periods.
-func TestSnapshotFigures(t *testing.T) {
-	testenv.Long(t)
-	t.Run("pause-1", func(t *testing.T) { measurePause(startGauged(t), 1) })
-	t.Run("pause-32", func(t *testing.T) { measurePause(startGauged(t), 32) })
-	t.Run("full-256MiB", func(t *testing.T) { measureFull(startGauged(t), 256<<20) })
-	t.Run("full-4GiB", func(t *testing.T) { measureFull(startGauged(t), 4<<30) })
+func BenchmarkSnapshot(b *testing.B) {
+	useShippedCollector(b)
+	b.Run("pause-1", func(b *testing.B) { measurePause(startGauged(b), 1) })
+	b.Run("pause-32", func(b *testing.B) { measurePause(startGauged(b), 32) })
+	b.Run("full-256MiB", func(b *testing.B) { measureFull(startGauged(b), 256<<20) })
+	b.Run("full-4GiB", func(b *testing.B) { measureFull(startGauged(b), 4<<30) })
 	for _, nodes := range []int{1, 4} {
-		t.Run(fmt.Sprint("merge-", nodes), func(t *testing.T) {
-			measureMerge(gauged{startDemo(t, t.TempDir(), "--nodes", fmt.Sprint(nodes), "--set", `cache.size="64MiB"`), nodes})
+		b.Run(fmt.Sprint("merge-", nodes), func(b *testing.B) {
+			measureMerge(gauged{startDemo(b, b.TempDir(), "--nodes", fmt.Sprint(nodes), "--set", `cache.size="64MiB"`), nodes})
 		})
 	}
-	t.Run("reads", func(t *testing.T) { measureReads(startGauged(t, "--set", `cache.size="64MiB"`)) })
+	b.Run("reads", func(b *testing.B) { measureReads(startGauged(b, "--set", `cache.size="64MiB"`)) })
 }
 
 // gauged is a cluster that is measured.
@@ -39,7 +38,7 @@ type gauged struct {
 	nodes int
 }
 
-func startGauged(t *testing.T, args ...string) gauged {
+func startGauged(t testing.TB, args ...string) gauged {
 	return gauged{startCluster(t, t.TempDir(), args...), 4}
 }
 

@@ -123,7 +123,7 @@ func (k *killer) Read(b []byte) (int, error) {
 }
 
 // contentsOf returns the disk contents that a stream holds.
-func contentsOf(t *testing.T, b []byte) []byte {
+func contentsOf(t testing.TB, b []byte) []byte {
 	t.Helper()
 	s, err := stream.NewReader(bytes.NewReader(b))
 	if err != nil {

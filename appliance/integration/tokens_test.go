@@ -93,7 +93,7 @@ func TestPrefixToken(t *testing.T) {
 }
 
 // streamOf returns a stream that writes data at the offset 0.
-func streamOf(t *testing.T, h stream.Header, data []byte) io.Reader {
+func streamOf(t testing.TB, h stream.Header, data []byte) io.Reader {
 	var b bytes.Buffer
 	h.BlockSize = 512
 	w, err := stream.NewWriter(&b, h)

@@ -62,7 +62,11 @@ func upgradeAll(t *testing.T, from testenv.Tool, end func(*demo, int), leaderFir
 	url := "iscsi://" + d.portal(1) + "/" + target + "/0"
 	access := []string{"--initiator", host, "--user", "host", "--secret-file", secret}
 	state := filepath.Join(t.TempDir(), "state")
-	l := loadAtOnce(t, url, append(access, "--portals", d.portal(2)+","+d.portal(3)+","+d.portal(4), "--sessions", "4", "--new", "--state", state)...)
+	options := []string{"--portals", d.portal(2) + "," + d.portal(3) + "," + d.portal(4), "--sessions", "4", "--new", "--state", state}
+	if !testenv.Soaking() { // on a busy machine, an unlimited load changes the disk nearly as fast as it is copied to its home
+		options = append(options, lightLoad)
+	}
+	l := loadAtOnce(t, url, append(options, access...)...)
 	restart := func(node int) {
 		end(d, node)
 		d.play("start", node)
@@ -206,7 +210,7 @@ func (d *demo) refusesRelease3(upgraded, older int) {
 
 // reserveFrom reserves a disk through one node, and checks that another host's writes are refused on the
 // other node.
-func reserveFrom(t *testing.T, holder, other *initiator.Disk) {
+func reserveFrom(t testing.TB, holder, other *initiator.Disk) {
 	t.Helper()
 	ctx, block := context.Background(), make([]byte, 4096)
 	const register, reserve, clear, writeExclusive = 0, 1, 3, 1
