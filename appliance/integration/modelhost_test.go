@@ -32,7 +32,7 @@ func (m *modelRun) session(d *shadowDisk, n *modelNode) *initiator.Disk {
 				return err
 			}
 			count := func(initiator.Event) { m.interruptions.Add(1) }
-			s, err := initiator.Dial(ctx, at, initiator.Options{Reconnect: healLimit, OnEvent: count})
+			s, err := initiator.Dial(ctx, at, initiator.Options{Reconnect: noLimit, OnEvent: count}) // its node may be dead for a whole phase
 			if err == nil {
 				m.t.Cleanup(s.Close)
 				d.sessions[n.node] = &initiator.Disk{Session: s}
