@@ -115,3 +115,26 @@ func TestReferencesEnd(t *testing.T) {
 		t.Errorf("these bytes still refer to the sources: %v", s.Referenced())
 	}
 }
+
+// TestLossRestartsOwnMerge checks that references do not end if the data that was to replace them may have been lost.
+func TestLossRestartsOwnMerge(t *testing.T) {
+	s := referring(t)
+	s = withCut(t, With(t, s, refer(s, 1, "s", 0), deleteSnapshotCmd("s"), DiskOf("other", 2, "stripe")), "a")
+	end := func(s *meta.State) *metapb.Command {
+		x := s.Merges(s.Family(s.Disk("data").Family))
+		if len(x) != 1 || !x[0].Itself() {
+			t.Fatalf("the merges are %+v", x)
+		}
+		return meta.Command(&metapb.MergeEpoch{Family: uint32(x[0].Family), Into: uint32(x[0].Into), From: uint32(x[0].From), Round: x[0].Round})
+	}
+	lose := func(disk string, lastWrites bool) *meta.State {
+		c := change.Note(change.JournalLoss, change.AboutNode(1), "a journal is damaged")
+		c.GetNote().Lost, c.GetNote().LastWrites = []*metapb.SeenLink{{Gmap: s.Family(s.Disk(disk).Family).GMap}}, lastWrites
+		return With(t, s, c)
+	}
+	With(t, lose("other", true), end(s))
+	With(t, lose("data", false), end(s)) // the command of petal 0.3 keeps its effect
+	lost := lose("data", true)
+	Refused(t, lost, end(s), change.ErrStale)
+	With(t, lost, end(lost))
+}
