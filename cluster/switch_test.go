@@ -100,7 +100,11 @@ func (n *Node) copyTo(to string, disk meta.ID, snapshot, since string) error {
 
 // switchTo switches the disk "data" to another one, and calls last while hosts wait.
 func (n *Node) switchTo(ctx context.Context, to, name string, last func(context.Context) error) error {
-	x, err := job.Wait(ctx, func(done func(*snapshot.Switch, error)) { n.Snapshots().BeginSwitch("data", to, name, done) })
+	disk, copied := n.State().Disk("data").ID, meta.ID{}
+	if d := n.State().Disk(to); d != nil {
+		copied = d.ID
+	}
+	x, err := job.Wait(ctx, func(done func(*snapshot.Switch, error)) { n.Snapshots().BeginSwitch(disk, copied, name, done) })
 	if err != nil {
 		return err
 	}

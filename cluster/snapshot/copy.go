@@ -190,7 +190,7 @@ func (c *copier) copyDisk(t *job.Task) error {
 // switchDisk copies the last changes while hosts wait, and then switches the source disk over to the copy.
 func (c *copier) switchDisk(t *job.Task, d, source *disks.Disk) error {
 	last := d.Copy.Pass + 1
-	x, err := job.Call(t, func(done func(*Switch, error)) { c.m.BeginSwitch(source.Name, d.Name, d.PassSnapshot(last), done) })
+	x, err := job.Call(t, func(done func(*Switch, error)) { c.m.BeginSwitch(source.ID, d.ID, d.PassSnapshot(last), done) })
 	if err != nil {
 		return err
 	}

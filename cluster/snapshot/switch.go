@@ -18,21 +18,21 @@ type Switch struct {
 }
 
 // BeginSwitch pauses the commands to a disk, and takes a snapshot with the given name. The argument "to"
-// names the copy, a disk that is not in use and has the contents of an earlier snapshot. The caller must
+// is the copy, a disk that is not in use and has the contents of an earlier snapshot. The caller must
 // durably write the changes between the two snapshots to that copy, and call End.
 //
 // The cluster deletes the snapshot about 10 seconds after the switch. Until then the snapshot keeps the old family
 // in existence, so that coordinators can ask the old heads whether unanswered writes took effect. The snapshot may
 // also exist after a failure.
-func (m *Manager) BeginSwitch(disk, to, name string, done func(*Switch, error)) {
+func (m *Manager) BeginSwitch(disk, to meta.ID, name string, done func(*Switch, error)) {
 	s := m.c.State()
-	d, other := s.Disk(disk), s.Disk(to)
+	d, other := s.DiskByID(disk), s.DiskByID(to)
 	var err error
 	switch {
 	case d == nil:
-		err = disks.NoDisk(disk)
+		err = disks.NoDiskWithID(disk)
 	case other == nil:
-		err = disks.NoDisk(to)
+		err = disks.NoDiskWithID(to)
 	default:
 		err = s.CheckSwitch(d, other)
 	}
@@ -42,7 +42,7 @@ func (m *Manager) BeginSwitch(disk, to, name string, done func(*Switch, error)) 
 	}
 	c := &cut{m: m, cmd: &metapb.Cut{Labels: []string{other.CopyLabel()}, HoldOn: true}}
 	c.done = func(_ *meta.State, err error) { done(&Switch{c, d.ID, other.ID}, err) }
-	c.begin([]CutDisk{{Disk: disk, Snapshot: name}})
+	c.begin([]CutDisk{{Disk: d.Name, Snapshot: name}})
 }
 
 // End completes the switch durably. The argument "copied" is the error from copying the changes; if it is not
