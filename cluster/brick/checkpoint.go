@@ -8,17 +8,18 @@ import (
 )
 
 // Checkpoint tells which records the brick would keep if it lost a journal on another device: those up to the LSN safe,
-// of the durable records up to last. Both are zero if the journal is on the brick's own drive.
+// of the durable records up to last. A journal on the brick's own drive is as safe as the data files, so safe then equals
+// last, unless a move is only in the journal. One corrupt header would lose many moves, whose blocks are intact in the child.
 //
 // Checkpoint also asks for a flush of the map once those records are destaged. A caller that must not free the source of
 // some records remembers last, and calls again until safe has reached it. Checkpoint does not block, and is safe for
 // concurrent use.
 func (b *Brick) Checkpoint() (safe, last uint64) {
-	if b.o.journalAt.Path == "" {
-		return 0, 0
-	}
 	c := &b.destager.checkpoint
 	safe, last = c.reached.Load(), uint64(b.journal.Durable())
+	if b.o.journalAt.Path == "" && b.moves.allFlushed() {
+		return last, last
+	}
 	if c.wanted.Load() <= safe { // a later request must not put off an earlier one
 		c.wanted.Store(last)
 	}
@@ -46,6 +47,11 @@ func (c *checkpoint) overdue(b *Brick) journal.LSN {
 		return journal.LSN(wanted)
 	}
 	return 0
+}
+
+// awaitsMoves reports whether a checkpoint is wanted while some moves are not in a flushed map.
+func (c *checkpoint) awaitsMoves(g *moveGate) bool {
+	return c.wanted.Load() > c.reached.Load() && !g.allFlushed()
 }
 
 // due reports whether a flush of the map would reach the wanted LSN. Only the destager calls it.

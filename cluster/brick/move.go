@@ -207,6 +207,13 @@ func (g *moveGate) len() int {
 	return g.pending
 }
 
+// allFlushed reports whether all moves are durable in the map.
+func (g *moveGate) allFlushed() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return len(g.epochs) == 0
+}
+
 // drop calls the function "begin" as soon as the epoch has no moves. The caller must call dropped when the
 // drop is complete.
 func (g *moveGate) drop(epoch placement.Key, begin func()) {

@@ -100,13 +100,13 @@ func (b *Brick) stopping() bool {
 // dueAge returns the minimum age of the records to destage in this round. The age drops to zero as the
 // journal or memory fills. It is also zero after many extent-writes, because their data is already in place
 // and they gain nothing by waiting. Destaging them frees the extents that they replace, and reused extents
-// are faster to write than newly allocated ones.
+// are faster to write than newly allocated ones. Nor does the end of a merge wait for its moves to age.
 func (b *Brick) dueAge() time.Duration {
 	d := &b.destager
 	used, capacity := b.journal.Fill()
 	switch extents := b.stats.extentWrites.Load(); {
 	case used >= capacity/4*3 || b.pending.bytes.Load() > b.o.PendingBytes/2 || b.alloc.Slack() < scarceExtents,
-		extents-d.extentWrites >= extent.Step, b.moves.len() >= MovesMax/2:
+		extents-d.extentWrites >= extent.Step, b.moves.len() >= MovesMax/2, d.checkpoint.awaitsMoves(&b.moves):
 		d.extentWrites = extents
 		return 0
 	case used >= capacity/2:
@@ -116,14 +116,14 @@ func (b *Brick) dueAge() time.Duration {
 }
 
 // mapFlushDue reports whether the map should be flushed. That is the case if:
-//   - the drop of an epoch is waiting for moves to become durable,
+//   - the drop of an epoch or the end of a merge is waiting for moves to become durable,
 //   - Checkpoint has asked for it,
 //   - the journal needs room,
 //   - resting extents are needed or have become numerous, or
 //   - there are changes and the last flush was long ago.
 func (b *Brick) mapFlushDue() bool {
 	d := &b.destager
-	if b.moves.needsFlush() || d.checkpoint.due(&b.order) {
+	if b.moves.needsFlush() || d.checkpoint.due(&b.order) || d.checkpoint.awaitsMoves(&b.moves) && b.moves.len() == 0 {
 		return true
 	}
 	used, capacity := b.journal.Fill()
