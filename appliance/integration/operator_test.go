@@ -20,13 +20,12 @@ import (
 	"petal/tools/testenv"
 )
 
-// operate carries out a plan on real processes, in parallel with other plans.
+// operate carries out a plan on real processes. Plans run one at a time, because the nodes of two would lose their
+// leases in the share of the processors that one test gets.
 func operate(t *testing.T, p operator.Plan) operator.Outcome {
-	port := freePort(t)
-	t.Parallel()
 	timeouts := operator.Timeouts{Poll: time.Second, Safe: 3 * time.Second, Lossy: 15 * time.Second, GiveUp: 400 * time.Second,
 		Marker: 150 * time.Millisecond} // includes a sync on a busy drive
-	outcome, err := operator.Run(newProcessWorld(t, p, port), p, timeouts, t.Logf)
+	outcome, err := operator.Run(newProcessWorld(t, p, freePort(t)), p, timeouts, t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,11 +40,9 @@ func TestOperator(t *testing.T) {
 		start = uint64(time.Now().Unix())
 	}
 	for first, until := start, testenv.Search(t, 20); first == start || time.Now().Before(until); first += count {
-		t.Run(fmt.Sprint("from-", first), func(t *testing.T) {
-			for seed := first; seed < first+count; seed++ {
-				t.Run(fmt.Sprint(seed), func(t *testing.T) { t.Logf("%+v", operate(t, operator.NewPlan(seed, processKinds))) })
-			}
-		})
+		for seed := first; seed < first+count; seed++ {
+			t.Run(fmt.Sprint(seed), func(t *testing.T) { t.Logf("%+v", operate(t, operator.NewPlan(seed, processKinds))) })
+		}
 	}
 }
 

@@ -25,7 +25,7 @@ func TestParity(t *testing.T) {
 	}
 	cold := []string{"bench", d.urlAt(1), "--quiet", "--offset", "32MiB", "--state", filepath.Join(t.TempDir(), "state")}
 	run(append(cold, "--fill", "--read", "100", "--time", "100ms")...)
-	l := d.loadOn(1, 2, "--size", "32MiB", "--fill", "--read", "95", "--depth", "1", scaledLoad())
+	l := d.loadOn(1, 2, "--size", "32MiB", "--fill", "--read", "95", "--depth", "1", lightLoad)
 	run("disk", "seal", "demo")
 	l.flows()
 	run("disk", "seal", "demo")
