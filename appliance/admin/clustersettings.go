@@ -13,7 +13,7 @@ import (
 
 // ChangeCluster changes the settings that c names.
 func (a controlService) ChangeCluster(ctx context.Context, c api.ClusterChange) (_ api.Cluster, err error) {
-	if c.TimeScale != 0 || c.Encrypted == nil {
+	if c.TimeScale != 0 || c == (api.ClusterChange{}) { // an empty request is refused as a scale of 0
 		err = a.setTimeScale(ctx, c.TimeScale)
 	}
 	if err == nil && c.Encrypted != nil {
