@@ -72,6 +72,9 @@ func (b *base) Propose(ctx context.Context, cmd *metapb.Command) (*meta.State, e
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+	if err := checkNames(ctx, b.State()); err != nil {
+		return nil, err
+	}
 	return job.Wait(ctx, func(done func(*meta.State, error)) { b.ProposeAsync(cmd, done) })
 }
 

@@ -197,6 +197,9 @@ const cutTimeout = 5 * time.Second
 // cutDisks takes snapshots or rolls disks back in one atomic step. The result is durable and published on
 // return.
 func (a *core) cutDisks(ctx context.Context, disks []cluster.CutDisk, labels []string) (*meta.State, error) {
+	for _, x := range disks {
+		ctx = cluster.BindNames(ctx, a.node.State().Disk(x.Disk))
+	}
 	for end := time.Now().Add(cutTimeout); ; {
 		state, err := a.node.Snapshots().Take(ctx, disks, labels)
 		// Do not retry after ErrNoQuorum. The cut may have taken effect anyway, and a rollback must not

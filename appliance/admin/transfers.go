@@ -84,9 +84,11 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 	if who.Role == api.Replica {
 		return a.receiveFromSender(ctx, name, who.Access, ask, g, s)
 	}
-	if err := a.receiver.Receive(ctx, name, "", ask, g, s); err != nil {
+	d, err := a.receiver.Receive(ctx, name, "", ask, g, s)
+	if err != nil {
 		return api.Disk{}, err
 	}
+	ctx = cluster.BindNames(ctx, d)
 	if err := storeGuard(ctx, a.node, name, g); err != nil {
 		return api.Disk{}, err
 	}
@@ -106,16 +108,18 @@ func (a transfers) receiveFromSender(ctx context.Context, name, sender string, a
 		return api.Disk{}, &api.Error{Kind: api.Forbidden, Message: "a token with the role replica can only send snapshots to replicas",
 			Advice: "use the token with `petal replicate set`, or use a token with the role operator"}
 	}
-	if err := a.receiver.Receive(ctx, name, sender, ask, g, s); err != nil {
+	d, err := a.receiver.Receive(ctx, name, sender, ask, g, s)
+	if err != nil {
 		return api.Disk{}, err
 	}
+	ctx = cluster.BindNames(ctx, d)
 	ctx = context.WithoutCancel(ctx) // the sender must not be able to skip the record of the arrival
 	if token, _ := a.node.State().AccessNamed(sender); token.FollowRules {
 		if err := storeGuard(ctx, a.node, name, g); err != nil {
 			return api.Disk{}, err
 		}
 	}
-	err := a.node.Submit(ctx, &metapb.NoteArrival{Disk: name, Snapshot: s.Header.Snapshot, Sender: sender,
+	err = a.node.Submit(ctx, &metapb.NoteArrival{Disk: name, Snapshot: s.Header.Snapshot, Sender: sender,
 		Keep: uint32(cmp.Or(ask.Keep, disks.MaxKeep)), OtherRules: withOtherGuard(a.node, name, g) != nil})
 	if err != nil {
 		return api.Disk{}, apierr.From(err)

@@ -51,6 +51,7 @@ type receiving struct {
 	name string // name of the requested disk
 	part string // name of the part
 	h    stream.Header
+	disk *disks.Disk     // the requested disk; nil until it exists
 	base *disks.Snapshot // nil for a full stream
 	ask  api.Receive
 
@@ -73,18 +74,26 @@ func OpenStream(from io.Reader) (*stream.Reader, error) {
 }
 
 // Receive creates the named disk from a stream, or applies a stream of changes to it. A new disk gets the
-// access rules in guard, which may be nil, and is not exported. The result is durable on return.
+// access rules in guard, which may be nil, and is not exported. It returns the disk, which is then durable.
 //
 // If sender is not empty, it names a token with the role replica. The stream may then change only that token's disks.
-func (r *Receiver) Receive(ctx context.Context, name, sender string, ask api.Receive, guard *cluster.Guard, s *stream.Reader) error {
+func (r *Receiver) Receive(ctx context.Context, name, sender string, ask api.Receive, guard *cluster.Guard, s *stream.Reader) (*disks.Disk, error) {
 	in := &receiving{Receiver: r, name: name, part: PartName(name, s.Header), h: s.Header, ask: ask, guard: guard, sender: sender}
+	in.disk = r.Node.State().Disk(name)
+	if err := in.receive(cluster.BindNames(ctx, in.disk), s); err != nil {
+		return nil, err
+	}
+	return in.disk, nil
+}
+
+func (in *receiving) receive(ctx context.Context, s *stream.Reader) error {
 	if err := cmp.Or(in.checkReplica(), in.checkParts()); err != nil {
 		return err
 	}
-	if in.alreadyReceived() && r.Node.State().Disk(in.part) == nil {
+	if in.alreadyReceived() && in.Node.State().Disk(in.part) == nil {
 		return in.rollBackReplica(ctx)
 	}
-	if !in.h.LostSince().IsZero() && !r.Node.State().Supports(change.TravellingLoss) {
+	if !in.h.LostSince().IsZero() && !in.Node.State().Supports(change.TravellingLoss) {
 		return errCannotMark
 	}
 	if err := in.checkDisk(ctx); err != nil {
@@ -96,7 +105,7 @@ func (r *Receiver) Receive(ctx context.Context, name, sender string, ask api.Rec
 	if err := in.finish(ctx); err != nil {
 		return err
 	}
-	r.Log.Info("disk received", "disk", name, "contents", in.h.String())
+	in.Log.Info("disk received", "disk", in.name, "contents", in.h.String())
 	return nil
 }
 
@@ -288,13 +297,14 @@ func (in *receiving) finish(ctx context.Context) error {
 		return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("disk %q was created by another request while the data was arriving", in.name),
 			Advice: fmt.Sprintf("rename that disk and run the command again, or cancel the transfer with `petal disk delete %s --snapshots`", in.part)}
 	}
+	in.disk, ctx = d, cluster.BindNames(ctx, d)
 	if err := in.reportLoss(ctx, d, part); err != nil {
 		return err
 	}
 	if err := freeSnapshotName(ctx, in.Node, in.name, snapshot, in.h.ID); err != nil {
 		return err
 	}
-	if in.h.Snapshot != "" && in.Node.State().Snapshot(d.ID, snapshot) == nil {
+	if in.h.Snapshot != "" && !in.alreadyReceived() {
 		if in.base != nil { // the disk may have changed while the stream arrived
 			if err := in.checkDisk(ctx); err != nil {
 				return err

@@ -43,14 +43,18 @@ type CutDisk struct {
 //
 // The result is durable on return. If the nodes take too long, the error is job.Temporary and nothing has changed.
 func (m *Manager) Take(ctx context.Context, disks []CutDisk, labels []string) (*meta.State, error) {
+	s := m.c.State()
+	if err := m.c.CheckNames(ctx, s); err != nil {
+		return nil, err
+	}
 	return job.Wait(ctx, func(done func(*meta.State, error)) {
-		(&cut{m: m, caller: change.CallerOf(ctx), cmd: &metapb.Cut{Labels: labels}, done: done}).begin(disks)
+		(&cut{m: m, caller: change.CallerOf(ctx), cmd: &metapb.Cut{Labels: labels}, done: done}).begin(s, disks)
 	})
 }
 
 // TakeAsync is Take for callers that must not block.
 func (m *Manager) TakeAsync(disks []CutDisk, labels []string, done func(*meta.State, error)) {
-	(&cut{m: m, cmd: &metapb.Cut{Labels: labels}, done: done}).begin(disks)
+	(&cut{m: m, cmd: &metapb.Cut{Labels: labels}, done: done}).begin(m.c.State(), disks)
 }
 
 // Delete deletes a snapshot of a disk. Its clones stay, and the space that nothing else needs is freed in the
@@ -76,9 +80,9 @@ type cut struct {
 	barriers []*barrier.Barrier
 }
 
-// begin checks the request and starts the cut.
-func (c *cut) begin(disks []CutDisk) {
-	s, id := c.m.c.State(), c.m.c.NewID()
+// begin checks the request and starts the cut. It looks up the names of the disks in s; all later steps use their IDs.
+func (c *cut) begin(s *meta.State, disks []CutDisk) {
+	id := c.m.c.NewID()
 	c.cmd.Cut = id[:]
 	hold := &metapb.Hold{Cut: id[:], Reads: c.cmd.HoldOn}
 	for _, x := range disks {

@@ -42,7 +42,7 @@ func (m *Manager) BeginSwitch(disk, to meta.ID, name string, done func(*Switch, 
 	}
 	c := &cut{m: m, cmd: &metapb.Cut{Labels: []string{other.CopyLabel()}, HoldOn: true}}
 	c.done = func(_ *meta.State, err error) { done(&Switch{c, d.ID, other.ID}, err) }
-	c.begin([]CutDisk{{Disk: d.Name, Snapshot: name}})
+	c.begin(s, []CutDisk{{Disk: d.Name, Snapshot: name}})
 }
 
 // End completes the switch durably. The argument "copied" is the error from copying the changes; if it is not
