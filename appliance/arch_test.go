@@ -73,7 +73,7 @@ cluster/meta/plans        > cluster/meta/change, cluster/meta/metapb, cluster/me
 cluster/meta              > cluster/meta/change, cluster/meta/metapb, placement, cluster/meta/layout, cluster/meta/logins
                           > cluster/meta/disks, cluster/meta/exports, cluster/meta/plans
 cluster/meta/control      > cluster/meta, cluster/meta/metapb, placement
-cluster/meta/internal/metatest > cluster/meta, cluster/meta/metapb, placement
+cluster/meta/metatest     > cluster/meta, cluster/meta/metapb, placement
 cluster/consensus         > cluster/meta, cluster/meta/metapb, cluster/times, journal, journal/vfs, placement, cluster/atomicfile
 cluster/shard             > cluster/brick, cluster/cache, cluster/meta, cluster/slab, cluster/times, cluster/wire, placement, placement/erasure
 cluster/replica           > cluster/blocklock, cluster/brick, cluster/cache, cluster/link, cluster/meta, cluster/shard, cluster/slab
@@ -191,7 +191,7 @@ var walls = []struct{ from, to, reason string }{
 	{"appliance/stream", "*", "its files must stay readable by every version"},
 	{"appliance/cmd", "appliance/backup/s3test", "it is only for tests"},
 	{"appliance/cmd", "appliance/people/providertest", "it is only for tests"},
-	{"appliance/cmd", "cluster/meta/internal/metatest", "it is only for tests"},
+	{"appliance/cmd", "cluster/meta/metatest", "it is only for tests"},
 	{"appliance/api", "*", "the API's types are a library for other programs"},
 }
 

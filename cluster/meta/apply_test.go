@@ -12,9 +12,9 @@ import (
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/exports"
 	"petal/cluster/meta/internal/conv"
-	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
+	. "petal/cluster/meta/metatest"
 	"petal/placement"
 )
 

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"petal/cluster/meta"
-	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
+	. "petal/cluster/meta/metatest"
 )
 
 // TestEventsAreNumberedAsIn02 checks that an event that petal 0.2 has written suppresses its repetition. A node of

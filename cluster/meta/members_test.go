@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"petal/cluster/meta"
-	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/metapb"
+	. "petal/cluster/meta/metatest"
 )
 
 // TestHostsNeedRelease3 checks that no node which would ignore a limit is let in.

@@ -9,9 +9,9 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
-	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
+	. "petal/cluster/meta/metatest"
 )
 
 // TestQuota checks that every way of adding or enlarging a disk meets the quota, and that an exceeded quota does not

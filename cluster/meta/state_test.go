@@ -10,7 +10,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/exports"
-	. "petal/cluster/meta/internal/metatest"
+	. "petal/cluster/meta/metatest"
 	"petal/placement"
 )
 

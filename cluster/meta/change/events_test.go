@@ -7,7 +7,7 @@ import (
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
-	. "petal/cluster/meta/internal/metatest"
+	. "petal/cluster/meta/metatest"
 )
 
 //testenv:norace The package starts no goroutines.

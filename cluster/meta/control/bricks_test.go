@@ -5,9 +5,9 @@ import (
 	"testing"
 
 	"petal/cluster/meta"
-	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
+	. "petal/cluster/meta/metatest"
 	"petal/placement"
 )
 

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"petal/cluster/meta"
-	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/metapb"
+	. "petal/cluster/meta/metatest"
 	"petal/placement"
 )
 

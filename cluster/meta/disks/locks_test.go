@@ -7,8 +7,8 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
-	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/metapb"
+	. "petal/cluster/meta/metatest"
 )
 
 // TestLockRefuses checks each command that could remove a locked snapshot or reduce its protection.

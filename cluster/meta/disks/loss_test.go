@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"petal/cluster/meta"
-	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/metapb"
+	. "petal/cluster/meta/metatest"
 	"petal/placement"
 )
 

@@ -7,8 +7,8 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/internal/conv"
-	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/layout"
+	. "petal/cluster/meta/metatest"
 	"petal/placement"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
-	. "petal/cluster/meta/internal/metatest"
+	. "petal/cluster/meta/metatest"
 )
 
 // TestOldSnapshotsKeepTheirServers checks that a node cannot be removed while it has shards of a snapshot

@@ -10,9 +10,9 @@ import (
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/internal/conv"
-	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
+	. "petal/cluster/meta/metatest"
 	"petal/placement"
 )
 

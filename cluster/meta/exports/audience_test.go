@@ -5,8 +5,8 @@ import (
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
-	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/metapb"
+	. "petal/cluster/meta/metatest"
 )
 
 //testenv:norace The package starts no goroutines.

@@ -8,8 +8,8 @@ import (
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
-	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/metapb"
+	. "petal/cluster/meta/metatest"
 )
 
 // TestGuardsNeedTheirRelease checks that no guard is stored while a member runs petal 0.2, and that guards

@@ -10,8 +10,8 @@ import (
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/exports"
 	"petal/cluster/meta/internal/conv"
-	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/metapb"
+	. "petal/cluster/meta/metatest"
 )
 
 const ownInitiator, otherInitiator = "iqn.2026-11.host:own", "iqn.2026-11.host:other"

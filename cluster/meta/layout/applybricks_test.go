@@ -6,8 +6,8 @@ import (
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
-	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/metapb"
+	. "petal/cluster/meta/metatest"
 )
 
 // TestBrickIsDrainedAndRemoved checks that only an empty brick can be removed, that its number is not reused,

@@ -6,8 +6,8 @@ import (
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
-	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/metapb"
+	. "petal/cluster/meta/metatest"
 )
 
 // TestRename checks that a node can take an unused name, and keeps its number.

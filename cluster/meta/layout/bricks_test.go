@@ -4,9 +4,9 @@ import (
 	"testing"
 
 	"petal/cluster/meta/change"
-	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
+	. "petal/cluster/meta/metatest"
 	"petal/placement"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/internal/conv"
-	. "petal/cluster/meta/internal/metatest"
+	. "petal/cluster/meta/metatest"
 	"petal/placement"
 )
 

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"petal/cluster/meta/change"
-	. "petal/cluster/meta/internal/metatest"
+	. "petal/cluster/meta/metatest"
 )
 
 // TestSkippedRelease checks that a cluster of release 2 starts with this program on all nodes,

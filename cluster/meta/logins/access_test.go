@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"petal/cluster/meta"
-	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/metapb"
+	. "petal/cluster/meta/metatest"
 )
 
 //testenv:norace The package starts no goroutines.

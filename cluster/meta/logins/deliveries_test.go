@@ -6,8 +6,8 @@ import (
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
-	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/logins"
+	. "petal/cluster/meta/metatest"
 )
 
 // TestDeliveryTurns checks that one node gets each turn, that no event is skipped or repeated, and that the

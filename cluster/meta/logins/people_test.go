@@ -10,10 +10,10 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/internal/conv"
-	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/layout"
 	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
+	. "petal/cluster/meta/metatest"
 )
 
 func destinationCmd(s *meta.State, now int64, settings string) *metapb.Command {

@@ -8,9 +8,9 @@ import (
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/internal/conv"
-	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/internal/uuid"
 	"petal/cluster/meta/metapb"
+	. "petal/cluster/meta/metatest"
 	"petal/cluster/meta/plans"
 )
 

@@ -7,9 +7,9 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
-	. "petal/cluster/meta/internal/metatest"
 	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
+	. "petal/cluster/meta/metatest"
 	"petal/cluster/meta/plans"
 )
 
