@@ -242,7 +242,7 @@ func (s *Layout) LinkBricks(id placement.LinkID) []placement.Brick {
 }
 
 func compareLinks(a, b placement.LinkID) int {
-	return cmp.Or(cmp.Compare(a.GMap, b.GMap), cmp.Compare(a.Position, b.Position))
+	return cmp.Compare(uint64(a.GMap)<<32|uint64(a.Position), uint64(b.GMap)<<32|uint64(b.Position))
 }
 
 // ByLink sorts the keys of a table by gmap and position.
