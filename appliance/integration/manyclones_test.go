@@ -92,8 +92,7 @@ func (g gauged) populate() {
 			for i := range together {
 				s.Disks = append(s.Disks, manyName(part*together+i))
 			}
-			_, err := c.CreateSnapshots(ctx, s)
-			return err
+			return snapshotPatiently(ctx, c, s)
 		})
 	}
 	g.t.Logf("snapshots taken after %v; all nodes use %v of processor time for one of %d disks", time.Since(began).Round(time.Second), cost, together)

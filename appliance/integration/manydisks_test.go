@@ -60,6 +60,17 @@ func (d *demo) processorTime() (sum time.Duration) {
 	return sum
 }
 
+// snapshotPatiently repeats a request for snapshots for as long as the nodes are too slow for it. It may run on any goroutine.
+func snapshotPatiently(ctx context.Context, c *api.Client, s api.NewSnapshots) error {
+	_, err := c.CreateSnapshots(ctx, s)
+	for began := time.Now(); api.IsKind(err, api.Unavailable) && time.Since(began) < runLimit; backOff(began) {
+		if _, err = c.CreateSnapshots(ctx, s); api.IsKind(err, api.Exists) {
+			return nil // an earlier attempt has taken effect
+		}
+	}
+	return err
+}
+
 func manyName(i int) string { return fmt.Sprintf("vm-%04d", i) }
 
 // fillCluster creates disks, each with a target and the given number of snapshots (at least two). disks must
@@ -87,8 +98,7 @@ func (d *demo) fillCluster(disks, snapshots int) {
 			for k := range together {
 				s.Disks = append(s.Disks, manyName(i*together+k))
 			}
-			_, err := c.CreateSnapshots(ctx, s)
-			return err
+			return snapshotPatiently(ctx, c, s)
 		})
 	}
 	first := round(1, 1)

@@ -131,8 +131,10 @@ func (c *pathCase) String() string {
 	return fmt.Sprintf("%s (%s at %s, limited: %v; %s)", c.disk, c.command.name, c.from.name, c.limited, c.end.name)
 }
 
-// fill writes one block at each multiple of step.
+// fill writes one block at each multiple of step. Each write reserves a whole extent until it is destaged, so a few
+// fills in quick succession would use up the small bricks.
 func (c *pathCase) fill(m *modelRun, step int) {
+	m.awaitSpace()
 	disk := m.session(c.disk, c.to)
 	var all sync.WaitGroup
 	errs := make([]error, pathDiskSize/step)
