@@ -66,13 +66,10 @@ func (b *base) Self() placement.NodeID { return b.self }
 // that state. Without a majority, Propose fails within Times.Lease, but the command may still take effect
 // later.
 func (b *base) Propose(ctx context.Context, cmd *metapb.Command) (*meta.State, error) {
-	if caller := change.CallerOf(ctx); caller != "" {
-		cmd.Caller = caller
-	}
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	if err := checkNames(ctx, b.State()); err != nil {
+	if err := b.State().Prepare(ctx, cmd); err != nil {
 		return nil, err
 	}
 	return job.Wait(ctx, func(done func(*meta.State, error)) { b.ProposeAsync(cmd, done) })

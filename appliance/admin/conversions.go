@@ -67,7 +67,7 @@ func (a diskService) rewrite(ctx context.Context, d *disks.Disk, c api.DiskChang
 	if err := a.checkCopySpace(ctx, d.Name, to); err != nil {
 		return err
 	}
-	_, err = a.node.CreateDisk(cluster.BindNames(ctx, d), to)
+	_, err = a.node.CreateDisk(meta.BindNames(ctx, d), to)
 	if err := a.commit(ctx, err, "disk rewrite started", "disk", d.Name, "scheme", scheme, "class", classes.Copies.String()); err != nil {
 		return err
 	}

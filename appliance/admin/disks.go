@@ -94,7 +94,7 @@ func (a diskService) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, e
 	if spec.ACL, err = a.hostList(ctx, d.Initiators); err != nil {
 		return api.Disk{}, err
 	}
-	ctx = cluster.BindNames(ctx, a.node.State().Disk(spec.FromDisk)) // the access rules and the data must come from the same disk
+	ctx = meta.BindNames(ctx, a.node.State().Disk(spec.FromDisk)) // the access rules and the data must come from the same disk
 	sourceRules, err := inheritGuard(ctx, a.node, &spec, d)
 	if err != nil {
 		return api.Disk{}, err
@@ -225,7 +225,7 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 			return api.Disk{}, err
 		}
 	}
-	d, err = a.node.UpdateDisk(cluster.BindNames(ctx, d), name, change)
+	d, err = a.node.UpdateDisk(meta.BindNames(ctx, d), name, change)
 	if err := a.publish(ctx, err); err != nil {
 		return api.Disk{}, err
 	}
@@ -259,7 +259,7 @@ func (a diskService) DeleteDisk(ctx context.Context, name string, o api.DeleteDi
 			return err
 		}
 	}
-	err := a.node.DeleteDisk(cluster.BindNames(ctx, d), name, inUse, o.Snapshots)
+	err := a.node.DeleteDisk(meta.BindNames(ctx, d), name, inUse, o.Snapshots)
 	if err := a.commit(ctx, err, "disk deleted", "disk", name, "force", o.Force); err != nil {
 		return err
 	}

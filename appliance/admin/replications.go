@@ -233,7 +233,7 @@ func (a replications) Yield(ctx context.Context, y api.Yield) (out api.Switched,
 	if err != nil {
 		return out, err
 	}
-	ctx = cluster.BindNames(ctx, all...)
+	ctx = meta.BindNames(ctx, all...)
 	name := timestampName(a.node.State(), "yielded-", y.Disks, time.Now())
 	var cut []cluster.CutDisk
 	for _, d := range all {
@@ -281,7 +281,7 @@ func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Swi
 	if err != nil {
 		return out, err
 	}
-	ctx = cluster.BindNames(ctx, all...)
+	ctx = meta.BindNames(ctx, all...)
 	if t.Initiators, err = a.hostList(ctx, t.Initiators); err != nil {
 		return out, err
 	}

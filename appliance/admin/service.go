@@ -198,7 +198,7 @@ const cutTimeout = 5 * time.Second
 // return.
 func (a *core) cutDisks(ctx context.Context, disks []cluster.CutDisk, labels []string) (*meta.State, error) {
 	for _, x := range disks {
-		ctx = cluster.BindNames(ctx, a.node.State().Disk(x.Disk))
+		ctx = meta.BindNames(ctx, a.node.State().Disk(x.Disk))
 	}
 	for end := time.Now().Add(cutTimeout); ; {
 		state, err := a.node.Snapshots().Take(ctx, disks, labels)

@@ -37,7 +37,7 @@ func (a shares) ShareDisk(ctx context.Context, name string, initiators []string)
 	if d == nil {
 		return api.Share{}, apierr.NoDisk(name)
 	}
-	ctx = cluster.BindNames(ctx, d)
+	ctx = meta.BindNames(ctx, d)
 	at := a.defaultTarget(name)
 	if exports := state.Exports(d.ID); len(exports) > 0 {
 		at = exports[0].Target

@@ -185,7 +185,7 @@ func (a snapshots) RollBack(ctx context.Context, disk string, r api.Rollback) (a
 	if d == nil {
 		return api.Disk{}, apierr.NoDisk(disk)
 	}
-	ctx = cluster.BindNames(ctx, d)
+	ctx = meta.BindNames(ctx, d)
 	if err := state.CheckCut(d, r.KeepAs, r.Snapshot); err != nil {
 		return api.Disk{}, apierr.From(err)
 	}

@@ -11,7 +11,6 @@ import (
 	"petal/appliance/api/server"
 	"petal/appliance/apierr"
 	"petal/appliance/export"
-	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/exports"
@@ -126,7 +125,7 @@ func (a targets) MapDisk(ctx context.Context, name string, m api.Mapping) (api.T
 		return api.Target{}, err
 	}
 	before := a.node.State()
-	ctx = cluster.BindNames(ctx, before.Disk(m.Disk))
+	ctx = meta.BindNames(ctx, before.Disk(m.Disk))
 	if d := before.Disk(m.Disk); d != nil && !d.Replica && !usesLUN(t, d, m.LUN) { // otherwise nothing is going to be mapped
 		if mask = a.admit.asHosts(ctx, before, mask); !m.Open {
 			mask, err = a.admit.applyStoredRules(ctx, t, d, mask)

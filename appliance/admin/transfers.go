@@ -88,7 +88,7 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 	if err != nil {
 		return api.Disk{}, err
 	}
-	ctx = cluster.BindNames(ctx, d)
+	ctx = meta.BindNames(ctx, d)
 	if err := storeGuard(ctx, a.node, name, g); err != nil {
 		return api.Disk{}, err
 	}
@@ -112,7 +112,7 @@ func (a transfers) receiveFromSender(ctx context.Context, name, sender string, a
 	if err != nil {
 		return api.Disk{}, err
 	}
-	ctx = cluster.BindNames(ctx, d)
+	ctx = meta.BindNames(ctx, d)
 	ctx = context.WithoutCancel(ctx) // the sender must not be able to skip the record of the arrival
 	if token, _ := a.node.State().AccessNamed(sender); token.FollowRules {
 		if err := storeGuard(ctx, a.node, name, g); err != nil {

@@ -156,7 +156,7 @@ func (a trash) keepBeforeShrink(ctx context.Context, d *disks.Disk, size uint64)
 	if s.TrashSettings().Keep == 0 || disks.CheckSize(size, d.BlockSize) != nil || d.Replica || d.Copy != nil || replaced {
 		return nil
 	}
-	_, err := a.cutDisks(cluster.BindNames(ctx, d), []cluster.CutDisk{{Disk: d.Name, BeforeShrink: true}}, nil)
+	_, err := a.cutDisks(meta.BindNames(ctx, d), []cluster.CutDisk{{Disk: d.Name, BeforeShrink: true}}, nil)
 	return err
 }
 

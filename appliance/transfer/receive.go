@@ -80,7 +80,7 @@ func OpenStream(from io.Reader) (*stream.Reader, error) {
 func (r *Receiver) Receive(ctx context.Context, name, sender string, ask api.Receive, guard *cluster.Guard, s *stream.Reader) (*disks.Disk, error) {
 	in := &receiving{Receiver: r, name: name, part: PartName(name, s.Header), h: s.Header, ask: ask, guard: guard, sender: sender}
 	in.disk = r.Node.State().Disk(name)
-	if err := in.receive(cluster.BindNames(ctx, in.disk), s); err != nil {
+	if err := in.receive(meta.BindNames(ctx, in.disk), s); err != nil {
 		return nil, err
 	}
 	return in.disk, nil
@@ -130,7 +130,7 @@ func isPartOf(d *disks.Disk, disk string) bool {
 func (r *Receiver) DropParts(ctx context.Context, disk, but string) error {
 	for _, d := range r.Node.State().Disks() {
 		if d.Name != but && isPartOf(d, disk) {
-			if err := r.Publish(ctx, r.Node.DeleteDisk(ctx, d.Name, false, true)); err != nil {
+			if err := r.Publish(ctx, r.Node.DeleteDisk(meta.BindNames(ctx, d), d.Name, false, true)); err != nil {
 				return err
 			}
 		}
@@ -297,7 +297,7 @@ func (in *receiving) finish(ctx context.Context) error {
 		return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("disk %q was created by another request while the data was arriving", in.name),
 			Advice: fmt.Sprintf("rename that disk and run the command again, or cancel the transfer with `petal disk delete %s --snapshots`", in.part)}
 	}
-	in.disk, ctx = d, cluster.BindNames(ctx, d)
+	in.disk, ctx = d, meta.BindNames(ctx, d)
 	if err := in.reportLoss(ctx, d, part); err != nil {
 		return err
 	}

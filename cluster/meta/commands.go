@@ -170,6 +170,9 @@ func unwrap(cmd *metapb.Command) (proto.Message, commandRow) {
 	if cmd.Keeps {
 		r.Release = max(r.Release, uint32(change.KeptCopies))
 	}
+	if len(cmd.Names) > 0 {
+		r.Release = max(r.Release, uint32(change.BoundNames))
+	}
 	return msg, r
 }
 
@@ -204,6 +207,9 @@ func (n edit) apply(cmd *metapb.Command) error {
 		// A command enters the log only if all members know it. So either the log is damaged, or this node
 		// was admitted by force.
 		return change.Refuse(change.ErrInvalid, "command", "this version of petal does not know it", "upgrade this node")
+	}
+	if err := n.checkNames(cmd.Names); err != nil {
+		return err
 	}
 	return r.Apply(n, msg)
 }

@@ -44,7 +44,7 @@ type CutDisk struct {
 // The result is durable on return. If the nodes take too long, the error is job.Temporary and nothing has changed.
 func (m *Manager) Take(ctx context.Context, disks []CutDisk, labels []string) (*meta.State, error) {
 	s := m.c.State()
-	if err := m.c.CheckNames(ctx, s); err != nil {
+	if err := s.CheckNames(ctx); err != nil {
 		return nil, err
 	}
 	return job.Wait(ctx, func(done func(*meta.State, error)) {
@@ -60,7 +60,10 @@ func (m *Manager) TakeAsync(disks []CutDisk, labels []string, done func(*meta.St
 // Delete deletes a snapshot of a disk. Its clones stay, and the space that nothing else needs is freed in the
 // background. The deletion is durable on return.
 func (m *Manager) Delete(ctx context.Context, disk, name string) error {
-	cmd := meta.CommandBy(change.CallerOf(ctx), &metapb.DeleteSnapshot{Disk: disk, Name: name})
+	cmd := meta.Command(&metapb.DeleteSnapshot{Disk: disk, Name: name})
+	if err := m.c.State().Prepare(ctx, cmd); err != nil {
+		return err
+	}
 	_, err := job.Wait(ctx, func(done func(*meta.State, error)) { m.c.Propose(cmd, done) })
 	return err
 }

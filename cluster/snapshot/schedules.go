@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -112,7 +113,12 @@ func (m *Manager) prune(t *job.Task, s *meta.State, x *plans.Schedule, zone *tim
 
 // delete deletes a snapshot that was found in s, unless it is already gone.
 func (m *Manager) delete(t *job.Task, s *meta.State, x *disks.Snapshot) error {
-	_, err := m.propose(t, meta.Command(&metapb.DeleteSnapshot{Disk: s.DiskByID(x.Disk).Name, Name: x.Name}))
+	d := s.DiskByID(x.Disk)
+	cmd := meta.Command(&metapb.DeleteSnapshot{Disk: d.Name, Name: x.Name})
+	if err := m.c.State().Prepare(meta.BindNames(context.Background(), d), cmd); err != nil {
+		return err
+	}
+	_, err := m.propose(t, cmd)
 	return except(change.ErrNotFound, err)
 }
 

@@ -21,7 +21,6 @@
 package snapshot
 
 import (
-	"context"
 	"log/slog"
 	"sync"
 	"time"
@@ -63,8 +62,6 @@ type Config struct {
 	NewID func() meta.ID
 	// Propose proposes a command, and calls done when this node has applied it or the proposal has failed.
 	Propose func(cmd *metapb.Command, done func(*meta.State, error))
-	// CheckNames returns an error if a name means another disk in the state than it did for the request of the context.
-	CheckNames func(context.Context, *meta.State) error
 	// Checkpoint calls brick.Brick.Checkpoint on a brick of any node. done gets an error if there is no answer in time.
 	Checkpoint func(b placement.Brick, done func(JournalMarks, error))
 	// Leads reports whether this node runs the jobs of the whole cluster.

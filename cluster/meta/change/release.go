@@ -97,6 +97,7 @@ const (
 	DelayedRetention Feature = 5 // a shorter retention of a schedule or a replication waits for WeakeningDelay
 	ListVersions     Feature = 5 // a change of an access list or a mask can depend on the version of its target
 	HardDiskClasses  Feature = 5 // a class of hard disks stays one when it is renamed
+	BoundNames       Feature = 5 // a command can state which disks its names mean
 )
 
 // In reports whether a release has the feature.

@@ -323,7 +323,7 @@ func (x EmptyTrash_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EmptyTrash_Reason.Descriptor instead.
 func (EmptyTrash_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{169, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{170, 0}
 }
 
 // Record is one record of the log. Its parts become durable together.
@@ -7921,8 +7921,9 @@ type Command struct {
 	UnixMs int64          `protobuf:"varint,100,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"` // time of the proposal; apply uses no other clock
 	// The requester; empty if a node proposes the command by itself. Since petal 0.3. It affects only
 	// Event.caller, so it never makes a command too new for a cluster: proposers omit it instead.
-	Caller        string `protobuf:"bytes,101,opt,name=caller,proto3" json:"caller,omitempty"`
-	Keeps         bool   `protobuf:"varint,740,opt,name=keeps,proto3" json:"keeps,omitempty"` // copies that the command takes out of their links become KeptCopies; since petal 0.4
+	Caller        string       `protobuf:"bytes,101,opt,name=caller,proto3" json:"caller,omitempty"`
+	Keeps         bool         `protobuf:"varint,740,opt,name=keeps,proto3" json:"keeps,omitempty"` // copies that the command takes out of their links become KeptCopies; since petal 0.4
+	Names         []*BoundName `protobuf:"bytes,790,rep,name=names,proto3" json:"names,omitempty"`  // the command is refused if one of these names means another disk; since petal 0.4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8957,6 +8958,13 @@ func (x *Command) GetKeeps() bool {
 	return false
 }
 
+func (x *Command) GetNames() []*BoundName {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -9609,6 +9617,59 @@ func (*Command_ReplaceNode) isCommand_Kind() {}
 
 func (*Command_AdvanceConversion) isCommand_Kind() {}
 
+// BoundName tells which disk the proposer of a command means by a name.
+type BoundName struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Disk          []byte                 `protobuf:"bytes,2,opt,name=disk,proto3" json:"disk,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BoundName) Reset() {
+	*x = BoundName{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BoundName) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BoundName) ProtoMessage() {}
+
+func (x *BoundName) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BoundName.ProtoReflect.Descriptor instead.
+func (*BoundName) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
+}
+
+func (x *BoundName) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *BoundName) GetDisk() []byte {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
+}
+
 type Init struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -9626,7 +9687,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9638,7 +9699,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9651,7 +9712,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Init) GetClusterId() []byte {
@@ -9739,7 +9800,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9751,7 +9812,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9764,7 +9825,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Start) GetNode() uint32 {
@@ -9869,7 +9930,7 @@ type SeenLink struct {
 
 func (x *SeenLink) Reset() {
 	*x = SeenLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9881,7 +9942,7 @@ func (x *SeenLink) String() string {
 func (*SeenLink) ProtoMessage() {}
 
 func (x *SeenLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9894,7 +9955,7 @@ func (x *SeenLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeenLink.ProtoReflect.Descriptor instead.
 func (*SeenLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SeenLink) GetGmap() uint32 {
@@ -9936,7 +9997,7 @@ type Join struct {
 
 func (x *Join) Reset() {
 	*x = Join{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9948,7 +10009,7 @@ func (x *Join) String() string {
 func (*Join) ProtoMessage() {}
 
 func (x *Join) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9961,7 +10022,7 @@ func (x *Join) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Join.ProtoReflect.Descriptor instead.
 func (*Join) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Join) GetTokenHash() []byte {
@@ -10044,7 +10105,7 @@ type ReplaceNode struct {
 
 func (x *ReplaceNode) Reset() {
 	*x = ReplaceNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10056,7 +10117,7 @@ func (x *ReplaceNode) String() string {
 func (*ReplaceNode) ProtoMessage() {}
 
 func (x *ReplaceNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10069,7 +10130,7 @@ func (x *ReplaceNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceNode.ProtoReflect.Descriptor instead.
 func (*ReplaceNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ReplaceNode) GetName() string {
@@ -10141,7 +10202,7 @@ type FoundBrick struct {
 
 func (x *FoundBrick) Reset() {
 	*x = FoundBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10153,7 +10214,7 @@ func (x *FoundBrick) String() string {
 func (*FoundBrick) ProtoMessage() {}
 
 func (x *FoundBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10166,7 +10227,7 @@ func (x *FoundBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundBrick.ProtoReflect.Descriptor instead.
 func (*FoundBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *FoundBrick) GetId() []byte {
@@ -10207,7 +10268,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10219,7 +10280,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10232,7 +10293,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Leave) GetName() string {
@@ -10256,7 +10317,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10268,7 +10329,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10281,7 +10342,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Confirm) GetNode() uint32 {
@@ -10337,7 +10398,7 @@ type OpenBrick struct {
 
 func (x *OpenBrick) Reset() {
 	*x = OpenBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10349,7 +10410,7 @@ func (x *OpenBrick) String() string {
 func (*OpenBrick) ProtoMessage() {}
 
 func (x *OpenBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10362,7 +10423,7 @@ func (x *OpenBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenBrick.ProtoReflect.Descriptor instead.
 func (*OpenBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *OpenBrick) GetNode() uint32 {
@@ -10440,7 +10501,7 @@ type DrainBrick struct {
 
 func (x *DrainBrick) Reset() {
 	*x = DrainBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10452,7 +10513,7 @@ func (x *DrainBrick) String() string {
 func (*DrainBrick) ProtoMessage() {}
 
 func (x *DrainBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10465,7 +10526,7 @@ func (x *DrainBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrick.ProtoReflect.Descriptor instead.
 func (*DrainBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *DrainBrick) GetNode() string {
@@ -10501,7 +10562,7 @@ type RemoveBrick struct {
 
 func (x *RemoveBrick) Reset() {
 	*x = RemoveBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10513,7 +10574,7 @@ func (x *RemoveBrick) String() string {
 func (*RemoveBrick) ProtoMessage() {}
 
 func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10526,7 +10587,7 @@ func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBrick.ProtoReflect.Descriptor instead.
 func (*RemoveBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *RemoveBrick) GetNode() string {
@@ -10565,7 +10626,7 @@ type ReplaceBrick struct {
 
 func (x *ReplaceBrick) Reset() {
 	*x = ReplaceBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10577,7 +10638,7 @@ func (x *ReplaceBrick) String() string {
 func (*ReplaceBrick) ProtoMessage() {}
 
 func (x *ReplaceBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10590,7 +10651,7 @@ func (x *ReplaceBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceBrick.ProtoReflect.Descriptor instead.
 func (*ReplaceBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ReplaceBrick) GetNode() uint32 {
@@ -10640,7 +10701,7 @@ type BrickResponds struct {
 
 func (x *BrickResponds) Reset() {
 	*x = BrickResponds{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10652,7 +10713,7 @@ func (x *BrickResponds) String() string {
 func (*BrickResponds) ProtoMessage() {}
 
 func (x *BrickResponds) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10665,7 +10726,7 @@ func (x *BrickResponds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickResponds.ProtoReflect.Descriptor instead.
 func (*BrickResponds) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *BrickResponds) GetNode() uint32 {
@@ -10701,7 +10762,7 @@ type Gap struct {
 
 func (x *Gap) Reset() {
 	*x = Gap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10713,7 +10774,7 @@ func (x *Gap) String() string {
 func (*Gap) ProtoMessage() {}
 
 func (x *Gap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10726,7 +10787,7 @@ func (x *Gap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gap.ProtoReflect.Descriptor instead.
 func (*Gap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Gap) GetLinks() []byte {
@@ -10761,7 +10822,7 @@ type AcceptLoss struct {
 
 func (x *AcceptLoss) Reset() {
 	*x = AcceptLoss{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10773,7 +10834,7 @@ func (x *AcceptLoss) String() string {
 func (*AcceptLoss) ProtoMessage() {}
 
 func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10786,7 +10847,7 @@ func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptLoss.ProtoReflect.Descriptor instead.
 func (*AcceptLoss) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *AcceptLoss) GetBricks() []*LinkMember {
@@ -10815,7 +10876,7 @@ type SealsRestored struct {
 
 func (x *SealsRestored) Reset() {
 	*x = SealsRestored{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10827,7 +10888,7 @@ func (x *SealsRestored) String() string {
 func (*SealsRestored) ProtoMessage() {}
 
 func (x *SealsRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10840,7 +10901,7 @@ func (x *SealsRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealsRestored.ProtoReflect.Descriptor instead.
 func (*SealsRestored) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *SealsRestored) GetGmap() uint32 {
@@ -10876,7 +10937,7 @@ type KeptCopies struct {
 
 func (x *KeptCopies) Reset() {
 	*x = KeptCopies{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10888,7 +10949,7 @@ func (x *KeptCopies) String() string {
 func (*KeptCopies) ProtoMessage() {}
 
 func (x *KeptCopies) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10901,7 +10962,7 @@ func (x *KeptCopies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptCopies.ProtoReflect.Descriptor instead.
 func (*KeptCopies) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *KeptCopies) GetGmap() uint32 {
@@ -10939,7 +11000,7 @@ type KeptCopy struct {
 
 func (x *KeptCopy) Reset() {
 	*x = KeptCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10951,7 +11012,7 @@ func (x *KeptCopy) String() string {
 func (*KeptCopy) ProtoMessage() {}
 
 func (x *KeptCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10964,7 +11025,7 @@ func (x *KeptCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptCopy.ProtoReflect.Descriptor instead.
 func (*KeptCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *KeptCopy) GetNode() uint32 {
@@ -11019,7 +11080,7 @@ type Salvage struct {
 
 func (x *Salvage) Reset() {
 	*x = Salvage{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11031,7 +11092,7 @@ func (x *Salvage) String() string {
 func (*Salvage) ProtoMessage() {}
 
 func (x *Salvage) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11044,7 +11105,7 @@ func (x *Salvage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Salvage.ProtoReflect.Descriptor instead.
 func (*Salvage) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Salvage) GetDisk() []byte {
@@ -11069,7 +11130,7 @@ type UpdateKept struct {
 
 func (x *UpdateKept) Reset() {
 	*x = UpdateKept{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11081,7 +11142,7 @@ func (x *UpdateKept) String() string {
 func (*UpdateKept) ProtoMessage() {}
 
 func (x *UpdateKept) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11094,7 +11155,7 @@ func (x *UpdateKept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateKept.ProtoReflect.Descriptor instead.
 func (*UpdateKept) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *UpdateKept) GetGmap() uint32 {
@@ -11155,7 +11216,7 @@ type LostBlocks struct {
 
 func (x *LostBlocks) Reset() {
 	*x = LostBlocks{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11167,7 +11228,7 @@ func (x *LostBlocks) String() string {
 func (*LostBlocks) ProtoMessage() {}
 
 func (x *LostBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11180,7 +11241,7 @@ func (x *LostBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostBlocks.ProtoReflect.Descriptor instead.
 func (*LostBlocks) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *LostBlocks) GetGmap() uint32 {
@@ -11244,7 +11305,7 @@ type LostPart struct {
 
 func (x *LostPart) Reset() {
 	*x = LostPart{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11256,7 +11317,7 @@ func (x *LostPart) String() string {
 func (*LostPart) ProtoMessage() {}
 
 func (x *LostPart) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11269,7 +11330,7 @@ func (x *LostPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostPart.ProtoReflect.Descriptor instead.
 func (*LostPart) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *LostPart) GetDisk() []byte {
@@ -11312,7 +11373,7 @@ type OverwrittenGap struct {
 
 func (x *OverwrittenGap) Reset() {
 	*x = OverwrittenGap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11324,7 +11385,7 @@ func (x *OverwrittenGap) String() string {
 func (*OverwrittenGap) ProtoMessage() {}
 
 func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11337,7 +11398,7 @@ func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverwrittenGap.ProtoReflect.Descriptor instead.
 func (*OverwrittenGap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *OverwrittenGap) GetDisk() []byte {
@@ -11377,7 +11438,7 @@ type Reopen struct {
 
 func (x *Reopen) Reset() {
 	*x = Reopen{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11389,7 +11450,7 @@ func (x *Reopen) String() string {
 func (*Reopen) ProtoMessage() {}
 
 func (x *Reopen) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11402,7 +11463,7 @@ func (x *Reopen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reopen.ProtoReflect.Descriptor instead.
 func (*Reopen) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Reopen) GetNode() uint32 {
@@ -11460,7 +11521,7 @@ type Reconfigure struct {
 
 func (x *Reconfigure) Reset() {
 	*x = Reconfigure{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11472,7 +11533,7 @@ func (x *Reconfigure) String() string {
 func (*Reconfigure) ProtoMessage() {}
 
 func (x *Reconfigure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11485,7 +11546,7 @@ func (x *Reconfigure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconfigure.ProtoReflect.Descriptor instead.
 func (*Reconfigure) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Reconfigure) GetLinks() []*LinkChange {
@@ -11523,7 +11584,7 @@ type LinkChange struct {
 
 func (x *LinkChange) Reset() {
 	*x = LinkChange{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11535,7 +11596,7 @@ func (x *LinkChange) String() string {
 func (*LinkChange) ProtoMessage() {}
 
 func (x *LinkChange) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11548,7 +11609,7 @@ func (x *LinkChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkChange.ProtoReflect.Descriptor instead.
 func (*LinkChange) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *LinkChange) GetGmap() uint32 {
@@ -11611,7 +11672,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11623,7 +11684,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11636,7 +11697,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *Fence) GetGmap() uint32 {
@@ -11702,7 +11763,7 @@ type FenceConfirm struct {
 
 func (x *FenceConfirm) Reset() {
 	*x = FenceConfirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11714,7 +11775,7 @@ func (x *FenceConfirm) String() string {
 func (*FenceConfirm) ProtoMessage() {}
 
 func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11727,7 +11788,7 @@ func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceConfirm.ProtoReflect.Descriptor instead.
 func (*FenceConfirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *FenceConfirm) GetGmap() uint32 {
@@ -11779,7 +11840,7 @@ type Rejoined struct {
 
 func (x *Rejoined) Reset() {
 	*x = Rejoined{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11791,7 +11852,7 @@ func (x *Rejoined) String() string {
 func (*Rejoined) ProtoMessage() {}
 
 func (x *Rejoined) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11804,7 +11865,7 @@ func (x *Rejoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoined.ProtoReflect.Descriptor instead.
 func (*Rejoined) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Rejoined) GetGmap() uint32 {
@@ -11857,7 +11918,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11869,7 +11930,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11882,7 +11943,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -11943,7 +12004,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11955,7 +12016,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11968,7 +12029,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -12029,7 +12090,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12041,7 +12102,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12054,7 +12115,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -12113,7 +12174,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12125,7 +12186,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12138,7 +12199,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *MoveShards) GetGmap() uint32 {
@@ -12192,7 +12253,7 @@ type ShardsChecked struct {
 
 func (x *ShardsChecked) Reset() {
 	*x = ShardsChecked{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12204,7 +12265,7 @@ func (x *ShardsChecked) String() string {
 func (*ShardsChecked) ProtoMessage() {}
 
 func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12217,7 +12278,7 @@ func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
 func (*ShardsChecked) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *ShardsChecked) GetGmap() uint32 {
@@ -12279,7 +12340,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12291,7 +12352,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12304,7 +12365,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Freeze) GetFamily() uint32 {
@@ -12327,7 +12388,7 @@ type SetScrub struct {
 
 func (x *SetScrub) Reset() {
 	*x = SetScrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12339,7 +12400,7 @@ func (x *SetScrub) String() string {
 func (*SetScrub) ProtoMessage() {}
 
 func (x *SetScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12352,7 +12413,7 @@ func (x *SetScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
 func (*SetScrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *SetScrub) GetEveryS() uint32 {
@@ -12406,7 +12467,7 @@ type Scrubbed struct {
 
 func (x *Scrubbed) Reset() {
 	*x = Scrubbed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12418,7 +12479,7 @@ func (x *Scrubbed) String() string {
 func (*Scrubbed) ProtoMessage() {}
 
 func (x *Scrubbed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12431,7 +12492,7 @@ func (x *Scrubbed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
 func (*Scrubbed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *Scrubbed) GetGmap() uint32 {
@@ -12547,7 +12608,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12559,7 +12620,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12572,7 +12633,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *ScrubFinding) GetKind() ScrubFindingKind {
@@ -12635,7 +12696,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12647,7 +12708,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12660,7 +12721,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *Drain) GetName() string {
@@ -12688,7 +12749,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12700,7 +12761,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12713,7 +12774,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Maintain) GetName() string {
@@ -12742,7 +12803,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12754,7 +12815,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12767,7 +12828,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -12807,7 +12868,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12819,7 +12880,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12832,7 +12893,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -12888,7 +12949,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12900,7 +12961,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12913,7 +12974,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -12943,7 +13004,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12955,7 +13016,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12968,7 +13029,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -13011,7 +13072,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13023,7 +13084,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13036,7 +13097,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -13078,7 +13139,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13090,7 +13151,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13103,7 +13164,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -13136,7 +13197,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13148,7 +13209,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13161,7 +13222,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -13180,7 +13241,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13192,7 +13253,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13205,7 +13266,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -13228,7 +13289,7 @@ type ChangeAccess struct {
 
 func (x *ChangeAccess) Reset() {
 	*x = ChangeAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13240,7 +13301,7 @@ func (x *ChangeAccess) String() string {
 func (*ChangeAccess) ProtoMessage() {}
 
 func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13253,7 +13314,7 @@ func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
 func (*ChangeAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *ChangeAccess) GetName() string {
@@ -13298,7 +13359,7 @@ type NoteArrival struct {
 
 func (x *NoteArrival) Reset() {
 	*x = NoteArrival{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13310,7 +13371,7 @@ func (x *NoteArrival) String() string {
 func (*NoteArrival) ProtoMessage() {}
 
 func (x *NoteArrival) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13323,7 +13384,7 @@ func (x *NoteArrival) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteArrival.ProtoReflect.Descriptor instead.
 func (*NoteArrival) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *NoteArrival) GetDisk() string {
@@ -13378,7 +13439,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13390,7 +13451,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13403,7 +13464,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -13477,7 +13538,7 @@ type UpdateNode struct {
 
 func (x *UpdateNode) Reset() {
 	*x = UpdateNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13489,7 +13550,7 @@ func (x *UpdateNode) String() string {
 func (*UpdateNode) ProtoMessage() {}
 
 func (x *UpdateNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13502,7 +13563,7 @@ func (x *UpdateNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNode.ProtoReflect.Descriptor instead.
 func (*UpdateNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *UpdateNode) GetNode() uint32 {
@@ -13564,7 +13625,7 @@ type SetTimeScale struct {
 
 func (x *SetTimeScale) Reset() {
 	*x = SetTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13576,7 +13637,7 @@ func (x *SetTimeScale) String() string {
 func (*SetTimeScale) ProtoMessage() {}
 
 func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13589,7 +13650,7 @@ func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeScale.ProtoReflect.Descriptor instead.
 func (*SetTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *SetTimeScale) GetPermille() uint32 {
@@ -13610,7 +13671,7 @@ type Classes struct {
 
 func (x *Classes) Reset() {
 	*x = Classes{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13622,7 +13683,7 @@ func (x *Classes) String() string {
 func (*Classes) ProtoMessage() {}
 
 func (x *Classes) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13635,7 +13696,7 @@ func (x *Classes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Classes.ProtoReflect.Descriptor instead.
 func (*Classes) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *Classes) GetCopies() string {
@@ -13663,7 +13724,7 @@ type SetBrickClass struct {
 
 func (x *SetBrickClass) Reset() {
 	*x = SetBrickClass{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13675,7 +13736,7 @@ func (x *SetBrickClass) String() string {
 func (*SetBrickClass) ProtoMessage() {}
 
 func (x *SetBrickClass) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13688,7 +13749,7 @@ func (x *SetBrickClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBrickClass.ProtoReflect.Descriptor instead.
 func (*SetBrickClass) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *SetBrickClass) GetNode() string {
@@ -13724,7 +13785,7 @@ type RenameClass struct {
 
 func (x *RenameClass) Reset() {
 	*x = RenameClass{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13736,7 +13797,7 @@ func (x *RenameClass) String() string {
 func (*RenameClass) ProtoMessage() {}
 
 func (x *RenameClass) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13749,7 +13810,7 @@ func (x *RenameClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameClass.ProtoReflect.Descriptor instead.
 func (*RenameClass) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *RenameClass) GetFrom() string {
@@ -13783,7 +13844,7 @@ type RequireEncryption struct {
 
 func (x *RequireEncryption) Reset() {
 	*x = RequireEncryption{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13795,7 +13856,7 @@ func (x *RequireEncryption) String() string {
 func (*RequireEncryption) ProtoMessage() {}
 
 func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13808,7 +13869,7 @@ func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequireEncryption.ProtoReflect.Descriptor instead.
 func (*RequireEncryption) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *RequireEncryption) GetOff() bool {
@@ -13828,7 +13889,7 @@ type AdvanceTimeScale struct {
 
 func (x *AdvanceTimeScale) Reset() {
 	*x = AdvanceTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13840,7 +13901,7 @@ func (x *AdvanceTimeScale) String() string {
 func (*AdvanceTimeScale) ProtoMessage() {}
 
 func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13853,7 +13914,7 @@ func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceTimeScale.ProtoReflect.Descriptor instead.
 func (*AdvanceTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *AdvanceTimeScale) GetStep() uint64 {
@@ -13873,7 +13934,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13885,7 +13946,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13898,7 +13959,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -13924,7 +13985,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13936,7 +13997,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13949,7 +14010,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *BrickFailed) GetNode() uint32 {
@@ -14018,7 +14079,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14030,7 +14091,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14043,7 +14104,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *BrickSpace) GetNode() uint32 {
@@ -14118,7 +14179,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14130,7 +14191,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14143,7 +14204,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *Note) GetKind() string {
@@ -14230,7 +14291,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14242,7 +14303,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14255,7 +14316,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -14464,7 +14525,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14476,7 +14537,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14489,7 +14550,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -14560,7 +14621,7 @@ type AdvanceConversion struct {
 
 func (x *AdvanceConversion) Reset() {
 	*x = AdvanceConversion{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14572,7 +14633,7 @@ func (x *AdvanceConversion) String() string {
 func (*AdvanceConversion) ProtoMessage() {}
 
 func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14585,7 +14646,7 @@ func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceConversion.ProtoReflect.Descriptor instead.
 func (*AdvanceConversion) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *AdvanceConversion) GetDisk() []byte {
@@ -14619,7 +14680,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14631,7 +14692,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14644,7 +14705,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -14669,7 +14730,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14681,7 +14742,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14694,7 +14755,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -14751,7 +14812,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14763,7 +14824,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14776,7 +14837,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -14866,7 +14927,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14878,7 +14939,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14891,7 +14952,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -14917,7 +14978,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14929,7 +14990,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14942,7 +15003,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -14961,7 +15022,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14973,7 +15034,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14986,7 +15047,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -15009,7 +15070,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15021,7 +15082,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15034,7 +15095,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -15078,7 +15139,7 @@ type MergeEpoch struct {
 
 func (x *MergeEpoch) Reset() {
 	*x = MergeEpoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15090,7 +15151,7 @@ func (x *MergeEpoch) String() string {
 func (*MergeEpoch) ProtoMessage() {}
 
 func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15103,7 +15164,7 @@ func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
 func (*MergeEpoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *MergeEpoch) GetFamily() uint32 {
@@ -15144,7 +15205,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15156,7 +15217,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15169,7 +15230,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -15207,7 +15268,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15219,7 +15280,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15232,7 +15293,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -15337,7 +15398,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15349,7 +15410,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15362,7 +15423,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -15400,7 +15461,7 @@ type Trash struct {
 
 func (x *Trash) Reset() {
 	*x = Trash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15412,7 +15473,7 @@ func (x *Trash) String() string {
 func (*Trash) ProtoMessage() {}
 
 func (x *Trash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15425,7 +15486,7 @@ func (x *Trash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trash.ProtoReflect.Descriptor instead.
 func (*Trash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *Trash) GetKeepS() uint64 {
@@ -15477,7 +15538,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15489,7 +15550,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15502,7 +15563,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *TrashEntry) GetNumber() uint64 {
@@ -15556,7 +15617,7 @@ type SetTrash struct {
 
 func (x *SetTrash) Reset() {
 	*x = SetTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15568,7 +15629,7 @@ func (x *SetTrash) String() string {
 func (*SetTrash) ProtoMessage() {}
 
 func (x *SetTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15581,7 +15642,7 @@ func (x *SetTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTrash.ProtoReflect.Descriptor instead.
 func (*SetTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{166}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *SetTrash) GetKeepS() uint64 {
@@ -15600,7 +15661,7 @@ type ShortenTrash struct {
 
 func (x *ShortenTrash) Reset() {
 	*x = ShortenTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15612,7 +15673,7 @@ func (x *ShortenTrash) String() string {
 func (*ShortenTrash) ProtoMessage() {}
 
 func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15625,7 +15686,7 @@ func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenTrash.ProtoReflect.Descriptor instead.
 func (*ShortenTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{167}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{168}
 }
 
 type RestoreTrash struct {
@@ -15639,7 +15700,7 @@ type RestoreTrash struct {
 
 func (x *RestoreTrash) Reset() {
 	*x = RestoreTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15651,7 +15712,7 @@ func (x *RestoreTrash) String() string {
 func (*RestoreTrash) ProtoMessage() {}
 
 func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15664,7 +15725,7 @@ func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrash.ProtoReflect.Descriptor instead.
 func (*RestoreTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{168}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *RestoreTrash) GetEntry() uint64 {
@@ -15699,7 +15760,7 @@ type EmptyTrash struct {
 
 func (x *EmptyTrash) Reset() {
 	*x = EmptyTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15711,7 +15772,7 @@ func (x *EmptyTrash) String() string {
 func (*EmptyTrash) ProtoMessage() {}
 
 func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15724,7 +15785,7 @@ func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyTrash.ProtoReflect.Descriptor instead.
 func (*EmptyTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{169}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *EmptyTrash) GetEntries() []uint64 {
@@ -15759,7 +15820,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15771,7 +15832,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15784,7 +15845,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{170}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -15817,7 +15878,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15829,7 +15890,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15842,7 +15903,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{171}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -15862,7 +15923,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15874,7 +15935,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15887,7 +15948,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{172}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -15921,7 +15982,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15933,7 +15994,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15946,7 +16007,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{173}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -16023,7 +16084,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16035,7 +16096,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16048,7 +16109,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{174}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -16084,7 +16145,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16096,7 +16157,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16109,7 +16170,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{175}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -16152,7 +16213,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16164,7 +16225,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16177,7 +16238,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{176}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -16206,7 +16267,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16218,7 +16279,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16231,7 +16292,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{177}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -16286,7 +16347,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16298,7 +16359,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16311,7 +16372,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{178}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -16507,7 +16568,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16519,7 +16580,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16532,7 +16593,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{179}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -16556,7 +16617,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16568,7 +16629,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16581,7 +16642,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{180}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -16636,7 +16697,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16648,7 +16709,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16661,7 +16722,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{181}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -16730,7 +16791,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16742,7 +16803,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16755,7 +16816,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{182}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -16780,7 +16841,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16792,7 +16853,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16805,7 +16866,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{183}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -16865,7 +16926,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16877,7 +16938,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16890,7 +16951,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{184}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -16945,7 +17006,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16957,7 +17018,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16970,7 +17031,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{185}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -17002,7 +17063,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17014,7 +17075,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17027,7 +17088,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{186}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -17082,7 +17143,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17094,7 +17155,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17107,7 +17168,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{187}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -17128,7 +17189,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17140,7 +17201,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17153,7 +17214,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{188}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -17182,7 +17243,7 @@ type ChangeHost_Gift struct {
 
 func (x *ChangeHost_Gift) Reset() {
 	*x = ChangeHost_Gift{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17194,7 +17255,7 @@ func (x *ChangeHost_Gift) String() string {
 func (*ChangeHost_Gift) ProtoMessage() {}
 
 func (x *ChangeHost_Gift) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17247,7 +17308,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17259,7 +17320,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17291,7 +17352,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17303,7 +17364,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18044,7 +18105,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xd23\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\x804\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -18178,8 +18239,12 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x12advance_conversion\x18\xd4\x02 \x01(\v2\x1d.petal.meta.AdvanceConversionH\x00R\x11advanceConversion\x12\x17\n" +
 	"\aunix_ms\x18d \x01(\x03R\x06unixMs\x12\x16\n" +
 	"\x06caller\x18e \x01(\tR\x06caller\x12\x15\n" +
-	"\x05keeps\x18\xe4\x05 \x01(\bR\x05keepsB\x06\n" +
-	"\x04kind\"\x8d\x02\n" +
+	"\x05keeps\x18\xe4\x05 \x01(\bR\x05keeps\x12,\n" +
+	"\x05names\x18\x96\x06 \x03(\v2\x15.petal.meta.BoundNameR\x05namesB\x06\n" +
+	"\x04kind\"3\n" +
+	"\tBoundName\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04disk\x18\x02 \x01(\fR\x04disk\"\x8d\x02\n" +
 	"\x04Init\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1b\n" +
@@ -18869,7 +18934,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 192)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 193)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ExpiryRule)(0),             // 1: petal.meta.ExpiryRule
@@ -18965,110 +19030,111 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*Reservation)(nil),         // 91: petal.meta.Reservation
 	(*Retired)(nil),             // 92: petal.meta.Retired
 	(*Command)(nil),             // 93: petal.meta.Command
-	(*Init)(nil),                // 94: petal.meta.Init
-	(*Start)(nil),               // 95: petal.meta.Start
-	(*SeenLink)(nil),            // 96: petal.meta.SeenLink
-	(*Join)(nil),                // 97: petal.meta.Join
-	(*ReplaceNode)(nil),         // 98: petal.meta.ReplaceNode
-	(*FoundBrick)(nil),          // 99: petal.meta.FoundBrick
-	(*Leave)(nil),               // 100: petal.meta.Leave
-	(*Confirm)(nil),             // 101: petal.meta.Confirm
-	(*OpenBrick)(nil),           // 102: petal.meta.OpenBrick
-	(*DrainBrick)(nil),          // 103: petal.meta.DrainBrick
-	(*RemoveBrick)(nil),         // 104: petal.meta.RemoveBrick
-	(*ReplaceBrick)(nil),        // 105: petal.meta.ReplaceBrick
-	(*BrickResponds)(nil),       // 106: petal.meta.BrickResponds
-	(*Gap)(nil),                 // 107: petal.meta.Gap
-	(*AcceptLoss)(nil),          // 108: petal.meta.AcceptLoss
-	(*SealsRestored)(nil),       // 109: petal.meta.SealsRestored
-	(*KeptCopies)(nil),          // 110: petal.meta.KeptCopies
-	(*KeptCopy)(nil),            // 111: petal.meta.KeptCopy
-	(*Salvage)(nil),             // 112: petal.meta.Salvage
-	(*UpdateKept)(nil),          // 113: petal.meta.UpdateKept
-	(*LostBlocks)(nil),          // 114: petal.meta.LostBlocks
-	(*LostPart)(nil),            // 115: petal.meta.LostPart
-	(*OverwrittenGap)(nil),      // 116: petal.meta.OverwrittenGap
-	(*Reopen)(nil),              // 117: petal.meta.Reopen
-	(*Reconfigure)(nil),         // 118: petal.meta.Reconfigure
-	(*LinkChange)(nil),          // 119: petal.meta.LinkChange
-	(*Fence)(nil),               // 120: petal.meta.Fence
-	(*FenceConfirm)(nil),        // 121: petal.meta.FenceConfirm
-	(*Rejoined)(nil),            // 122: petal.meta.Rejoined
-	(*Filled)(nil),              // 123: petal.meta.Filled
-	(*AddMember)(nil),           // 124: petal.meta.AddMember
-	(*DropMember)(nil),          // 125: petal.meta.DropMember
-	(*MoveShards)(nil),          // 126: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 127: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 128: petal.meta.Freeze
-	(*SetScrub)(nil),            // 129: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 130: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 131: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 132: petal.meta.Drain
-	(*Maintain)(nil),            // 133: petal.meta.Maintain
-	(*Rebalance)(nil),           // 134: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 135: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 136: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 137: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 138: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 139: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 140: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 141: petal.meta.RemoveAccess
-	(*ChangeAccess)(nil),        // 142: petal.meta.ChangeAccess
-	(*NoteArrival)(nil),         // 143: petal.meta.NoteArrival
-	(*SetCA)(nil),               // 144: petal.meta.SetCA
-	(*UpdateNode)(nil),          // 145: petal.meta.UpdateNode
-	(*SetTimeScale)(nil),        // 146: petal.meta.SetTimeScale
-	(*Classes)(nil),             // 147: petal.meta.Classes
-	(*SetBrickClass)(nil),       // 148: petal.meta.SetBrickClass
-	(*RenameClass)(nil),         // 149: petal.meta.RenameClass
-	(*RequireEncryption)(nil),   // 150: petal.meta.RequireEncryption
-	(*AdvanceTimeScale)(nil),    // 151: petal.meta.AdvanceTimeScale
-	(*Hosts)(nil),               // 152: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 153: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 154: petal.meta.BrickSpace
-	(*Note)(nil),                // 155: petal.meta.Note
-	(*CreateDisk)(nil),          // 156: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 157: petal.meta.StepCopy
-	(*AdvanceConversion)(nil),   // 158: petal.meta.AdvanceConversion
-	(*ReleaseHold)(nil),         // 159: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 160: petal.meta.Cut
-	(*CutDisk)(nil),             // 161: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 162: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 163: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 164: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 165: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 166: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 167: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 168: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 169: petal.meta.DeleteDisk
-	(*Trash)(nil),               // 170: petal.meta.Trash
-	(*TrashEntry)(nil),          // 171: petal.meta.TrashEntry
-	(*SetTrash)(nil),            // 172: petal.meta.SetTrash
-	(*ShortenTrash)(nil),        // 173: petal.meta.ShortenTrash
-	(*RestoreTrash)(nil),        // 174: petal.meta.RestoreTrash
-	(*EmptyTrash)(nil),          // 175: petal.meta.EmptyTrash
-	(*FamilyFreed)(nil),         // 176: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 177: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 178: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 179: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 180: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 181: petal.meta.SetAcl
-	(*SetChap)(nil),             // 182: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 183: petal.meta.SwapReservation
-	(*Message)(nil),             // 184: petal.meta.Message
-	(*Forgot)(nil),              // 185: petal.meta.Forgot
-	(*Renew)(nil),               // 186: petal.meta.Renew
-	(*Grant)(nil),               // 187: petal.meta.Grant
-	(*Propose)(nil),             // 188: petal.meta.Propose
-	(*Refused)(nil),             // 189: petal.meta.Refused
-	(*Piece)(nil),               // 190: petal.meta.Piece
-	(*PieceAck)(nil),            // 191: petal.meta.PieceAck
-	(*Complaint)(nil),           // 192: petal.meta.Complaint
-	(*Release)(nil),             // 193: petal.meta.Release
-	(*Death)(nil),               // 194: petal.meta.Death
-	(*ChangeHost_Gift)(nil),     // 195: petal.meta.ChangeHost.Gift
-	(*LimitTarget_Texts)(nil),   // 196: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 197: petal.meta.LimitTarget.Numbers
+	(*BoundName)(nil),           // 94: petal.meta.BoundName
+	(*Init)(nil),                // 95: petal.meta.Init
+	(*Start)(nil),               // 96: petal.meta.Start
+	(*SeenLink)(nil),            // 97: petal.meta.SeenLink
+	(*Join)(nil),                // 98: petal.meta.Join
+	(*ReplaceNode)(nil),         // 99: petal.meta.ReplaceNode
+	(*FoundBrick)(nil),          // 100: petal.meta.FoundBrick
+	(*Leave)(nil),               // 101: petal.meta.Leave
+	(*Confirm)(nil),             // 102: petal.meta.Confirm
+	(*OpenBrick)(nil),           // 103: petal.meta.OpenBrick
+	(*DrainBrick)(nil),          // 104: petal.meta.DrainBrick
+	(*RemoveBrick)(nil),         // 105: petal.meta.RemoveBrick
+	(*ReplaceBrick)(nil),        // 106: petal.meta.ReplaceBrick
+	(*BrickResponds)(nil),       // 107: petal.meta.BrickResponds
+	(*Gap)(nil),                 // 108: petal.meta.Gap
+	(*AcceptLoss)(nil),          // 109: petal.meta.AcceptLoss
+	(*SealsRestored)(nil),       // 110: petal.meta.SealsRestored
+	(*KeptCopies)(nil),          // 111: petal.meta.KeptCopies
+	(*KeptCopy)(nil),            // 112: petal.meta.KeptCopy
+	(*Salvage)(nil),             // 113: petal.meta.Salvage
+	(*UpdateKept)(nil),          // 114: petal.meta.UpdateKept
+	(*LostBlocks)(nil),          // 115: petal.meta.LostBlocks
+	(*LostPart)(nil),            // 116: petal.meta.LostPart
+	(*OverwrittenGap)(nil),      // 117: petal.meta.OverwrittenGap
+	(*Reopen)(nil),              // 118: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 119: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 120: petal.meta.LinkChange
+	(*Fence)(nil),               // 121: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 122: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 123: petal.meta.Rejoined
+	(*Filled)(nil),              // 124: petal.meta.Filled
+	(*AddMember)(nil),           // 125: petal.meta.AddMember
+	(*DropMember)(nil),          // 126: petal.meta.DropMember
+	(*MoveShards)(nil),          // 127: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 128: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 129: petal.meta.Freeze
+	(*SetScrub)(nil),            // 130: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 131: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 132: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 133: petal.meta.Drain
+	(*Maintain)(nil),            // 134: petal.meta.Maintain
+	(*Rebalance)(nil),           // 135: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 136: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 137: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 138: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 139: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 140: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 141: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 142: petal.meta.RemoveAccess
+	(*ChangeAccess)(nil),        // 143: petal.meta.ChangeAccess
+	(*NoteArrival)(nil),         // 144: petal.meta.NoteArrival
+	(*SetCA)(nil),               // 145: petal.meta.SetCA
+	(*UpdateNode)(nil),          // 146: petal.meta.UpdateNode
+	(*SetTimeScale)(nil),        // 147: petal.meta.SetTimeScale
+	(*Classes)(nil),             // 148: petal.meta.Classes
+	(*SetBrickClass)(nil),       // 149: petal.meta.SetBrickClass
+	(*RenameClass)(nil),         // 150: petal.meta.RenameClass
+	(*RequireEncryption)(nil),   // 151: petal.meta.RequireEncryption
+	(*AdvanceTimeScale)(nil),    // 152: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 153: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 154: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 155: petal.meta.BrickSpace
+	(*Note)(nil),                // 156: petal.meta.Note
+	(*CreateDisk)(nil),          // 157: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 158: petal.meta.StepCopy
+	(*AdvanceConversion)(nil),   // 159: petal.meta.AdvanceConversion
+	(*ReleaseHold)(nil),         // 160: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 161: petal.meta.Cut
+	(*CutDisk)(nil),             // 162: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 163: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 164: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 165: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 166: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 167: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 168: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 169: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 170: petal.meta.DeleteDisk
+	(*Trash)(nil),               // 171: petal.meta.Trash
+	(*TrashEntry)(nil),          // 172: petal.meta.TrashEntry
+	(*SetTrash)(nil),            // 173: petal.meta.SetTrash
+	(*ShortenTrash)(nil),        // 174: petal.meta.ShortenTrash
+	(*RestoreTrash)(nil),        // 175: petal.meta.RestoreTrash
+	(*EmptyTrash)(nil),          // 176: petal.meta.EmptyTrash
+	(*FamilyFreed)(nil),         // 177: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 178: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 179: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 180: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 181: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 182: petal.meta.SetAcl
+	(*SetChap)(nil),             // 183: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 184: petal.meta.SwapReservation
+	(*Message)(nil),             // 185: petal.meta.Message
+	(*Forgot)(nil),              // 186: petal.meta.Forgot
+	(*Renew)(nil),               // 187: petal.meta.Renew
+	(*Grant)(nil),               // 188: petal.meta.Grant
+	(*Propose)(nil),             // 189: petal.meta.Propose
+	(*Refused)(nil),             // 190: petal.meta.Refused
+	(*Piece)(nil),               // 191: petal.meta.Piece
+	(*PieceAck)(nil),            // 192: petal.meta.PieceAck
+	(*Complaint)(nil),           // 193: petal.meta.Complaint
+	(*Release)(nil),             // 194: petal.meta.Release
+	(*Death)(nil),               // 195: petal.meta.Death
+	(*ChangeHost_Gift)(nil),     // 196: petal.meta.ChangeHost.Gift
+	(*LimitTarget_Texts)(nil),   // 197: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 198: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	7,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
@@ -19106,15 +19172,15 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	69,  // 32: petal.meta.State.backup_plans:type_name -> petal.meta.BackupPlan
 	40,  // 33: petal.meta.State.shards:type_name -> petal.meta.Shards
 	42,  // 34: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	130, // 35: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	131, // 35: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
 	13,  // 36: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
 	17,  // 37: petal.meta.State.people:type_name -> petal.meta.People
 	14,  // 38: petal.meta.State.destinations:type_name -> petal.meta.Destination
 	27,  // 39: petal.meta.State.troubles:type_name -> petal.meta.Trouble
-	170, // 40: petal.meta.State.trash:type_name -> petal.meta.Trash
+	171, // 40: petal.meta.State.trash:type_name -> petal.meta.Trash
 	28,  // 41: petal.meta.State.guards:type_name -> petal.meta.Guard
-	114, // 42: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
-	110, // 43: petal.meta.State.kept:type_name -> petal.meta.KeptCopies
+	115, // 42: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
+	111, // 43: petal.meta.State.kept:type_name -> petal.meta.KeptCopies
 	18,  // 44: petal.meta.People.users:type_name -> petal.meta.User
 	19,  // 45: petal.meta.People.links:type_name -> petal.meta.LoginLink
 	20,  // 46: petal.meta.People.provider:type_name -> petal.meta.OpenID
@@ -19130,12 +19196,12 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	39,  // 56: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
 	43,  // 57: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
 	47,  // 58: petal.meta.Event.about:type_name -> petal.meta.About
-	147, // 59: petal.meta.GMap.classes:type_name -> petal.meta.Classes
+	148, // 59: petal.meta.GMap.classes:type_name -> petal.meta.Classes
 	50,  // 60: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
 	51,  // 61: petal.meta.Epoch.references:type_name -> petal.meta.Reference
 	51,  // 62: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
 	56,  // 63: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
-	107, // 64: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
+	108, // 64: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
 	56,  // 65: petal.meta.DiskSnapshot.expires:type_name -> petal.meta.Deadline
 	54,  // 66: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
 	56,  // 67: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
@@ -19152,93 +19218,93 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	70,  // 78: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
 	76,  // 79: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
 	75,  // 80: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	171, // 81: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
-	107, // 82: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
+	172, // 81: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
+	108, // 82: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
 	77,  // 83: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
 	78,  // 84: petal.meta.Target.luns:type_name -> petal.meta.Lun
 	79,  // 85: petal.meta.Target.chap:type_name -> petal.meta.Chap
 	83,  // 86: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	195, // 87: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
+	196, // 87: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
 	79,  // 88: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	196, // 89: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	197, // 90: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	197, // 91: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	197, // 89: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	198, // 90: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	198, // 91: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
 	83,  // 92: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
 	90,  // 93: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
 	90,  // 94: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
-	94,  // 95: petal.meta.Command.init:type_name -> petal.meta.Init
-	95,  // 96: petal.meta.Command.start:type_name -> petal.meta.Start
-	156, // 97: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	168, // 98: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	169, // 99: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	176, // 100: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	177, // 101: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	178, // 102: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	179, // 103: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	180, // 104: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	181, // 105: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	182, // 106: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	183, // 107: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	97,  // 108: petal.meta.Command.join:type_name -> petal.meta.Join
-	100, // 109: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	101, // 110: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	117, // 111: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	118, // 112: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	120, // 113: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	121, // 114: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	122, // 115: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	123, // 116: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	135, // 117: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	136, // 118: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	137, // 119: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	139, // 120: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	140, // 121: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	144, // 122: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	145, // 123: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	155, // 124: petal.meta.Command.note:type_name -> petal.meta.Note
-	153, // 125: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	154, // 126: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	124, // 127: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	125, // 128: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	132, // 129: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	134, // 130: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	133, // 131: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	102, // 132: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	103, // 133: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	104, // 134: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	105, // 135: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
-	106, // 136: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
+	95,  // 95: petal.meta.Command.init:type_name -> petal.meta.Init
+	96,  // 96: petal.meta.Command.start:type_name -> petal.meta.Start
+	157, // 97: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	169, // 98: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	170, // 99: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	177, // 100: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	178, // 101: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	179, // 102: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	180, // 103: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	181, // 104: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	182, // 105: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	183, // 106: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	184, // 107: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	98,  // 108: petal.meta.Command.join:type_name -> petal.meta.Join
+	101, // 109: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	102, // 110: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	118, // 111: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	119, // 112: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	121, // 113: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	122, // 114: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	123, // 115: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	124, // 116: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	136, // 117: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	137, // 118: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	138, // 119: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	140, // 120: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	141, // 121: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	145, // 122: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	146, // 123: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	156, // 124: petal.meta.Command.note:type_name -> petal.meta.Note
+	154, // 125: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	155, // 126: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	125, // 127: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	126, // 128: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	133, // 129: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	135, // 130: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	134, // 131: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	103, // 132: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	104, // 133: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	105, // 134: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	106, // 135: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
+	107, // 136: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
 	45,  // 137: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	141, // 138: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	142, // 139: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
-	143, // 140: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
+	142, // 138: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	143, // 139: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
+	144, // 140: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
 	73,  // 141: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	159, // 142: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	160, // 143: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	167, // 144: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	166, // 145: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	160, // 142: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	161, // 143: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	168, // 144: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	167, // 145: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
 	52,  // 146: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
 	54,  // 147: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	163, // 148: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	164, // 148: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
 	57,  // 149: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
 	58,  // 150: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
 	59,  // 151: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
 	62,  // 152: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
 	63,  // 153: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
 	64,  // 154: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	164, // 155: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	165, // 156: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	165, // 155: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	166, // 156: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
 	67,  // 157: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
 	68,  // 158: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
 	69,  // 159: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
 	71,  // 160: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
 	72,  // 161: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
-	157, // 162: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	126, // 163: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	127, // 164: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	128, // 165: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	129, // 166: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	130, // 167: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	158, // 162: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	127, // 163: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	128, // 164: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	129, // 165: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	130, // 166: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	131, // 167: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
 	84,  // 168: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
 	85,  // 169: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
 	86,  // 170: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
@@ -19247,18 +19313,18 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	89,  // 173: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
 	82,  // 174: petal.meta.Command.change_host:type_name -> petal.meta.ChangeHost
 	13,  // 175: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
-	108, // 176: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
-	114, // 177: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
-	109, // 178: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
+	109, // 176: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
+	115, // 177: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
+	110, // 178: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
 	27,  // 179: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
 	28,  // 180: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	150, // 181: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
-	148, // 182: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
-	149, // 183: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
-	112, // 184: petal.meta.Command.salvage:type_name -> petal.meta.Salvage
-	113, // 185: petal.meta.Command.update_kept:type_name -> petal.meta.UpdateKept
-	146, // 186: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	151, // 187: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	151, // 181: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
+	149, // 182: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
+	150, // 183: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
+	113, // 184: petal.meta.Command.salvage:type_name -> petal.meta.Salvage
+	114, // 185: petal.meta.Command.update_kept:type_name -> petal.meta.UpdateKept
+	147, // 186: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	152, // 187: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
 	21,  // 188: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
 	22,  // 189: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
 	23,  // 190: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
@@ -19267,74 +19333,75 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	26,  // 193: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
 	15,  // 194: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
 	16,  // 195: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
-	172, // 196: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
-	173, // 197: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
-	174, // 198: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
-	175, // 199: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
+	173, // 196: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
+	174, // 197: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
+	175, // 198: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
+	176, // 199: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
 	29,  // 200: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	98,  // 201: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	158, // 202: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
-	0,   // 203: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	96,  // 204: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 205: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	97,  // 206: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	99,  // 207: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	96,  // 208: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	39,  // 209: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	111, // 210: petal.meta.KeptCopies.copies:type_name -> petal.meta.KeptCopy
-	112, // 211: petal.meta.KeptCopy.salvages:type_name -> petal.meta.Salvage
-	113, // 212: petal.meta.UpdateKept.more:type_name -> petal.meta.UpdateKept
-	115, // 213: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	116, // 214: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	117, // 215: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	119, // 216: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	120, // 217: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	121, // 218: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	122, // 219: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	123, // 220: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	124, // 221: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	125, // 222: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	39,  // 223: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	126, // 224: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	43,  // 225: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	131, // 226: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	2,   // 227: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	138, // 228: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	33,  // 229: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	152, // 230: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	96,  // 231: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	47,  // 232: petal.meta.Note.about:type_name -> petal.meta.About
-	4,   // 233: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	28,  // 234: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	147, // 235: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
-	161, // 236: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	162, // 237: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	3,   // 238: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	65,  // 239: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	75,  // 240: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	56,  // 241: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
-	56,  // 242: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
-	5,   // 243: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
-	4,   // 244: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	28,  // 245: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	79,  // 246: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	186, // 247: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	187, // 248: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	188, // 249: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	189, // 250: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	190, // 251: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	191, // 252: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	192, // 253: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	193, // 254: petal.meta.Message.release:type_name -> petal.meta.Release
-	194, // 255: petal.meta.Message.death:type_name -> petal.meta.Death
-	185, // 256: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	79,  // 257: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
-	4,   // 258: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
-	259, // [259:259] is the sub-list for method output_type
-	259, // [259:259] is the sub-list for method input_type
-	259, // [259:259] is the sub-list for extension type_name
-	259, // [259:259] is the sub-list for extension extendee
-	0,   // [0:259] is the sub-list for field type_name
+	99,  // 201: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	159, // 202: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
+	94,  // 203: petal.meta.Command.names:type_name -> petal.meta.BoundName
+	0,   // 204: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	97,  // 205: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 206: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	98,  // 207: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	100, // 208: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	97,  // 209: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	39,  // 210: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	112, // 211: petal.meta.KeptCopies.copies:type_name -> petal.meta.KeptCopy
+	113, // 212: petal.meta.KeptCopy.salvages:type_name -> petal.meta.Salvage
+	114, // 213: petal.meta.UpdateKept.more:type_name -> petal.meta.UpdateKept
+	116, // 214: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	117, // 215: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	118, // 216: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	120, // 217: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	121, // 218: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	122, // 219: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	123, // 220: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	124, // 221: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	125, // 222: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	126, // 223: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	39,  // 224: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	127, // 225: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	43,  // 226: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	132, // 227: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	2,   // 228: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	139, // 229: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	33,  // 230: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	153, // 231: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	97,  // 232: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	47,  // 233: petal.meta.Note.about:type_name -> petal.meta.About
+	4,   // 234: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	28,  // 235: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	148, // 236: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
+	162, // 237: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	163, // 238: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	3,   // 239: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	65,  // 240: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	75,  // 241: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	56,  // 242: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
+	56,  // 243: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
+	5,   // 244: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
+	4,   // 245: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	28,  // 246: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	79,  // 247: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	187, // 248: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	188, // 249: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	189, // 250: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	190, // 251: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	191, // 252: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	192, // 253: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	193, // 254: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	194, // 255: petal.meta.Message.release:type_name -> petal.meta.Release
+	195, // 256: petal.meta.Message.death:type_name -> petal.meta.Death
+	186, // 257: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	79,  // 258: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
+	4,   // 259: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
+	260, // [260:260] is the sub-list for method output_type
+	260, // [260:260] is the sub-list for method input_type
+	260, // [260:260] is the sub-list for extension type_name
+	260, // [260:260] is the sub-list for extension extendee
+	0,   // [0:260] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -19454,17 +19521,17 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_ReplaceNode)(nil),
 		(*Command_AdvanceConversion)(nil),
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[95].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[118].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[96].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[119].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[123].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[136].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[139].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[148].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[155].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[159].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[162].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[178].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[120].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[124].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[137].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[140].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[149].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[156].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[160].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[163].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[179].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -19483,7 +19550,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   192,
+			NumMessages:   193,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
