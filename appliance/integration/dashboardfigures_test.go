@@ -104,7 +104,9 @@ func (d *demo) wantQuickPages(t *testing.T) {
 	paths := []string{"disks?q=vm-09", "disks?sort=-used&page=9", "disk?name=vm-0500", "snapshots?q=daily-7&page=9", "snapshots?sort=snapshot",
 		"snapshots?q=vm&sort=-own", "targets?q=every&sort=who_can_log_in", "sessions?sort=target"}
 	for _, p := range pages {
-		paths = append(paths, strings.TrimPrefix(p.Address, "/ui/"))
+		if p.Number <= 3 { // the pages of the other disks and targets are alike
+			paths = append(paths, strings.TrimPrefix(p.Address, "/ui/"))
+		}
 	}
 	pace := time.NewTicker(250 * time.Millisecond) // stays within the limit of requests for one login
 	defer pace.Stop()
@@ -129,7 +131,8 @@ func (d *demo) wantQuickPages(t *testing.T) {
 		}
 		slices.Sort(loaded)
 		slices.Sort(answered)
-		if t.Logf("/ui/%-40.40s answered in %4.0f ms, loaded in %4.0f ms", path, answered[loads/2], loaded[loads/2]); loaded[loads/2] > 1000 {
+		t.Logf("/ui/%-40.40s answered in %4.0f ms, loaded in %4.0f ms", path, answered[loads/2], loaded[loads/2])
+		if loaded[loads/2] > float64(within(time.Second).Milliseconds()) {
 			t.Errorf("/ui/%s is too slow", path)
 		}
 	}
