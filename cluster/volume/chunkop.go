@@ -28,11 +28,12 @@ import (
 // are pooled, so their func values are allocated only once.
 type chunkOp struct {
 	replica.Op
-	v     *Volume
-	owner opOwner
-	span  span
-	lock  blocklock.Lock
-	held  bool // lock is held
+	v       *Volume
+	owner   opOwner
+	span    span
+	padding int // bytes at the end of span that a read has added to reach a whole block; they may lie beyond the disk
+	lock    blocklock.Lock
+	held    bool // lock is held
 
 	// The remaining fields belong to the coordinator. The coordinator keeps ops in lists, each with a lock.
 	// The goroutine that removes an op from its list becomes the op's owner.
@@ -104,7 +105,7 @@ func (p *chunkOp) free() {
 	p.Buf, p.v, p.owner, p.next, p.prev = nil, nil, nil, nil, nil
 	p.Again, p.Lazy, p.IfLost, p.Local, p.Age, p.Ahead = false, false, false, false, 0, 0
 	p.held, p.inDoubt, p.wasInDoubt, p.cancelling, p.relocated, p.orphan, p.atReplica = false, false, false, false, false, false, false
-	p.place, p.cancelErr = unlisted, nil
+	p.place, p.cancelErr, p.padding = unlisted, nil, 0
 	p.hedge, p.second, p.mayFetch, p.streamFrom = nil, false, false, 0
 	p.node, p.hint, p.avoid, p.began, p.tries, p.due, p.sent = 0, 0, 0, 0, 0, 0, 0
 	chunkOpPool.Put(p)
@@ -154,7 +155,7 @@ func (p *chunkOp) refresh(st *volumeState) error {
 	if st.revoked > p.VVer { // some host has lost a right; only the SCSI layer knows whether that affects this op
 		return ErrBusy
 	}
-	end := p.span.offset() + uint64(p.span.bytes()-1)
+	end := p.span.offset() + uint64(p.span.bytes()-p.padding-1)
 	switch {
 	case p.writes() && st.readOnly:
 		return syscall.EROFS

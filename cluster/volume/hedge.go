@@ -107,6 +107,7 @@ func (c *Coordinator) secondOp(p *chunkOp, now time.Duration) *chunkOp {
 	}
 	owner := p.owner.(*readOp)
 	second := p.v.newChunkOp(owner, replica.Read, p.span)
+	second.padding = p.padding
 	second.Key, second.VVer, second.ID = p.Key, p.VVer, c.opID()
 	second.began, second.slot, second.second, second.hint = p.began, p.slot, true, to
 	h := &hedge{owner: owner, first: p.ID.Number, second: second.ID.Number}

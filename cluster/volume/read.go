@@ -56,8 +56,8 @@ func (op *readOp) start(st *volumeState, stream streamRing) {
 		s := spanAt(at, left)
 		at += uint64(s.bytes())
 		left -= uint64(s.bytes())
-		s.from, s.to = s.from/bs*bs, (s.to+bs-1)/bs*bs
-		p := op.v.newChunkOp(op, replica.Read, s)
+		p := op.v.newChunkOp(op, replica.Read, span{s.chunk, s.from / bs * bs, (s.to + bs - 1) / bs * bs})
+		p.padding = p.span.to - s.to
 		if p.slot = len(op.ops); stream != nil {
 			p.streamFrom = stream.reader(st.linkOf(s.chunk), s.chunk)
 		}
