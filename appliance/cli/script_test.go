@@ -52,6 +52,7 @@ func TestScripts(t *testing.T) {
 			env.Setenv("PORT", freePort(t))
 			env.Setenv("PORT2", freePort(t))
 			env.Setenv("PORT3", freePort(t))
+			env.Setenv("GOGC", "300") // small nodes would spend much of their time on garbage collection
 			env.Values[scriptKey{}] = &script{nodes: map[string]*scriptNode{}}
 			return nil
 		},
