@@ -125,6 +125,11 @@ var processScenarios = map[string]func(processScript){
 		wrong := fmt.Sprintf("[admin]\nlisten = \"127.0.0.1:%d\"\ncertificate = \"%s/no.crt\"\nkey = \"%[2]s/no.key\"\n", s.port, s.w.dir)
 		s.misconfigure("[admin]\n", wrong, "systemctl restart petal")
 	},
+	"keys-not-encrypted": func(s processScript) {
+		s.Petal("cluster set --encrypted")
+		s.Await(s.code)
+		s.Petal("cluster set --encrypted=false")
+	},
 	"notify-failing": func(s processScript) {
 		var works atomic.Bool
 		receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -164,6 +164,10 @@ var scenarios = []scenario{
 var soakScenarios = []scenario{
 	{"class of shards without room", 4, "parity:2+1", nil, drainOfTier},
 	{"class with a lost node", 4, "mirror", nil, lostNodeOfClass},
+	{"idle and weakened lock", 3, "mirror", nil, idleAndWeakenedLock},
+	{"lock on a full brick", 3, "mirror", []Failure{{Kind: Full, Node: "n2"}}, lockOnFullBrick},
+	{"trash on a lost node", 3, "mirror", nil, trashOnLostNode},
+	{"bricks in clear", 3, "mirror", nil, clearBricks},
 	{"degraded snapshots", 3, "mirror3", nil, func(s *Script, w *simWorld) {
 		leaveSnapshotsBehind(s, w)
 		s.Inject(NodeLost, "n3")

@@ -154,6 +154,9 @@ func runChild(first, end uint64) (results []result) {
 	return results
 }
 
+// raisedBy names the tests that raise and clear the conditions which need dm-crypt, or a host that behaves like ransomware.
+var raisedBy = map[health.Code]string{"brick-locked": "TestEncryption", "disk-overwritten": "TestLocks"}
+
 func summarize(t *testing.T, results []result) {
 	var failed []uint64
 	var fixes, lossy, hidden int
@@ -176,6 +179,8 @@ func summarize(t *testing.T, results []result) {
 			t.Logf("%-24s raised and cleared in %d runs", code, n)
 		case slices.Contains(ProcessCodes, string(code)):
 			t.Logf("%-24s left to TestOperatorScenarios in package integration", code)
+		case raisedBy[code] != "":
+			t.Logf("%-24s left to %s in package integration", code, raisedBy[code])
 		case strings.HasPrefix(string(code), "drive-"):
 			t.Logf("%-24s needs a drive that reports its health; packages drive and health test it", code)
 		default:
