@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/api/server"
 	"petal/appliance/apierr"
 	"petal/appliance/health"
 	"petal/appliance/transfer"
@@ -176,6 +177,18 @@ func timestampName(s *meta.State, prefix string, disks []string, now time.Time) 
 }
 
 func (a snapshots) DeleteSnapshot(ctx context.Context, disk, name string) error {
+	if meant := server.IfVersion(ctx); meant != "" {
+		s := a.node.State()
+		d := s.Disk(disk)
+		if d == nil {
+			return apierr.NoDisk(disk)
+		}
+		if x := s.Snapshot(d.ID, name); x != nil && transfer.ContentsID(x) != meant {
+			return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("snapshot %s@%s does not have the contents that the request states", disk, name),
+				Advice: "another snapshot has taken its name; list the snapshots again"}
+		}
+		ctx = meta.BindNames(ctx, d)
+	}
 	return a.commit(ctx, a.node.Snapshots().Delete(ctx, disk, name), "snapshot deleted", "disk", disk, "name", name)
 }
 

@@ -131,9 +131,9 @@ func (c *Client) MapDisk(ctx context.Context, target string, m Mapping) (Target,
 // NotExported is the version with which ShareDisk expects that a disk is in no target.
 const NotExported = "none"
 
-// IfVersion returns a context under which SetACL, MaskLUN, ShareDisk and DeleteTarget fail with the kind Unavailable unless
-// the target still has the given Target.Version. Use it to write back a list that you have read and changed. An empty
-// version sets no condition. Nodes before petal 0.4 ignore the condition.
+// IfVersion returns a context under which SetACL, MaskLUN, ShareDisk and DeleteTarget fail with the kind Unavailable unless the target
+// still has the given Target.Version. Use it to write back a list that you have read and changed. DeleteSnapshot fails with the kind InUse
+// unless the version is Snapshot.Contents. An empty version sets no condition. Nodes before petal 0.4 ignore the condition.
 func IfVersion(ctx context.Context, version string) context.Context {
 	return context.WithValue(ctx, protocol.VersionKey{}, version)
 }

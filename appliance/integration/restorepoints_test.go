@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"petal/appliance/api"
 	"petal/appliance/stream"
 )
 
@@ -55,4 +56,26 @@ func TestLowerKeepWhileUnreachable(t *testing.T) {
 	send("later")
 	second.wants(t, 0, "data@s1", "snapshot", "list", "data")
 	first.wants(t, 0, "it will keep 1 snapshots instead of 3", "replicate", "show", "data")
+}
+
+// TestConditionalDeletion checks that a deletion which states the contents spares a snapshot that has taken the name.
+func TestConditionalDeletion(t *testing.T) {
+	s := startSite(t)
+	s.do("disk create data --size 1MiB")
+	s.do("disk create log --size 1MiB")
+	s.do("snapshot create data,log --name s")
+	meant, err := s.client().Snapshot(t.Context(), "data", "s")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.do("disk rename data old")
+	s.do("disk rename log data")
+	ctx := api.IfVersion(t.Context(), meant.Contents)
+	if err := s.client().DeleteSnapshot(ctx, "data", "s"); !api.IsKind(err, api.InUse) {
+		t.Errorf("the deletion of another disk's snapshot returns %v", err)
+	}
+	s.do("snapshot show data@s")
+	if err := s.client().DeleteSnapshot(ctx, "old", "s"); err != nil {
+		t.Error(err)
+	}
 }

@@ -353,7 +353,8 @@ func pruneReplica(ctx context.Context, remote *api.Client, name string, keep int
 		if slices.ContainsFunc(spared, func(y api.Snapshot) bool { return y.Name == x.Name }) {
 			continue
 		}
-		if err := remote.DeleteSnapshot(ctx, name, x.Name); err != nil && errorKind(err) != api.InUse && errorKind(err) != api.NotFound {
+		err := remote.DeleteSnapshot(api.IfVersion(ctx, x.Contents), name, x.Name) // after a takeover, another disk can take the name
+		if err != nil && errorKind(err) != api.InUse && errorKind(err) != api.NotFound {
 			return err
 		}
 	}

@@ -119,7 +119,7 @@ func callOf(ctx context.Context) *call {
 	return c
 }
 
-// IfVersion returns the version of a target on which the request in ctx depends, or "". See api.IfVersion.
+// IfVersion returns the version of a target or snapshot on which the request in ctx depends, or "". See api.IfVersion.
 func IfVersion(ctx context.Context) string {
 	if c := callOf(ctx); c != nil {
 		return c.version
