@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -64,9 +63,7 @@ func (n *Node) AwaitApplied() {
 }
 
 func sortedKeys[V any](m map[placement.LinkID]V) []placement.LinkID {
-	return slices.SortedFunc(maps.Keys(m), func(a, b placement.LinkID) int {
-		return cmp.Or(cmp.Compare(a.GMap, b.GMap), cmp.Compare(a.Position, b.Position))
-	})
+	return slices.SortedFunc(maps.Keys(m), placement.LinkID.Compare)
 }
 
 // setPeers passes the list of nodes to the transport if it has changed.

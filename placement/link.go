@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"fmt"
 	"math/bits"
 )
@@ -18,6 +19,11 @@ type Server = NodeID
 type LinkID struct{ GMap, Position uint32 }
 
 func (l LinkID) String() string { return fmt.Sprintf("%d.%d", l.GMap, l.Position) }
+
+// Compare orders links by GMap, and then by Position. It returns -1, 0 or 1.
+func (l LinkID) Compare(other LinkID) int {
+	return cmp.Compare(uint64(l.GMap)<<32|uint64(l.Position), uint64(other.GMap)<<32|uint64(other.Position))
+}
 
 // Member is the number of a member's slot in a link. Initially, slot 0 holds the member that is meant to be
 // the head (the head candidate), and the other slots hold its successors on the ring.

@@ -248,7 +248,7 @@ func (b *Brick) closeGaps(x *limits) {
 		all = append(all, header{Type: typeSyncPoint, Link: id.link, Bucket: id.bucket, Ver: g.Ver, Seq: 1})
 	}
 	slices.SortFunc(all, func(x, y header) int {
-		return cmp.Or(compareLinks(x.Link, y.Link), cmp.Compare(x.Bucket, y.Bucket))
+		return cmp.Or(x.Link.Compare(y.Link), cmp.Compare(x.Bucket, y.Bucket))
 	})
 	for i := range all {
 		b.applyOwn(&all[i])

@@ -282,7 +282,7 @@ func (b *Brick) saveProgress(batch *pebble.Batch, applied journal.LSN) error {
 	o.dirty = o.dirty[:0]
 	o.mu.Unlock()
 	slices.SortFunc(all, func(x, y now) int {
-		return cmp.Or(compareLinks(x.l.link, y.l.link), cmp.Compare(x.l.bucket, y.l.bucket))
+		return cmp.Or(x.l.link.Compare(y.l.link), cmp.Compare(x.l.bucket, y.l.bucket))
 	})
 	for _, x := range all {
 		if err := x.l.set(batch, x.value); err != nil {

@@ -126,7 +126,7 @@ func (s *Super) encode() []byte {
 	b = le.AppendUint32(b, s.Server)
 	b = le.AppendUint32(b, s.Incarnation)
 	b = le.AppendUint32(b, uint32(len(s.Links)))
-	for _, id := range slices.SortedFunc(maps.Keys(s.Links), compareLinks) {
+	for _, id := range slices.SortedFunc(maps.Keys(s.Links), LinkID.Compare) {
 		b = le.AppendUint32(b, id.GMap)
 		b = le.AppendUint32(b, id.Position)
 		b = le.AppendUint64(b, s.Links[id].Ver)
@@ -148,10 +148,6 @@ func (s *Super) encode() []byte {
 	}
 	le.PutUint32(b[12:], uint32(len(b)+4))
 	return le.AppendUint32(b, crc32.Checksum(b, castagnoli))
-}
-
-func compareLinks(x, y LinkID) int {
-	return cmp.Or(cmp.Compare(x.GMap, y.GMap), cmp.Compare(x.Position, y.Position))
 }
 
 // parseSuper decodes one copy. It returns ErrNewer for an unknown format and ErrCorrupt for a damaged copy.

@@ -116,10 +116,6 @@ func linkOf(i *layout.Link, m placement.Member) linkView {
 	return linkView{id: i.ID, nodes: i.Nodes, self: m, brick: i.Bricks[m], config: i.Config, filling: i.Filling, fenced: i.Fenced.Has(m)}
 }
 
-func compareLinks(a, b placement.LinkID) int {
-	return cmp.Or(cmp.Compare(a.GMap, b.GMap), cmp.Compare(a.Position, b.Position))
-}
-
 // apply makes v the current view. Operations that are admitted afterwards are checked against v. Operations
 // that were admitted earlier continue; a barrier is the way to wait for them.
 func (s *Server) apply(v *view) {
@@ -235,7 +231,7 @@ func (s *Server) addMember(st *store, v *linkView) *linkMember {
 	delete(st.kept, v.id)
 	s.members[v.id] = append(slices.Clone(s.members[v.id]), l)
 	s.order = append(slices.Clone(s.order), l)
-	slices.SortFunc(s.order, func(a, b *linkMember) int { return compareLinks(a.id, b.id) })
+	slices.SortFunc(s.order, func(a, b *linkMember) int { return a.id.Compare(b.id) })
 	s.updateRoute(v.id)
 	return l
 }

@@ -172,7 +172,7 @@ func (s *Server) barrierAnswered(q *barrierRequest, a *answer) {
 // have answered, with the lowest version among the answers. A member whose brick is not open gives no answer.
 // If that member is in sync, its link is not returned, because its records in doubt may still be committed.
 func (v *view) answered(by []answer) (links []LinkVer) {
-	slices.SortFunc(by, func(a, b answer) int { return cmp.Or(compareLinks(a.Link, b.Link), cmp.Compare(a.Ver, b.Ver)) })
+	slices.SortFunc(by, func(a, b answer) int { return cmp.Or(a.Link.Compare(b.Link), cmp.Compare(a.Ver, b.Ver)) })
 	for i, x := range by {
 		if i > 0 && by[i-1].Link == x.Link {
 			continue

@@ -167,7 +167,7 @@ func (s *Server) leftBehind(st *store, v *view) (left []placement.LinkID) {
 			known = append(known, id)
 		}
 	}
-	slices.SortFunc(known, compareLinks)
+	slices.SortFunc(known, placement.LinkID.Compare)
 	marks := st.Super().Links
 	for _, id := range known {
 		if v.onBrick(id, st.number) == nil && v.version(id) > marks[id].Ver {

@@ -89,6 +89,6 @@ func (s *Server) released(st *store, v *view) (links []placement.LinkID) {
 			links = append(links, id)
 		}
 	}
-	slices.SortFunc(links, compareLinks)
+	slices.SortFunc(links, placement.LinkID.Compare)
 	return links
 }

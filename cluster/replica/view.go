@@ -138,7 +138,7 @@ func (l *linkView) same(o *linkView) bool {
 // members returns the views of this node's members of a link. There are two while the link moves between
 // bricks, and otherwise at most one.
 func (v *view) members(id placement.LinkID) []linkView {
-	from, _ := slices.BinarySearchFunc(v.links, id, func(l linkView, id placement.LinkID) int { return compareLinks(l.id, id) })
+	from, _ := slices.BinarySearchFunc(v.links, id, func(l linkView, id placement.LinkID) int { return l.id.Compare(id) })
 	to := from
 	for to < len(v.links) && v.links[to].id == id {
 		to++

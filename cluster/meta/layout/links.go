@@ -176,7 +176,7 @@ func (s *Layout) LinksOf(id placement.NodeID) (out []placement.LinkID) {
 			out = append(out, l)
 		}
 	}
-	slices.SortFunc(out, compareLinks)
+	slices.SortFunc(out, placement.LinkID.Compare)
 	return out
 }
 
@@ -241,15 +241,11 @@ func (s *Layout) LinkBricks(id placement.LinkID) []placement.Brick {
 	return out
 }
 
-func compareLinks(a, b placement.LinkID) int {
-	return cmp.Compare(uint64(a.GMap)<<32|uint64(a.Position), uint64(b.GMap)<<32|uint64(b.Position))
-}
-
 // ByLink sorts the keys of a table by gmap and position.
 type ByLink struct{}
 
 // Compare implements table.Order.
-func (ByLink) Compare(a, b placement.LinkID) int { return compareLinks(a, b) }
+func (ByLink) Compare(a, b placement.LinkID) int { return a.Compare(b) }
 
 // Versions returns the sum of the versions of a placement's links. Versions only rise, so an unchanged sum
 // means that no version has changed.

@@ -72,7 +72,7 @@ func (s *Layout) PartsOn(id placement.NodeID, brick uint32) []placement.LinkID {
 // UnionOfLinks returns the sorted links that are in either list. It may modify a.
 func UnionOfLinks(a, b []placement.LinkID) []placement.LinkID {
 	all := append(a, b...)
-	slices.SortFunc(all, compareLinks)
+	slices.SortFunc(all, placement.LinkID.Compare)
 	return slices.Compact(all)
 }
 
