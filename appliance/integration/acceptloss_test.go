@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"petal/appliance/api"
 	"petal/target/initiator"
@@ -34,11 +35,15 @@ type lossReport struct {
 
 func (d *demo) awaitLoss(what string, ok func(lossReport) bool) (r lossReport) {
 	d.t.Helper()
-	eventually(d.t, healLimit, what, func() bool {
+	for began := time.Now(); ; backOff(began) {
 		r = lossReport{}
-		return json.Unmarshal([]byte(d.at(1, "cluster", "status", "--json").stdout), &r) == nil && ok(r)
-	})
-	return r
+		if json.Unmarshal([]byte(d.at(1, "cluster", "status", "--json").stdout), &r) == nil && ok(r) {
+			return r
+		}
+		if time.Since(began) > healLimit {
+			d.t.Fatalf("not within %v: %s: %+v", healLimit, what, r)
+		}
+	}
 }
 
 // TestAcceptLoss corrupts a block of a mirror on one node and loses the node with its other copy, together with a part of a
@@ -56,18 +61,26 @@ func TestAcceptLoss(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	pid := d.pidOf(2)
-	syscall.Kill(pid, syscall.SIGTERM) // it destages the blocks, and forgets its cache
-	eventually(t, healLimit, "n2 stops", func() bool { return syscall.Kill(pid, 0) != nil })
-	holds := func(node int, offset uint64) bool {
-		text, _ := os.ReadFile(filepath.Join(d.dir, fmt.Sprint("n", node), "brick", "data", "00000000"))
-		return bytes.Contains(text, content(offset))
-	}
-	for offset := uint64(0); offset < size; offset += every { // those that n1 does not have stay lost
-		if holds(2, offset) {
-			flipBit(t, filepath.Join(d.dir, "n2", "brick", "data"), content(offset))
-			damaged = append(damaged, api.LostRange{Offset: offset, Length: 4096})
+	// A member destages a write only when it knows of the commit. If n3 did not know, n2 would copy the block again at its return.
+	var stored [3][]uint64
+	eventually(t, healLimit, "both copies of each block are in the data files", func() bool {
+		for i := range stored {
+			text, _ := os.ReadFile(filepath.Join(d.dir, fmt.Sprint("n", i+1), "brick", "data", "00000000"))
+			stored[i] = nil
+			for offset := uint64(0); offset < size; offset += every {
+				if bytes.Contains(text, content(offset)) {
+					stored[i] = append(stored[i], offset)
+				}
+			}
 		}
+		return len(slices.Concat(stored[:]...)) == 2*size/every
+	})
+	pid := d.pidOf(2)
+	syscall.Kill(pid, syscall.SIGTERM) // it forgets its cache
+	eventually(t, healLimit, "n2 stops", func() bool { return syscall.Kill(pid, 0) != nil })
+	for _, offset := range stored[1] { // those that n1 does not have stay lost
+		flipBit(t, filepath.Join(d.dir, "n2", "brick", "data"), content(offset))
+		damaged = append(damaged, api.LostRange{Offset: offset, Length: 4096})
 	}
 	d.play("start", 2)
 	d.awaitHealthy()
