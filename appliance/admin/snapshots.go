@@ -183,11 +183,15 @@ func (a snapshots) DeleteSnapshot(ctx context.Context, disk, name string) error 
 		if d == nil {
 			return apierr.NoDisk(disk)
 		}
-		if x := s.Snapshot(d.ID, name); x != nil && transfer.ContentsID(x) != meant {
+		x := s.Snapshot(d.ID, name)
+		if x == nil {
+			return apierr.NoSnapshot(disk, name)
+		}
+		if transfer.ContentsID(x) != meant {
 			return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("snapshot %s@%s does not have the contents that the request states", disk, name),
 				Advice: "another snapshot has taken its name; list the snapshots again"}
 		}
-		ctx = meta.BindNames(ctx, d)
+		ctx = meta.BindSnapshot(ctx, d, x)
 	}
 	return a.commit(ctx, a.node.Snapshots().Delete(ctx, disk, name), "snapshot deleted", "disk", disk, "name", name)
 }

@@ -58,7 +58,7 @@ func deleteSurplus(t *job.Task, node *cluster.Node, disk meta.ID) error {
 		if len(list) == 0 {
 			return nil
 		}
-		if err := node.Snapshots().Delete(meta.BindNames(t.Context(), d), d.Name, list[0].Name); errors.Is(err, change.ErrNotFound) {
+		if err := node.Snapshots().Delete(meta.BindSnapshot(t.Context(), d, list[0]), d.Name, list[0].Name); errors.Is(err, change.ErrNotFound) {
 			return job.ErrInterrupted
 		} else if err != nil {
 			return err

@@ -24,12 +24,18 @@ func BindNames(ctx context.Context, to ...*disks.Disk) context.Context {
 	return context.WithValue(ctx, boundKey{}, bound)
 }
 
+// BindSnapshot is like BindNames, but also binds the name of a snapshot of d.
+func BindSnapshot(ctx context.Context, d *disks.Disk, x *disks.Snapshot) context.Context {
+	name := &metapb.BoundName{Name: d.Name, Disk: d.ID[:], Snapshot: x.Name, Cut: x.Cut[:]}
+	return context.WithValue(ctx, boundKey{}, append(slices.Clone(boundNames(ctx)), name))
+}
+
 func boundNames(ctx context.Context) []*metapb.BoundName {
 	bound, _ := ctx.Value(boundKey{}).([]*metapb.BoundName)
 	return bound
 }
 
-// CheckNames returns change.ErrInUse if a name that the context binds means another disk in s.
+// CheckNames returns change.ErrInUse if a name that the context binds means another disk or snapshot in s.
 func (s *State) CheckNames(ctx context.Context) error { return s.checkNames(boundNames(ctx)) }
 
 // Prepare gives cmd the caller and the bound names of the context, and returns the error of CheckNames. Apply checks the
@@ -46,9 +52,17 @@ func (s *State) Prepare(ctx context.Context, cmd *metapb.Command) error {
 
 func (s *State) checkNames(bound []*metapb.BoundName) error {
 	for _, b := range bound {
-		if d := s.Disk(b.Name); d != nil && !bytes.Equal(d.ID[:], b.Disk) {
+		d := s.Disk(b.Name)
+		if d == nil {
+			continue
+		}
+		if !bytes.Equal(d.ID[:], b.Disk) {
 			return change.Refuse(change.ErrInUse, disks.DiskThing(b.Name), "another disk has taken this name while the command was running",
 				"check the names with `petal disk list` before you repeat the command")
+		}
+		if x := s.Snapshot(d.ID, b.Snapshot); x != nil && !bytes.Equal(x.Cut[:], b.Cut) {
+			return change.Refuse(change.ErrInUse, disks.SnapshotThing(b.Name, b.Snapshot), "another snapshot has taken this name while the command was running",
+				"check the names with `petal snapshot list` before you repeat the command")
 		}
 	}
 	return nil

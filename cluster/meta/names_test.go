@@ -32,3 +32,21 @@ func TestNameTakenBeforeApply(t *testing.T) {
 		t.Errorf("with older nodes: %v, and the command is %v", err, cmd)
 	}
 }
+
+// TestSnapshotNameTakenBeforeApply checks a deletion whose proposer has not yet seen that another snapshot has taken the name.
+func TestSnapshotNameTakenBeforeApply(t *testing.T) {
+	seen := With(t, ClusterOf(t, 1), SizedDisk("a", 1, 1<<20))
+	seen = MustCut(t, seen, "a", &metapb.CutDisk{Snapshot: "old"}, 1)
+	seen = MustCut(t, seen, "a", &metapb.CutDisk{Snapshot: "new"}, 2)
+	d, cmd := seen.Disk("a"), meta.Command(&metapb.DeleteSnapshot{Disk: "a", Name: "old"})
+	if err := seen.Prepare(meta.BindSnapshot(t.Context(), d, seen.Snapshot(d.ID, "old")), cmd); err != nil {
+		t.Fatal(err)
+	}
+	if With(t, seen, cmd).Snapshot(d.ID, "old") != nil {
+		t.Error("the snapshot that was meant has not been deleted")
+	}
+	renamed := With(t, seen, meta.Command(&metapb.RenameSnapshot{Disk: "a", Name: "old", To: "kept"}))
+	Refused(t, renamed, cmd, change.ErrNotFound)
+	taken := With(t, renamed, meta.Command(&metapb.RenameSnapshot{Disk: "a", Name: "new", To: "old"}))
+	Refused(t, taken, cmd, change.ErrInUse, "another snapshot")
+}

@@ -115,7 +115,7 @@ func (m *Manager) prune(t *job.Task, s *meta.State, x *plans.Schedule, zone *tim
 func (m *Manager) delete(t *job.Task, s *meta.State, x *disks.Snapshot) error {
 	d := s.DiskByID(x.Disk)
 	cmd := meta.Command(&metapb.DeleteSnapshot{Disk: d.Name, Name: x.Name})
-	if err := m.c.State().Prepare(meta.BindNames(context.Background(), d), cmd); err != nil {
+	if err := m.c.State().Prepare(meta.BindSnapshot(context.Background(), d, x), cmd); err != nil {
 		return err
 	}
 	_, err := m.propose(t, cmd)

@@ -7923,7 +7923,7 @@ type Command struct {
 	// Event.caller, so it never makes a command too new for a cluster: proposers omit it instead.
 	Caller        string       `protobuf:"bytes,101,opt,name=caller,proto3" json:"caller,omitempty"`
 	Keeps         bool         `protobuf:"varint,740,opt,name=keeps,proto3" json:"keeps,omitempty"` // copies that the command takes out of their links become KeptCopies; since petal 0.4
-	Names         []*BoundName `protobuf:"bytes,790,rep,name=names,proto3" json:"names,omitempty"`  // the command is refused if one of these names means another disk; since petal 0.4
+	Names         []*BoundName `protobuf:"bytes,790,rep,name=names,proto3" json:"names,omitempty"`  // the command is refused if one of these names means something else; since petal 0.4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9617,11 +9617,13 @@ func (*Command_ReplaceNode) isCommand_Kind() {}
 
 func (*Command_AdvanceConversion) isCommand_Kind() {}
 
-// BoundName tells which disk the proposer of a command means by a name.
+// BoundName tells which disk, and optionally which of its snapshots, the proposer of a command means by a name.
 type BoundName struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Disk          []byte                 `protobuf:"bytes,2,opt,name=disk,proto3" json:"disk,omitempty"`
+	Snapshot      string                 `protobuf:"bytes,3,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Cut           []byte                 `protobuf:"bytes,4,opt,name=cut,proto3" json:"cut,omitempty"` // of the snapshot
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9666,6 +9668,20 @@ func (x *BoundName) GetName() string {
 func (x *BoundName) GetDisk() []byte {
 	if x != nil {
 		return x.Disk
+	}
+	return nil
+}
+
+func (x *BoundName) GetSnapshot() string {
+	if x != nil {
+		return x.Snapshot
+	}
+	return ""
+}
+
+func (x *BoundName) GetCut() []byte {
+	if x != nil {
+		return x.Cut
 	}
 	return nil
 }
@@ -18241,10 +18257,12 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06caller\x18e \x01(\tR\x06caller\x12\x15\n" +
 	"\x05keeps\x18\xe4\x05 \x01(\bR\x05keeps\x12,\n" +
 	"\x05names\x18\x96\x06 \x03(\v2\x15.petal.meta.BoundNameR\x05namesB\x06\n" +
-	"\x04kind\"3\n" +
+	"\x04kind\"a\n" +
 	"\tBoundName\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
-	"\x04disk\x18\x02 \x01(\fR\x04disk\"\x8d\x02\n" +
+	"\x04disk\x18\x02 \x01(\fR\x04disk\x12\x1a\n" +
+	"\bsnapshot\x18\x03 \x01(\tR\bsnapshot\x12\x10\n" +
+	"\x03cut\x18\x04 \x01(\fR\x03cut\"\x8d\x02\n" +
 	"\x04Init\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1b\n" +
