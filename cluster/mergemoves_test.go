@@ -1,9 +1,11 @@
 package cluster
 
 import (
+	"bytes"
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -11,6 +13,9 @@ import (
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/volume/volumetest"
 	"petal/cluster/wire"
 	"petal/placement"
 	"petal/tools/testenv"
@@ -151,14 +156,47 @@ func repliesToMovesAreLost(t *testing.T) {
 }
 
 // TestCorruptBlockInAMoveInDoubt checks that a block survives if it is corrupt on all members that commit its move, while the
-// member with the good copy fails.
+// member with the good copy fails. Each case says what happens until that member is back.
 func TestCorruptBlockInAMoveInDoubt(t *testing.T) {
-	for _, head := range []bool{false, true} {
-		t.Run(fmt.Sprint("head-", head), func(t *testing.T) { virtual(t, func(t *testing.T) { corruptBlockInAMoveInDoubt(t, head) }) })
+	for name, bringBack := range map[string]func(d *modelled, good int){
+		"nothing": func(d *modelled, good int) { d.start(good) },
+		"the others restart": func(d *modelled, good int) {
+			<-time.After(5 * time.Second) // virtual time, in which the move is committed and destaged
+			others := []int{(good + 1) % 3, (good + 2) % 3}
+			for _, i := range others {
+				d.kill(i)
+			}
+			d.open(others[0])
+			d.start(others[1])
+			d.leased(others[0])
+			d.start(good)
+		},
+		"space runs short": func(d *modelled, good int) {
+			d.mergeWithout(good)
+			<-time.After(time.Minute) // virtual time, in which the merge would end and the wait is reported
+			if s := d.nodes[0].State(); !strings.Contains(fmt.Sprint(d.nodes[0].Jobs().Status()), "may have a good copy") {
+				d.t.Errorf("the merge does not say what it waits for; pending merges: %v", s.Merges(s.Family(d.family)))
+			}
+			d.start(good)
+		},
+		"its answers are lost": func(d *modelled, good int) {
+			d.net.lose(func(from, _ placement.NodeID, m *wire.Message) bool {
+				return m.Kind == wire.Fetched && int(from) == good+1
+			})
+			d.start(good)
+			<-time.After(10 * time.Second) // virtual time, in which the member would rejoin
+			d.net.lose(nil)
+		},
+	} {
+		for _, head := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, ", head-", head), func(t *testing.T) {
+				virtual(t, func(t *testing.T) { corruptBlockInAMoveInDoubt(t, head, bringBack) })
+			})
+		}
 	}
 }
 
-func corruptBlockInAMoveInDoubt(t *testing.T, head bool) {
+func corruptBlockInAMoveInDoubt(t *testing.T, head bool, bringBack func(d *modelled, good int)) {
 	const size = placement.ChunkSize
 	d := newModelled(t, 3, "mirror3", size, 0)
 	d.snapshot("one")
@@ -186,8 +224,27 @@ func corruptBlockInAMoveInDoubt(t *testing.T, head bool) {
 	d.kill(good)
 	d.net.lose(nil)
 	d.without(good)
-	d.start(good)
+	bringBack(d, good)
 	d.hasEpochs(2)
 	d.whole(0)
 	d.holds("data", d.want)
+}
+
+// TestMergeAtTheEndOfTheLargestDisk checks that a merge reaches every offset that a disk can have.
+func TestMergeAtTheEndOfTheLargestDisk(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		const size, last = placement.ChunkSize, disks.MaxDiskSize - placement.ChunkSize
+		d := newModelled(t, 3, "mirror3", size, 0)
+		d.propose(&metapb.UpdateDisk{Name: "data", Size: new(uint64(disks.MaxDiskSize))})
+		d.snapshot("one")
+		d.must(<-volumetest.Write(d.volume(0, "data"), last, d.want, false))
+		d.snapshot("two")
+		d.deleteSnapshots("one")
+		d.hasEpochs(2)
+		d.takes(3*2*size, 0)
+		d.nodes[0].cache.Clear()
+		if r := <-volumetest.Read(d.volume(0, "data"), last, size); r.Err != nil || !bytes.Equal(r.Data, d.want) {
+			t.Errorf("the last chunk is lost: %v", r.Err)
+		}
+	})
 }

@@ -55,8 +55,8 @@ func (s ShardSet) All() iter.Seq[int] { return Mask(s).All() }
 // the methods Seals, DataShards and ParityShards.
 const MaxFamily Family = 1<<30 - 1
 
-// Seals returns a derived family number, which bricks use only to count the sealed blocks of f. No chunks are
-// stored under it.
+// Seals returns a derived family number, under which bricks count the sealed blocks of f. No chunks are stored
+// under it.
 func (f Family) Seals() Family { return f | 1<<30 }
 
 // DataShards returns the family under which bricks keep the data shards of f.

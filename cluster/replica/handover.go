@@ -30,7 +30,7 @@ func (l *linkMember) handOver(e *link.Effect) bool {
 		return false
 	}
 	for ; out != 0; out = out.Without(out.First()) {
-		marks, err := l.marksOf(out.First(), e.Bucket, nil)
+		marks, err := l.marksAfter(placement.Key{}, out.First(), e.Bucket, nil)
 		for err == nil && len(marks) > 0 {
 			n := min(len(marks), marksMax)
 			if !l.sendOthers(e, out.First(), marks[:n]) {
@@ -179,7 +179,7 @@ func parseMarks(m *wire.Message, skip int) (marks []brick.Mark, ok bool) {
 	ok = true
 	err := wire.ParseMarks(m.Body[skip:], func(x wire.Mark) bool {
 		marks = append(marks, brick.Mark{Key: x.Key, Bucket: m.Bucket, Mask: x.Mask})
-		ok = placement.BucketOf(x.Key.Family, x.Key.Chunk) == m.Bucket && len(marks) <= marksMax
+		ok = placement.BucketOf(x.Key.Family.Disks(), x.Key.Chunk) == m.Bucket && len(marks) <= marksMax
 		return ok
 	})
 	return marks, ok && err == nil

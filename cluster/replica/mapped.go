@@ -59,6 +59,10 @@ func (st *store) mapped(d *diskView, links *placement.Positions, key placement.K
 		l := d.member(b)
 		return l != nil && l.store == st && links.Has(d.gmap.Position(b))
 	}
+	if q.missedMoves {
+		list, err = st.listMissedMoves(d, links, key, last)
+		return list, false, err
+	}
 	if len(d.over) > 0 {
 		key.Node = d.into
 		err = st.Covered(key, d.over, last, !q.zeros, func(c placement.Chunk, m placement.Mask) bool {
@@ -156,6 +160,8 @@ type mappedQuery struct {
 	epochs []placement.Epoch // the epochs to search: a prefix of the disk's lineage
 	layers int               // number of epochs whose references are included
 	zeros  bool              // include zeroed blocks
+
+	missedMoves bool // see MissedMoves; the other fields are then zero
 }
 
 // since returns a query for the disk's epochs that are younger than the given epoch, or for all its epochs if
@@ -164,6 +170,8 @@ func (d *diskView) since(epoch placement.Epoch) (mappedQuery, bool) {
 	switch {
 	case d == nil:
 		return mappedQuery{}, true
+	case epoch == MissedMoves:
+		return mappedQuery{missedMoves: true}, true
 	case epoch == 0:
 		return mappedQuery{epochs: d.lineage, layers: len(d.lineage)}, true
 	}

@@ -1,16 +1,18 @@
 package replica
 
 import (
-	"slices"
-
 	"petal/cluster/brick"
 	"petal/cluster/link"
+	"petal/cluster/meta/change"
 	"petal/placement"
 )
 
 // A move does not read its blocks. If a member fails while one is in flight, that member may have the only good copy of a
 // block, which its sync point would declare obsolete. The head therefore reads such chunks first, and repairs them from the
 // rejoining member. See docs/internals/protocol.md, Why a move needs complete members.
+//
+// The survivors record a missed move as a second pair of marks, under a family that holds no chunks. These notes are
+// durable, are handed over and are dropped like all marks, and come last in the list of their bucket.
 
 // missedMove is a move that was in flight when a member fell out of sync.
 type missedMove struct {
@@ -19,11 +21,33 @@ type missedMove struct {
 	mask  placement.Mask
 }
 
-// noteMissedMove remembers a move, and forgets those whose merges have ended. The mutex is held.
-func (l *linkMember) noteMissedMove(r *brick.Record) {
-	v, move := l.s.view.Load(), missedMove{r.Key, r.Child, r.Mask}
-	over := func(x missedMove) bool { return x == move || !v.merging(x.key, x.child) }
-	l.missedMoves = append(slices.DeleteFunc(l.missedMoves, over), move)
+// marksFor returns the marks for a member that may have missed a record.
+func (v *view) marksFor(r *brick.Record) []brick.Mark {
+	marks := changedBy(r)
+	if r.Kind == brick.Move && change.MissedMoves.In(v.release) {
+		for _, m := range changedBy(r) {
+			m.Key.Family = m.Key.Family.Seals()
+			marks = append(marks, m)
+		}
+	}
+	return marks
+}
+
+// notesMove reports whether a mark is the note of a missed move, and names no missing blocks.
+func notesMove(m brick.Mark) bool { return m.Key.Family > placement.MaxFamily }
+
+// missedMoves returns the moves of a bucket that a member has missed, unless their merges have ended. It may block on the drive.
+func (l *linkMember) missedMoves(of placement.Member, bucket placement.Bucket) (moves []missedMove, err error) {
+	notes, err := l.marksAfter(placement.Key{Family: placement.MaxFamily + 1}, of, bucket, nil)
+	for i := 1; i < len(notes); i++ {
+		child, parent := notes[i-1].Key, notes[i].Key
+		x := missedMove{parent, child.Node, notes[i].Mask}
+		x.key.Family = parent.Family.Disks()
+		if child.Family == parent.Family && child.Chunk == parent.Chunk && l.s.view.Load().merging(x.key, x.child) {
+			moves = append(moves, x)
+		}
+	}
+	return moves, err
 }
 
 // merging reports whether the epoch of a key still has the given child. Until the merge ends, a read of both epochs has the same
@@ -36,28 +60,71 @@ func (v *view) merging(parent placement.Key, child placement.Epoch) bool {
 	return f != nil && f.Keeps(child) && f.Epoch(child).Parent == parent.Node
 }
 
-// verifyMissedMoves verifies the missed moves in the bucket of a sync point, and then calls done without the mutex.
-// The mutex is held.
+// MissedMoves can be the argument "since" of Mapped, for a merge that empties its child. Mapped then lists the blocks of the moves that
+// an absent member has missed. It needs change.MissedMoves.
+const MissedMoves placement.Epoch = 1 << 30
+
+// listMissedMoves is Mapped with MissedMoves, for the links on this brick. The list has no particular order.
+func (st *store) listMissedMoves(d *diskView, links *placement.Positions, from placement.Key, last placement.Chunk) (list []MappedChunk, _ error) {
+	found := map[placement.Chunk]placement.Mask{}
+	for bucket := range placement.Bucket(placement.Buckets) {
+		l := d.member(bucket)
+		if l == nil || l.store != st || !links.Has(d.gmap.Position(bucket)) {
+			continue
+		}
+		l.lock()
+		absent := l.slots() &^ (l.m.Config().InSync | l.m.Config().Blank)
+		l.unlockAndRun()
+		for ; absent != 0; absent = absent.Without(absent.First()) {
+			moves, err := l.missedMoves(absent.First(), bucket)
+			if err != nil {
+				return nil, err
+			}
+			for _, x := range moves {
+				if x.key.Family == from.Family && x.key.Node == d.into && from.Chunk <= x.key.Chunk && x.key.Chunk <= last {
+					found[x.key.Chunk] |= x.mask
+				}
+			}
+		}
+	}
+	for c, mask := range found {
+		list = append(list, MappedChunk{c, mask})
+	}
+	return list, nil
+}
+
+// verifyMissedMoves verifies the missed moves in the bucket of a sync point, and then calls done. It does not call done if a bad block
+// may be repaired by a later attempt; the join then times out. The mutex is not held.
 func (l *linkMember) verifyMissedMoves(e *link.Effect, done func()) {
-	for _, x := range l.missedMoves {
-		if placement.BucketOf(x.key.Family, x.key.Chunk) == e.Bucket && !e.Blank && l.s.view.Load().merging(x.key, x.child) {
-			then := done
+	moves, err := l.missedMoves(e.Member, e.Bucket)
+	if err != nil {
+		return // the brick has failed, which stops this member
+	}
+	for _, x := range moves {
+		if then := done; !e.Blank {
 			done = func() { l.verifyMove(x, e, then) }
 		}
 	}
-	l.afterUnlock = append(l.afterUnlock, done)
+	done()
 }
 
 // verifyMove reads the blocks of a move, and repairs the bad ones from the member that is rejoining.
 func (l *linkMember) verifyMove(x missedMove, e *link.Effect, done func()) {
+	r := &repair{l: l, key: x.key, child: x.child, toAsk: placement.Members(0).With(e.Member), ver: e.Ver}
+	r.done = func() {
+		l.runLocked(func() {
+			if !r.interrupted || !l.moveOutage.Passing(true, l.s.now(), l.s.c.Times.Current()) {
+				l.afterUnlock = append(l.afterUnlock, done)
+			}
+		})
+	}
 	op := &brick.ReadOp{Family: x.key.Family, Lineage: []placement.Epoch{x.key.Node}, Chunk: x.key.Chunk, Count: placement.BlocksPerChunk, Raw: true}
 	op.Done = func(*brick.ReadOp) {
 		bad, _ := op.Bad() // any other error means that the brick has failed, which stops this member
 		op.Bufs.Release()
 		l.runLocked(func() {
 			l.repairs++
-			r := &repair{l: l, key: x.key, child: x.child, bad: bad & x.mask, toAsk: placement.Members(0).With(e.Member),
-				watch: l.watch(x.key.Family), ver: e.Ver, done: done}
+			r.bad, r.watch = bad&x.mask, l.watch(x.key.Family)
 			r.next()
 		})
 	}

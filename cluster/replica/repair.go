@@ -34,6 +34,8 @@ type repair struct {
 	watch *Watch
 	ver   uint64
 	done  func()
+
+	interrupted bool // a request, a drive or an append has failed, so another attempt may repair more
 }
 
 func (l *linkMember) repair(key placement.Key, bad placement.Mask, done func()) {
@@ -68,6 +70,7 @@ func (x *repair) receive(f *fetch) {
 	l := x.l
 	l.lock()
 	defer l.unlockAndRun()
+	x.interrupted = x.interrupted || f.status != wire.OK || f.driveFailed
 	if f.status != wire.OK || f.data == 0 || f.data&x.watch.written[x.key] != 0 || !x.current() {
 		x.next()
 		return
@@ -79,6 +82,8 @@ func (x *repair) receive(f *fetch) {
 		r.Buf.Release()
 		if err == nil {
 			l.s.repaired.Add(uint64(r.Mask.Len()))
+		} else {
+			x.interrupted = true
 		}
 		l.runLocked(x.next)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/link"
+	"petal/cluster/times"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -16,11 +17,7 @@ const marksMax = 4096
 // addMarks handles link.EffectMark. The given members lack a record, but the record's journal entry does not list
 // them as excluded. addMarks durably marks the record's blocks for these members (R7, R8).
 func (l *linkMember) addMarks(r link.Record, members placement.Members) {
-	rec := l.tasks[r.Ref-1].rec
-	if rec.Kind == brick.Move {
-		l.noteMissedMove(rec)
-	}
-	l.store.AddMarks(l.id, members, changedBy(rec), l.ver, func(err error) {
+	l.store.AddMarks(l.id, members, l.s.view.Load().marksFor(l.tasks[r.Ref-1].rec), l.ver, func(err error) {
 		if err != nil {
 			return // the brick has failed, which will stop this member
 		}
@@ -85,7 +82,9 @@ func (l *linkMember) sendSyncPoint(e link.Effect) {
 	// First store durably that the records up to e.Stamp are committed here. Otherwise this member could mistake
 	// them for a tail after a crash. It would then discard them if the rejoining member, which lacks them, had
 	// meanwhile become the head.
-	l.storeSyncStamp(&e, func() { l.verifyMissedMoves(&e, func() { l.finishSyncPoint(&e, marks, how) }) })
+	l.storeSyncStamp(&e, func() {
+		l.afterUnlock = append(l.afterUnlock, func() { l.verifyMissedMoves(&e, func() { l.finishSyncPoint(&e, marks, how) }) })
+	})
 }
 
 // copyScope selects the blocks that a sync point lists. Each value includes the preceding ones.
@@ -104,7 +103,8 @@ func (l *linkMember) finishSyncPoint(e *link.Effect, marks []brick.Mark, how cop
 	var keep []brick.Mark
 	var err error
 	if how != scopeRecent {
-		marks, err = l.marksOf(e.Member, e.Bucket, marks)
+		marks, err = l.marksAfter(placement.Key{}, e.Member, e.Bucket, marks)
+		marks = slices.DeleteFunc(marks, notesMove)
 	}
 	if err == nil && how > scopeMarked {
 		marks, keep, err = l.allBlocks(e.Bucket, how == scopeAll, marks)
@@ -124,9 +124,8 @@ func (l *linkMember) finishSyncPoint(e *link.Effect, marks []brick.Mark, how cop
 	})
 }
 
-// marksOf appends the brick's marks for one member and bucket to marks.
-func (l *linkMember) marksOf(to placement.Member, bucket placement.Bucket, marks []brick.Mark) ([]brick.Mark, error) {
-	var from placement.Key
+// marksAfter appends the brick's marks for one member and bucket to marks. It begins after a key, or at the start if the key is zero.
+func (l *linkMember) marksAfter(from placement.Key, to placement.Member, bucket placement.Bucket, marks []brick.Mark) ([]brick.Mark, error) {
 	dst := make([]brick.Mark, 0, 256)
 	for {
 		got, err := l.store.Marks(l.id, to, bucket, from, dst[:0])
@@ -369,6 +368,7 @@ func (l *linkMember) dropMarks(e *link.Effect) {
 		done(nil)
 		return
 	}
+	l.moveOutage = times.Outage{}
 	l.store.DropMarks(l.id, e.Member, e.Ver, done)
 }
 

@@ -125,16 +125,13 @@ func (m *Manager) merge(t *job.Task, fold disks.Merge) error {
 	if m.ending[fold] != nil {
 		return m.endMerge(t, fold)
 	}
-	v, err := m.c.Volumes.Merge(s, fold)
-	if err != nil {
-		return err
-	}
 	if m.merged.Merge != fold {
 		m.merged = mergePosition{Merge: fold}
 	}
-	gmap := s.Family(fold.Family).GMap
-	x := &merge{mergePosition: &m.merged, task: t, sealed: s.GMap(gmap).Scheme.Seals()}
-	x.blockCopier = blockCopier{m: m, from: v, to: v, family: fold.Family, gmap: gmap, onLoss: x.reportLoss}
+	x, err := m.newMerge(t, s, &m.merged)
+	if err != nil {
+		return err
+	}
 	x.provisional = x.provisional || !s.MergeMayComplete(x.Merge, m.c.Wall())
 	switch {
 	case x.Stays:
@@ -155,8 +152,38 @@ func (m *Manager) merge(t *job.Task, fold disks.Merge) error {
 		t.Postpone(m.c.Times.Current().Lease)
 		return nil
 	}
-	m.ending[fold] = newCheckpoint(m, gmap)
+	m.ending[fold] = newCheckpoint(m, x.gmap)
 	return m.endMerge(t, fold)
+}
+
+// newMerge returns an attempt that continues at a position. The merge must be due in s.
+func (m *Manager) newMerge(t *job.Task, s *meta.State, at *mergePosition) (*merge, error) {
+	v, err := m.c.Volumes.Merge(s, at.Merge)
+	if err != nil {
+		return nil, err
+	}
+	gmap := s.Family(at.Family).GMap
+	x := &merge{mergePosition: at, task: t, sealed: s.GMap(gmap).Scheme.Seals()}
+	x.blockCopier = blockCopier{m: m, from: v, to: v, family: at.Family, gmap: gmap, onLoss: x.reportLoss}
+	return x, nil
+}
+
+// rewriteMissedMoves copies the blocks whose moves an absent member has missed, because nothing has read them yet. It
+// fails while one of them is unreadable. That member may have its only good copy, which it would free with the child.
+func (m *Manager) rewriteMissedMoves(t *job.Task, fold disks.Merge) error {
+	s := m.c.State()
+	if !s.MergeDue(fold) {
+		return job.ErrInterrupted
+	}
+	if !fold.Moves() || !s.Supports(change.MissedMoves) || !s.AwaitsCopies(s.Family(fold.Family).GMap) {
+		return nil
+	}
+	x, err := m.newMerge(t, s, &mergePosition{Merge: fold})
+	if err != nil {
+		return err
+	}
+	err = x.sweep(x.changedSince(replica.MissedMoves), movesInFlight, x.rewrite)
+	return cmp.Or(err, x.skipped)
 }
 
 // endMerge completes a merge that has processed all its blocks, or postpones it until its checkpoint is reached. Other
@@ -170,6 +197,9 @@ func (m *Manager) endMerge(t *job.Task, x disks.Merge) error {
 	if s := m.c.State(); !reached || s.MergesPaused(s.Family(x.Family)) || !s.MergeMayComplete(x, m.c.Wall()) {
 		t.Postpone(m.c.Times.Current().Renewal)
 		return nil
+	}
+	if err := m.rewriteMissedMoves(t, x); err != nil {
+		return err
 	}
 	delete(m.ending, x)
 	end := &metapb.MergeEpoch{Family: uint32(x.Family), Into: uint32(x.Into), From: uint32(x.From), Round: x.Round}

@@ -97,7 +97,8 @@ const (
 	DelayedRetention Feature = 5 // a shorter retention of a schedule or a replication waits for WeakeningDelay
 	ListVersions     Feature = 5 // a change of an access list or a mask can depend on the version of its target
 	HardDiskClasses  Feature = 5 // a class of hard disks stays one when it is renamed
-	BoundNames       Feature = 5 // a command can state which disks its names mean
+	BoundNames       Feature = 5 // a command can state which disks and snapshots its names mean
+	MissedMoves      Feature = 5 // survivors keep marks for the moves that were in flight when a member failed, and list them
 )
 
 // In reports whether a release has the feature.

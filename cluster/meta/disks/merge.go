@@ -179,7 +179,7 @@ const (
 //   - A merge of an epoch into itself has a new version for each Epoch.Round. It therefore never writes data
 //     that it had read before a child was merged into the epoch.
 func (x Merge) AsDisk() *Disk {
-	d := &Disk{Size: 1 << 62, BlockSize: placement.BlockSize, Family: x.Family, Epoch: x.From,
+	d := &Disk{Size: MaxDiskSize, BlockSize: placement.BlockSize, Family: x.Family, Epoch: x.From,
 		FirstEpoch: x.From | mergedEpoch, VVer: uint64(math.MaxUint32 - x.Into)}
 	copy(d.ID[:], "fold")
 	if x.Stays {
