@@ -114,7 +114,7 @@ func (c *controller) deleteVolume(ctx context.Context, petal *api.Client, id str
 			kept = true
 			d.Snapshots--
 		case kindClone: // left over from an abandoned clone
-			if err := unlessMissing(petal.DeleteSnapshot(ctx, id, s.Name)); err != nil {
+			if err := unlessMissing(petal.DeleteSnapshot(api.IfVersion(ctx, s.Contents), id, s.Name)); err != nil {
 				return err
 			}
 			d.Snapshots--
