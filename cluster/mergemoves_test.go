@@ -188,16 +188,26 @@ func TestCorruptBlockInAMoveInDoubt(t *testing.T) {
 			d.net.lose(nil)
 		},
 	} {
-		for _, head := range []bool{false, true} {
-			t.Run(fmt.Sprint(name, ", head-", head), func(t *testing.T) {
-				virtual(t, func(t *testing.T) { corruptBlockInAMoveInDoubt(t, head, bringBack) })
+		for failure := range headFailsAndNextMissesMove + 1 {
+			t.Run(fmt.Sprint(name, ", failure ", failure), func(t *testing.T) {
+				virtual(t, func(t *testing.T) { corruptBlockInAMoveInDoubt(t, failure, bringBack) })
 			})
 		}
 	}
 }
 
-func corruptBlockInAMoveInDoubt(t *testing.T, head bool, bringBack func(d *modelled, good int)) {
+// moveFailure says which member fails during a move.
+type moveFailure int
+
+const (
+	otherFails moveFailure = iota
+	headFails
+	headFailsAndNextMissesMove // the next head gets the move only when the link opens
+)
+
+func corruptBlockInAMoveInDoubt(t *testing.T, failure moveFailure, bringBack func(d *modelled, good int)) {
 	const size = placement.ChunkSize
+	head := failure != otherFails
 	d := newModelled(t, 3, "mirror3", size, 0)
 	d.snapshot("one")
 	d.write(0, size)
@@ -216,8 +226,9 @@ func corruptBlockInAMoveInDoubt(t *testing.T, head bool, bringBack func(d *model
 		}
 	}
 	var moves atomic.Int64
+	next := l.Nodes[l.InSync.Without(l.Head).First()]
 	d.net.lose(func(_, to placement.NodeID, m *wire.Message) bool {
-		return (isMove(m) || head && m.Kind == wire.Ack) && int(to) == good+1 && moves.Add(1) > 0
+		return failure == headFailsAndNextMissesMove && isMove(m) && to == next || (isMove(m) || head && m.Kind == wire.Ack) && int(to) == good+1 && moves.Add(1) > 0
 	})
 	d.deleteSnapshots("one")
 	d.reaches("nodes, once the move is sent", 3, func(*memMachine) int { return int(min(1, moves.Load())) })

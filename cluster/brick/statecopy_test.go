@@ -201,6 +201,12 @@ func TestSurvey(t *testing.T) {
 	}
 	b = reopen(t, o)
 	write(t, b, record(b, rng, placement.Key{Family: 5, Node: 6, Chunk: 2}, 1, Write)) // stays in the journal
+	marked := make(chan error, 1)
+	note := Mark{Key: placement.Key{Family: placement.Family(5).Seals(), Node: 6, Chunk: 2}, Mask: 1}
+	b.AddMarks(LinkID{GMap: 1}, placement.Members(0).With(1), []Mark{note}, 1, func(err error) { marked <- err })
+	if err := <-marked; err != nil {
+		t.Fatal(err)
+	}
 	kill(b)
 	last := map[string]placement.Chunk{}
 	err := Survey(o, func(k placement.Key) {

@@ -49,7 +49,7 @@ func Survey(o Options, found func(placement.Key)) (err error) {
 	return errors.Join(b.pmap.LastKeys(pmap.KeyData, 5, pmap.ParseKey, report), b.pmap.LastKeys(keyEpoch, 9, parseEpochKey, report), b.surveyJournal(report))
 }
 
-// surveyJournal calls f with the key of each write that the map does not have yet.
+// surveyJournal calls f with the key of each write that the map does not have yet. Marks are no writes, and may name a family that no disk has.
 func (b *Brick) surveyJournal(f func(placement.Key)) error {
 	applied, err := b.pmap.Applied()
 	if err != nil {
@@ -63,7 +63,7 @@ func (b *Brick) surveyJournal(f func(placement.Key)) error {
 	defer b.journal.Close()
 	log, _, err := b.readLog(applied, &Recovery{})
 	for i := range log {
-		if h := &log[i].header; !log[i].destaged && !h.Type.control() && h.Mask != 0 && h.Key.Family != 0 {
+		if h := &log[i].header; !log[i].destaged && !h.Type.control() && h.Type != typeMarks && h.Mask != 0 && h.Key.Family != 0 {
 			f(h.Key)
 		}
 	}

@@ -70,7 +70,7 @@ type linkMember struct {
 	resyncBound    resyncBound
 	earlyMarks     *earlyMarks // lists being sent to a blank member, or nil
 	rejoinProbe    rejoinProbe
-	moveOutage     times.Outage                      // of the repairs in verifyMove, since marks were last dropped
+	failingRepairs map[placement.Key]failingRepair
 	syncStamps     map[syncStamp]func()              // the stamps that are being stored, and what follows each
 	keepBlocks     map[placement.Bucket][]brick.Mark // for each bucket, the blocks that its next sync point must not mark as missing
 

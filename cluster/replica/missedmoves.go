@@ -1,9 +1,12 @@
 package replica
 
 import (
+	"time"
+
 	"petal/cluster/brick"
 	"petal/cluster/link"
 	"petal/cluster/meta/change"
+	"petal/cluster/times"
 	"petal/placement"
 )
 
@@ -21,16 +24,23 @@ type missedMove struct {
 	mask  placement.Mask
 }
 
-// marksFor returns the marks for a member that may have missed a record.
-func (v *view) marksFor(r *brick.Record) []brick.Mark {
-	marks := changedBy(r)
+// notesOf returns the notes for a member that may have missed a record. Only a move has any.
+func (v *view) notesOf(r *brick.Record) (notes []brick.Mark) {
 	if r.Kind == brick.Move && change.MissedMoves.In(v.release) {
-		for _, m := range changedBy(r) {
-			m.Key.Family = m.Key.Family.Seals()
-			marks = append(marks, m)
-		}
+		notes = changedBy(r)
 	}
-	return marks
+	for i := range notes {
+		notes[i].Key.Family = r.Key.Family.Seals()
+	}
+	return notes
+}
+
+// noteReceivedMove stores the notes for a move that has arrived while the link opens, and already names absent members. They
+// precede the move in the journal. The mutex is held.
+func (l *linkMember) noteReceivedMove(r *brick.Record) {
+	if r.Excluded != 0 {
+		l.store.AddMarks(l.id, r.Excluded, l.s.view.Load().notesOf(r), l.ver, func(error) {}) // an error fails the move too
+	}
 }
 
 // notesMove reports whether a mark is the note of a missed move, and names no missing blocks.
@@ -108,25 +118,51 @@ func (l *linkMember) verifyMissedMoves(e *link.Effect, done func()) {
 	done()
 }
 
-// verifyMove reads the blocks of a move, and repairs the bad ones from the member that is rejoining.
+// verifyMove reads the blocks of a move, and repairs the bad ones from the other members, including the one that is rejoining.
 func (l *linkMember) verifyMove(x missedMove, e *link.Effect, done func()) {
-	r := &repair{l: l, key: x.key, child: x.child, toAsk: placement.Members(0).With(e.Member), ver: e.Ver}
+	r := &repair{l: l, key: x.key, child: x.child, ver: e.Ver}
 	r.done = func() {
 		l.runLocked(func() {
-			if !r.interrupted || !l.moveOutage.Passing(true, l.s.now(), l.s.c.Times.Current()) {
+			if r.current() && (r.bad == 0 || !r.interrupted || l.givesUp(x)) {
 				l.afterUnlock = append(l.afterUnlock, done)
 			}
 		})
 	}
 	op := &brick.ReadOp{Family: x.key.Family, Lineage: []placement.Epoch{x.key.Node}, Chunk: x.key.Chunk, Count: placement.BlocksPerChunk, Raw: true}
 	op.Done = func(*brick.ReadOp) {
-		bad, _ := op.Bad() // any other error means that the brick has failed, which stops this member
-		op.Bufs.Release()
+		bad, err := op.Bad()
+		if op.Bufs.Release(); err != nil {
+			return // the brick has failed, which stops this member
+		}
 		l.runLocked(func() {
 			l.repairs++
-			r.bad, r.watch = bad&x.mask, l.watch(x.key.Family)
+			r.bad, r.toAsk, r.watch = bad&x.mask, l.sources().With(e.Member), l.watch(x.key.Family)
 			r.next()
 		})
 	}
 	l.store.Read(op)
+}
+
+// failingRepair is the history of the interrupted repairs of a missed move.
+type failingRepair struct {
+	times.Outage
+	last time.Duration // of the latest attempt
+}
+
+// givesUp records that the repair of a move was interrupted, and reports whether that has gone on for Times.GiveUp. The time starts
+// over after a pause in the attempts, because the member has then been away. The mutex is held.
+func (l *linkMember) givesUp(x missedMove) bool {
+	f, now, t := l.failingRepairs[x.key], l.s.now(), l.s.c.Times.Current()
+	if now-f.last > t.GiveUp()/4 {
+		f = failingRepair{}
+	}
+	f.last = now
+	passing := f.Passing(true, now, t)
+	if l.failingRepairs == nil {
+		l.failingRepairs = map[placement.Key]failingRepair{}
+	}
+	if l.failingRepairs[x.key] = f; !passing {
+		l.s.c.Log.Error("some damaged blocks are given up, because the returning copy stays unreadable too", "link", l.id, "chunk", x.key.Chunk)
+	}
+	return !passing
 }

@@ -232,6 +232,7 @@ func (l *linkMember) appendRecord(from placement.Member, m *wire.Message, msg *l
 		r.Kind, r.Child = brick.Move, placement.Epoch(m.VVer)
 		if m.Flags&wire.FlagRecovery != 0 {
 			l.hideIfMerged(r)
+			l.noteReceivedMove(r)
 		}
 	}
 	r.Merge, r.Ahead = m.Flags&wire.FlagMerge != 0, aheadOf(m.Code)

@@ -82,10 +82,13 @@ func (x *repair) receive(f *fetch) {
 		r.Buf.Release()
 		if err == nil {
 			l.s.repaired.Add(uint64(r.Mask.Len()))
-		} else {
-			x.interrupted = true
 		}
-		l.runLocked(x.next)
+		l.runLocked(func() {
+			if err != nil {
+				x.bad, x.interrupted = x.bad|r.Mask, true
+			}
+			x.next()
+		})
 	}
 	if err := l.store.AppendRepair(r); err != nil {
 		r.Done(r, err)

@@ -6,7 +6,6 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/link"
-	"petal/cluster/times"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -17,7 +16,8 @@ const marksMax = 4096
 // addMarks handles link.EffectMark. The given members lack a record, but the record's journal entry does not list
 // them as excluded. addMarks durably marks the record's blocks for these members (R7, R8).
 func (l *linkMember) addMarks(r link.Record, members placement.Members) {
-	l.store.AddMarks(l.id, members, l.s.view.Load().marksFor(l.tasks[r.Ref-1].rec), l.ver, func(err error) {
+	rec := l.tasks[r.Ref-1].rec
+	l.store.AddMarks(l.id, members, append(l.s.view.Load().notesOf(rec), changedBy(rec)...), l.ver, func(err error) {
 		if err != nil {
 			return // the brick has failed, which will stop this member
 		}
@@ -368,7 +368,7 @@ func (l *linkMember) dropMarks(e *link.Effect) {
 		done(nil)
 		return
 	}
-	l.moveOutage = times.Outage{}
+	l.failingRepairs = nil
 	l.store.DropMarks(l.id, e.Member, e.Ver, done)
 }
 
