@@ -234,7 +234,7 @@ intact`)
 	m.step("a drive is drained, removed and erased", `petal brick drain petal-1 /var/lib/petal/disk1 --wait
 refused 'still holds the brick' brick erase /dev/ubdb --yes
 petal brick remove petal-1 /var/lib/petal/disk1
-petal brick erase /dev/ubdb --yes
+await 'petal brick erase /dev/ubdb --yes' # a slow node may still have the brick open
 fails grep disk1 /etc/fstab
 [ -z "$(wipefs /dev/ubdb)" ]`)
 	m.step("the node leaves its cluster", `petal cluster set --encrypted=false

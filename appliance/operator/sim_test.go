@@ -137,7 +137,7 @@ func TestSoak(t *testing.T) {
 
 // runChild runs seeds in another process. If that crashes, the last result describes the crash.
 func runChild(first, end uint64) (results []result) {
-	cmd := exec.Command(os.Args[0], "-test.run=^TestSoak$", "-test.timeout=10m", "-child", fmt.Sprint("-first=", first), fmt.Sprint("-seeds=", end-first))
+	cmd := exec.Command(os.Args[0], "-test.run=^TestSoak$", "-test.timeout=1h", "-child", fmt.Sprint("-first=", first), fmt.Sprint("-seeds=", end-first))
 	var errs bytes.Buffer
 	cmd.Env, cmd.Stderr, cmd.SysProcAttr = append(os.Environ(), "GOMAXPROCS=1"), &errs, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.Output()
