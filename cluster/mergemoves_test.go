@@ -228,7 +228,10 @@ func corruptBlockInAMoveInDoubt(t *testing.T, failure moveFailure, bringBack fun
 	var moves atomic.Int64
 	next := l.Nodes[l.InSync.Without(l.Head).First()]
 	d.net.lose(func(_, to placement.NodeID, m *wire.Message) bool {
-		return failure == headFailsAndNextMissesMove && isMove(m) && to == next || (isMove(m) || head && m.Kind == wire.Ack) && int(to) == good+1 && moves.Add(1) > 0
+		if failure == headFailsAndNextMissesMove && isMove(m) && to == next {
+			return true
+		}
+		return (isMove(m) || head && m.Kind == wire.Ack) && int(to) == good+1 && moves.Add(1) > 0
 	})
 	d.deleteSnapshots("one")
 	d.reaches("nodes, once the move is sent", 3, func(*memMachine) int { return int(min(1, moves.Load())) })
