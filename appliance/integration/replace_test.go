@@ -285,7 +285,11 @@ func TestReplaceInPair(t *testing.T) {
 	n[1].start()
 	s.want(n[0].offline("serve"), "no longer a member of the cluster")
 	replace := func(b *box) *box {
-		n[1].awaitFix("--token - --replace " + b.name)
+		if b.witness {
+			n[1].awaitFix("petal witness --token TOKEN --replace " + b.name)
+		} else {
+			n[1].awaitFix("petal setup --token - --replace " + b.name)
+		}
 		s.want(b.offline("node", "join", "--token", n[1].token(), "--replace", b.name), "")
 		b.start()
 		return b
