@@ -158,6 +158,7 @@ func repliesToMovesAreLost(t *testing.T) {
 // TestCorruptBlockInAMoveInDoubt checks that a block survives if it is corrupt on all members that commit its move, while the
 // member with the good copy fails. Each case says what happens until that member is back.
 func TestCorruptBlockInAMoveInDoubt(t *testing.T) {
+	testenv.SlowRace(t)
 	for name, bringBack := range map[string]func(d *modelled, good int){
 		"nothing": func(d *modelled, good int) { d.start(good) },
 		"the others restart": func(d *modelled, good int) {
