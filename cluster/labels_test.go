@@ -123,7 +123,7 @@ func orphanedShards(t *testing.T, history string) {
 		}
 	}
 	d.write(orphans[0]*chunk, placement.BlockSize)
-	d.propose(&metapb.UpdateDisk{Name: "data", ClearLoss: true})
+	d.clearLoss()
 	d.until("the loss is cleared", func(*meta.State) bool { return read(orphans[len(orphans)-1]).Err == nil })
 	for _, c := range orphans {
 		if r := read(c); r.Err != nil || !bytes.Equal(r.Data, d.want[c*chunk:][:chunk]) {

@@ -207,7 +207,7 @@ func outdatedCopyIsHidden(t *testing.T) {
 	for _, r := range d.listsExactly("") {
 		copy(d.want[r.First*block:][:r.Count*block], old[r.First*block:])
 	}
-	d.propose(&metapb.UpdateDisk{Name: "data", ClearLoss: true})
+	d.clearLoss()
 	d.until("nothing is listed", func(s *meta.State) bool { return lostText(s) == "" })
 	d.holds("data", d.want)
 }

@@ -24,13 +24,30 @@ func (d *modelled) useOlderData() {
 	s := d.nodes[0].State()
 	disk := s.Disk("data")
 	if len(s.NeededBy(disk)) == 0 {
-		d.propose(&metapb.UpdateDisk{Name: "data", ClearLoss: true})
+		d.clearLoss()
 		return
 	}
 	d.propose(&metapb.Salvage{Disk: disk.ID[:]})
 	d.until("the lost blocks are filled", func(s *meta.State) bool {
 		return !slices.ContainsFunc(s.Kept(), func(k layout.KeptCopy) bool { return k.Salvaging(disk.ID) })
 	})
+	d.published()
+}
+
+// clearLoss clears the loss of the disk, without a salvage.
+func (d *modelled) clearLoss() {
+	d.t.Helper()
+	d.propose(&metapb.UpdateDisk{Name: "data", ClearLoss: true})
+	d.published()
+}
+
+// published waits until all running nodes have the state of the first one, as a request to the API does before it returns.
+func (d *modelled) published() {
+	d.t.Helper()
+	index := d.nodes[0].State().Index()
+	for _, x := range d.up() {
+		eventually(d.t, x.Node, func(s *meta.State) bool { return s.Index() >= index })
+	}
 }
 
 // stop closes a node cleanly.
