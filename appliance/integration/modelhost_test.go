@@ -87,10 +87,12 @@ func senseOf(err error) scsi.Sense {
 	return scsi.Sense{}
 }
 
-// outOfTime reports whether an answer only means that the node was too slow.
+// outOfTime reports whether an answer only means that the node was too slow. A slow node may lose its lease several times
+// during one command, and each new session then answers with a unit attention.
 func outOfTime(err error) bool {
 	e, ok := errors.AsType[*initiator.StatusError](err)
 	return ok && (e.Status == scsi.StatusBusy || e.Status == scsi.StatusTaskSetFull ||
+		e.Sense.Key == scsi.KeyUnitAttention && e.Sense.Code == scsi.CodeNexusLoss ||
 		e.Sense.Key == scsi.KeyCopyAborted && (e.Sense.Code == scsi.CodeNone || e.Sense.Code == scsi.CodeCopyUnderrun))
 }
 
