@@ -56,6 +56,7 @@ cluster/peer              > cluster/peer/pki, cluster/cache, cluster/loop, clust
 cluster/brick/defect
 cluster/brick/extent      > cluster/brick/defect, journal/vfs, placement
 cluster/brick/pmap        > cluster/brick/defect, cluster/brick/extent, journal, journal/vfs, placement
+cluster/brick/hollow      > cluster/brick/extent, cluster/brick/pmap, journal/vfs, placement
 cluster/brick             > journal, journal/vfs, journal/record, cluster/slab, cluster/cache, cluster/loop, cluster/mounts, placement
                           > cluster/atomicfile, cluster/brick/defect, cluster/brick/extent, cluster/brick/pmap
 cluster/phrase

@@ -31,6 +31,8 @@ type memCluster struct {
 	net   *memNet
 	began time.Time
 	nodes []*memMachine
+
+	badScan sync.Once // see checkScan
 }
 
 // memMachine is a machine of a memCluster. It outlives the processes of its node.
@@ -75,6 +77,12 @@ func newMemClusterWith(t *testing.T, n int, scale float64, edit func(i int, o *O
 				brick:  func(o *brick.Options) { o.SegmentBytes, o.DestageAge = 1<<20, 20*time.Millisecond },
 			}})
 		edit(i, &c.nodes[i].opt)
+		tune := c.nodes[i].opt.brick
+		c.nodes[i].opt.brick = func(o *brick.Options) {
+			if o.OnScan = c.checkScan; tune != nil {
+				tune(o)
+			}
+		}
 		for range c.nodes[i].opt.Bricks[1:] {
 			c.nodes[i].more = append(c.nodes[i].more, newMemDisk())
 		}

@@ -45,6 +45,7 @@ type Node struct {
 
 	pool         *slab.Pool
 	cache        *cache.Cache
+	files        *brick.FileBudget
 	coord        *volume.Coordinator
 	barriers     *barrier.Raiser
 	jobs         *job.Runner
@@ -148,7 +149,7 @@ func (n *Node) open() (err error) {
 	n.makeParts(ring)
 	blocks := n.opt.CacheBytes - n.opt.mapBytes()
 	n.pool = slab.New(blocks + n.opt.MemoryBytes)
-	n.cache = cache.New(n.pool, blocks)
+	n.cache, n.files = cache.New(n.pool, blocks), brick.NewFileBudget(brick.OpenFileLimit())
 	if n.env.Transport != nil {
 		if n.net, err = n.env.Transport(n.self, n); err != nil {
 			return err

@@ -90,6 +90,7 @@ func (n *Node) brickOptions(b *configuredBrick, number uint32) brick.Options {
 		PendingBytes: e.PendingBytes, AcceptLoss: b.AcceptLoss, HoldPrepared: true, Manual: n.env.Manual, Log: n.opt.Log.With("brick", b.Path),
 		DoneFor: func() time.Duration { return 4 * n.times.Longest().Lease },
 		OnLost:  func(rec *brick.Recovery) error { return n.checkJournalLoss(b, number, rec) },
+		Files:   n.files,
 		OnFail:  func(err error) { n.brickFailed(number, err) },
 		Loop:    n.opt.Loops.Pick(loop.ForBrick),
 

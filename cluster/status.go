@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"petal/cluster/brick"
 	"petal/cluster/consensus"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
@@ -17,9 +18,11 @@ type Status struct {
 	Incarnation uint64        // number of starts of this node
 	Recovery    time.Duration // from Open to serving
 	KeysExposed bool          // the node has no credential, and its directory is not on an encrypted drive
-	Bricks      []BrickStatus
-	Cache       CacheStatus
-	Path        volume.Stats
+
+	FilesForSessions int // the file descriptors that the bricks leave for the sessions of hosts
+	Bricks           []BrickStatus
+	Cache            CacheStatus
+	Path             volume.Stats
 }
 
 // BrickStatus describes the state of a brick. Sizes are bytes.
@@ -52,7 +55,7 @@ type CacheStatus struct {
 // Status returns the status of the node. It does not wait for a drive.
 func (n *Node) Status() Status {
 	n.mu.Lock()
-	st := Status{Incarnation: n.incarnation.Load(), Recovery: n.recovery, KeysExposed: n.env.keysExposed}
+	st := Status{Incarnation: n.incarnation.Load(), Recovery: n.recovery, KeysExposed: n.env.keysExposed, FilesForSessions: brick.FilesForSessions()}
 	n.mu.Unlock()
 	if s := n.storage.Load(); s != nil {
 		st.Bricks = n.bricks.status(s)

@@ -28,6 +28,7 @@ type Options struct {
 	Path  string      // the brick's directory within MapFS; the map is in Path/map
 	Pool  *slab.Pool
 	Cache *cache.Cache // optional
+	Files *FileBudget  // shared by the bricks of a node; by default the brick has its own
 	Loop  *loop.Loop   // optional; runs the journal's committer, and completes reads
 
 	// OpenPath opens the directory of a journal on another device (see MoveJournal). nil means the real file system.
@@ -40,7 +41,6 @@ type Options struct {
 	CapacityBytes int64 // size limit, including the map and a journal in FS; 0 means all of the file system except a reserve of 2%
 	MapCacheBytes int64 // size of the map's cache, default 64 MiB; a thousandth of the data's size is enough for the whole map
 	PendingBytes  int64 // memory for data awaiting destage, default 64 MiB; data beyond that is read back from the journal
-	OpenFiles     int   // data files (1 GiB each) to keep open; default 1/8 of the process's limit, at most 16384
 	Readers       int   // maximum number of goroutines that wait for reads, default 256; they start on demand
 	Writers       int   // concurrent batches of extent-writes, default 3
 
@@ -85,7 +85,10 @@ type Options struct {
 	// another copy. OnGiveUp is called when it continues without them. Neither may block or call the brick.
 	OnBad    func(placement.Key, placement.Mask)
 	OnGiveUp func([]Mark)
-	Log      *slog.Logger
+	// OnScan, if not nil, is called by each goroutine that begins a scan of the map. It lets tests check that hosts
+	// and leases do not depend on that goroutine.
+	OnScan func()
+	Log    *slog.Logger
 
 	fullScanMax int64 // overrides the constant fullScanMax
 
@@ -104,8 +107,8 @@ func (o *Options) setDefaults() {
 	def(&o.PendingBytes, 64<<20)
 	def(&o.MapCacheBytes, 64<<20)
 	def(&o.fullScanMax, fullScanMax)
-	if o.OpenFiles == 0 {
-		o.OpenFiles = extent.DefaultOpenFiles()
+	if o.Files == nil {
+		o.Files = NewFileBudget(OpenFileLimit())
 	}
 	if o.Readers == 0 {
 		o.Readers = asyncDepth
@@ -157,6 +160,7 @@ type Brick struct {
 	order      order
 	recordPool recordPool
 	progress   progressTable
+	coverage   coverage
 
 	id        Identity
 	superMu   sync.Mutex
@@ -199,7 +203,8 @@ type Brick struct {
 func (o *Options) mapDir() string { return o.MapFS.PathJoin(o.Path, "map") }
 
 func (o *Options) openMap(fsys pebblefs.FS, readOnly bool) (*pmap.Map, error) {
-	return pmap.Open(pmap.Options{FS: fsys, Dir: o.mapDir(), ReadOnly: readOnly, CacheBytes: o.MapCacheBytes, OpenFiles: o.OpenFiles / 4, Log: o.Log})
+	return pmap.Open(pmap.Options{FS: fsys, Dir: o.mapDir(), ReadOnly: readOnly, CacheBytes: o.MapCacheBytes, OpenFiles: o.Files.eachMap,
+		Log: o.Log, OnScan: o.OnScan})
 }
 
 func (b *Brick) journalOptions() journal.Options {

@@ -15,6 +15,8 @@ import (
 
 var testID = Identity{Cluster: [16]byte{1}, Brick: [16]byte{2}, Server: 3}
 
+var allBuckets = BucketSet(bytes.Repeat([]byte{0xff}, len(BucketSet{})))
+
 // realOptions are options of a brick in a temporary directory.
 func realOptions(t testing.TB) Options {
 	dir := t.TempDir()

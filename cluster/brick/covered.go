@@ -2,9 +2,8 @@ package brick
 
 import (
 	"cmp"
+	"iter"
 	"slices"
-
-	"github.com/cockroachdb/pebble/v2"
 
 	"petal/cluster/brick/pmap"
 	"petal/placement"
@@ -17,41 +16,62 @@ type Over struct {
 	Read          bool // a disk or snapshot reads at this epoch; otherwise it is read only through its children
 }
 
-// Covered finds the covered blocks of the epoch from.Node. A block is covered if every disk and snapshot that
-// could read it has overwritten or zeroed it in a younger epoch. The list "over" holds all epochs through
-// which these disks and snapshots read from.Node, youngest first. Covered calls f for each chunk from
-// from.Chunk to last that has covered blocks, in order, until f returns false.
-//
-// If "others" is true, Covered instead reports the blocks that are not covered. It then reports only chunks for which
-// the youngest epoch already has an extent or a shard. Copying the uncovered blocks of such a chunk to the youngest
-// epoch would free the chunk's extent in the examined epoch.
+// CoverQuery selects the blocks of an epoch that Covered reports.
+type CoverQuery struct {
+	Family  placement.Family
+	Epoch   placement.Epoch
+	Over    []Over // all epochs through which disks and snapshots read Epoch, youngest first; it must not be modified later
+	Buckets BucketSet
+
+	// Others selects the blocks that are not covered, in those chunks for which the youngest epoch already has an extent or
+	// a shard. Copying these blocks to the youngest epoch would free the chunk's extent in Epoch.
+	Others bool
+}
+
+// Covered finds the covered blocks of an epoch. A block is covered if every disk and snapshot that could read it has
+// overwritten or zeroed it in a younger epoch. Covered yields, in order, each chunk in [from, last] that it has examined.
+// The mask is empty if the chunk has no such blocks. An error is yielded last. Covered may wait for the drive.
 //
 // Covered uses only the map and ignores pending records, so a block that it reports is still covered after a
-// crash. Missing blocks cover nothing, because they may turn out never to have been written. The running time
-// is proportional to the data in the youngest epoch and those of its ancestors that are in "over". Covered
-// may wait for the drive.
-func (b *Brick) Covered(from placement.Key, over []Over, last placement.Chunk, others bool, f func(placement.Chunk, placement.Mask) bool) error {
-	epochs := make([]placement.Epoch, 0, len(over)+1)
-	var path []placement.Epoch // the youngest epoch, followed by its ancestors in over
-	for _, o := range over {
+// crash. Missing blocks cover nothing, because they may turn out never to have been written.
+//
+// The first pass of a query examines all data in the youngest epoch and in those of its ancestors that are in q.Over. Later
+// passes examine only the chunks that were reported or have changed since (see coverage).
+func (b *Brick) Covered(q CoverQuery, from, last placement.Chunk) iter.Seq2[Mark, error] {
+	epochs := make([]placement.Epoch, 0, len(q.Over)+1)
+	var path []placement.Epoch // the youngest epoch, followed by its ancestors in q.Over
+	for _, o := range q.Over {
 		epochs = append(epochs, o.Epoch)
-		if len(path) == 0 || over[indexOfEpoch(epochs, path[len(path)-1])].Parent == o.Epoch {
+		if len(path) == 0 || q.Over[indexOfEpoch(epochs, path[len(path)-1])].Parent == o.Epoch {
 			path = append(path, o.Epoch)
 		}
 	}
-	epochs = append(epochs, from.Node)
-	return b.scanEpochs(from, path, last, func(k placement.Key) (more bool, err error) {
-		m, err := b.coveredAt(k, epochs, over, others)
-		if err != nil || m == 0 {
-			return true, err
+	epochs = append(epochs, q.Epoch)
+	return func(yield func(Mark, error) bool) {
+		pass := b.coverage.begin(q)
+		defer pass.end()
+		examine := func(c placement.Chunk) (err error) {
+			m := Mark{Bucket: placement.BucketOf(q.Family, c), Key: placement.Key{Family: q.Family, Node: q.Epoch, Chunk: c}}
+			if m.Mask, err = b.coveredAt(m.Key, epochs, q.Over, q.Others); err == nil && m.Mask != 0 {
+				var now Sums // some blocks may have been erased by records that are not in the map yet
+				err = b.Sums(m.Key, &now)
+				m.Mask &= now.Valid | now.Seals.Mask | now.Missing
+			}
+			if err != nil {
+				return err
+			}
+			if pass.examined(c, m.Mask != 0); !yield(m, nil) {
+				return errStop
+			}
+			return nil
 		}
-		var now Sums // some blocks may have been erased by records that are not in the map yet
-		err = b.Sums(k, &now)
-		if m &= now.Valid | now.Seals.Mask | now.Missing; m == 0 || err != nil {
-			return true, err
+		err := pass.run(from, last, examine, func(from placement.Chunk) error {
+			return b.scanEpochs(q.Family, &q.Buckets, path, from, last, examine)
+		})
+		if err != nil && err != errStop {
+			yield(Mark{}, err)
 		}
-		return f(k.Chunk, m), nil
-	})
+	}
 }
 
 // coveredAt returns the blocks that Covered reports for one chunk, according to the map. The list "epochs"
@@ -87,53 +107,4 @@ func (b *Brick) coveredAt(k placement.Key, epochs []placement.Epoch, over []Over
 func indexOfEpoch(epochs []placement.Epoch, epoch placement.Epoch) int {
 	i, _ := slices.BinarySearchFunc(epochs, epoch, func(a, b placement.Epoch) int { return cmp.Compare(b, a) })
 	return i
-}
-
-// scanEpochs calls f, in order, for each chunk from from.Chunk to last that the map has in any of the epochs,
-// until f returns false. The keys passed to f have the epoch from.Node.
-func (b *Brick) scanEpochs(from placement.Key, epochs []placement.Epoch, last placement.Chunk, f func(placement.Key) (more bool, err error)) error {
-	if err := b.pmap.BeginRead(); err != nil {
-		return err
-	}
-	defer b.pmap.EndRead()
-	lists, at := make([]*pebble.Iterator, len(epochs)), make([]placement.Chunk, len(epochs))
-	arrive := func(i int, ok bool) error {
-		if at[i] = pmap.MaxChunk + 1; !ok {
-			return lists[i].Error()
-		}
-		k, err := parseEpochKey(lists[i].Key())
-		at[i] = k.Chunk
-		return err
-	}
-	for i, n := range epochs {
-		k := placement.Key{Family: from.Family, Node: n, Chunk: from.Chunk}
-		o := &pebble.IterOptions{LowerBound: appendEpochKey(nil, k)}
-		k.Chunk = min(last, pmap.MaxChunk) + 1
-		o.UpperBound = appendEpochKey(nil, k)
-		it, err := b.pmap.DB.NewIter(o)
-		if err != nil {
-			return pmap.WrapError(err)
-		}
-		defer it.Close()
-		lists[i] = it
-		if err := arrive(i, it.First()); err != nil {
-			return pmap.WrapError(err)
-		}
-	}
-	for {
-		if from.Chunk = slices.Min(at); from.Chunk > pmap.MaxChunk {
-			return nil
-		}
-		if more, err := f(from); err != nil || !more {
-			return err
-		}
-		for i, it := range lists {
-			if at[i] != from.Chunk {
-				continue
-			}
-			if err := arrive(i, it.Next()); err != nil {
-				return pmap.WrapError(err)
-			}
-		}
-	}
 }

@@ -50,14 +50,14 @@ func (g *rig) eraseCovered() error {
 			continue // it can be dropped
 		}
 		var found []*modelRecord
-		err := g.b.Covered(placement.Key{Family: 1, Node: n}, over, pmap.MaxChunk, false, func(c placement.Chunk, m placement.Mask) bool {
-			k := placement.Key{Family: 1, Node: n, Chunk: c}
-			found = append(found, &modelRecord{r: &Record{Key: k, Bucket: placement.BucketOf(1, c), Kind: Zero}, mask: m})
-			g.tree.covered[k] |= m
-			return true
-		})
-		if err != nil {
-			return err
+		for m, err := range g.b.Covered(CoverQuery{Family: 1, Epoch: n, Over: over, Buckets: allBuckets}, 0, pmap.MaxChunk) {
+			if err != nil {
+				return err
+			}
+			if m.Mask != 0 {
+				found = append(found, &modelRecord{r: &Record{Key: m.Key, Bucket: m.Bucket, Kind: Zero}, mask: m.Mask})
+				g.tree.covered[m.Key] |= m.Mask
+			}
 		}
 		for _, r := range found {
 			if err := g.append(r); err != nil {

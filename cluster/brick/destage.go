@@ -409,6 +409,7 @@ func (b *Brick) applyBatch() error {
 		}
 		b.finishChunk(p)
 	}
+	b.coverage.note(d.batch)
 	return nil
 }
 

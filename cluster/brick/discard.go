@@ -35,23 +35,24 @@ func (b *Brick) Links() (known []LinkID) {
 //
 // Discard works in pieces so that other work can continue. It may wait for the drive.
 func (b *Brick) Discard(link LinkID, buckets func(placement.Bucket) bool, families []placement.Family, done func(error)) {
-	x := &discardCall{b: b, link: link, set: new(bucketSet), done: done}
+	x := &discardCall{b: b, link: link, set: new(BucketSet), done: done}
 	for i := range placement.Bucket(placement.Buckets) {
 		if buckets(i) {
-			x.set.add(i)
+			x.set.Add(i)
 		}
 	}
 	pending := b.pending.families()
 	for _, f := range families {
 		has := pending[f]
 		if !has {
-			if err := b.scanBuckets(f, x.set, func(*pebble.Iterator, placement.Key) error { has = true; return errStop }); err != errStop && err != nil {
+			err := b.scanBuckets(placement.Key{Family: f}, x.set, func(*pebble.Iterator, placement.Key) error { return errStop })
+			if has = err == errStop; !has && err != nil {
 				done(err)
 				return
 			}
 		}
 		if has && f != 0 {
-			x.families = append(x.families, f)
+			x.families = append(x.families, placement.Key{Family: f})
 		}
 	}
 	x.journalNext()
@@ -74,19 +75,16 @@ func (x *pendingIndex) families() map[placement.Family]bool {
 type discardCall struct {
 	b    *Brick
 	link LinkID
-	set  *bucketSet
+	set  *BucketSet
 	done func(error)
 
 	mu       sync.Mutex
-	families []placement.Family // families that may still have data
+	families []placement.Key // families that may still have data, each with the chunk at which its next piece begins
 	inFlight int
 	failed   bool
 }
 
 const discardFamilies = 64 // families erased concurrently
-
-// discardEntries is the number of map entries that one record erases. Tests change it.
-var discardEntries uint64 = 1 << 13
 
 // journalNext journals the next pieces. When no family is left, it journals the last piece, which
 // erases the link itself.
@@ -97,25 +95,23 @@ func (x *discardCall) journalNext() {
 	x.families = x.families[n:]
 	x.inFlight = n
 	x.mu.Unlock()
-	for _, f := range now {
-		h := header{Type: typeDiscard, Key: placement.Key{Family: f}, Link: x.link, Seq: discardEntries, Buckets: x.set}
-		x.b.appendControl(h, func(err error) { x.familyDone(f, err) })
+	for _, from := range now {
+		h := header{Type: typeDiscard, Key: from, Link: x.link, Seq: uint64(pieceEntries), Buckets: x.set}
+		x.b.appendControl(h, func(rest *placement.Key, err error) { x.pieceDone(from.Family, rest, err) })
 	}
 	if n == 0 {
-		x.b.appendControl(header{Type: typeDiscard, Link: x.link, Buckets: x.set}, x.done)
+		x.b.appendControl(header{Type: typeDiscard, Link: x.link, Buckets: x.set}, func(_ *placement.Key, err error) { x.done(err) })
 	}
-	x.b.kickDestage()
 }
 
-// familyDone is called when one piece of a family is complete. The error errStop means that the family may have
-// more entries to erase.
-func (x *discardCall) familyDone(f placement.Family, err error) {
-	if c := x.b.o.Cache; c != nil && err == nil {
+// pieceDone is the pieceFunc for a piece of a family.
+func (x *discardCall) pieceDone(f placement.Family, rest *placement.Key, err error) {
+	if c := x.b.o.Cache; c != nil && err == nil && rest == nil {
 		c.DropFamily(f)
 	}
 	x.mu.Lock()
-	if err == errStop {
-		x.families, err = append(x.families, f), nil
+	if rest != nil {
+		x.families = append(x.families, *rest)
 	}
 	x.inFlight--
 	first := err != nil && !x.failed
@@ -130,12 +126,13 @@ func (x *discardCall) familyDone(f placement.Family, err error) {
 	}
 }
 
-// scanBuckets calls the function "do", in key order, for each of a family's map entries whose bucket is in
-// the set. It stops when that function returns an error. It seeks past the other buckets.
-func (b *Brick) scanBuckets(f placement.Family, set *bucketSet, do func(*pebble.Iterator, placement.Key) error) error {
+// scanBuckets calls the function "do", in key order, for each of a family's map entries from the chunk from.Chunk on
+// whose bucket is in the set. It stops when that function returns an error. It seeks past the other buckets.
+func (b *Brick) scanBuckets(from placement.Key, set *BucketSet, do func(*pebble.Iterator, placement.Key) error) error {
+	f := from.Family
 	lo, hi := pmap.FamilyBounds(f)
 	return b.pmap.Iterate(lo, hi, func(it *pebble.Iterator) error {
-		for ok := it.SeekGE(binary.BigEndian.AppendUint64(lo[:5:5], uint64(set.next(f, 0)))); ok; {
+		for ok := it.SeekGE(binary.BigEndian.AppendUint64(lo[:5:5], uint64(set.next(f, from.Chunk)))); ok; {
 			k, err := pmap.ParseKey(it.Key())
 			if err != nil {
 				return err
@@ -154,24 +151,6 @@ func (b *Brick) scanBuckets(f placement.Family, set *bucketSet, do func(*pebble.
 		}
 		return nil
 	})
-}
-
-// next returns the family's first chunk at or after from whose bucket is in the set, or a chunk beyond
-// pmap.MaxChunk if there is none.
-func (s *bucketSet) next(f placement.Family, from placement.Chunk) placement.Chunk {
-	first := placement.BucketOf(f, from)
-	for i := placement.Bucket(0); i < placement.Buckets; {
-		b := (first + i) % placement.Buckets
-		if s[b/8] == 0 {
-			i += 8 - b%8
-			continue
-		}
-		if s.has(b) {
-			return from + placement.Chunk(i)
-		}
-		i++
-	}
-	return pmap.MaxChunk + 1
 }
 
 // redoDiscards completes, during Open, the discards that are in the journal but not in the map. It must do so
@@ -193,25 +172,24 @@ func (b *Brick) redoDiscards() error {
 		return err
 	}
 	for _, p := range all {
-		for more := true; more; {
+		for from := (&placement.Key{Family: p.key.Family}); from != nil; { // a crash may have restored entries before the record's chunk
 			var err error
-			if more, err = b.destageDiscard(p); err != nil {
+			if from, err = b.destageDiscard(p, *from); err != nil {
 				return err
 			}
 		}
-		b.discards.end(p.progress.link)
+		b.discards.end(p)
 	}
 	return nil
 }
 
 // destageDiscard applies one record of a Discard to the map. The record erases either a piece of a family or
-// the link's own state. The result "more" is true if the family may have more entries.
+// the link's own state. A piece begins at the key "from". If the family has more entries, destageDiscard returns the next piece's key.
 //
 // During Open, the record is applied repeatedly until no entry remains, because applying it once may not be
 // enough. A record that zeroes blocks can delete a map entry, and a crash can undo that deletion. The map may
 // therefore hold more entries than it did when the discard's record was written.
-func (b *Brick) destageDiscard(p *pendingRecord) (more bool, err error) {
-	f := p.key.Family
+func (b *Brick) destageDiscard(p *pendingRecord, from placement.Key) (rest *placement.Key, err error) {
 	x := b.erase(p)
 	defer x.batch.Close()
 	for i := range b.pending.shards { // make reads in flight repeat their lookup
@@ -220,27 +198,28 @@ func (b *Brick) destageDiscard(p *pendingRecord) (more bool, err error) {
 		s.destages++
 		s.mu.Unlock()
 	}
-	if f == 0 {
+	if from.Family == 0 {
 		err = b.eraseLink(x, p)
 	} else {
-		more, err = x.buckets(f, p.buckets, p.stamp.Seq)
+		rest, err = x.buckets(from, p.buckets, p.stamp.Seq)
 	}
-	if more && p.onDestaged == nil {
+	if rest != nil && p.onDestaged == nil {
 		x.done = nil
 	}
 	if err == nil {
 		err = x.apply()
 	}
-	return more, err
+	return rest, err
 }
 
-// buckets erases a family's entries in a set of buckets. The argument "most" limits their number; 0 means no
-// limit. It reports whether more may remain.
-func (x *erasure) buckets(f placement.Family, set *bucketSet, most uint64) (more bool, err error) {
+// buckets erases a family's entries in a set of buckets, from the chunk from.Chunk on. The argument "most" limits their
+// number; 0 means no limit. If entries remain, it returns the family and the chunk of the first.
+func (x *erasure) buckets(from placement.Key, set *BucketSet, most uint64) (rest *placement.Key, err error) {
 	n := uint64(0)
 	var e pmap.Entry
-	err = x.b.scanBuckets(f, set, func(it *pebble.Iterator, k placement.Key) error {
+	err = x.b.scanBuckets(from, set, func(it *pebble.Iterator, k placement.Key) error {
 		if n++; n > most && most > 0 {
+			rest = &placement.Key{Family: k.Family, Chunk: k.Chunk}
 			return errStop
 		}
 		v, err := it.ValueAndErr()
@@ -254,9 +233,9 @@ func (x *erasure) buckets(f placement.Family, set *bucketSet, most uint64) (more
 		return errors.Join(x.batch.Delete(it.Key(), nil), listEntry(x.batch, k, true, false))
 	})
 	if err == errStop {
-		return true, nil
+		return rest, nil
 	}
-	return false, err
+	return nil, err
 }
 
 // eraseLink erases the link's marks, missing blocks and progress from the map. It keeps the progress of

@@ -10,9 +10,7 @@ import (
 // TestDiscardInPieces discards a link's data a few entries at a time. It checks that other links lose
 // nothing, wherever a crash interrupts the discard.
 func TestDiscardInPieces(t *testing.T) {
-	was := discardEntries
-	discardEntries = 3
-	defer func() { discardEntries = was }()
+	withPieces(t, 3)
 	for crash := range 6 {
 		g := startMember(t, 5)
 		at := func(f placement.Family, c int) placement.Key {

@@ -1,44 +1,15 @@
 package brick
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"petal/cluster/brick/defect"
 	"petal/cluster/brick/pmap"
 	"petal/placement"
 )
-
-// The map lists the chunks of every epoch except the first, so that an epoch's chunks can be found without
-// scanning its whole family. A disk without snapshots has only the first epoch and needs no list. The batch
-// that creates or deletes an entry also updates the list.
-//
-//	'e' | family u32 | epoch u32 | chunk u64   big-endian -> empty value
-const (
-	keyEpoch     = 'e'
-	epochKeySize = 1 + 4 + 4 + 8
-)
-
-func appendEpochKey(b []byte, k placement.Key) []byte {
-	b = append(b, keyEpoch)
-	b = binary.BigEndian.AppendUint32(b, uint32(k.Family))
-	b = binary.BigEndian.AppendUint32(b, uint32(k.Node))
-	return binary.BigEndian.AppendUint64(b, uint64(k.Chunk))
-}
-
-func parseEpochKey(b []byte) (k placement.Key, err error) {
-	if len(b) != epochKeySize {
-		return k, defect.Corrupt("map", "has a malformed epoch key %x", b)
-	}
-	k.Family = placement.Family(binary.BigEndian.Uint32(b[1:]))
-	k.Node = placement.Epoch(binary.BigEndian.Uint32(b[5:]))
-	k.Chunk = placement.Chunk(binary.BigEndian.Uint64(b[9:]))
-	return k, nil
-}
 
 // listEntry adds the update of the epoch's list of chunks to a batch. The flags "was" and "is" report whether
 // the chunk's entry exists before and after the batch.
@@ -47,9 +18,9 @@ func listEntry(batch *pebble.Batch, k placement.Key, was, is bool) error {
 	case root(k) || was == is:
 		return nil
 	case is:
-		return batch.Set(appendEpochKey(nil, k), nil, nil)
+		return batch.Set(pmap.AppendEpochKey(nil, k), nil, nil)
 	}
-	return batch.Delete(appendEpochKey(nil, k), nil)
+	return batch.Delete(pmap.AppendEpochKey(nil, k), nil)
 }
 
 // Epochs appends to dst, in ascending order, the epochs of a family that have map entries or pending
@@ -57,10 +28,10 @@ func listEntry(batch *pebble.Batch, k placement.Key, was, is bool) error {
 func (b *Brick) Epochs(f placement.Family, dst []placement.Epoch) ([]placement.Epoch, error) {
 	first := len(dst)
 	dst = b.pending.epochs(f, dst)
-	lo := appendEpochKey(nil, placement.Key{Family: f})
+	lo := pmap.AppendEpochKey(nil, placement.Key{Family: f})
 	err := b.pmap.Iterate(lo, keyAfter(lo[:5]), func(it *pebble.Iterator) error {
 		for ok := it.First(); ok; {
-			k, err := parseEpochKey(it.Key())
+			k, err := pmap.ParseEpochKey(it.Key())
 			if err != nil {
 				return err
 			}
@@ -91,9 +62,6 @@ func (x *pendingIndex) epochs(f placement.Family, dst []placement.Epoch) []place
 	}
 	return dst
 }
-
-// dropEpochEntries is the number of map entries that one record of DropEpoch erases. Tests change it.
-var dropEpochEntries = 1 << 13
 
 // DropEpoch erases an epoch. It cannot erase the family's first epoch; only DropFamily does that. done is
 // called when the whole epoch is durably erased, which takes several destage batches. done must not block,
@@ -126,7 +94,7 @@ func (b *Brick) DropEpoch(f placement.Family, epoch placement.Epoch, done func(e
 // A piece is defined as a range of chunks rather than a number of entries, because a crash may restore entries
 // that were deleted before the piece was chosen. Replaying the piece's record must erase those entries too.
 func (b *Brick) dropChunks(from placement.Key, last placement.Chunk, done func(error)) {
-	b.appendControl(header{Type: typeDropEpoch, Key: from, Target: uint64(last)}, func(err error) {
+	b.appendControl(header{Type: typeDropEpoch, Key: from, Target: uint64(last)}, func(_ *placement.Key, err error) {
 		if err != nil || last == pmap.MaxChunk {
 			done(err)
 			return
@@ -139,14 +107,13 @@ func (b *Brick) dropChunks(from placement.Key, last placement.Chunk, done func(e
 		}
 		b.dropChunks(from, next, done)
 	})
-	b.kickDestage()
 }
 
 // endOfPiece returns the last chunk of the piece that starts at from.
 func (b *Brick) endOfPiece(from placement.Key) (last placement.Chunk, err error) {
 	last, n := pmap.MaxChunk, 0
 	err = b.scanEpoch(from, pmap.MaxChunk, func(k placement.Key) error {
-		if n++; n > dropEpochEntries {
+		if n++; n > pieceEntries {
 			last = k.Chunk - 1
 			return errStop
 		}
@@ -162,8 +129,8 @@ func (b *Brick) endOfPiece(from placement.Key) (last placement.Chunk, err error)
 func (b *Brick) scanEpoch(from placement.Key, last placement.Chunk, f func(placement.Key) error) error {
 	hi := from
 	hi.Chunk = last + 1
-	return b.pmap.ScanRaw(appendEpochKey(nil, from), appendEpochKey(nil, hi), func(k, _ []byte) error {
-		key, err := parseEpochKey(k)
+	return b.pmap.ScanRaw(pmap.AppendEpochKey(nil, from), pmap.AppendEpochKey(nil, hi), func(k, _ []byte) error {
+		key, err := pmap.ParseEpochKey(k)
 		if err != nil {
 			return err
 		}
@@ -185,10 +152,57 @@ func (b *Brick) destageDropEpoch(p *pendingRecord) error {
 		return errors.Join(x.batch.Delete(pmap.AppendKey(nil, k), nil), listEntry(x.batch, k, true, false))
 	})
 	if err == nil && p.extent == pmap.MaxChunk {
-		err = x.stale(func(k placement.Key) bool { return k.Family == p.key.Family && k.Node == p.key.Node })
+		err = x.stale(p.key)
 	}
 	if err != nil {
 		return err
 	}
 	return x.apply()
+}
+
+// scanEpochs calls f, in order, for each chunk in [from, last] that belongs to the buckets and that the map has in any of
+// the epochs. It stops when f returns an error.
+func (b *Brick) scanEpochs(family placement.Family, buckets *BucketSet, epochs []placement.Epoch, from, last placement.Chunk,
+	f func(placement.Chunk) error) error {
+	key := func(i int, c placement.Chunk) []byte {
+		return pmap.AppendEpochKey(nil, placement.Key{Family: family, Node: epochs[i], Chunk: c})
+	}
+	lists, at := make([]*pebble.Iterator, len(epochs)), make([]placement.Chunk, len(epochs))
+	arrive := func(i int, ok bool) error { // advances a list to the next chunk in the buckets
+		for ; ok; ok = lists[i].SeekGE(key(i, at[i])) {
+			k, err := pmap.ParseEpochKey(lists[i].Key())
+			if at[i] = buckets.next(family, k.Chunk); err != nil || at[i] == k.Chunk {
+				return err
+			}
+		}
+		if at[i] = NoChunk; lists[i].Error() != nil {
+			return pmap.WrapError(lists[i].Error())
+		}
+		return nil
+	}
+	for i := range epochs {
+		it, err := b.pmap.BeginScan(key(i, from), key(i, min(last, pmap.MaxChunk)+1))
+		if err != nil {
+			return err
+		}
+		defer b.pmap.EndScan(it)
+		lists[i] = it
+		if err := arrive(i, it.First()); err != nil {
+			return err
+		}
+	}
+	for c := slices.Min(at); c < NoChunk; c = slices.Min(at) {
+		if err := f(c); err != nil {
+			return err
+		}
+		for i, it := range lists {
+			if at[i] != c {
+				continue
+			}
+			if err := arrive(i, it.Next()); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }

@@ -199,7 +199,7 @@ func (g *rig) auditDropped() error {
 		return fmt.Errorf("dropped: %v; %d extents are used, counts are %v", over, b.alloc.Counts().Used, b.counts())
 	}
 	return b.pmap.ScanRaw([]byte{0}, []byte{0xff}, func(k, _ []byte) error {
-		if slices.Contains([]byte{pmap.KeyData, keyEpoch, keyMissing, keyMarks, extent.KeyPiece, keyCount}, k[0]) {
+		if slices.Contains([]byte{pmap.KeyData, pmap.KeyEpoch, keyMissing, keyMarks, extent.KeyPiece, keyCount}, k[0]) {
 			return fmt.Errorf("the map has %x", k)
 		}
 		return nil
@@ -218,8 +218,8 @@ func (b *Brick) compareLists() error {
 	if err != nil {
 		return err
 	}
-	err = b.pmap.ScanRaw([]byte{keyEpoch}, []byte{keyEpoch + 1}, func(raw, _ []byte) error {
-		k, err := parseEpochKey(raw)
+	err = b.pmap.ScanRaw([]byte{pmap.KeyEpoch}, []byte{pmap.KeyEpoch + 1}, func(raw, _ []byte) error {
+		k, err := pmap.ParseEpochKey(raw)
 		if err == nil && !entries[k] {
 			err = fmt.Errorf("%+v is listed, and has no entry", k)
 		}
@@ -232,17 +232,11 @@ func (b *Brick) compareLists() error {
 	return err
 }
 
-func smallPieces(t *testing.T) {
-	was := dropEpochEntries
-	dropEpochEntries = 2
-	t.Cleanup(func() { dropEpochEntries = was })
-}
-
 // TestTreeModel takes, rolls back to and drops snapshots. It checks that every epoch reads correctly and that
 // all space is freed in the end.
 func TestTreeModel(t *testing.T) {
 	testenv.SlowRace(t)
-	smallPieces(t)
+	withPieces(t, 2)
 	for seed := range uint64(20) {
 		g := newRig(seed, nil)
 		g.tree.grows = true
@@ -266,7 +260,7 @@ func TestTreeModel(t *testing.T) {
 // TestTreeCrashAtEveryCall does the same and cuts the power at every device call.
 func TestTreeCrashAtEveryCall(t *testing.T) {
 	testenv.NoRace(t)
-	smallPieces(t)
+	withPieces(t, 2)
 	for seed := range uint64(8) {
 		stride := 3
 		if seed > 0 || testing.Short() {

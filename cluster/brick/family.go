@@ -5,11 +5,6 @@ import (
 	"math/bits"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
-
-	"petal/cluster/brick/defect"
-	"petal/cluster/brick/extent"
-	"petal/cluster/brick/pmap"
 	"petal/journal"
 	"petal/placement"
 )
@@ -20,17 +15,21 @@ func blocks(m placement.Mask) int { return bits.OnesCount16(uint16(m)) }
 // or has failed.
 func (b *Brick) appendOwn(h header, then func(error)) { b.journalOwn(h, then, nil) }
 
+// pieceFunc receives the outcome of a control record that erases a piece of some data. The argument "rest" is nil if
+// nothing remains, and otherwise identifies the next piece.
+type pieceFunc func(rest *placement.Key, err error)
+
 // appendControl journals a control record. It calls the function "then" when the record has been destaged or
-// has failed.
-func (b *Brick) appendControl(h header, then func(error)) {
+// could not be journaled. It does not call it if the brick fails or is closed in between.
+func (b *Brick) appendControl(h header, then pieceFunc) {
 	b.journalOwn(h, func(err error) {
-		if err != nil {
-			then(err)
+		if b.kickDestage(); err != nil {
+			then(nil, err)
 		}
 	}, then)
 }
 
-func (b *Brick) journalOwn(h header, then, destaged func(error)) {
+func (b *Brick) journalOwn(h header, then func(error), destaged pieceFunc) {
 	if err := b.Failed(); err != nil {
 		then(err)
 		return
@@ -69,6 +68,7 @@ func (b *Brick) newControlRecord(h *header) *pendingRecord {
 		b.usageMu.Lock()
 		b.dropped[epochOf(h.Key)] = true
 		b.usageMu.Unlock()
+		b.coverage.forget(epochOf(h.Key))
 	} else {
 		p.progress = b.progress.get(h.Link, h.Bucket)
 	}
@@ -94,8 +94,10 @@ func (b *Brick) applyOwn(h *header) {
 	}
 }
 
-// DropFamily erases all epochs of a family. done is called when the drop is durable; the space is freed
-// shortly afterwards. No read of the family may be in flight, and its number must never be reused. Records of
+// DropFamily erases all epochs of a family. It works in pieces so that other work can continue, and does not wait for the
+// drive. done is called as in DropEpoch. A crash may leave part of the family; the caller must then call DropFamily again.
+//
+// No read of the family may be in flight, and its number must never be reused. Records of
 // the family may still be prepared, or arrive late from a head that does not know of the drop. Such records
 // complete normally. They leave no data, unless the brick was reopened after the drop, because the brick
 // remembers dropped families only in memory.
@@ -107,9 +109,21 @@ func (b *Brick) DropFamily(f placement.Family, done func(error)) {
 	if b.o.Cache != nil {
 		b.o.Cache.DropFamily(f)
 	}
-	b.appendOwn(header{Type: typeDrop, Key: placement.Key{Family: f}}, func(err error) {
-		b.kickDestage()
+	if err := b.Failed(); err != nil {
 		done(err)
+	} else if b.discards.await(f, done) {
+		b.dropPiece(f)
+	}
+}
+
+// dropPiece journals a record that erases the first entries of a family, and repeats that until none is left.
+func (b *Brick) dropPiece(f placement.Family) {
+	b.appendControl(header{Type: typeDrop, Key: placement.Key{Family: f}}, func(rest *placement.Key, err error) {
+		if rest == nil {
+			b.discards.dropped(f, err)
+		} else {
+			b.dropPiece(f)
+		}
 	})
 }
 
@@ -124,137 +138,45 @@ func (b *Brick) isDropped(k placement.Key) bool {
 func epochOf(k placement.Key) placement.Key { return placement.Key{Family: k.Family, Node: k.Node} }
 
 // destageControl destages a control record in a separate batch.
-func (b *Brick) destageControl(p *pendingRecord) error {
-	var link LinkID
+func (b *Brick) destageControl(p *pendingRecord) (err error) {
+	var rest *placement.Key
 	switch p.typ {
 	case typeDropMarks:
 		return b.destageDropMarks(p)
 	case typeDiscard:
-		link = p.progress.link
-		more, err := b.destageDiscard(p)
-		if err != nil {
-			return err
-		}
-		if more {
-			err = errStop
-		}
-		p.onDestaged(err)
+		rest, err = b.destageDiscard(p, p.key)
+		b.discards.end(p)
 	case typeDropEpoch:
-		err := b.destageDropEpoch(p)
-		if err == nil && p.onDestaged != nil { // the callback is nil for a replayed record
-			p.onDestaged(nil)
-		}
-		return err
+		err = b.destageDropEpoch(p)
 	default:
-		if err := b.destageDrop(p); err != nil {
-			return err
-		}
+		rest, err = b.destageDrop(p)
+		b.discards.end(p)
 	}
-	b.discards.end(link)
-	return nil
+	switch {
+	case err != nil:
+	case p.onDestaged != nil:
+		p.onDestaged(rest, nil)
+	case rest != nil && p.typ == typeDrop:
+		// A replayed last piece may find more entries, because the crash has undone deletions by earlier records.
+		b.DropFamily(p.key.Family, func(error) {})
+	}
+	return err
 }
 
-// erasure is a batch that removes entries from the map.
-type erasure struct {
-	b       *Brick
-	batch   *pebble.Batch
-	rest    []extent.Freed
-	slots   []extent.Slot
-	seen    map[uint64]bool // the extents in rest
-	done    []*pendingRecord
-	freed   map[placement.Key]int64 // freed blocks, keyed by epochOf
-	marks   map[memberKey]int64
-	missing map[LinkID]int64
-}
-
-func (b *Brick) erase(control *pendingRecord) *erasure {
-	return &erasure{
-		b: b, batch: b.pmap.DB.NewBatch(), done: []*pendingRecord{control},
-		seen: map[uint64]bool{}, freed: map[placement.Key]int64{}, marks: map[memberKey]int64{}, missing: map[LinkID]int64{},
-	}
-}
-
-// entries erases the entries of a family.
-func (x *erasure) entries(f placement.Family) error {
-	lo, hi := pmap.FamilyBounds(f)
-	if err := x.b.pmap.Scan(lo, hi, func(k placement.Key, e *pmap.Entry) error { x.entry(k, e); return nil }); err != nil {
-		return err
-	}
-	listed := appendEpochKey(nil, placement.Key{Family: f})[:5]
-	return errors.Join(x.batch.DeleteRange(lo, hi, nil), x.batch.DeleteRange(listed, keyAfter(listed), nil))
-}
-
-// entry frees the extent or slots of a chunk's entry.
-func (x *erasure) entry(k placement.Key, e *pmap.Entry) {
-	if e.Kind == pmap.KindExtent {
-		x.extent(e.Extent)
-	}
-	for i := range e.Slot {
-		if e.Kind == pmap.KindFrags && e.Valid>>i&1 != 0 {
-			x.slots = append(x.slots, e.Slot[i])
-		}
-	}
-	countUsage(e, k, func(epoch placement.Key, n int64) { x.freed[epoch] += n })
-}
-
-func (x *erasure) extent(e uint64) {
-	if !x.seen[e] {
-		x.seen[e] = true
-		x.rest = append(x.rest, extent.Freed{Extent: e, Punch: true})
-	}
-}
-
-// stale erases entries from the stale index, for the chunks for which the function "of" returns true.
-func (x *erasure) stale(of func(placement.Key) bool) error {
-	return errors.Join(x.staleUnder(keyMissing, missingKeySize, of), x.staleUnder(keyMarks, marksKeySize, of))
-}
-
-func (x *erasure) staleUnder(prefix byte, size int, of func(placement.Key) bool) error {
-	return x.b.pmap.ScanRaw([]byte{prefix}, []byte{prefix + 1}, func(k, v []byte) error {
-		if len(k) != size {
-			return defect.Corrupt("map", "has a malformed stale index key %x", k)
-		}
-		key, m, _, err := parseStale(k[size-chunkSuffixSize:], v)
-		if err != nil || !of(key) {
-			return err
-		}
-		if k[0] == keyMarks {
-			x.marks[memberKey{parseLink(k), placement.Member(k[9])}]--
-		} else {
-			x.missing[parseLink(k)] -= int64(blocks(m))
-		}
-		return x.batch.Delete(k, nil)
-	})
-}
-
-// apply commits the batch, and marks the extents and slots that it has freed as resting.
-func (x *erasure) apply() error {
-	b := x.b
-	for epoch, n := range x.freed {
-		b.addUsage(epoch, -n)
-	}
-	b.addCounts(x.missing, x.marks)
-	b.alloc.Unmap(x.rest, x.slots)
-	if err := b.commitDone(x.batch, x.done); err != nil {
-		return err
-	}
-	b.pmap.ForgetAll()
-	for _, r := range x.rest {
-		b.alloc.Rest(r.Extent, r.Punch)
-	}
-	for _, s := range x.slots {
-		b.alloc.RestSlot(s)
-	}
-	return nil
-}
-
-// destageDrop removes a family from the map, in a separate batch.
-func (b *Brick) destageDrop(drop *pendingRecord) error {
+// destageDrop erases one piece of a family from the map. Until the last piece, the family's records in the pending index are
+// destaged normally, but leave no data because the family is known to be dropped.
+func (b *Brick) destageDrop(drop *pendingRecord) (rest *placement.Key, err error) {
 	f := drop.key.Family
 	x := b.erase(drop)
 	defer x.batch.Close()
-	if err := errors.Join(x.entries(f), x.stale(func(k placement.Key) bool { return k.Family == f })); err != nil {
-		return err
+	if err = x.entries(f); err == nil {
+		err = x.stale(drop.key)
+	}
+	switch {
+	case err == errStop:
+		return &placement.Key{Family: f}, x.apply()
+	case err != nil:
+		return nil, err
 	}
 	for i := range b.pending.shards {
 		for _, p := range b.pending.shards[i].dropFamily(b, f) {
@@ -264,7 +186,7 @@ func (b *Brick) destageDrop(drop *pendingRecord) error {
 			x.done = append(x.done, p)
 		}
 	}
-	return x.apply()
+	return nil, x.apply()
 }
 
 // dropFamily takes the committed records of a family out of the shard.

@@ -1,8 +1,6 @@
 package brick
 
 import (
-	"sync"
-
 	"petal/cluster/brick/pmap"
 	"petal/placement"
 )
@@ -24,7 +22,7 @@ import (
 // If a crash preserves the fill's record but only part of its extent, recovery undoes the fill for the
 // unwritten blocks, which are then missing again.
 func (b *Brick) fillExtent(r *Record) bool {
-	began, none := b.discards.idle(r.Link)
+	began, none := b.discards.idle(r.Link, r.Key.Family)
 	if !none {
 		return false
 	}
@@ -43,41 +41,6 @@ func (b *Brick) fillExtent(r *Record) bool {
 	}
 	b.writes.push(r)
 	return true
-}
-
-// discards counts the discards in progress for each link. A discard is counted from just before it enters the
-// journal until its effect is in the map. Drops of whole families are counted under the zero LinkID.
-type discards struct {
-	sync.RWMutex
-	began  uint64
-	active map[LinkID]int
-}
-
-func (x *discards) begin(h *header) {
-	x.Lock()
-	defer x.Unlock()
-	x.began++
-	switch h.Type {
-	case typeDiscard:
-		x.active[h.Link]++
-	case typeDrop:
-		x.active[LinkID{}]++
-	}
-}
-
-func (x *discards) end(link LinkID) {
-	x.Lock()
-	defer x.Unlock()
-	if x.active[link]--; x.active[link] == 0 {
-		delete(x.active, link)
-	}
-}
-
-// idle returns the number of discards begun so far, and whether the link has none in progress.
-func (x *discards) idle(link LinkID) (began uint64, none bool) {
-	x.RLock()
-	defer x.RUnlock()
-	return x.began, x.active[link]+x.active[LinkID{}] == 0
 }
 
 // appendExtent is the part of fillExtent that needs the shard's lock. The argument "missing" holds the blocks

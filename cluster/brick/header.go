@@ -187,7 +187,7 @@ type header struct {
 	Target    uint64
 	Link      LinkID
 	Sum       [placement.BlocksPerChunk]uint32 // typeExtent, typeFillExtent
-	Buckets   *bucketSet                       // typeDiscard only
+	Buckets   *BucketSet                       // typeDiscard only
 	Seals     *placement.Seals                 // typeSeal, typeFillSeal
 	Origin    journal.LSN                      // zero unless relocated
 	v1        bool                             // the header has version 1
@@ -209,11 +209,6 @@ func (h *header) sums() (s []uint32) {
 	}
 	return s
 }
-
-type bucketSet [placement.Buckets / 8]byte
-
-func (s *bucketSet) has(b placement.Bucket) bool { return s[b/8]>>(b%8)&1 != 0 }
-func (s *bucketSet) add(b placement.Bucket)      { s[b/8] |= 1 << (b % 8) }
 
 func (h *header) append(b []byte) []byte {
 	le := binary.LittleEndian
@@ -325,7 +320,7 @@ func (h *header) parseRest(b []byte) error {
 	case h.Type.extent():
 		want = len(h.Sum) * 4
 	case h.Type == typeDiscard:
-		want = len(bucketSet{})
+		want = len(BucketSet{})
 	case h.Type.seals():
 		want = len(b)
 	}
@@ -339,7 +334,7 @@ func (h *header) parseRest(b []byte) error {
 			h.Sum[i] = binary.LittleEndian.Uint32(b[4*i:])
 		}
 	case h.Type == typeDiscard:
-		set := bucketSet(b) // copied, because b belongs to the journal's reader
+		set := BucketSet(b) // copied, because b belongs to the journal's reader
 		h.Buckets = &set
 	case h.Type.seals():
 		if h.Seals = new(placement.Seals); !h.Seals.Parse(b) || h.Seals.Mask != h.Mask {

@@ -49,7 +49,7 @@ func headerCases() []header {
 		{Type: typeDropMarks, Ver: 8, Excluded: 2, Link: h.Link},
 		{Type: typeSyncPoint, Bucket: 4095, Ver: 8, Seq: 9, Link: h.Link},
 		{Type: typeHistory, Bucket: 4095, Ver: 8, Seq: 9, Target: 3, Link: h.Link},
-		{Type: typeDiscard, Key: placement.Key{Family: 9}, Link: h.Link, Buckets: &bucketSet{7: 1, 511: 0x80}}}, local...)
+		{Type: typeDiscard, Key: placement.Key{Family: 9}, Link: h.Link, Buckets: &BucketSet{7: 1, 511: 0x80}}}, local...)
 }
 
 func TestHeaderRoundTrip(t *testing.T) {

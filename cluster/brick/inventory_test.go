@@ -34,7 +34,7 @@ func scanEntries(b *Brick) (*Brick, error) {
 	for i := 0; i < b.alloc.Counts().Files && err == nil; i++ {
 		_, err = fsys.Create(extent.FileName(i), 0)
 	}
-	return c, errors.Join(err, c.alloc.Open(extent.Options{FS: fsys}), c.readEntries(), c.countStale())
+	return c, errors.Join(err, c.alloc.Open(extent.Options{FS: fsys, Files: extent.NewFileBudget(1)}), c.readEntries(), c.countStale())
 }
 
 // recount checks that the inventory and the allocator agree with the map's entries.

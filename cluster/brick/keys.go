@@ -98,15 +98,11 @@ func (b *Brick) walk(f placement.Family, next func(placement.Chunk) placement.Ch
 	visit func(placement.Key, *pebble.Iterator) error) error {
 	waiting := b.pending.keys(f, next, from)
 	lo, hi := pmap.FamilyBounds(f)
-	if err := b.pmap.BeginRead(); err != nil {
+	it, err := b.pmap.BeginScan(lo, hi)
+	if err != nil {
 		return err
 	}
-	defer b.pmap.EndRead()
-	it, err := b.pmap.DB.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
-	if err != nil {
-		return pmap.WrapError(err)
-	}
-	defer it.Close()
+	defer b.pmap.EndScan(it)
 	if from.Family != 0 {
 		lo = append(pmap.AppendKey(nil, from), 0)
 	}

@@ -48,19 +48,7 @@ func (b *Brick) DropMarks(link LinkID, m placement.Member, ver uint64, done func
 func (b *Brick) MarkCount(link LinkID, m placement.Member) (n int64) {
 	space := memberKey{link, m}
 	b.progress.mu.Lock()
-	void := b.progress.voidMarks[space]
-	if t := b.progress.links[link]; t != nil {
-		for _, l := range t {
-			if l == nil {
-				continue
-			}
-			for _, p := range l.staleRecords {
-				if p.typ != typeMissing && p.marksMember(m, void) {
-					n++
-				}
-			}
-		}
-	}
+	n = b.progress.pendingMarks[space]
 	b.progress.mu.Unlock()
 	b.usageMu.Lock()
 	defer b.usageMu.Unlock()

@@ -189,7 +189,7 @@ func (x *progressTable) nextMissing(link LinkID, from placement.Bucket) (placeme
 	defer x.mu.Unlock()
 	t := x.links[link]
 	for bucket := from; t != nil && bucket < placement.Buckets; bucket++ {
-		if l := t[bucket]; l != nil && slices.ContainsFunc(l.staleRecords, (*pendingRecord).mayLeaveMissing) {
+		if l := t[bucket]; l != nil && l.mayMiss > 0 {
 			return bucket, true
 		}
 	}
@@ -214,19 +214,7 @@ func (b *Brick) MissingCount(link LinkID) (n int64) {
 	b.usageMu.Unlock()
 	b.progress.mu.Lock()
 	defer b.progress.mu.Unlock()
-	if t := b.progress.links[link]; t != nil {
-		for _, l := range t {
-			if l == nil {
-				continue
-			}
-			for _, p := range l.staleRecords {
-				if p.typ == typeMissing {
-					n += int64(blocks(p.mask))
-				}
-			}
-		}
-	}
-	return n
+	return n + b.progress.pendingMissing[link]
 }
 
 // Conflict reports whether a record in doubt touches any block of m at any epoch of the lineage (R4). It

@@ -70,7 +70,7 @@ func (g *rig) mergeStep() error {
 // TestMoveModel checks that every epoch reads correctly while chunks move between epochs, and that no space leaks.
 func TestMoveModel(t *testing.T) {
 	testenv.SlowRace(t)
-	smallPieces(t)
+	withPieces(t, 2)
 	for seed := range uint64(20) {
 		g := newRig(seed, nil)
 		g.tree.merges = true
@@ -91,7 +91,7 @@ func TestMoveModel(t *testing.T) {
 // TestMoveCrashAtEveryCall checks the same when the power fails during a device call.
 func TestMoveCrashAtEveryCall(t *testing.T) {
 	testenv.SlowRace(t)
-	smallPieces(t)
+	withPieces(t, 2)
 	stride := testenv.Scale(37, 1)
 	for seed := range uint64(8) {
 		for at, more := 1+int(seed), true; more; at += stride {

@@ -101,6 +101,7 @@ func (b *Brick) stopping() bool {
 // journal or memory fills. It is also zero after many extent-writes, because their data is already in place
 // and they gain nothing by waiting. Destaging them frees the extents that they replace, and reused extents
 // are faster to write than newly allocated ones. Nor does the end of a merge wait for its moves to age.
+// Each piece of a dropped family waits for all earlier records, so the age is also short during a drop.
 func (b *Brick) dueAge() time.Duration {
 	d := &b.destager
 	used, capacity := b.journal.Fill()
@@ -109,11 +110,15 @@ func (b *Brick) dueAge() time.Duration {
 		extents-d.extentWrites >= extent.Step, b.moves.len() >= MovesMax/2, d.checkpoint.awaitsMoves(&b.moves):
 		d.extentWrites = extents
 		return 0
-	case used >= capacity/2:
+	case used >= capacity/2 || b.discards.dropping():
 		return b.o.DestageAge / 8
 	}
 	return b.o.DestageAge
 }
+
+// restingFlush is the number of resting extents at which the map is flushed without a pause. A drop frees extents so quickly
+// that returning those of a whole second to the file system would hold up the destager for many seconds.
+const restingFlush = 1 << 15
 
 // mapFlushDue reports whether the map should be flushed. That is the case if:
 //   - the drop of an epoch or the end of a merge is waiting for moves to become durable,
@@ -136,5 +141,6 @@ func (b *Brick) mapFlushDue() bool {
 	}
 	since := b.o.Now().Sub(d.flushAt)
 	return used >= capacity/2 || resting+slots/placement.BlocksPerChunk > 0 && b.alloc.Unclaimed() < scarceExtents ||
-		since >= mapFlushInterval || resting > extent.Step && since >= mapFlushPause && (since >= mapFlushPauseMax || !b.alloc.MayKeepResting())
+		since >= mapFlushInterval || resting >= restingFlush ||
+		resting > extent.Step && since >= mapFlushPause && (since >= mapFlushPauseMax || !b.alloc.MayKeepResting())
 }

@@ -40,20 +40,20 @@ type pendingRecord struct {
 	created   int64 // nanoseconds of Options.Now
 	retryAt   int64 // a read error has prevented its relocation, which is not tried again before this time
 	state     atomic.Uint32
+	staleAt   int32 // position in progress.staleRecords + 1, or 0; under progressTable.mu
 	mask      placement.Mask
 	typ       recordType
 
-	viaJournal   bool              // its data goes through the journal, even if it is a whole chunk
-	merge        bool              // see Record.Merge; recovery does not restore it
-	inStaleIndex bool              // it is in progress.staleRecords
-	excluded     placement.Members // members that lack the record
-	relocating   bool              // a copy is being appended to the journal; under the shard's lock
-	pinned       bool              // must not be relocated; under the shard's lock
-	abandoned    bool              // under the shard's lock
-	op           OpID
-	seals        *placement.Seals // typeSeal, typeFillSeal
-	buckets      *bucketSet       // typeDiscard
-	onDestaged   func(error)      // typeDiscard, typeDropEpoch: called after the destage
+	viaJournal bool              // its data goes through the journal, even if it is a whole chunk
+	merge      bool              // see Record.Merge; recovery does not restore it
+	excluded   placement.Members // members that lack the record
+	relocating bool              // a copy is being appended to the journal; under the shard's lock
+	pinned     bool              // must not be relocated; under the shard's lock
+	abandoned  bool              // under the shard's lock
+	op         OpID
+	seals      *placement.Seals // typeSeal, typeFillSeal
+	buckets    *BucketSet       // typeDiscard
+	onDestaged pieceFunc        // control records: called after the destage; nil for a replayed record
 }
 
 // LSN returns the record's number in the journal, or zero until it is durable. Relocation changes the number.

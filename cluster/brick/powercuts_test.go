@@ -255,8 +255,6 @@ func (l *powerCutRig) churnFamilies() {
 		for i := range 6 {
 			l.put(l.family, &lifeChunk{chunk: placement.Chunk(i)}, Write, []placement.Mask{placement.Full, 0xff}[i%2])
 		}
-		done := make(chan error, 1)
-		l.b.DropFamily(l.family, func(err error) { done <- err })
-		<-done
+		l.b.DropFamily(l.family, func(error) {})
 	}
 }

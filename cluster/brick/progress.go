@@ -29,6 +29,7 @@ type bucketProgress struct {
 	dirty    bool    // the map does not have the latest state yet; under order.mu
 
 	staleRecords []*pendingRecord // pending records with marks or missing blocks; under progressTable.mu
+	mayMiss      int              // number of those that may leave blocks missing
 }
 
 // progressTable finds the progress of a bucket.
@@ -37,9 +38,15 @@ type progressTable struct {
 	links map[LinkID]*[placement.Buckets]*bucketProgress
 
 	voidMarks map[memberKey]uint64 // for each member: its marks from link versions below this one are void
+
+	// These count the records in all lists staleRecords, so that nothing has to walk the lists under the mutex.
+	pendingMarks   map[memberKey]int64 // records that exclude a member
+	pendingMissing map[LinkID]int64    // blocks of the records of typeMissing
+	missingRecords int
 }
 
 func (x *progressTable) init() {
+	x.pendingMarks, x.pendingMissing = map[memberKey]int64{}, map[LinkID]int64{}
 	x.links, x.voidMarks = map[LinkID]*[placement.Buckets]*bucketProgress{}, map[memberKey]uint64{}
 }
 

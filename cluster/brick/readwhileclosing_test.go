@@ -27,7 +27,7 @@ func TestReadWhileClosing(t *testing.T) {
 	ask(func() error { _, err := b.Keys(1, 0, placement.Key{}, make([]placement.Key, 0, 8)); return err })
 	ask(func() error { _, err := b.Families(nil); return err })
 	ask(func() (err error) {
-		for _, err = range b.Mapped(1, 0, 9, nil) {
+		for _, err = range b.Mapped(1, &allBuckets, 0, 9, nil) {
 		}
 		return err
 	})

@@ -108,7 +108,7 @@ func Open(o Options) (*Brick, *Recovery, error) {
 	b.writes.init()
 	b.pending.init()
 	b.progress.init()
-	b.discards.active = map[LinkID]int{}
+	b.discards.init()
 	b.missingBlocks, b.markedChunks, b.dirtyCounts = map[LinkID]int64{}, map[memberKey]int64{}, map[countKey]int64{}
 	rec := &Recovery{}
 	if err := b.open(rec); err != nil {
@@ -240,7 +240,7 @@ func (b *Brick) openSuper(rec *Recovery) (err error) {
 
 // openData opens the allocator.
 func (b *Brick) openData() error {
-	o := extent.Options{FS: b.o.FS, OpenFiles: b.o.OpenFiles, CapacityBytes: b.o.CapacityBytes, OtherBytes: superCopies * superStride}
+	o := extent.Options{FS: b.o.FS, Files: b.o.Files.data, CapacityBytes: b.o.CapacityBytes, OtherBytes: superCopies * superStride}
 	if b.o.journalAt.Path == "" {
 		o.OtherBytes += b.o.JournalBytes
 	} else {

@@ -258,7 +258,7 @@ type cover struct {
 // erased describes the data that control records have erased. Earlier records for that data are void.
 type erased struct {
 	dropped   map[placement.Key]bool // families and epochs, see epochOf
-	discarded map[placement.Family]*bucketSet
+	discarded map[placement.Family]*BucketSet
 	links     map[LinkID]bool // links whose marks and progress were discarded
 }
 
@@ -277,10 +277,10 @@ func (x *erased) add(h *header) {
 		x.links[h.Link] = true
 	case h.Type == typeDiscard:
 		if x.discarded == nil {
-			x.discarded = map[placement.Family]*bucketSet{}
+			x.discarded = map[placement.Family]*BucketSet{}
 		}
 		if x.discarded[f] == nil {
-			x.discarded[f] = new(bucketSet)
+			x.discarded[f] = new(BucketSet)
 		}
 		for i, b := range h.Buckets {
 			x.discarded[f][i] |= b
@@ -290,7 +290,7 @@ func (x *erased) add(h *header) {
 
 func (x *erased) has(k placement.Key) bool {
 	s := x.discarded[k.Family]
-	return x.dropped[placement.Key{Family: k.Family}] || s != nil && s.has(placement.BucketOf(k.Family, k.Chunk))
+	return x.dropped[placement.Key{Family: k.Family}] || s != nil && s.Has(placement.BucketOf(k.Family, k.Chunk))
 }
 
 // hasEpoch reports whether a chunk's epoch was dropped.

@@ -82,18 +82,18 @@ func (b *Brick) Provisioned(f placement.Family, lineage []placement.Epoch, c pla
 	return m, nil
 }
 
-// Mapped yields, in ascending order, the chunks in [from, last] that have data or missing blocks in any epoch
-// of the family. It considers both the map and committed records that are not destaged yet. An error is
+// Mapped yields, in ascending order, the chunks in [from, last] that belong to the buckets and have data or missing
+// blocks in any epoch of the family. It considers both the map and committed records that are not destaged yet. An error is
 // yielded last. Mapped may wait for the drive.
 //
 // If the list "epochs" is not nil, Mapped instead yields the chunks that have any blocks in one of those
 // epochs, including zeroed blocks. The list must not include the family's first epoch. Mapped may yield extra
 // chunks that have pending records in other epochs.
-func (b *Brick) Mapped(f placement.Family, from, last placement.Chunk, epochs []placement.Epoch) iter.Seq2[placement.Chunk, error] {
+func (b *Brick) Mapped(f placement.Family, buckets *BucketSet, from, last placement.Chunk, epochs []placement.Epoch) iter.Seq2[placement.Chunk, error] {
 	return func(yield func(placement.Chunk, error) bool) {
 		enough, next := errors.New("enough"), from
 		add := func(c placement.Chunk) error {
-			if c < next { // the chunk was yielded already, for another epoch
+			if c < next || !buckets.Has(placement.BucketOf(f, c)) { // the chunk may have been yielded already, for another epoch
 				return nil
 			}
 			if next = c + 1; !yield(c, nil) {
@@ -117,9 +117,9 @@ func (b *Brick) Mapped(f placement.Family, from, last placement.Chunk, epochs []
 		}
 		var err error
 		if epochs == nil {
-			err = b.scanFamily(f, from, min(last, pmap.MaxChunk), reach)
+			err = b.scanFamily(f, buckets, from, min(last, pmap.MaxChunk), reach)
 		} else {
-			err = b.scanEpochs(placement.Key{Family: f, Chunk: from}, epochs, last, func(k placement.Key) (bool, error) { return true, reach(k.Chunk) })
+			err = b.scanEpochs(f, buckets, epochs, from, last, reach)
 		}
 		if err == nil {
 			err = upTo(last)
@@ -130,10 +130,10 @@ func (b *Brick) Mapped(f placement.Family, from, last placement.Chunk, epochs []
 	}
 }
 
-// scanFamily calls f, in order, for each chunk in [from, last] that has data or missing blocks in some map
-// entry of the family. It then skips the chunk's remaining entries, which can be many if the family has many
-// clones.
-func (b *Brick) scanFamily(family placement.Family, from, last placement.Chunk, f func(placement.Chunk) error) error {
+// scanFamily calls f, in order, for each chunk in [from, last] that belongs to the buckets and has data or missing
+// blocks in some map entry of the family. It then skips the chunk's remaining entries, which can be many if the family has
+// many clones.
+func (b *Brick) scanFamily(family placement.Family, buckets *BucketSet, from, last placement.Chunk, f func(placement.Chunk) error) error {
 	lo, _ := pmap.FamilyBounds(family)
 	at := func(c placement.Chunk) []byte { return binary.BigEndian.AppendUint64(slices.Clip(lo), uint64(c)) }
 	return b.pmap.Iterate(at(from), at(last+1), func(it *pebble.Iterator) error {
@@ -143,7 +143,7 @@ func (b *Brick) scanFamily(family placement.Family, from, last placement.Chunk, 
 			if err != nil {
 				return err
 			}
-			if k.Chunk < next {
+			if next = buckets.next(family, max(next, k.Chunk)); k.Chunk < next {
 				ok = it.SeekGE(at(next))
 				continue
 			}

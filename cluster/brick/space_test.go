@@ -130,7 +130,7 @@ func TestMapped(t *testing.T) {
 		t.Fatal(err)
 	}
 	var changed []placement.Chunk
-	for at, err := range g.b.Mapped(1, 3, pmap.MaxChunk, []placement.Epoch{3, 2}) {
+	for at, err := range g.b.Mapped(1, &allBuckets, 3, pmap.MaxChunk, []placement.Epoch{3, 2}) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -154,7 +154,7 @@ func TestMapped(t *testing.T) {
 	} {
 		for most := range len(c.want) + 1 {
 			var found []placement.Chunk
-			for at, err := range g.b.Mapped(1, c.from, c.last, nil) {
+			for at, err := range g.b.Mapped(1, &allBuckets, c.from, c.last, nil) {
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -231,7 +231,7 @@ func TestFullInPlace(t *testing.T) {
 			g := newRig(13, func(o *Options) {
 				fault = vfs.NewFault(o.FS, nil, 1)
 				o.FS = fault
-				o.OpenFiles = 1
+				o.Files = NewFileBudget(1)
 			})
 			if err := g.start(); err != nil {
 				t.Fatal(err)

@@ -143,15 +143,34 @@ func (b *Brick) appendStale(typ recordType, link LinkID, members placement.Membe
 	b.appendOwn(*last, func(err error) { g.recordDone(nil, err) })
 }
 
+// isStale reports whether the record belongs in the stale index. The fields that decide this do not change after addStale.
+func (p *pendingRecord) isStale() bool { return p.excluded != 0 || p.mayLeaveMissing() }
+
 // addStale adds a record to the stale index if it has marks or may leave blocks missing.
 func (x *progressTable) addStale(p *pendingRecord) {
-	if p.excluded == 0 && !p.mayLeaveMissing() {
+	if !p.isStale() {
 		return
 	}
 	x.mu.Lock()
-	p.inStaleIndex = true
+	defer x.mu.Unlock()
 	p.progress.staleRecords = append(p.progress.staleRecords, p)
-	x.mu.Unlock()
+	p.staleAt = int32(len(p.progress.staleRecords))
+	x.countPending(p, 1)
+}
+
+// countPending adds a record to the counts if sign is 1, and subtracts it if sign is -1. x.mu is held.
+func (x *progressTable) countPending(p *pendingRecord, sign int) {
+	l := p.progress
+	if p.mayLeaveMissing() {
+		l.mayMiss += sign
+	}
+	if p.typ == typeMissing {
+		x.missingRecords += sign
+		x.pendingMissing[l.link] += int64(sign * blocks(p.mask))
+	}
+	for s := p.excluded; s != 0; s = s.Without(s.First()) {
+		x.pendingMarks[memberKey{l.link, s.First()}] += int64(sign)
+	}
 }
 
 // mayLeaveMissing reports whether the record can make blocks of its chunk missing. A move makes blocks missing in
@@ -160,15 +179,20 @@ func (p *pendingRecord) mayLeaveMissing() bool { return p.typ == typeMissing || 
 
 // removeStale removes a record from the stale index. It must be called before the struct is reused.
 func (x *progressTable) removeStale(p *pendingRecord) {
-	if !p.inStaleIndex {
+	if !p.isStale() {
 		return
 	}
 	x.mu.Lock()
-	n := p.progress.staleRecords
-	i := slices.Index(n, p)
-	n[i], n[len(n)-1] = n[len(n)-1], nil
-	p.progress.staleRecords, p.inStaleIndex = n[:len(n)-1], false
-	x.mu.Unlock()
+	defer x.mu.Unlock()
+	if p.staleAt == 0 {
+		return
+	}
+	all := p.progress.staleRecords
+	last := all[len(all)-1]
+	all[p.staleAt-1], last.staleAt = last, p.staleAt
+	all[len(all)-1], p.staleAt = nil, 0
+	p.progress.staleRecords = all[:len(all)-1]
+	x.countPending(p, -1)
 }
 
 // voidBefore invalidates the member's marks from link versions below ver.
@@ -193,23 +217,19 @@ func (p *pendingRecord) marksMember(m placement.Member, ver uint64) bool {
 
 // pendingStale returns a bucket's marks for member m, or its missing blocks if missing is true, from the
 // records that are not in the map yet, including prepared ones. The result is sorted by key, and has only
-// keys greater than the key "after".
+// keys greater than the key "after". A key may occur several times.
 func (x *progressTable) pendingStale(l *bucketProgress, m placement.Member, missing bool, after placement.Key) (marks []Mark) {
 	x.mu.Lock()
-	defer x.mu.Unlock()
 	void := x.voidMarks[memberKey{l.link, m}]
-	all := map[placement.Key]placement.Mask{}
 	for _, p := range l.staleRecords {
 		if missing && !p.mayLeaveMissing() || !missing && !p.marksMember(m, void) {
 			continue
 		}
 		if after.Family == 0 || placement.CompareKeys(p.key, after) > 0 {
-			all[p.key] |= p.mask
+			marks = append(marks, Mark{l.bucket, p.key, p.mask})
 		}
 	}
-	for k, m := range all {
-		marks = append(marks, Mark{l.bucket, k, m})
-	}
+	x.mu.Unlock() // every write needs the mutex, so it is not held for the sort
 	slices.SortFunc(marks, func(x, y Mark) int { return placement.CompareKeys(x.Key, y.Key) })
 	return marks
 }

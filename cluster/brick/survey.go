@@ -46,7 +46,8 @@ func Survey(o Options, found func(placement.Key)) (err error) {
 		found(k)
 		found(placement.Key{Family: k.Family, Node: 1, Chunk: k.Chunk})
 	}
-	return errors.Join(b.pmap.LastKeys(pmap.KeyData, 5, pmap.ParseKey, report), b.pmap.LastKeys(keyEpoch, 9, parseEpochKey, report), b.surveyJournal(report))
+	return errors.Join(b.pmap.LastKeys(pmap.KeyData, 5, pmap.ParseKey, report), b.pmap.LastKeys(pmap.KeyEpoch, 9, pmap.ParseEpochKey, report),
+		b.surveyJournal(report))
 }
 
 // surveyJournal calls f with the key of each write that the map does not have yet. Marks are no writes, and may name a family that no disk has.

@@ -174,7 +174,7 @@ func (p *backfill) listMissing() {
 	}
 	p.listing = true
 	ver := l.ver
-	l.afterUnlock = append(l.afterUnlock, func() {
+	l.worker.add(func() {
 		list, err := pass.list(l.store, l.id)
 		stored := uint64(max(0, l.store.MissingCount(l.id)))
 		l.lock()

@@ -1,6 +1,10 @@
 package replica
 
 import (
+	"cmp"
+	"errors"
+	"maps"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -13,38 +17,59 @@ import (
 )
 
 // earlyMarks sends a blank member the lists of blocks to copy before it rejoins (R9). The member must copy
-// every bucket in full, and listing a large bucket takes tenths of a second. If the list were part of the
-// sync point, the bucket's writes would be blocked for that long. So the head sends the lists first, and
-// delays the member's Rejoin until they are sent:
+// every bucket in full, and listing a large link takes minutes. If the lists were part of the sync points, writes
+// would be blocked for that long. So the head sends the lists first, and delays the member's Rejoin until they are sent:
 //
-//	member -> head    Rejoin
-//	head   -> member  for each bucket, a list of all its blocks; the head notes the
-//	                  last record that the list covers
+//	head              notes the last record of each bucket
+//	head   -> member  the link's chunks, page by page, in one pass over the map; each page also has the
+//	                  blocks of the records that were committed since the previous one
+//	member -> head    after a full page: it has room for more
 //	head              passes the Rejoin to the state machine; each sync point then lists only
-//	                  the blocks of later records
+//	                  the blocks of the few records after the last page
 //
-// Extra blocks in a list are harmless, because the member has no data. If the member disconnects or the
+// Extra blocks in a list are harmless, because the member copies everything anyway. If the member disconnects or the
 // version changes, the head sends all lists again. A node sends the lists for one link at a time. That limits
 // the CPU time that listing takes from hosts, and it keeps the sync points of many links from blocking writes
 // at the same moment.
 type earlyMarks struct {
-	l        *linkMember
-	member   placement.Member
-	ver      uint64
-	msg      link.Msg // the Rejoin
-	complete bool
+	l      *linkMember
+	member placement.Member
+	ver    uint64
 
-	upTo   map[placement.Bucket]placement.Stamp // last committed record that each bucket's list covers
-	bucket placement.Bucket                     // the bucket being sent
-	begun  bool                                 // part of that bucket's list has been sent
-	marks  []brick.Mark                         // the unsent rest of that list
+	// These are guarded by the member's mutex.
+	msg             link.Msg // the Rejoin
+	complete        bool     // the lists are sent, and the link is not in the queue
+	asked, answered uint64   // numbers of the last question for room, and of the last answer
+
+	// Only the queue uses these while complete is false.
+	upTo     map[placement.Bucket]placement.Stamp // for each bucket, the last record that catchUp has seen; nil if the pass must begin
+	families []placement.Family                   // those that the pass has not finished
+	after    placement.Key                        // the position of the pass in the first of them
+	recent   []brick.Mark                         // the blocks of records since the pass began that are in no page yet
+	parts    [][]brick.Mark                       // the unsent messages of the page, each for one bucket
+	begun    brick.BucketSet                      // the buckets for which a message has been sent
+	last     bool                                 // the page is the last one
+	askedAt  time.Duration                        // when the link began to wait for room in its present turn; 0 if it does not wait
 }
 
 const (
-	// earlyMarksPerSecond limits the chunks that a node lists per second for all members together, because
-	// the receiving bricks have to store a mark for every chunk.
+	// earlyMarksPerSecond limits the chunks that a node lists per second for all members together.
 	earlyMarksPerSecond = 50_000
+
+	// pendingMarksMax is the number of marks awaiting destage at which a brick has no room for more. They take memory,
+	// and space in the journal that hosts need.
+	pendingMarksMax = 1 << 17
+
+	// roomPause is the time between two questions for room. After roomPatience, the link gives the others a turn.
+	roomPause    = 20 * time.Millisecond
+	roomPatience = 3 * time.Second
+
+	// recentMax limits earlyMarks.recent to 32 MiB. Beyond it, the pass starts over.
+	recentMax = 1 << 20
 )
+
+// earlyPage is the number of chunks in a page. Tests change it.
+var earlyPage = 1 << 13
 
 // holdRejoin reports whether a member's Rejoin must wait until its lists are sent. The mutex is held.
 func (l *linkMember) holdRejoin(from placement.Member, msg *link.Msg) bool {
@@ -55,19 +80,24 @@ func (l *linkMember) holdRejoin(from placement.Member, msg *link.Msg) bool {
 	}
 	x := l.earlyMarks
 	if x == nil || x.member != from || x.ver != l.ver {
-		x = &earlyMarks{l: l, member: from, ver: l.ver, upTo: map[placement.Bucket]placement.Stamp{}}
+		x = &earlyMarks{l: l, member: from, ver: l.ver, complete: true}
 		l.earlyMarks = x
+	}
+	if x.complete { // a further attempt needs only the records since the last page
+		x.complete, x.last = false, false
 		l.afterUnlock = append(l.afterUnlock, func() { l.s.earlyMarks.add(x) })
 	}
 	x.msg = *msg
 	x.msg.List = slices.Clone(msg.List)
-	return !x.complete
+	return true
 }
 
 // earlyMarksQueue holds the links for which this node has lists to send, and serves them in order.
 type earlyMarksQueue struct {
 	mu      sync.Mutex
 	waiting []*earlyMarks // if not empty, the method next is running or scheduled
+
+	caughtUpAt time.Duration // used only by next
 }
 
 func (q *earlyMarksQueue) add(x *earlyMarks) {
@@ -81,8 +111,14 @@ func (q *earlyMarksQueue) add(x *earlyMarks) {
 // next sends the next part for the first link.
 func (q *earlyMarksQueue) next() {
 	q.mu.Lock()
-	x := q.waiting[0]
+	x, others := q.waiting[0], q.waiting[1:]
 	q.mu.Unlock()
+	if now := x.l.s.now(); now-q.caughtUpAt >= time.Second { // otherwise the history would forget the records of an interrupted pass
+		q.caughtUpAt = now
+		for _, o := range others {
+			o.catchUp()
+		}
+	}
 	pause, over := x.sendNext()
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -98,70 +134,147 @@ func (q *earlyMarksQueue) next() {
 // It returns the delay before the next call. The result "over" is true if the link should leave the queue. The
 // caller must not hold the mutex, because sendNext reads the brick's map.
 func (x *earlyMarks) sendNext() (pause time.Duration, over bool) {
-	l, s := x.l, x.l.s
-	l.lock()
-	over = l.closed
-	l.unlockAndRun()
-	if over { // the member's brick may be closed, too
-		return 0, true
-	}
-	if !x.begun && len(x.marks) == 0 && !x.list() {
-		l.lock()
-		if l.earlyMarks == x && !l.closed && l.ver == x.ver {
-			x.complete = true
-			l.step(&link.Event{Kind: link.EventMessage, Member: x.member, Msg: &x.msg})
-		}
-		l.unlockAndRun()
-		return 0, true
-	}
-	n := min(len(x.marks), marksMax)
-	pause = s.earlyMarksRate.take(s.now(), n)
+	l := x.l
 	l.lock()
 	defer l.unlockAndRun()
-	over = l.earlyMarks != x || l.closed || l.ver != x.ver
-	if !over && pause == 0 {
-		l.body = appendMarks(l.body[:0], x.marks[:n])
-		m := &l.msg
-		*m = wire.Message{Kind: wire.LinkControl, Link: l.id, Ver: x.ver, Bucket: x.bucket, Code: codeEarlyMarks, Data: m.Data[:0], Body: l.body}
-		if !x.begun {
-			m.Index = 1
-		}
-		if l.sendTo(x.member, m) {
-			x.marks = x.marks[n:]
-			x.begun = len(x.marks) > 0
-			if !x.begun {
-				x.bucket++
-			}
-		} else { // the connection is congested; give another link a turn
-			s.c.Clock.AfterFunc(10*time.Millisecond, func() { s.earlyMarks.add(x) })
-			over = true
-		}
+	switch {
+	case l.earlyMarks != x || l.closed || l.ver != x.ver: // the member's brick may be closed, too
+		return 0, true
+	case len(x.parts) > 0:
+		return x.sendPart()
+	case x.last && x.upTo != nil && len(x.recent) == 0: // a link that has waited may have caught up again
+		x.complete = true
+		l.step(&link.Event{Kind: link.EventMessage, Member: x.member, Msg: &x.msg})
+		return 0, true
+	case x.answered < x.asked:
+		return x.askRoom()
 	}
-	return pause, over
+	l.unlockAndRun()
+	n, err := x.nextPage()
+	l.lock()
+	if err != nil {
+		l.s.c.Log.Warn("cannot list the data for a new copy; trying again", "link", l.id, "error", err)
+		x.upTo = nil
+		return x.yield(l.s.c.Times.Current().Complain)
+	}
+	if x.askedAt = 0; n >= earlyPage && change.PacedMarks.In(l.s.view.Load().release) {
+		x.asked++
+	}
+	return 0, false
 }
 
-// list lists the blocks of the next bucket that has any data. It returns false if there is none.
-func (x *earlyMarks) list() bool {
-	l := x.l
-	for mine := l.s.bucketsOf(l.id); x.bucket < placement.Buckets; x.bucket++ {
-		if !mine(x.bucket) {
-			continue
-		}
-		ends := l.store.History(l.id, x.bucket).Ends
-		if len(ends) == 0 {
-			continue
-		}
-		marks, _, err := l.allBlocks(x.bucket, true, nil)
-		if err != nil {
-			continue // the sync point will list this bucket
-		}
-		x.marks = marks
-		l.lock()
-		x.upTo[x.bucket] = ends[len(ends)-1]
-		l.unlockAndRun()
-		return true
+// sendPart is sendNext for the next message of a page. The mutex is held.
+func (x *earlyMarks) sendPart() (pause time.Duration, over bool) {
+	l, bucket := x.l, x.parts[0][0].Bucket
+	marks := slices.DeleteFunc(slices.Clone(x.parts[0]), func(m brick.Mark) bool { return m.Mask == 0 })
+	if pause = l.s.earlyMarksRate.take(l.s.now(), len(marks)); pause > 0 {
+		return pause, false
 	}
-	return false
+	first := uint64(1)
+	if x.begun.Has(bucket) {
+		first = 0
+	}
+	l.body = appendMarks(l.body[:0], marks)
+	if !l.sendEarly(x.member, codeEarlyMarks, bucket, first) { // the connection is congested
+		return x.yield(10 * time.Millisecond)
+	}
+	x.begun.Add(bucket)
+	x.parts = x.parts[1:]
+	return 0, false
+}
+
+// askRoom is sendNext while the member has not confirmed that it has room. The mutex is held.
+func (x *earlyMarks) askRoom() (pause time.Duration, over bool) {
+	l := x.l
+	if x.askedAt = cmp.Or(x.askedAt, l.s.now()); l.s.now()-x.askedAt > roomPatience {
+		x.askedAt = 0
+		return x.yield(10 * time.Millisecond)
+	}
+	l.body = l.body[:0]
+	l.sendEarly(x.member, codeAskRoom, 0, x.asked)
+	return roomPause, false
+}
+
+// yield returns the result of sendNext that gives the other links a turn. The link returns to the queue after a delay.
+func (x *earlyMarks) yield(delay time.Duration) (pause time.Duration, over bool) {
+	x.l.s.c.Clock.AfterFunc(delay, func() { x.l.s.earlyMarks.add(x) })
+	return 0, true
+}
+
+// sendEarly sends l.body. The mutex is held.
+func (l *linkMember) sendEarly(to placement.Member, code uint8, bucket placement.Bucket, index uint64) bool {
+	m := &l.msg
+	*m = wire.Message{Kind: wire.LinkControl, Link: l.id, Ver: l.ver, Bucket: bucket, Code: code, Index: index, Data: m.Data[:0], Body: l.body}
+	return l.sendTo(to, m)
+}
+
+// nextPage prepares the messages of the next page, and returns the number of its marks.
+func (x *earlyMarks) nextPage() (n int, err error) {
+	x.catchUp()
+	marks := slices.Clone(x.recent[:min(earlyPage, len(x.recent))])
+	if x.recent = x.recent[len(marks):]; x.upTo == nil {
+		if marks, err = x.beginPass(); err != nil {
+			return 0, err
+		}
+	}
+	for left := earlyPage; left > 0 && len(x.families) > 0; {
+		g := x.l.s.view.Load().gmaps[x.l.id.GMap]
+		if g == nil {
+			return 0, errors.New("the link no longer exists")
+		}
+		list, err := x.l.store.List(x.families[0], g.Chunks(x.families[0], x.l.id.Position), x.after, left)
+		if err != nil {
+			return 0, err
+		}
+		for i := range list {
+			x.after = list[i].Key
+			marks = append(marks, brick.Mark{Key: x.after, Bucket: placement.BucketOf(x.after.Family, x.after.Chunk), Mask: placement.Full})
+		}
+		if left -= len(list); left > 0 {
+			x.families, x.after = x.families[1:], placement.Key{}
+		}
+	}
+	n, x.last = len(marks), len(x.families)+len(x.recent) == 0
+	slices.SortStableFunc(marks, func(a, b brick.Mark) int { return cmp.Compare(a.Bucket, b.Bucket) })
+	for len(marks) > 0 {
+		k := 1
+		for k < min(len(marks), marksMax) && marks[k].Bucket == marks[0].Bucket {
+			k++
+		}
+		x.parts, marks = append(x.parts, marks[:k]), marks[k:]
+	}
+	return n, nil
+}
+
+// beginPass starts the pass over the link. It returns an empty mark for each bucket that was ever written. The member must get a
+// message for such a bucket even if it is empty now, or it would keep the blocks that it received in an earlier attempt.
+func (x *earlyMarks) beginPass() (marks []brick.Mark, err error) {
+	l := x.l
+	x.upTo, x.recent, x.begun = map[placement.Bucket]placement.Stamp{}, nil, brick.BucketSet{}
+	for b, mine := placement.Bucket(0), l.s.bucketsOf(l.id); b < placement.Buckets; b++ {
+		if !mine(b) {
+			continue
+		}
+		if x.upTo[b] = l.store.history.newest(l.id.GMap, b); len(l.store.History(l.id, b).Ends) > 0 {
+			marks = append(marks, brick.Mark{Bucket: b})
+		}
+	}
+	families, err := l.store.Families(nil)
+	x.families, x.after = slices.DeleteFunc(families, func(f placement.Family) bool { return !l.s.belongs(f, l.id) }), placement.Key{}
+	return marks, err
+}
+
+// catchUp adds the blocks of the newly committed records to x.recent. If the history has forgotten some, the pass must start over.
+func (x *earlyMarks) catchUp() {
+	for _, b := range slices.Sorted(maps.Keys(x.upTo)) {
+		known := x.l.store.history.since(x.l.id.GMap, b, x.upTo[b], placement.Stamp{Ver: math.MaxUint64}, func(p *committedRecord) {
+			x.recent, x.upTo[b] = append(x.recent, brick.Mark{Key: p.key, Bucket: b, Mask: p.mask}), p.stamp
+		})
+		if !known || len(x.recent) > recentMax {
+			x.upTo, x.recent = nil, nil
+			return
+		}
+	}
 }
 
 // since returns the blocks of the records that were committed after the lists were made. It returns false if
@@ -198,4 +311,23 @@ func (l *linkMember) receiveEarlyMarks(from placement.Member, m *wire.Message) {
 		l.addMissing(m.Bucket, marks)
 	}
 	l.unlockAndRun()
+}
+
+// answerRoom tells the head if this member's brick can take more marks.
+func (l *linkMember) answerRoom(from placement.Member, m *wire.Message) {
+	room := l.store.Stats().PendingMissing < pendingMarksMax
+	l.lock()
+	defer l.unlockAndRun()
+	if l.body = l.body[:0]; room && l.acceptsHandover(from, m) {
+		l.sendEarly(from, codeHasRoom, 0, m.Index)
+	}
+}
+
+// receiveRoom handles the message from answerRoom.
+func (l *linkMember) receiveRoom(from placement.Member, m *wire.Message) {
+	l.lock()
+	defer l.unlockAndRun()
+	if x := l.earlyMarks; x != nil && x.member == from && x.ver == m.Ver && m.Index == x.asked {
+		x.answered = m.Index
+	}
 }

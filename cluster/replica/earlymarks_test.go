@@ -2,9 +2,11 @@ package replica
 
 import (
 	"slices"
+	"syscall"
 	"testing"
 	"time"
 
+	"petal/cluster/brick"
 	"petal/cluster/link"
 	"petal/cluster/meta/change"
 	"petal/cluster/wire"
@@ -18,6 +20,16 @@ type lister struct {
 }
 
 func (d *lister) Keys(f placement.Family, b placement.Bucket, from placement.Key, dst []placement.Key) ([]placement.Key, error) {
+	d.count(b)
+	return d.spy.Keys(f, b, from, dst)
+}
+
+func (d *lister) List(f placement.Family, next func(placement.Chunk) placement.Chunk, from placement.Key, most int) ([]brick.Listed, error) {
+	d.count(placement.BucketOf(f, next(from.Chunk)))
+	return d.spy.List(f, next, from, most)
+}
+
+func (d *lister) count(b placement.Bucket) {
 	if l := d.n.s.member(link10); l.mu.TryLock() {
 		if _, _, v := l.m.Admit(b, d.n.w.now); v == link.Held {
 			d.held++
@@ -25,13 +37,19 @@ func (d *lister) Keys(f placement.Family, b placement.Bucket, from placement.Key
 		l.mu.Unlock()
 	}
 	d.lists++
-	return d.spy.Keys(f, b, from, dst)
+}
+
+func withEarlyPages(t *testing.T, chunks int) {
+	was := earlyPage
+	earlyPage = chunks
+	t.Cleanup(func() { earlyPage = was })
 }
 
 // TestNewMemberDelaysNoWrites checks that a member added to a busy link receives its lists before the sync
 // points, so that no write waits for a listing. The member must get all data, including chunks zeroed
 // meanwhile, even if the connection breaks.
 func TestNewMemberDelaysNoWrites(t *testing.T) {
+	withEarlyPages(t, 1)
 	for _, breaks := range []bool{false, true} {
 		w := newWorldOf(t, 7, 4, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 		w.opened()
@@ -157,4 +175,174 @@ func TestLateRejoin(t *testing.T) {
 		w.want(late, c, 0, data[i])
 	}
 	w.same()
+}
+
+// TestSecondAttemptKeepsNothing lets a new member receive a write in its first attempt to join. While it is disconnected, the whole
+// bucket is zeroed, which leaves nothing on the head that a list would name.
+func TestSecondAttemptKeepsNothing(t *testing.T) {
+	w := newWorldOf(t, 7, 3, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
+	w.opened()
+	cs, _ := w.chunks(0, 2)
+	head, later, joining := w.nodes[0], cs[0]+placement.Buckets, false
+	w.drop = func(_, _ placement.NodeID, m *wire.Message) bool { // keeps the attempt from ending
+		joining = joining || m.Kind == wire.Missing
+		return m.Kind == wire.Missing && m.Bucket == placement.BucketOf(testFamily, cs[1])
+	}
+	w.add(link10, 3)
+	w.until("the member joins", 5*time.Second, func() bool { return joining })
+	w.run(100 * time.Millisecond)
+	w.ok(w.write(head, later, 0, pattern(9, bs)))
+	w.run(100 * time.Millisecond)
+	var sums brick.Sums
+	if err := w.nodes[2].brick.Sums(placement.Key{Family: testFamily, Node: testEpoch, Chunk: later}, &sums); err != nil || sums.Valid != 1 {
+		t.Fatalf("the new member has the blocks %#x: %v", sums.Valid, err)
+	}
+	w.partition(1, 3)
+	for _, c := range []placement.Chunk{cs[0], later} {
+		z := w.op(head, Zero, c, 0, placement.ChunkSize)
+		head.s.Do(&z.Op)
+		w.ok(z)
+	}
+	head.destage()
+	w.drop = nil
+	w.heal(1, 3)
+	w.healed()
+	w.want(w.nodes[2], later, 0, make([]byte, bs))
+}
+
+// backlogged is a brick that reports a backlog of marks.
+type backlogged struct {
+	spy
+	marks int
+}
+
+func (d *backlogged) Stats() brick.Stats {
+	s := d.spy.Stats()
+	s.PendingMissing = d.marks
+	return s
+}
+
+// TestEarlyMarksWaitForRoom checks that a head sends no further page while the new member has a backlog, and that the writes of
+// that time reach the member with the pages, not with the sync points. If the head forgets these writes, it lists the link again.
+func TestEarlyMarksWaitForRoom(t *testing.T) {
+	withEarlyPages(t, 10)
+	for _, forgets := range []bool{false, true} {
+		w := newWorldOf(t, 7, 3, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
+		w.release = uint32(change.PacedMarks)
+		w.apply()
+		w.opened()
+		cs, _ := w.chunks(0, 40)
+		head, late := w.nodes[0].s.stores[0], w.nodes[2].s.stores[0]
+		d := &backlogged{late.Store.(spy), pendingMarksMax}
+		late.Store = d
+		early, last := 0, 0
+		w.drop = func(_, _ placement.NodeID, m *wire.Message) bool {
+			if marks, _ := parseMarks(m, 0); m.Kind == wire.Missing {
+				last += len(marks)
+			} else if m.Kind == wire.LinkControl && m.Code == codeEarlyMarks {
+				early += len(marks)
+			}
+			return false
+		}
+		w.add(link10, 3)
+		if w.run(2 * roomPatience); early != earlyPage {
+			t.Errorf("%d marks were sent to a member without room", early)
+		}
+		for i := range 30 { // chunks before and after the position of the pass, and new ones
+			w.ok(w.write(w.nodes[0], w.chunkOf(0, 2*i), 0, pattern(200, bs)))
+		}
+		for forgets && head.history.first < head.history.next {
+			head.history.forget()
+		}
+		d.marks = 0
+		w.healed()
+		want := len(cs) + 10 + 30 // all chunks, and the writes
+		if forgets {
+			want = earlyPage + len(cs) + 10
+		}
+		if early != want || last != 0 {
+			t.Errorf("the head forgets: %t; %d marks were sent early, want %d, and %d with the sync points", forgets, early, want, last)
+		}
+		w.same()
+	}
+}
+
+// unlistable is a brick whose first listing fails.
+type unlistable struct {
+	spy
+	failed bool
+}
+
+func (d *unlistable) List(f placement.Family, next func(placement.Chunk) placement.Chunk, from placement.Key, most int) ([]brick.Listed, error) {
+	if !d.failed {
+		d.failed = true
+		return nil, syscall.EIO
+	}
+	return d.spy.List(f, next, from, most)
+}
+
+// TestEarlyMarksAfterAnError checks that the head repeats a listing by itself, because the member does not ask again.
+func TestEarlyMarksAfterAnError(t *testing.T) {
+	w := newWorldOf(t, 7, 3, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
+	w.opened()
+	w.chunks(0, 5)
+	head := w.nodes[0].s.stores[0]
+	d := &unlistable{spy: head.Store.(spy)}
+	head.Store = d
+	w.add(link10, 3)
+	w.healed()
+	if w.same(); !d.failed {
+		t.Error("nothing was listed")
+	}
+}
+
+// TestEarlyMarksWhileAnotherLinkIsListed lets two links take turns, because their new member has no room. The head's history keeps only
+// the records of the last seconds. Neither link may have to start over.
+func TestEarlyMarksWhileAnotherLinkIsListed(t *testing.T) {
+	withEarlyPages(t, 10)
+	w := manyLinks(t, 3, 2, 9)
+	w.release = uint32(change.PacedMarks)
+	w.apply()
+	w.opened()
+	head, late := w.nodes[0].s.stores[0], w.nodes[2].s.stores[0]
+	d := &backlogged{late.Store.(spy), pendingMarksMax}
+	late.Store = d
+	early, links := 0, []uint32{0, 3}
+	w.drop = func(_, _ placement.NodeID, m *wire.Message) bool {
+		if marks, _ := parseMarks(m, 0); m.Kind == wire.LinkControl && m.Code == codeEarlyMarks {
+			early += len(marks)
+		}
+		return false
+	}
+	for _, p := range links {
+		w.chunks(p, 30)
+	}
+	for _, p := range links {
+		w.add(placement.LinkID{GMap: 1, Position: p}, 3)
+	}
+	w.run(roomPatience + time.Second) // the first link has given way to the second
+	w.ok(w.write(w.nodes[0], w.chunkOf(links[0], 0), 0, pattern(200, bs)))
+	w.run(1500 * time.Millisecond)
+	for head.history.first < head.history.next {
+		head.history.forget()
+	}
+	d.marks = 0
+	w.healed()
+	if w.same(); early != 2*30+1 {
+		t.Errorf("%d marks were sent for 60 chunks and one write", early)
+	}
+}
+
+func TestWorkerOrder(t *testing.T) {
+	w := newWorld(t, 1, 1, placement.Stripe)
+	x, order := worker{clock: w.nodes[0].s.c.Clock}, ""
+	for _, name := range []string{"a", "b"} {
+		x.add(func() {
+			order += name
+			x.addNext(func() { order += "+" })
+		})
+	}
+	if w.run(time.Millisecond); order != "a+b+" {
+		t.Errorf("the order is %s", order)
+	}
 }

@@ -259,6 +259,17 @@ func (h *history) since(gmap uint32, b placement.Bucket, prev, last placement.St
 	return true
 }
 
+// newest returns a stamp of a bucket such that all records up to it are committed, and all later ones will be added to the history.
+func (h *history) newest(gmap uint32, b placement.Bucket) placement.Stamp {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	x := &h.of(gmap)[b]
+	if x.last > h.first && x.floor.Before(h.at(x.last-1).stamp) {
+		return h.at(x.last - 1).stamp
+	}
+	return x.floor
+}
+
 // recentOps calls f for the operations of a bucket that may still be resent, newest first. f must not use the
 // history.
 func (h *history) recentOps(gmap uint32, b placement.Bucket, now time.Duration, f func(placement.OpID)) {

@@ -70,6 +70,8 @@ type linkMember struct {
 	resyncBound    resyncBound
 	earlyMarks     *earlyMarks // lists being sent to a blank member, or nil
 	rejoinProbe    rejoinProbe
+	joinSession    uint64 // the attempt to rejoin that has received the latest sync point
+	worker         worker
 	failingRepairs map[placement.Key]failingRepair
 	syncStamps     map[syncStamp]func()              // the stamps that are being stored, and what follows each
 	keepBlocks     map[placement.Bucket][]brick.Mark // for each bucket, the blocks that its next sync point must not mark as missing
@@ -126,6 +128,7 @@ func newLinkMember(s *Server, st *store, v *linkView) *linkMember {
 	for m, node := range v.nodes {
 		l.nodes[m].Store(uint32(node))
 	}
+	l.worker.clock = s.c.Clock
 	l.backfill.init(l)
 	l.resyncBound.init(l)
 	l.rejoinProbe.l = l

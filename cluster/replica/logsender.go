@@ -69,7 +69,7 @@ func (l *linkMember) sendRange(e link.Effect) {
 	})
 	x.rd.Done = func(*brick.ReadOp) { x.read() }
 	if !known || moved || len(x.recs) == 0 || len(x.recs) > rangeMax {
-		l.afterUnlock = append(l.afterUnlock, x.sendSyncPoint)
+		l.worker.add(x.sendSyncPoint)
 		return
 	}
 	l.afterUnlock = append(l.afterUnlock, x.next)
@@ -123,7 +123,7 @@ func (x *logSender) read() {
 	// it stores zeros as absent blocks.
 	if erased := r.key.Node != 1 && x.rd.Absent&r.mask != 0; x.rd.Err != nil || erased {
 		x.rd.Bufs.Release()
-		x.sendSyncPoint() // the blocks are unreadable here, sealed or erased; the member will fetch them
+		x.l.worker.add(x.sendSyncPoint) // the blocks are unreadable here, sealed or erased; the member will fetch them
 		return
 	}
 	if r.task != nil {
@@ -191,7 +191,7 @@ func (x *logSender) release() {
 
 // sendSyncPoint sends a list of blocks to fetch in place of the records. The list holds the blocks that the
 // records change. If the store's history has forgotten some of the records, the list covers the whole bucket
-// (R11).
+// (R11). The worker calls it.
 func (x *logSender) sendSyncPoint() {
 	l := x.l
 	defer x.release()
@@ -211,7 +211,7 @@ func (x *logSender) sendSyncPoint() {
 	}
 	e := x.e
 	e.Session, e.Common = 0, e.Prev
-	if l.handOver(&e) && l.sendKeep(&e, keep) {
+	if x.current() && l.handOver(&e) && l.sendKeep(&e, keep) {
 		l.sendMarks(&e, marks, !known)
 	}
 }

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"iter"
 	"slices"
-	"sync/atomic"
 
+	"petal/cluster/brick"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -15,13 +15,17 @@ import (
 // "most" limits the number of chunks. done receives them in ascending order, and its argument "more" is true
 // if there may be others.
 //
+// Mapped examines at most examinedMax chunks. If it stops for that reason, the list ends with the last of them, whose mask may be
+// empty. The caller continues after the last chunk of the list in either case.
+//
 // If the argument "since" is an epoch in the disk's lineage, Mapped lists the blocks that were written,
 // zeroed or given a reference after that epoch.
 //
 // The key may also identify a merge that keeps the child epochs. If "since" is set, Mapped then lists the
 // covered blocks of the merged epoch. Otherwise it lists the blocks that should move into the youngest child.
 //
-// The status is NotReady unless this node is the head of all the links. Mapped may block on the drive.
+// The status is NotReady unless this node is the head of all the links. Mapped blocks on the drive, so it must not run on a
+// loop or in the reader of a connection.
 func (s *Server) Mapped(links *placement.Positions, key placement.Key, since placement.Epoch, last placement.Chunk, most int,
 	done func(list []MappedChunk, more bool, st wire.Status)) {
 	d := s.view.Load().disk(key)
@@ -31,79 +35,101 @@ func (s *Server) Mapped(links *placement.Positions, key placement.Key, since pla
 		done(nil, false, wire.Invalid)
 		return
 	}
-	var list []MappedChunk
-	more := false
-	for _, st := range bricks {
-		part, rest, err := st.mapped(d, links, key, q, last, most)
-		if err != nil {
-			done(nil, false, s.statusOf(err))
-			return
-		}
-		list, more = append(list, part...), more || rest
+	var parts []iter.Seq2[MappedChunk, error]
+	for _, b := range bricks {
+		parts = append(parts, b.mapped(d, key, q, last))
 	}
-	if now, _ := s.leads(d, links); ver == 0 || now != ver {
+	list, more, err := firstMapped(parts, most)
+	if now, _ := s.leads(d, links); err != nil {
+		done(nil, false, s.statusOf(err))
+	} else if ver == 0 || now != ver {
 		done(nil, false, wire.NotReady)
-		return
+	} else {
+		done(list, more, wire.OK)
 	}
-	// A brick omits chunks only after it has listed as many as the limit "most" allows, and it omits the highest
-	// ones. An omitted chunk would therefore come after the limit in the sorted list too.
-	slices.SortFunc(list, func(a, b MappedChunk) int { return cmp.Compare(a.Chunk, b.Chunk) })
-	done(list[:min(most, len(list))], more || len(list) > most, wire.OK)
 }
 
-// mapped is Mapped for the links on this brick.
-func (st *store) mapped(d *diskView, links *placement.Positions, key placement.Key, q mappedQuery, last placement.Chunk,
-	most int) (list []MappedChunk, more bool, err error) {
-	ours := func(c placement.Chunk) bool {
-		b := placement.BucketOf(key.Family, c)
-		l := d.member(b)
-		return l != nil && l.store == st && links.Has(d.gmap.Position(b))
+// examinedMax limits the work of one call of Mapped to about a tenth of a second. Tests change it.
+var examinedMax = 1 << 14
+
+// firstMapped merges the ascending lists of several bricks, and returns the result of Mapped. It examines only one
+// more chunk on each brick than it needs.
+func firstMapped(parts []iter.Seq2[MappedChunk, error], most int) (list []MappedChunk, more bool, err error) {
+	type cursor struct {
+		at   MappedChunk
+		next func() (MappedChunk, error, bool)
 	}
-	if q.missedMoves {
-		list, err = st.listMissedMoves(d, links, key, last)
-		return list, false, err
+	var open []cursor // sorted by chunk
+	advance := func(x cursor) (err error) {
+		var ok bool
+		if x.at, err, ok = x.next(); ok && err == nil {
+			i, _ := slices.BinarySearchFunc(open, x.at.Chunk, func(o cursor, c placement.Chunk) int { return cmp.Compare(o.at.Chunk, c) })
+			open = slices.Insert(open, i, x)
+		}
+		return err
 	}
-	if len(d.over) > 0 {
-		key.Node = d.into
-		err = st.Covered(key, d.over, last, !q.zeros, func(c placement.Chunk, m placement.Mask) bool {
-			if !ours(c) {
-				return true
-			}
-			if more = len(list) == most; !more {
-				list = append(list, MappedChunk{c, m})
-			}
-			return !more
-		})
-		return list, more, err
-	}
-	if len(q.epochs) == 0 { // there is no younger epoch
-		return nil, false, nil
-	}
-	for c, err := range st.candidates(d, key, q, last, d.gapChunks(key.Family, q.layers, ours)) {
-		if err != nil {
+	for _, part := range parts {
+		next, stop := iter.Pull2(part)
+		defer stop()
+		if err := advance(cursor{next: next}); err != nil {
 			return nil, false, err
 		}
-		if !ours(c) {
-			continue
+	}
+	for examined := 1; len(open) > 0 && len(list) < most && examined <= examinedMax; examined++ {
+		x := open[0]
+		if open = slices.Delete(open, 0, 1); x.at.Mask != 0 || examined == examinedMax {
+			list = append(list, x.at)
 		}
-		if len(list) == most {
-			return list, true, nil
-		}
-		mask, err := st.maskOf(d, key.Family, q, c)
-		if err != nil {
+		if err := advance(x); err != nil {
 			return nil, false, err
 		}
-		if mask != 0 {
-			list = append(list, MappedChunk{c, mask})
-		}
 	}
-	return list, false, nil
+	return list, len(open) > 0, nil
 }
 
-// candidates yields, in order, the chunks from key.Chunk to last that may match the query. It stops after an
-// error. The function nextLost, which gapChunks returns, finds the next chunk that lies in a gap.
-func (st *store) candidates(d *diskView, key placement.Key, q mappedQuery, last placement.Chunk,
-	nextLost func(placement.Chunk) placement.Chunk) iter.Seq2[placement.Chunk, error] {
+// ledBrick is a brick, and the buckets of those requested links that it stores.
+type ledBrick struct {
+	*store
+	buckets brick.BucketSet
+}
+
+// mapped yields, in order, the chunks that Mapped must examine on this brick, each with its matching blocks. It stops after an error.
+func (b *ledBrick) mapped(d *diskView, key placement.Key, q mappedQuery, last placement.Chunk) iter.Seq2[MappedChunk, error] {
+	return func(yield func(MappedChunk, error) bool) {
+		switch {
+		case q.missedMoves:
+			list, err := b.listMissedMoves(d, key, last)
+			if err != nil {
+				yield(MappedChunk{}, err)
+			}
+			for len(list) > 0 && yield(list[0], nil) {
+				list = list[1:]
+			}
+		case len(d.over) > 0:
+			query := brick.CoverQuery{Family: key.Family, Epoch: d.into, Over: d.over, Buckets: b.buckets, Others: !q.zeros}
+			for m, err := range b.Covered(query, key.Chunk, last) {
+				if !yield(MappedChunk{m.Key.Chunk, m.Mask}, err) {
+					return
+				}
+			}
+		case len(q.epochs) > 0: // otherwise there is no younger epoch
+			for c, err := range b.candidates(d, key, q, last) {
+				x := MappedChunk{Chunk: c}
+				if err == nil {
+					x.Mask, err = b.maskOf(d, key.Family, q, c)
+				}
+				if !yield(x, err) || err != nil {
+					return
+				}
+			}
+		}
+	}
+}
+
+// candidates yields, in order, the brick's chunks from key.Chunk to last that may match the query. It stops after an error.
+func (b *ledBrick) candidates(d *diskView, key placement.Key, q mappedQuery, last placement.Chunk) iter.Seq2[placement.Chunk, error] {
+	ours := func(c placement.Chunk) bool { return b.buckets.Has(placement.BucketOf(key.Family, c)) }
+	nextLost := d.gapChunks(key.Family, q.layers, ours)
 	next := func(c placement.Chunk) placement.Chunk { return min(d.nextReferenced(q.layers, c), nextLost(c)) }
 	var only []placement.Epoch
 	if q.zeros {
@@ -113,13 +139,13 @@ func (st *store) candidates(d *diskView, key placement.Key, q mappedQuery, last 
 		at := key.Chunk
 		unstoredBefore := func(end placement.Chunk) bool {
 			for c := next(at); c < end; c = next(c + 1) {
-				if !yield(c, nil) {
+				if ours(c) && !yield(c, nil) {
 					return false
 				}
 			}
 			return true
 		}
-		for c, err := range st.Mapped(key.Family, key.Chunk, last, only) {
+		for c, err := range b.Mapped(key.Family, &b.buckets, key.Chunk, last, only) {
 			if err == nil && !unstoredBefore(c) || !yield(c, err) {
 				return
 			}
@@ -186,11 +212,11 @@ func (d *diskView) since(epoch placement.Epoch) (mappedQuery, bool) {
 // leads checks that this node is the serving head of all the links. If so, it returns the sum of their
 // versions and the bricks that store them; otherwise ver is 0. Versions only increase, so an unchanged sum
 // means that no version has changed.
-func (s *Server) leads(d *diskView, links *placement.Positions) (ver uint64, bricks []*store) {
+func (s *Server) leads(d *diskView, links *placement.Positions) (ver uint64, bricks []*ledBrick) {
 	if d == nil || d.readsHeld {
 		return 0, nil
 	}
-	now := s.now()
+	now, at := s.now(), make([]*ledBrick, len(d.routes))
 	for p := range d.routes {
 		if !links.Has(uint32(p)) {
 			continue
@@ -203,54 +229,16 @@ func (s *Server) leads(d *diskView, links *placement.Positions) (ver uint64, bri
 		if g == nil || !g.head || now >= g.until {
 			return 0, nil
 		}
-		if ver += g.ver; !slices.Contains(bricks, l.store) {
-			bricks = append(bricks, l.store)
+		i := slices.IndexFunc(bricks, func(b *ledBrick) bool { return b.store == l.store })
+		if i < 0 {
+			i, bricks = len(bricks), append(bricks, &ledBrick{store: l.store})
+		}
+		ver, at[p] = ver+g.ver, bricks[i]
+	}
+	for b := range placement.Bucket(placement.Buckets) {
+		if x := at[d.gmap.Position(b)]; x != nil {
+			x.buckets.Add(b)
 		}
 	}
 	return ver, bricks
-}
-
-// Flush calls done when all writes that this node has acknowledged are durable on its drives, or with an
-// error if they never will be. A failed drive is ignored if other members have complete copies of all its
-// links. done is called without locks.
-func (s *Server) Flush(done func(error)) {
-	if s.lazy.n.Load() == 0 { // the usual case: all acknowledged writes are durable
-		done(s.flushed(nil))
-		return
-	}
-	all := s.bricks()
-	var first atomic.Pointer[error]
-	var left atomic.Int32
-	left.Store(int32(len(all)))
-	for _, st := range all {
-		st.Flush(func(err error) {
-			if err != nil && s.view.Load().hasSoleCopy(st.number) {
-				first.CompareAndSwap(nil, &err)
-			}
-			if left.Add(-1) > 0 {
-				return
-			}
-			err = nil
-			if x := first.Load(); x != nil {
-				err = *x
-			}
-			// Call done later, because the brick may run this function from within Commit, under a member's
-			// mutex.
-			s.c.Clock.AfterFunc(0, func() { done(s.flushed(err)) })
-		})
-	}
-}
-
-// flushed returns the outcome of a flush. Once a lazy write (Op.Lazy) has failed to become durable, every
-// flush reports it.
-func (s *Server) flushed(err error) error {
-	if lost := s.lazy.lost.Load(); lost != nil {
-		return *lost
-	}
-	for _, st := range s.bricks() {
-		if err == nil && s.view.Load().hasSoleCopy(st.number) {
-			err = st.Failed()
-		}
-	}
-	return err
 }

@@ -86,3 +86,30 @@ func TestMappedOfManyLinks(t *testing.T) {
 	m.Link.Position = 1 << 31
 	n.receive(2, w.nodes[1].life, m)
 }
+
+// TestMappedReturnsCursor checks that a call stops after examinedMax chunks, and says where, although it has found nothing. The
+// chunks belong to another clone.
+func TestMappedReturnsCursor(t *testing.T) {
+	defer func(was int) { examinedMax = was }(examinedMax)
+	examinedMax = 4
+	w := newWorld(t, 1, 1, placement.Stripe)
+	w.opened()
+	cs, _ := w.chunks(0, 10)
+	clone := placement.Key{Family: testFamily, Node: 5}
+	w.disks = map[diskKey]*diskView{{testFamily, clone.Node}: {vver: 1, lineage: []placement.Epoch{clone.Node}, own: 1, gmap: w.gmap}}
+	w.apply()
+	w.run(10 * time.Millisecond)
+	var got []MappedChunk
+	for more := true; more; {
+		w.nodes[0].s.Mapped(&placement.Positions{1}, clone, 0, maxChunk, 100, func(list []MappedChunk, m bool, st wire.Status) {
+			if got, more = append(got, list...), m; st != wire.OK || more && len(list) == 0 {
+				t.Fatalf("%v, more: %t, %v", list, more, st)
+			} else if more {
+				clone.Chunk = list[len(list)-1].Chunk + 1
+			}
+		})
+	}
+	if want := []MappedChunk{{Chunk: cs[3]}, {Chunk: cs[7]}}; !slices.Equal(got, want) {
+		t.Errorf("the lists are %v, want %v", got, want)
+	}
+}

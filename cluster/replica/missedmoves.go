@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"maps"
+	"slices"
 	"time"
 
 	"petal/cluster/brick"
@@ -74,12 +76,12 @@ func (v *view) merging(parent placement.Key, child placement.Epoch) bool {
 // an absent member has missed. It needs change.MissedMoves.
 const MissedMoves placement.Epoch = 1 << 30
 
-// listMissedMoves is Mapped with MissedMoves, for the links on this brick. The list has no particular order.
-func (st *store) listMissedMoves(d *diskView, links *placement.Positions, from placement.Key, last placement.Chunk) (list []MappedChunk, _ error) {
+// listMissedMoves is Mapped with MissedMoves, for the links on this brick.
+func (b *ledBrick) listMissedMoves(d *diskView, from placement.Key, last placement.Chunk) (list []MappedChunk, _ error) {
 	found := map[placement.Chunk]placement.Mask{}
 	for bucket := range placement.Bucket(placement.Buckets) {
 		l := d.member(bucket)
-		if l == nil || l.store != st || !links.Has(d.gmap.Position(bucket)) {
+		if l == nil || !b.buckets.Has(bucket) {
 			continue
 		}
 		l.lock()
@@ -97,23 +99,26 @@ func (st *store) listMissedMoves(d *diskView, links *placement.Positions, from p
 			}
 		}
 	}
-	for c, mask := range found {
-		list = append(list, MappedChunk{c, mask})
+	for _, c := range slices.Sorted(maps.Keys(found)) {
+		list = append(list, MappedChunk{c, found[c]})
 	}
 	return list, nil
 }
 
 // verifyMissedMoves verifies the missed moves in the bucket of a sync point, and then calls done. It does not call done if a bad block
-// may be repaired by a later attempt; the join then times out. The mutex is not held.
+// may be repaired by a later attempt; the join then times out. The worker calls both functions.
 func (l *linkMember) verifyMissedMoves(e *link.Effect, done func()) {
+	if e.Blank { // the member has no copy that could repair anything
+		done()
+		return
+	}
 	moves, err := l.missedMoves(e.Member, e.Bucket)
 	if err != nil {
 		return // the brick has failed, which stops this member
 	}
 	for _, x := range moves {
-		if then := done; !e.Blank {
-			done = func() { l.verifyMove(x, e, then) }
-		}
+		then := done
+		done = func() { l.verifyMove(x, e, then) }
 	}
 	done()
 }
@@ -124,7 +129,7 @@ func (l *linkMember) verifyMove(x missedMove, e *link.Effect, done func()) {
 	r.done = func() {
 		l.runLocked(func() {
 			if r.current() && (r.bad == 0 || !r.interrupted || l.givesUp(x)) {
-				l.afterUnlock = append(l.afterUnlock, done)
+				l.worker.add(done)
 			}
 		})
 	}

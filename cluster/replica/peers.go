@@ -171,6 +171,12 @@ func (l *linkMember) toMachine(from placement.Member, m *wire.Message) {
 		case codeEarlyMarks:
 			l.receiveEarlyMarks(from, m)
 			return
+		case codeAskRoom:
+			l.answerRoom(from, m)
+			return
+		case codeHasRoom:
+			l.receiveRoom(from, m)
+			return
 		}
 	}
 	var msg link.Msg

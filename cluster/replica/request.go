@@ -160,14 +160,15 @@ func (s *Server) mappedFor(from placement.NodeID, m *wire.Message) {
 	if copy(links[:], m.Body) == 0 && m.Link.Position < placement.MaxLinks { // a request from petal 0.1
 		links.Add(m.Link.Position)
 	}
-	s.Mapped(&links, m.Key, since, placement.Chunk(m.Index), most, func(list []MappedChunk, more bool, st wire.Status) {
+	answer := func(list []MappedChunk, more bool, st wire.Status) {
 		reply.Status = st
 		if more {
 			reply.Flags |= wire.FlagMore
 		}
 		reply.Body = AppendMapped(nil, list)
 		s.c.Transport.Send(from, &reply)
-	})
+	}
+	s.c.Clock.AfterFunc(0, func() { s.Mapped(&links, reply.Key, since, placement.Chunk(reply.Index), most, answer) })
 }
 
 // mappedSize is the size of an element of a MappedReply's body: chunk u64, mask u16.

@@ -60,6 +60,7 @@ func (l *linkMember) discardTail(tail []link.Record) {
 func (l *linkMember) sendSyncPoint(e link.Effect) {
 	var marks []brick.Mark
 	known := !e.All
+	l.joinSession = e.Session
 	if till, ok := l.lastUnmarked(&e); e.All && ok {
 		known, e.Till = true, till
 	}
@@ -83,8 +84,15 @@ func (l *linkMember) sendSyncPoint(e link.Effect) {
 	// them for a tail after a crash. It would then discard them if the rejoining member, which lacks them, had
 	// meanwhile become the head.
 	l.storeSyncStamp(&e, func() {
-		l.afterUnlock = append(l.afterUnlock, func() { l.verifyMissedMoves(&e, func() { l.finishSyncPoint(&e, marks, how) }) })
+		l.worker.add(func() { l.verifyMissedMoves(&e, func() { l.finishSyncPoint(&e, marks, how) }) })
 	})
+}
+
+// stillJoining reports whether the attempt to rejoin that needs a sync point has not ended.
+func (l *linkMember) stillJoining(e *link.Effect) bool {
+	l.lock()
+	defer l.unlockAndRun()
+	return !l.closed && l.ver == e.Ver && l.joinSession == e.Session && l.m.Joining()
 }
 
 // copyScope selects the blocks that a sync point lists. Each value includes the preceding ones.
@@ -97,9 +105,11 @@ const (
 	scopeAll                     // also the blocks that are missing here, because the other member is blank (R14)
 )
 
-// finishSyncPoint collects the remaining marks of a sync point and sends it. The mutex is not held, because
-// the brick's map may have to be read.
+// finishSyncPoint collects the remaining marks of a sync point and sends it. The worker calls it.
 func (l *linkMember) finishSyncPoint(e *link.Effect, marks []brick.Mark, how copyScope) {
+	if !l.stillJoining(e) {
+		return
+	}
 	var keep []brick.Mark
 	var err error
 	if how != scopeRecent {
@@ -118,9 +128,11 @@ func (l *linkMember) finishSyncPoint(e *link.Effect, marks []brick.Mark, how cop
 		return
 	}
 	l.recordJoin(e.Ver, func() {
-		if l.handOver(e) && l.sendKeep(e, keep) && l.sendMarks(e, marks, how > scopeMarked) {
-			l.postEvent(link.Event{Kind: link.EventSyncPointSent, Member: e.Member, Bucket: e.Bucket, Session: e.Session})
-		}
+		l.worker.addNext(func() { // the join would time out if it made no progress while further buckets are listed
+			if l.stillJoining(e) && l.handOver(e) && l.sendKeep(e, keep) && l.sendMarks(e, marks, how > scopeMarked) {
+				l.postEvent(link.Event{Kind: link.EventSyncPointSent, Member: e.Member, Bucket: e.Bucket, Session: e.Session})
+			}
+		})
 	})
 }
 

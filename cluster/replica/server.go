@@ -25,8 +25,8 @@ type Store interface {
 	Conflict(placement.Family, []placement.Epoch, placement.Chunk, placement.Mask) bool
 	Prefetch(brick.Prefetch)
 	Provisioned(f placement.Family, lineage []placement.Epoch, c placement.Chunk, zeros bool) (placement.Mask, error)
-	Mapped(f placement.Family, from, last placement.Chunk, epochs []placement.Epoch) iter.Seq2[placement.Chunk, error]
-	Covered(from placement.Key, over []brick.Over, last placement.Chunk, others bool, f func(placement.Chunk, placement.Mask) bool) error
+	Mapped(f placement.Family, buckets *brick.BucketSet, from, last placement.Chunk, epochs []placement.Epoch) iter.Seq2[placement.Chunk, error]
+	Covered(q brick.CoverQuery, from, last placement.Chunk) iter.Seq2[brick.Mark, error]
 	Flush(func(error))
 	Touch(func(error))
 	Checkpoint() (safe, last uint64)
@@ -52,6 +52,7 @@ type Store interface {
 	AppendFill(*brick.Record) error
 	AppendRepair(*brick.Record) error
 	Keys(f placement.Family, b placement.Bucket, from placement.Key, dst []placement.Key) ([]placement.Key, error)
+	List(f placement.Family, next func(placement.Chunk) placement.Chunk, from placement.Key, most int) ([]brick.Listed, error)
 	Families([]placement.Family) ([]placement.Family, error)
 	Sums(placement.Key, *brick.Sums) error
 	Discard(link placement.LinkID, buckets func(placement.Bucket) bool, families []placement.Family, done func(error))

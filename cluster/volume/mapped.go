@@ -13,7 +13,7 @@ import (
 // mappedFunc receives the result of replica.Server.Mapped.
 type mappedFunc = func(found []replica.MappedChunk, more bool, status wire.Status)
 
-// pendingCalls holds the outstanding Mapped and Flush requests to other nodes. If the connection is lost, the
+// pendingCalls holds the outstanding Mapped and Flush requests. If the connection is lost, the
 // caller asks again.
 type pendingCalls struct {
 	mu   sync.Mutex
@@ -56,41 +56,46 @@ func (a *pendingCalls) down(peer placement.NodeID) {
 	}
 }
 
-// mappedMax is the maximum number of chunks that this node's replica lists in one call.
-const mappedMax = 1024
+// mappedMax is the maximum number of chunks that this node's replica lists in one call. A long listing asks the other
+// heads for the same number, because it can use no reply beyond the point where another one ends.
+const (
+	mappedMaxLog = 10
+	mappedMax    = 1 << mappedMaxLog
+)
 
 // listMapped asks a head for the chunks from key.Chunk to last that hold data in the given links. done
-// receives them in order, and its argument "more" is true if there are further chunks. done may run before
-// listMapped returns.
+// receives them in order, and its argument "more" is true if there are further chunks. The mask of the last one
+// may then be empty. done may run before listMapped returns.
 //
 // The reply has at most 1<<most chunks, or as many as fit if "most" is 0. A node that runs an older version
 // of petal may send more. If "since" is an epoch in the disk's lineage, the reply lists the blocks that were
 // written or zeroed after that epoch.
 func (c *Coordinator) listMapped(h *headLinks, key placement.Key, since placement.Epoch, last placement.Chunk, most uint8, done mappedFunc) {
-	if h.node == c.self {
-		if m := c.localReplica(); m != nil {
-			n := mappedMax
-			if most > 0 {
-				n = min(n, 1<<most)
-			}
-			m.Mapped(&h.links, key, since, last, n, done)
-			return
-		}
-	}
 	id := c.opID()
-	if id.Incarnation = c.incarnation.Load(); id.Incarnation == 0 || h.node == c.self || c.net == nil {
-		done(nil, false, wire.NotReady)
-		return
-	}
+	id.Incarnation = c.incarnation.Load()
+	c.calls.add(&pendingCall{id: id, to: h.node, done: done})
 	body := h.links[:]
 	if since != 0 {
 		body = binary.LittleEndian.AppendUint32(slices.Clip(body), uint32(since))
 	}
-	q := &pendingCall{id: id, to: h.node, done: done}
-	c.calls.add(q)
-	if c.lapsed.Load() || !c.net.Send(h.node, &wire.Message{Kind: wire.Mapped, Op: id, Link: h.one, Key: key, Index: uint64(last), Code: most, Body: body}) {
-		c.callEnded(id, h.node, nil, false, wire.NotReady)
+	switch local := c.localReplica(); {
+	case c.lapsed.Load():
+	case h.node == c.self && local != nil:
+		n := mappedMax
+		if most > 0 {
+			n = min(n, 1<<most)
+		}
+		c.clock.AfterFunc(0, func() { // the caller may be a loop, which must not scan the map
+			local.Mapped(&h.links, key, since, last, n, func(found []replica.MappedChunk, more bool, status wire.Status) {
+				c.callEnded(id, c.self, found, more, status)
+			})
+		})
+		return
+	case id.Incarnation == 0 || h.node == c.self || c.net == nil:
+	case c.net.Send(h.node, &wire.Message{Kind: wire.Mapped, Op: id, Link: h.one, Key: key, Index: uint64(last), Code: most, Body: body}):
+		return
 	}
+	c.callEnded(id, h.node, nil, false, wire.NotReady)
 }
 
 // callEnded removes a call and passes the reply to its caller.

@@ -17,8 +17,8 @@ import (
 
 // Provisioned reports whether the 4 KiB block at off is allocated, and the length in bytes of the allocated
 // or unallocated run that starts there. The length is at most limit. It finds a hole of any length in one
-// call. It truncates an allocated run at about 32 MiB, so that the cost does not depend on the rest of the
-// disk. It blocks if it has to ask other nodes.
+// call, unless other clones have many GiB of data there. It truncates an allocated run at about 32 MiB, so that the cost does
+// not depend on the rest of the disk. It blocks if it has to ask other nodes.
 func (v *Volume) Provisioned(off, limit uint64) (mapped bool, run uint64, err error) {
 	end := make(chan struct{})
 	v.ProvisionedAsync(off, limit, func(m bool, n uint64, e error) {
@@ -103,7 +103,7 @@ func (l *mapQuery) begin() {
 	if l.any {
 		most = queryHole
 	} else if l.list != nil {
-		most = 0
+		most = mappedMaxLog
 	} else if l.step == 0 {
 		heads, last = l.at.routes.adjacent(l.at.family, l.first(), last)
 	} else if !l.mapped {
@@ -229,7 +229,7 @@ var errMoved = errors.New("the changes since the snapshot are unknown, because t
 // an epoch in the disk's lineage, Changed instead returns the blocks that were written or zeroed after that
 // epoch.
 //
-// The result is complete up to the chunk "next", where the following call should start. The listing is
+// The result may be empty. It is complete up to the chunk "next", where the following call should start. The listing is
 // finished when "next" is beyond the disk's end. Changed blocks while it waits for other nodes.
 func (v *Volume) Changed(since placement.Epoch, from placement.Chunk) (found []replica.MappedChunk, next placement.Chunk, err error) {
 	end := make(chan struct{})

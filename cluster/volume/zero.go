@@ -242,7 +242,7 @@ func (z *longZero) found(chunks []replica.MappedChunk, more bool, status wire.St
 	}
 	z.asking = false
 	for _, c := range chunks {
-		if c.Chunk >= z.from && c.Chunk <= z.last {
+		if c.Chunk >= z.from && c.Chunk <= z.last && c.Mask != 0 {
 			z.queue = append(z.queue, span{c.Chunk, 0, placement.ChunkSize})
 		}
 	}

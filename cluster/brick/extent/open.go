@@ -13,8 +13,8 @@ import (
 
 // Options configures an Allocator.
 type Options struct {
-	FS        vfs.FS // the brick's directory
-	OpenFiles int    // data files to keep open
+	FS    vfs.FS      // the brick's directory
+	Files *FileBudget // limits the data files that are kept open
 
 	CapacityBytes int64 // size limit of the brick; 0 means all of the file system except its reserve
 	OtherBytes    int64 // the part of CapacityBytes that is not for extents, their entries in the map, or the ballast
@@ -31,7 +31,7 @@ func (a *Allocator) Open(o Options) error {
 	a.fs = o.FS
 	a.growStep = Step
 	a.grower.kick = make(chan struct{}, 1)
-	a.Files.init(o.FS, o.OpenFiles)
+	a.Files.init(o.FS, o.Files)
 	a.ballast.fs, a.ballast.size = o.FS, ballastSize(int64(total))
 	if o.CapacityBytes > 0 {
 		a.ballast.size = ballastSize(min(o.CapacityBytes, int64(total)))

@@ -3,14 +3,14 @@ package extent
 import (
 	"errors"
 	"io/fs"
+	"slices"
 	"sync"
-	"syscall"
 
 	"petal/journal/vfs"
 )
 
 // Files is an LRU cache of open data files. It needs a limit because there is one file for each GiB, and
-// a process may open only some tens of thousands.
+// the bricks of a node must leave file descriptors for the sessions of hosts.
 //
 //	      Get            Put by the last user
 //	closed ---> in use ---------------------------> idle ---> closed
@@ -18,7 +18,8 @@ import (
 //
 // Users sync their writes before they call Put. The methods are safe for concurrent use.
 type Files struct {
-	fs vfs.FS
+	fs     vfs.FS
+	budget *FileBudget
 
 	mu   sync.Mutex
 	max  int
@@ -45,26 +46,39 @@ func (f *File) Index() int { return f.id.index }
 // Mode returns how the file was opened.
 func (f *File) Mode() vfs.Mode { return f.id.how }
 
-// A brick's default limit of open files is the process's limit divided by openFilesPart, but at least openFilesMin and
-// at most openFilesMax. The remaining file descriptors are for other bricks, maps and connections.
-const (
-	openFilesMax  = 1 << 14
-	openFilesPart = 8
-	openFilesMin  = 64
-)
+// FileBudget divides a number of open files equally among the Files that use it. It is safe for concurrent use.
+type FileBudget struct {
+	total int
 
-// DefaultOpenFiles returns the default for Options.OpenFiles.
-func DefaultOpenFiles() int {
-	var r syscall.Rlimit
-	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &r); err != nil {
-		return openFilesMin
-	}
-	return int(max(openFilesMin, min(openFilesMax, r.Cur/openFilesPart)))
+	mu    sync.Mutex // locked before Files.mu
+	users []*Files
 }
 
-func (x *Files) init(fsys vfs.FS, most int) {
-	x.fs, x.max, x.open = fsys, most, map[fileID]*File{}
+// NewFileBudget returns a budget of n files. Files that are in use may exceed it.
+func NewFileBudget(n int) *FileBudget { return &FileBudget{total: n} }
+
+// openFilesMax limits the share of one brick.
+const openFilesMax = 1 << 14
+
+// set adds or removes a user. The others get their new share at once, and close the idle files beyond it.
+func (b *FileBudget) set(x *Files, uses bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.users = slices.DeleteFunc(b.users, func(o *Files) bool { return o == x }); uses {
+		b.users = append(b.users, x)
+	}
+	for _, o := range b.users {
+		o.mu.Lock()
+		o.max = min(openFilesMax, max(1, b.total/len(b.users)))
+		o.trim()
+		o.mu.Unlock()
+	}
+}
+
+func (x *Files) init(fsys vfs.FS, budget *FileBudget) {
+	x.fs, x.budget, x.open = fsys, budget, map[fileID]*File{}
 	x.idle.next, x.idle.prev = &x.idle, &x.idle
+	budget.set(x, true)
 }
 
 // Get returns an open data file, which stays open until Put. It does not wait. If the process cannot open
@@ -152,8 +166,11 @@ func (x *Files) shrink() bool {
 	return true
 }
 
-// Close closes all files. None may be in use.
+// Close closes all files, and returns their share of the budget. None may be in use.
 func (x *Files) Close() error {
+	if x.budget != nil {
+		x.budget.set(x, false)
+	}
 	var err error
 	for _, f := range x.open {
 		err = errors.Join(err, f.Close())

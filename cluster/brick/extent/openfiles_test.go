@@ -58,7 +58,7 @@ func TestOpenFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	var x Files
-	x.init(c, most)
+	x.init(c, NewFileBudget(most))
 	for i := range files {
 		if err := x.create(i); err != nil {
 			t.Fatal(err)
@@ -121,5 +121,38 @@ func TestOpenFiles(t *testing.T) {
 	}
 	if err := x.Close(); err != nil || c.open != 0 {
 		t.Errorf("%d are left open: %v", c.open, err)
+	}
+}
+
+// TestFileBudget checks that twelve bricks together keep no more files open than their budget, although the first had all of it
+// and is idle when the others start. A brick that closes returns its share.
+func TestFileBudget(t *testing.T) {
+	const total = 48
+	c, budget, bricks := &countedFS{FS: vfs.NewMemory(1 << 30)}, NewFileBudget(total), make([]Files, 12)
+	if err := c.MkdirAll("data"); err != nil {
+		t.Fatal(err)
+	}
+	useAll := func(x *Files) {
+		for i := range 2 * total {
+			err := x.create(i)
+			f, err2 := x.Get(i, vfs.Direct)
+			if err != nil || err2 != nil {
+				t.Fatal(err, err2)
+			}
+			x.Put(f)
+		}
+	}
+	for i := range bricks {
+		bricks[i].init(c, budget)
+		useAll(&bricks[i])
+	}
+	if c.open != total || c.most > total+1 {
+		t.Errorf("%d files are open, and %d were at most", c.open, c.most)
+	}
+	for i := range bricks[1:] {
+		bricks[1+i].Close()
+	}
+	if useAll(&bricks[0]); c.open != total {
+		t.Errorf("the last brick keeps %d files open", c.open)
 	}
 }

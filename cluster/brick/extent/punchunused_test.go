@@ -23,7 +23,7 @@ func TestPunchInBackground(t *testing.T) {
 	}
 	open := func() *Allocator {
 		a := new(Allocator)
-		if err := errors.Join(fsys.MkdirAll("data"), a.Open(Options{FS: fsys, OpenFiles: 16}), a.BackReserved(true)); err != nil {
+		if err := errors.Join(fsys.MkdirAll("data"), a.Open(Options{FS: fsys, Files: NewFileBudget(16)}), a.BackReserved(true)); err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { a.Files.Close() })

@@ -46,7 +46,7 @@ const regionMiB = 512
 
 func newRegion(t *testing.T, avail uint64) *region {
 	a, fsys := new(Allocator), hollowFS{vfs.NewMemory(1 << 30), avail}
-	if err := errors.Join(fsys.MkdirAll("data"), a.Open(Options{FS: fsys, OpenFiles: 16})); err != nil {
+	if err := errors.Join(fsys.MkdirAll("data"), a.Open(Options{FS: fsys, Files: NewFileBudget(16)})); err != nil {
 		t.Fatal(err)
 	}
 	r := &region{Allocator: a, t: t, rng: rand.New(rand.NewPCG(1, 2)), extents: map[placement.Chunk]uint64{}}

@@ -1,6 +1,6 @@
 // Package pmap is a brick's physical map. For each chunk and epoch it holds an Entry, which says where the blocks lie, and
-// has their checksums. The package owns the format of entries (key.go, value.go), their cache (hot.go, chain.go), and the
-// handling of Pebble's files and errors (mapfs.go, pebbleerrors.go).
+// has their checksums. The package owns the format of entries (key.go, value.go), their cache (hot.go, chain.go), scans (scan.go),
+// and the handling of Pebble's files and errors (mapfs.go, pebbleerrors.go).
 //
 // The map is a Pebble database without a write-ahead log, because the journal serves as its log. A crash loses the most
 // recent batches, but keeps all earlier ones. The applied mark, an LSN stored in the map, shows where they end: the effect

@@ -10,11 +10,16 @@ import (
 // Keys of the map. Entries sort by family, then by chunk, then newest epoch first.
 //
 //	'd' | family u32 | chunk u64 | ^epoch u32    big-endian: a map value
-//	'e' | family u32 | epoch u32 | chunk u64     big-endian: the same key by epoch, see brick/epochs.go
+//	'e' | family u32 | epoch u32 | chunk u64     big-endian: an empty value
 //	'm' | name                                   a named value, such as keyApplied
+//
+// The keys 'e' list the chunks of every epoch except the first, so that an epoch's chunks can be found without
+// scanning its whole family. A disk without snapshots has only the first epoch and needs no list. The batch
+// that creates or deletes an entry also updates the list.
 const (
-	KeyData = 'd'
-	KeySize = 1 + 4 + 8 + 4
+	KeyData  = 'd'
+	KeyEpoch = 'e'
+	KeySize  = 1 + 4 + 8 + 4
 )
 
 var keyApplied = []byte("mapplied") // u64: every record up to this LSN is wholly in the map
@@ -38,6 +43,25 @@ func ParseKey(b []byte) (k placement.Key, err error) {
 	if k.Family == 0 || k.Node == 0 || k.Chunk > MaxChunk {
 		return k, defect.Corrupt("map key", "is out of range: family %d epoch %d chunk %d", k.Family, k.Node, k.Chunk)
 	}
+	return k, nil
+}
+
+// AppendEpochKey appends to b the key with which a chunk is listed under its epoch.
+func AppendEpochKey(b []byte, k placement.Key) []byte {
+	b = append(b, KeyEpoch)
+	b = binary.BigEndian.AppendUint32(b, uint32(k.Family))
+	b = binary.BigEndian.AppendUint32(b, uint32(k.Node))
+	return binary.BigEndian.AppendUint64(b, uint64(k.Chunk))
+}
+
+// ParseEpochKey decodes the result of AppendEpochKey. Its error is a defect.ErrCorrupt.
+func ParseEpochKey(b []byte) (k placement.Key, err error) {
+	if len(b) != KeySize {
+		return k, defect.Corrupt("map", "has a malformed epoch key %x", b)
+	}
+	k.Family = placement.Family(binary.BigEndian.Uint32(b[1:]))
+	k.Node = placement.Epoch(binary.BigEndian.Uint32(b[5:]))
+	k.Chunk = placement.Chunk(binary.BigEndian.Uint64(b[9:]))
 	return k, nil
 }
 

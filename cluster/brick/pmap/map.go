@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
 	"sync/atomic"
@@ -29,6 +28,8 @@ type Map struct {
 	Cache *pebble.Cache // of the blocks of DB
 
 	skips        atomic.Uint64 // number of seeks with which LookupAlong has skipped other branches
+	steps        atomic.Uint64 // see Steps
+	onScan       func()
 	hot          hotEntries
 	lookups      lookups
 	pebbleErrors pebbleErrors
@@ -54,13 +55,14 @@ type Options struct {
 	CacheBytes int64
 	OpenFiles  int
 	Log        *slog.Logger
+	OnScan     func() // if not nil, it is called at the start of each scan
 }
 
 // Open opens the map, and creates it unless ReadOnly is set. A map that may be damaged must be opened
 // read-only. Otherwise Pebble would treat unreadable data as absent, delete files that it does not recognize,
 // and retry the compaction of damaged tables forever.
 func Open(c Options) (_ *Map, err error) {
-	m := &Map{Cache: pebble.NewCache(c.CacheBytes - c.CacheBytes/4 + 2*memTable), idle: make(chan struct{}, 1)}
+	m := &Map{Cache: pebble.NewCache(c.CacheBytes - c.CacheBytes/4 + 2*memTable), idle: make(chan struct{}, 1), onScan: c.OnScan}
 	m.hot.limit = hotBytesMin + c.CacheBytes/4
 	m.pebbleErrors.init(c.Log)
 	defer func() {
@@ -268,58 +270,6 @@ func (m *Map) LookupAlong(k placement.Key, lineage []placement.Epoch, f func(pla
 	return nil
 }
 
-// Scan calls f for each entry of the keys in [lo, hi), in order.
-func (m *Map) Scan(lo, hi []byte, f func(placement.Key, *Entry) error) error {
-	var e Entry
-	return m.ScanRaw(lo, hi, func(key, v []byte) error {
-		k, err := ParseKey(key)
-		if err != nil {
-			return err
-		}
-		if err := ParseEntry(v, &e); err != nil {
-			return fmt.Errorf("entry of family %d chunk %d epoch %d: %w", k.Family, k.Chunk, k.Node, err)
-		}
-		return f(k, &e)
-	})
-}
-
-// ScanRaw calls f for each key in [lo, hi), in order. Key and value are valid during the call only.
-func (m *Map) ScanRaw(lo, hi []byte, f func(k, v []byte) error) error {
-	return m.Iterate(lo, hi, func(it *pebble.Iterator) error {
-		for it.First(); it.Valid(); it.Next() {
-			v, err := it.ValueAndErr()
-			if err != nil {
-				return WrapError(err)
-			}
-			if err := f(it.Key(), v); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-}
-
-// Iterate calls f with an iterator over the keys in [lo, hi), and keeps the map open meanwhile. It returns
-// the error of f, or else that of the iterator.
-func (m *Map) Iterate(lo, hi []byte, f func(*pebble.Iterator) error) error {
-	if err := m.BeginRead(); err != nil {
-		return err
-	}
-	defer m.EndRead()
-	it, err := m.DB.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
-	if err != nil {
-		return WrapError(err)
-	}
-	defer it.Close()
-	if err := f(it); err != nil {
-		return err
-	}
-	if err := it.Error(); err != nil {
-		return WrapError(err)
-	}
-	return nil
-}
-
 // Split returns keys that divide the map's entries into the given number of roughly equal parts.
 func (m *Map) Split(parts int) (at [][]byte) {
 	levels, err := m.DB.SSTables()
@@ -339,21 +289,4 @@ func (m *Map) Split(parts int) (at [][]byte) {
 		at = append(at, all[i*len(all)/parts])
 	}
 	return at
-}
-
-// LastKeys examines the keys whose first byte is "kind". It groups them by their first "prefix" bytes, and
-// calls f with the last key of each group.
-func (m *Map) LastKeys(kind byte, prefix int, parse func([]byte) (placement.Key, error), f func(placement.Key)) error {
-	return m.Iterate([]byte{kind}, []byte{kind + 1}, func(it *pebble.Iterator) error {
-		var group []byte
-		for ok := it.Last(); ok; ok = it.SeekLT(group) {
-			k, err := parse(it.Key())
-			if err != nil {
-				return err
-			}
-			f(k)
-			group = append(group[:0], it.Key()[:prefix]...)
-		}
-		return nil
-	})
 }

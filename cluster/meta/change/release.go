@@ -99,6 +99,7 @@ const (
 	HardDiskClasses  Feature = 5 // a class of hard disks stays one when it is renamed
 	BoundNames       Feature = 5 // a command can state which disks and snapshots its names mean
 	MissedMoves      Feature = 5 // survivors keep marks for the moves that were in flight when a member failed, and list them
+	PacedMarks       Feature = 5 // a new member tells the head when it can take more marks
 )
 
 // In reports whether a release has the feature.

@@ -1,0 +1,252 @@
+package cluster
+
+import (
+	"fmt"
+	"regexp"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"petal/cluster/brick"
+	"petal/cluster/brick/hollow"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/volume/volumetest"
+	"petal/placement"
+	"petal/tools/testenv"
+)
+
+var (
+	// urgent matches the functions that hosts of all disks, or the node's lease, wait for.
+	urgent = regexp.MustCompile(`^petal/(cluster\.\(\*memPort\)\.run|cluster/loop\.|journal\.|cluster/consensus\.|cluster\.\(\*Node\)\.apply)`)
+	// tolerated matches the one scan that still runs in the reader of a connection (docs/internals/protocol.md, Rejoining).
+	tolerated = regexp.MustCompile(`\.ownBlocks$`)
+)
+
+// checkScan fails the test if a brick's map is being scanned on behalf of an urgent function. A scan takes no time in a test,
+// but minutes on a full drive.
+func (c *memCluster) checkScan() {
+	var pcs [100]uintptr
+	var callers []string
+	for frames, more := runtime.CallersFrames(pcs[:runtime.Callers(2, pcs[:])]), true; more; {
+		var f runtime.Frame
+		f, more = frames.Next()
+		callers = append(callers, f.Function)
+	}
+	if slices.ContainsFunc(callers, urgent.MatchString) && !slices.ContainsFunc(callers, tolerated.MatchString) {
+		c.badScan.Do(func() {
+			c.t.Errorf("the map is scanned while hosts or the lease wait:\n%s", strings.Join(callers, "\n"))
+		})
+	}
+}
+
+// hollowCluster has a mirrored disk "big" with many chunks of zeros. The disk "data" of its load is real, and is verified.
+type hollowCluster struct {
+	*memCluster
+	load *load
+}
+
+func newHollowCluster(t *testing.T, nodes, bricks int, links uint32) *hollowCluster {
+	c := &hollowCluster{memCluster: newMemClusterWith(t, nodes, 1, func(_ int, o *Options) {
+		o.Bricks = nil
+		for i := range bricks {
+			o.Bricks = append(o.Bricks, BrickOptions{Path: fmt.Sprint("/brick", i), Journal: 4 << 20})
+		}
+		o.brick = func(o *brick.Options) { o.FS, o.SegmentBytes = hollow.FS(o.FS, 16e12), 512<<10 }
+	})}
+	c.load = newLoadOn(c.memCluster, links)
+	c.must(c.nodes[0].Submit(t.Context(), &metapb.CreateDisk{Id: []byte{15: 2}, Name: "big", Size: 1 << 50, BlockSize: 4096, Links: links}))
+	c.whole(0)
+	return c
+}
+
+func (c *hollowCluster) must(err error) {
+	c.t.Helper()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// inflate stops all nodes, gives the current epoch of the disk "big" n chunks at the given distance, and starts the nodes again.
+func (c *hollowCluster) inflate(n, stride int) {
+	s := c.nodes[0].State()
+	d := s.Disk("big")
+	g := s.GMap(s.Family(d.Family).GMap)
+	on := map[placement.Brick][]placement.Key{}
+	for i := range n {
+		k := placement.Key{Family: d.Family, Node: d.Epoch, Chunk: placement.Chunk(i * stride)}
+		for _, b := range s.LinkBricks(g.LinkOf(placement.BucketOf(k.Family, k.Chunk))) {
+			on[b] = append(on[b], k)
+		}
+	}
+	for i := range c.nodes {
+		c.kill(i)
+	}
+	for i, m := range c.nodes {
+		for number, b := range c.env(m).Bricks {
+			c.must(hollow.Inflate(b.FS, b.MapFS, b.Path, slices.Values(on[placement.Brick{Server: m.id, Number: uint32(number)}])))
+		}
+		c.open(i)
+	}
+	for i := range c.nodes {
+		c.leased(i)
+	}
+	c.whole(0)
+}
+
+// steps returns the number of steps that scans of all maps take while f runs.
+func (c *hollowCluster) steps(f func()) float64 {
+	sum := func() (n uint64) {
+		for _, m := range c.nodes {
+			for _, b := range m.storage.Load().bricks {
+				n += b.Stats().MapSteps
+			}
+		}
+		return n
+	}
+	before := sum()
+	f()
+	return float64(sum() - before)
+}
+
+func (c *hollowCluster) snapshot(name string) {
+	_, err := c.nodes[0].Snapshots().Take(c.t.Context(), []CutDisk{{Disk: "big", Snapshot: name}}, nil)
+	c.must(err)
+}
+
+// TestListingOnManyBricks checks the cost of listing a disk that lies on 12 bricks of each node.
+func TestListingOnManyBricks(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, func(t *testing.T) {
+		const chunks = 50_000
+		c := newHollowCluster(t, 3, 12, 128)
+		c.inflate(chunks, 1)
+		v, listed := c.volume(0, "big"), 0
+		steps := c.steps(func() {
+			for at := placement.Chunk(0); uint64(at)*placement.ChunkSize < v.Size(); {
+				found, next, err := v.Changed(0, at)
+				c.must(err)
+				for _, x := range found {
+					if listed++; int(x.Chunk) != listed-1 || x.Mask != placement.Full {
+						t.Fatalf("entry %d of the list is %+v", listed, x)
+					}
+				}
+				at = next
+			}
+		})
+		if t.Logf("%.2f steps for each chunk", steps/chunks); listed != chunks || steps > 2*chunks {
+			t.Errorf("%d chunks were listed in %v steps", listed, steps)
+		}
+	})
+}
+
+// TestDeletedSnapshotIsSweptOnce deletes the only snapshot of a disk that has been written since. After the first sweep, the
+// merge must examine only the chunks that hosts write, and still free what they cover.
+func TestDeletedSnapshotIsSweptOnce(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, func(t *testing.T) {
+		const chunks, old = 20_000, 8
+		c := newHollowCluster(t, 3, 1, 8)
+		write := func(tag uint64) {
+			for i := range uint64(old) {
+				c.must(<-volumetest.Write(c.volume(0, "big"), (chunks+i)*placement.ChunkSize, volumetest.Pattern(tag, placement.ChunkSize), false))
+			}
+		}
+		write(1)
+		c.snapshot("one")
+		c.inflate(chunks, 1)
+		inSnapshot := func() (bytes int64) {
+			for _, m := range c.nodes {
+				bytes += m.storage.Load().bricks[0].Usage(m.State().Disk("big").Family, 1)
+			}
+			return bytes
+		}
+		first := c.steps(func() {
+			c.must(c.nodes[0].Snapshots().Delete(t.Context(), "big", "one"))
+			<-time.After(time.Minute)
+		})
+		before := inSnapshot()
+		later := c.steps(func() {
+			write(2)
+			c.load.during(c.load.some)
+			<-time.After(2 * time.Minute)
+		})
+		if t.Logf("%v steps in the first minute, %v in the next two", first, later); first < chunks || later > chunks/20 {
+			t.Errorf("the first sweep took %v steps, and the later ones %v", first, later)
+		}
+		if before != 2*old*placement.ChunkSize || inSnapshot() != 0 {
+			t.Errorf("the snapshot took %d bytes, and takes %d now that all of it is overwritten", before, inSnapshot())
+		}
+		c.load.check("after the merge")
+	})
+}
+
+// drain drains a node that has a copy of the bucket with the first chunk of "big", and returns that node.
+func (c *hollowCluster) drain() placement.NodeID {
+	s := c.nodes[0].State()
+	f := s.Family(s.Disk("big").Family)
+	node := s.LinkNodes(s.GMap(f.GMap).LinkOf(placement.BucketOf(f.ID, 0)))[1]
+	c.must(c.nodes[0].Submit(c.t.Context(), &metapb.Drain{Name: s.NameOf(node)}))
+	return node
+}
+
+// TestDrainOfLargeLink drains a node beside hosts' writes, while one bucket has more than a page of chunks.
+func TestDrainOfLargeLink(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, func(t *testing.T) {
+		chunks := testenv.Scale(9000, 30_000)
+		c := newHollowCluster(t, 3, 1, 4)
+		c.inflate(chunks, placement.Buckets)
+		family, leaves := c.nodes[0].State().Disk("big").Family, c.drain()
+		c.load.during(func() { <-time.After(time.Second) })
+		eventually(t, c.nodes[0].Node, func(s *meta.State) bool { return len(s.PartsOf(leaves)) == 0 })
+		<-time.After(time.Minute)
+		for _, m := range c.nodes {
+			want := int64(chunks * placement.ChunkSize)
+			if m.id == leaves {
+				want = 0
+			}
+			if got := m.storage.Load().bricks[0].Usage(family, 0); got != want {
+				t.Errorf("node %d holds %d bytes, want %d", m.id, got, want)
+			}
+		}
+		c.load.check("after the drain")
+	})
+}
+
+// TestLargeBucketFigures measures in real time how a bucket of the size that a 4 TB link has gets a new member beside hosts' writes.
+// It ends after the first GiB has been copied.
+func TestLargeBucketFigures(t *testing.T) {
+	if testenv.Timed(t); !testenv.Soaking() {
+		t.Skip(testenv.Elsewhere + "make soak")
+	}
+	c := newHollowCluster(t, 3, 1, 4)
+	c.inflate(1_900_000, placement.Buckets)
+	copied := func() (bytes uint64) {
+		for _, m := range c.nodes {
+			for _, l := range m.Links() {
+				bytes = max(bytes, l.Copied*placement.BlockSize)
+			}
+		}
+		return bytes
+	}
+	c.nodes[0].Watch(func(s *meta.State) {
+		for _, id := range s.Links() {
+			if l := s.LinkInfo(id); l.Slots&^l.InSync&^l.Blank != 0 {
+				t.Errorf("a member of link %v is out of sync", id)
+			}
+		}
+	})
+	began := time.Now()
+	c.load.during(func() {
+		c.drain()
+		for _, bytes := range []uint64{16 << 20, 1 << 30} { // the disk "data" has less than the first amount
+			for tick := time.Tick(100 * time.Millisecond); copied() < bytes && !t.Failed(); <-tick {
+			}
+			t.Logf("%d MiB are copied after %v", bytes>>20, time.Since(began))
+		}
+	})
+	c.load.check("during the move")
+}
