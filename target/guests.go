@@ -147,20 +147,20 @@ func (s *Server) answerWelcome(from uint32, q question) answer {
 // that of another session.
 func (s *Server) answerExpect(from uint32, q question) answer {
 	if !s.acceptsGuests(q.Nexus.Target, func(p *portal) bool { return p.TPGT == q.Via }) ||
-		len(s.sessions.all(func(e *entry) bool { return e.nexus.Nexus == q.Nexus })) > 0 {
+		len(s.sessions.of(pair{q.Nexus.Initiator, q.Nexus.Target}, func(e *entry) bool { return e.nexus.Nexus == q.Nexus })) > 0 {
 		return answerNo
 	}
 	m, now := &s.moves, time.Now()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	expired := func(_ login.Nexus, g *guest) bool { return g.entry == nil && now.After(g.until) }
-	if len(m.guests) >= maxSessions {
+	if len(m.guests) >= MaxSessions {
 		maps.DeleteFunc(m.guests, expired)
 	}
 	switch g := m.guests[q.Nexus]; {
 	case g != nil && g.Ticket == q.Ticket:
 		return answerYes
-	case g != nil && !expired(q.Nexus, g) && (g.entry != nil || g.TPGT != q.TPGT), len(m.guests) >= maxSessions:
+	case g != nil && !expired(q.Nexus, g) && (g.entry != nil || g.TPGT != q.TPGT), len(m.guests) >= MaxSessions:
 		return answerNo
 	}
 	m.guests[q.Nexus] = &guest{question: q, origin: from, due: now.Add(guestDelay), until: now.Add(guestTimeout), forget: now.Add(guestMemory)}

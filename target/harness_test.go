@@ -115,7 +115,11 @@ func dial(t testing.TB, address string) *initiator {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.Close() })
-	i := &initiator{t: t, conn: c, in: iscsi.NewReader(c, 1<<20)}
+	return newInitiator(t, c, 1<<20)
+}
+
+func newInitiator(t testing.TB, c net.Conn, buffer int) *initiator {
+	i := &initiator{t: t, conn: c, in: iscsi.NewReader(c, buffer)}
 	i.in.MaxData = iscsi.MaxDataSegmentField
 	return i
 }

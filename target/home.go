@@ -60,8 +60,8 @@ func (s *Server) homePortals(e *entry) []destination {
 // different program, because several single-path programs may share one name. If the question is about a home, a
 // guest from another origin counts too, because a multipath host must not have all its paths redirected.
 func (s *Server) hasOtherPath(from uint32, q question) bool {
-	return len(s.sessions.all(func(e *entry) bool {
-		return e.initiator == q.Nexus.Initiator && e.target == q.Nexus.Target && (e.guest == nil || q.Home && e.guest.origin != cmp.Or(q.Origin, from))
+	return len(s.sessions.of(pair{q.Nexus.Initiator, q.Nexus.Target}, func(e *entry) bool {
+		return e.guest == nil || q.Home && e.guest.origin != cmp.Or(q.Origin, from)
 	})) > 0
 }
 

@@ -8,8 +8,8 @@ const (
 	// maxHalfOpen limits the connections in the login phase. Each needs a goroutine and an iscsi.LoginBuffer,
 	// about 12 KiB in total.
 	maxHalfOpen = 1024
-	// maxSessions limits the sessions of the server, including discovery sessions.
-	maxSessions = 4096
+	// MaxSessions limits the sessions of the server, including discovery sessions.
+	MaxSessions = 32768
 	// maxDiscovery limits the discovery sessions, which hosts may open without a secret. Beyond the limit,
 	// the server finds the IP address with the most discovery sessions and ends the oldest of them.
 	maxDiscovery = 256

@@ -16,7 +16,7 @@ type lostHosts struct {
 type lostHost struct{ target, initiator string }
 
 // maxLostHosts limits the size of lostHosts. Beyond the limit, an arbitrary host is forgotten.
-const maxLostHosts = 4 * maxSessions
+const maxLostHosts = 4 * MaxSessions
 
 // lost records that a session has ended without a logout.
 func (c *lostHosts) lost(target, initiator string) {

@@ -82,10 +82,10 @@ func (rs *redirections) add(n redirection) error {
 	return err
 }
 
-// put inserts a redirection. If there are already maxSessions of them, it drops the oldest, whose session is
+// put inserts a redirection. If there are already MaxSessions of them, it drops the oldest, whose session is
 // the least likely to still exist. The caller holds mu.
 func (rs *redirections) put(n *redirection) {
-	if len(rs.all) >= maxSessions {
+	if len(rs.all) >= MaxSessions {
 		oldest := slices.MinFunc(slices.Collect(maps.Values(rs.all)), func(x, y *redirection) int { return x.Sent.Compare(y.Sent) })
 		delete(rs.all, oldest.nexus())
 	}

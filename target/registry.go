@@ -24,6 +24,11 @@ type nexus struct {
 	discovery netip.AddrPort
 }
 
+// pair is an initiator and a target, by name.
+type pair struct{ initiator, target string }
+
+func (e *entry) pair() pair { return pair{e.initiator, e.target} }
+
 // entry is a session in the registry.
 type entry struct {
 	nexus     nexus
@@ -52,13 +57,14 @@ type registry struct {
 	mu      sync.Mutex
 	byTSIH  map[uint16]*entry // a nil entry is reserved for a login in progress
 	byNexus map[nexus]*entry
+	byPair  map[pair][]*entry // lets a login find the host's other sessions, however many the server has
 	last    uint16
 	// discovery holds the discovery sessions, oldest first.
 	discovery []*entry
 }
 
 func (r *registry) init() {
-	r.byTSIH, r.byNexus = map[uint16]*entry{}, map[nexus]*entry{}
+	r.byTSIH, r.byNexus, r.byPair = map[uint16]*entry{}, map[nexus]*entry{}, map[pair][]*entry{}
 }
 
 // connection returns the CID of the session with nexus n. A nonzero tsih must match too.
@@ -76,7 +82,7 @@ func (r *registry) connection(n nexus, tsih uint16) (cid uint16, ok bool) {
 func (r *registry) newTSIH() (uint16, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.byTSIH) >= maxSessions {
+	if len(r.byTSIH) >= MaxSessions {
 		return 0, false
 	}
 	for {
@@ -104,6 +110,7 @@ func (r *registry) add(e *entry) bool {
 		old := r.byNexus[e.nexus]
 		if old == nil {
 			r.byTSIH[e.tsih], r.byNexus[e.nexus] = e, e
+			r.byPair[e.pair()] = append(r.byPair[e.pair()], e)
 			crowding := r.addDiscovery(e)
 			r.mu.Unlock()
 			if crowding != nil {
@@ -147,7 +154,11 @@ func (r *registry) remove(e *entry) {
 	r.mu.Lock()
 	delete(r.byTSIH, e.tsih)
 	delete(r.byNexus, e.nexus)
-	r.discovery = slices.DeleteFunc(r.discovery, func(o *entry) bool { return o == e })
+	is := func(o *entry) bool { return o == e }
+	if r.byPair[e.pair()] = slices.DeleteFunc(r.byPair[e.pair()], is); len(r.byPair[e.pair()]) == 0 {
+		delete(r.byPair, e.pair())
+	}
+	r.discovery = slices.DeleteFunc(r.discovery, is)
 	r.mu.Unlock()
 	close(e.gone)
 }
@@ -163,4 +174,18 @@ func (r *registry) all(match func(*entry) bool) []*entry {
 		}
 	}
 	return es
+}
+
+// of returns the sessions of an initiator with a target that match.
+func (r *registry) of(p pair, match func(*entry) bool) []*entry {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(r.byPair[p]), func(e *entry) bool { return !match(e) })
+}
+
+// count returns the number of sessions and logins that have a TSIH.
+func (r *registry) count() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.byTSIH)
 }

@@ -28,7 +28,7 @@ func (n *redirection) host() host { return host{n.Nexus.Initiator, n.Nexus.Targe
 // commands in flight. The host is about to retry these commands.
 func (s *Server) awaitClosing(e *entry) error {
 	limit := time.After(reinstateTimeout)
-	for _, old := range s.sessions.all(func(o *entry) bool { return o.host() == e.host() && o.begun.Load() && o.session.Closing() }) {
+	for _, old := range s.sessions.of(e.pair(), func(o *entry) bool { return o.host() == e.host() && o.begun.Load() && o.session.Closing() }) {
 		select {
 		case <-old.gone:
 		case <-limit:

@@ -252,6 +252,9 @@ func (s *Server) Sessions() []SessionInfo {
 	return infos
 }
 
+// SessionCount returns the number that MaxSessions limits. It includes logins that are about to succeed.
+func (s *Server) SessionCount() int { return s.sessions.count() }
+
 // KillSession ends a session and reports whether it existed. The initiator is notified and may log in again.
 // KillSession returns when none of the session's commands is running any more.
 func (s *Server) KillSession(tsih uint16) bool {

@@ -503,7 +503,7 @@ func TestTSIH(t *testing.T) {
 	var r registry
 	r.init()
 	seen := map[uint16]bool{}
-	for range maxSessions {
+	for range MaxSessions {
 		n, ok := r.newTSIH()
 		if !ok || n == 0 || seen[n] {
 			t.Fatalf("TSIH %d, %v", n, ok)

@@ -74,6 +74,7 @@ func (a status) facts(s *meta.State, c api.Cluster, own cluster.Status) health.F
 		Resync: a.resync(), Scrub: describeScrub(s, a.process.Started, now), Lost: health.Lost(s), Notified: a.notifier.Outcomes(),
 		Superseded: a.node.Superseded(), Removed: a.node.Removed(), NotServed: a.exports.Problems(),
 		Certificate: a.process.Certificate().Check(now), KeysExposed: own.KeysExposed,
+		Sessions: health.SessionRoom{Count: a.server.SessionCount(), Max: target.MaxSessions, Files: own.FilesForSessions},
 	}
 	f.ReloadRefused, f.ConfigIgnored = a.process.ConfigProblems()
 	for _, node := range s.Nodes() {

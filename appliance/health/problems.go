@@ -43,6 +43,8 @@ type Facts struct {
 	Certificate   error  // why admin.certificate is not valid
 	ReloadRefused string // why the last reload was refused
 	ConfigIgnored string // why a part of petal.toml has no effect
+
+	Sessions SessionRoom
 }
 
 // Brick is a brick of the reporting node. Sizes are in bytes.
@@ -87,6 +89,7 @@ func Problems(s *meta.State, f Facts) []api.Condition {
 	checkSenders(c)
 	c.checkScrub()
 	c.checkConfig()
+	c.checkSessions()
 	return c.found
 }
 
@@ -100,6 +103,7 @@ func Own(s *meta.State, f Facts) []api.Condition {
 	c.checkKeys()
 	c.checkResync()
 	c.checkConfig()
+	c.checkSessions()
 	own := slices.DeleteFunc(c.found, func(x api.Condition) bool { return x.Subject != c.self && x.Subject.Node != c.self.Name })
 	for i := range own {
 		own[i].Message = "node " + c.self.Name + ": " + own[i].Message

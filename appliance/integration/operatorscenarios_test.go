@@ -13,9 +13,12 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"petal/appliance/api"
 	"petal/appliance/operator"
 	"petal/appliance/stream"
+	"petal/target/initiator"
 	"petal/tools/testenv"
 )
 
@@ -129,6 +132,23 @@ var processScenarios = map[string]func(processScript){
 		s.Petal("cluster set --encrypted")
 		s.Await(s.code)
 		s.Petal("cluster set --encrypted=false")
+	},
+	"sessions-near-limit": func(s processScript) { // n2 has its usual limit again after the restart
+		const files = 600
+		n2 := s.w.machines["n2"]
+		s.Do(func() error {
+			return unix.Prlimit(n2.process.Pid, unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: files, Max: files}, nil)
+		})
+		for range files / 4 {
+			s.Do(func() error {
+				session, err := initiator.Dial(s.w.ctx, initiator.URL{Host: n2.portal}, initiator.Options{})
+				if err == nil {
+					s.w.t.Cleanup(session.Close)
+				}
+				return err
+			})
+		}
+		s.Await(s.code)
 	},
 	"notify-failing": func(s processScript) {
 		var works atomic.Bool

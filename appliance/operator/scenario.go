@@ -101,4 +101,5 @@ func (s *Script) Fix(command string) {
 // ProcessCodes lists the conditions that need files, sockets or TLS, so that only real processes can raise them.
 var ProcessCodes = []string{"certificate-invalid", "config-ignored", "node-duplicate", "node-removed", "not-served",
 	"notify-failing", "reload-refused", "replication-failing", "replication-late", "backup-failing", "backup-late",
-	"backup-damaged", "backup-incomplete", "replica-history-expiring", "replica-rules-differ", "keys-not-encrypted"}
+	"backup-damaged", "backup-incomplete", "replica-history-expiring", "replica-rules-differ", "keys-not-encrypted",
+	"sessions-near-limit"}
