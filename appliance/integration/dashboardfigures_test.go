@@ -94,7 +94,8 @@ func TestDashboardFiguresOfMemory(t *testing.T) {
 }
 
 // wantQuickPages logs the median load time of each page and form that links lead to, and of some searches. A change
-// before each load empties the node's cached lists.
+// before each load empties the node's cached lists. Only make soak limits the times, because no slack is enough for a
+// browser that shares its processor with other tests.
 func (d *demo) wantQuickPages(t *testing.T) {
 	sub := &demo{t: t, dir: d.dir, port: d.port}
 	d.client().RemoveAccess(t.Context(), "tester") // of an earlier run, if the cluster was kept
@@ -113,7 +114,7 @@ func (d *demo) wantQuickPages(t *testing.T) {
 	for _, path := range paths {
 		var loaded, answered []float64
 		loads := 3
-		if strings.HasPrefix(path, "do/") { // there are many forms, and they are alike
+		if strings.HasPrefix(path, "do/") || !testenv.Soaking() { // there are many forms, and they are alike
 			loads = 1
 		}
 		for range loads {
@@ -132,7 +133,7 @@ func (d *demo) wantQuickPages(t *testing.T) {
 		slices.Sort(loaded)
 		slices.Sort(answered)
 		t.Logf("/ui/%-40.40s answered in %4.0f ms, loaded in %4.0f ms", path, answered[loads/2], loaded[loads/2])
-		if loaded[loads/2] > float64(within(time.Second).Milliseconds()) {
+		if testenv.Soaking() && loaded[loads/2] > 1000 {
 			t.Errorf("/ui/%s is too slow", path)
 		}
 	}
