@@ -301,7 +301,9 @@ func (l *linkMember) receiveEarlyMarks(from placement.Member, m *wire.Message) {
 	if m.Index == 1 && len(l.store.History(l.id, m.Bucket).Ends) > 0 { // without history the bucket is empty
 		own, err := l.ownBlocks(m.Bucket, nil)
 		if err != nil {
-			l.runLocked(func() { l.fail(err) })
+			l.lock()
+			l.fail(err) // before the next message, so that no sync point is accepted
+			l.unlockAndRun()
 			return
 		}
 		marks = append(marks, own...)

@@ -178,8 +178,20 @@ func TestLateRejoin(t *testing.T) {
 }
 
 // TestSecondAttemptKeepsNothing lets a new member receive a write in its first attempt to join. While it is disconnected, the whole
-// bucket is zeroed, which leaves nothing on the head that a list would name.
+// bucket is zeroed, which leaves nothing on the head that a list would name. A member that cannot list its own blocks must not join.
 func TestSecondAttemptKeepsNothing(t *testing.T) {
+	t.Run("it lists its blocks", func(t *testing.T) { secondAttempt(t, false) })
+	t.Run("it cannot read its map", func(t *testing.T) { secondAttempt(t, true) })
+}
+
+// keyless is a brick that cannot list the keys of a bucket.
+type keyless struct{ spy }
+
+func (keyless) Keys(placement.Family, placement.Bucket, placement.Key, []placement.Key) ([]placement.Key, error) {
+	return nil, syscall.EIO
+}
+
+func secondAttempt(t *testing.T, fails bool) {
 	w := newWorldOf(t, 7, 3, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 	w.opened()
 	cs, _ := w.chunks(0, 2)
@@ -205,7 +217,15 @@ func TestSecondAttemptKeepsNothing(t *testing.T) {
 	}
 	head.destage()
 	w.drop = nil
-	w.heal(1, 3)
+	if w.heal(1, 3); fails {
+		st := w.nodes[2].s.stores[0]
+		st.Store = keyless{st.Store.(spy)}
+		if w.run(10 * time.Second); !w.link(link10).config.Blank.Has(2) {
+			t.Error("the member has joined with an incomplete list of missing blocks")
+		}
+		w.nodes[2].stop(false)
+		w.nodes[2].start()
+	}
 	w.healed()
 	w.want(w.nodes[2], later, 0, make([]byte, bs))
 }

@@ -298,11 +298,14 @@ func (l *linkMember) receiveSyncPoint(from placement.Member, m *wire.Message) {
 		marks = append(marks, own...)
 	}
 	l.lock()
+	defer l.unlockAndRun()
+	if l.broken { // it may have failed to store an earlier list of missing blocks
+		return
+	}
 	l.parse(m, &msg)
 	l.syncPointMarks = marks
 	l.step(&link.Event{Kind: link.EventMessage, Member: from, Msg: &msg})
 	l.syncPointMarks = nil
-	l.unlockAndRun()
 }
 
 // storeSyncPoint records the marks of the current message as missing blocks.
