@@ -191,6 +191,8 @@ func (g *rig) auditDropped() error {
 	}
 	over := false
 	g.b.DropFamily(1, func(err error) { over = err == nil })
+	for g.b.Step() || g.b.StepDestage(0) { // all pieces
+	}
 	if err := g.audit(); err != nil {
 		return err
 	}

@@ -30,7 +30,7 @@ func TestGiveUpJournal(t *testing.T) {
 		if err := errors.Join(g.acts(30), g.destageAll(), g.b.Close()); err != nil {
 			t.Fatal(err)
 		}
-		m, err := g.o.openMap(g.o.MapFS, false)
+		m, err := g.openMap()
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -255,6 +255,9 @@ func (l *powerCutRig) churnFamilies() {
 		for i := range 6 {
 			l.put(l.family, &lifeChunk{chunk: placement.Chunk(i)}, Write, []placement.Mask{placement.Full, 0xff}[i%2])
 		}
-		l.b.DropFamily(l.family, func(error) {})
+		l.b.DropFamily(l.family, func(error) {}) // it never answers if the power fails before the destage
+		durable := make(chan error, 1)
+		l.b.Touch(func(err error) { durable <- err })
+		<-durable
 	}
 }
