@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -49,12 +50,16 @@ type hollowCluster struct {
 }
 
 func newHollowCluster(t *testing.T, nodes, bricks int, links uint32) *hollowCluster {
+	journal := int64(4 << 20)
+	if testenv.Soaking() { // figures need the smallest journal that users can configure
+		journal = 256 << 20
+	}
 	c := &hollowCluster{memCluster: newMemClusterWith(t, nodes, 1, func(_ int, o *Options) {
 		o.Bricks = nil
 		for i := range bricks {
-			o.Bricks = append(o.Bricks, BrickOptions{Path: fmt.Sprint("/brick", i), Journal: 4 << 20})
+			o.Bricks = append(o.Bricks, BrickOptions{Path: fmt.Sprint("/brick", i), Journal: journal})
 		}
-		o.brick = func(o *brick.Options) { o.FS, o.SegmentBytes = hollow.FS(o.FS, 16e12), 512<<10 }
+		o.brick = func(o *brick.Options) { o.FS, o.SegmentBytes = hollow.FS(o.FS, 16e12), journal/8 }
 	})}
 	c.load = newLoadOn(c.memCluster, links)
 	c.must(c.nodes[0].Submit(t.Context(), &metapb.CreateDisk{Id: []byte{15: 2}, Name: "big", Size: 1 << 50, BlockSize: 4096, Links: links}))
@@ -232,9 +237,11 @@ func TestLargeBucketFigures(t *testing.T) {
 		}
 		return bytes
 	}
+	var over atomic.Bool // members leave when the nodes are closed
+	defer over.Store(true)
 	c.nodes[0].Watch(func(s *meta.State) {
 		for _, id := range s.Links() {
-			if l := s.LinkInfo(id); l.Slots&^l.InSync&^l.Blank != 0 {
+			if l := s.LinkInfo(id); l.Slots&^l.InSync&^l.Blank != 0 && !over.Load() {
 				t.Errorf("a member of link %v is out of sync", id)
 			}
 		}

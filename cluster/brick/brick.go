@@ -85,8 +85,8 @@ type Options struct {
 	// another copy. OnGiveUp is called when it continues without them. Neither may block or call the brick.
 	OnBad    func(placement.Key, placement.Mask)
 	OnGiveUp func([]Mark)
-	// OnScan, if not nil, is called by each goroutine that begins a scan of the map. It lets tests check that hosts
-	// and leases do not depend on that goroutine.
+	// OnScan is called by each goroutine that begins a scan of the map, or that gets an iterator which another goroutine may
+	// run. It lets tests check that hosts and leases do not depend on that goroutine.
 	OnScan func()
 	Log    *slog.Logger
 
@@ -129,6 +129,9 @@ func (o *Options) setDefaults() {
 	}
 	if o.OnBad == nil {
 		o.OnBad = func(placement.Key, placement.Mask) {}
+	}
+	if o.OnScan == nil {
+		o.OnScan = func() {}
 	}
 	if o.OnGiveUp == nil {
 		o.OnGiveUp = func([]Mark) {}

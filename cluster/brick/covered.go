@@ -38,6 +38,7 @@ type CoverQuery struct {
 // The first pass of a query examines all data in the youngest epoch and in those of its ancestors that are in q.Over. Later
 // passes examine only the chunks that were reported or have changed since (see coverage).
 func (b *Brick) Covered(q CoverQuery, from, last placement.Chunk) iter.Seq2[Mark, error] {
+	b.o.OnScan()
 	epochs := make([]placement.Epoch, 0, len(q.Over)+1)
 	var path []placement.Epoch // the youngest epoch, followed by its ancestors in q.Over
 	for _, o := range q.Over {

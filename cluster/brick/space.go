@@ -90,6 +90,7 @@ func (b *Brick) Provisioned(f placement.Family, lineage []placement.Epoch, c pla
 // epochs, including zeroed blocks. The list must not include the family's first epoch. Mapped may yield extra
 // chunks that have pending records in other epochs.
 func (b *Brick) Mapped(f placement.Family, buckets *BucketSet, from, last placement.Chunk, epochs []placement.Epoch) iter.Seq2[placement.Chunk, error] {
+	b.o.OnScan()
 	return func(yield func(placement.Chunk, error) bool) {
 		enough, next := errors.New("enough"), from
 		add := func(c placement.Chunk) error {

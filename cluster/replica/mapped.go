@@ -95,32 +95,38 @@ type ledBrick struct {
 
 // mapped yields, in order, the chunks that Mapped must examine on this brick, each with its matching blocks. It stops after an error.
 func (b *ledBrick) mapped(d *diskView, key placement.Key, q mappedQuery, last placement.Chunk) iter.Seq2[MappedChunk, error] {
-	return func(yield func(MappedChunk, error) bool) {
-		switch {
-		case q.missedMoves:
-			list, err := b.listMissedMoves(d, key, last)
+	switch {
+	case q.missedMoves:
+		list, err := b.listMissedMoves(d, key, last)
+		return func(yield func(MappedChunk, error) bool) {
 			if err != nil {
 				yield(MappedChunk{}, err)
 			}
 			for len(list) > 0 && yield(list[0], nil) {
 				list = list[1:]
 			}
-		case len(d.over) > 0:
-			query := brick.CoverQuery{Family: key.Family, Epoch: d.into, Over: d.over, Buckets: b.buckets, Others: !q.zeros}
-			for m, err := range b.Covered(query, key.Chunk, last) {
+		}
+	case len(d.over) > 0:
+		covered := b.Covered(brick.CoverQuery{Family: key.Family, Epoch: d.into, Over: d.over, Buckets: b.buckets, Others: !q.zeros}, key.Chunk, last)
+		return func(yield func(MappedChunk, error) bool) {
+			for m, err := range covered {
 				if !yield(MappedChunk{m.Key.Chunk, m.Mask}, err) {
 					return
 				}
 			}
-		case len(q.epochs) > 0: // otherwise there is no younger epoch
-			for c, err := range b.candidates(d, key, q, last) {
-				x := MappedChunk{Chunk: c}
-				if err == nil {
-					x.Mask, err = b.maskOf(d, key.Family, q, c)
-				}
-				if !yield(x, err) || err != nil {
-					return
-				}
+		}
+	case len(q.epochs) == 0: // there is no younger epoch
+		return func(func(MappedChunk, error) bool) {}
+	}
+	candidates := b.candidates(d, key, q, last)
+	return func(yield func(MappedChunk, error) bool) {
+		for c, err := range candidates {
+			x := MappedChunk{Chunk: c}
+			if err == nil {
+				x.Mask, err = b.maskOf(d, key.Family, q, c)
+			}
+			if !yield(x, err) || err != nil {
+				return
 			}
 		}
 	}
@@ -135,6 +141,7 @@ func (b *ledBrick) candidates(d *diskView, key placement.Key, q mappedQuery, las
 	if q.zeros {
 		only = q.epochs
 	}
+	stored := b.Mapped(key.Family, &b.buckets, key.Chunk, last, only)
 	return func(yield func(placement.Chunk, error) bool) {
 		at := key.Chunk
 		unstoredBefore := func(end placement.Chunk) bool {
@@ -145,7 +152,7 @@ func (b *ledBrick) candidates(d *diskView, key placement.Key, q mappedQuery, las
 			}
 			return true
 		}
-		for c, err := range b.Mapped(key.Family, &b.buckets, key.Chunk, last, only) {
+		for c, err := range stored {
 			if err == nil && !unstoredBefore(c) || !yield(c, err) {
 				return
 			}
