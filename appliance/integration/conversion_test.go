@@ -94,15 +94,21 @@ func (d *demo) replicateTo(other *demo) *countingRelay {
 	return relay
 }
 
+// awaitSent waits until the only replication has sent a snapshot.
+func (d *demo) awaitSent(snapshot string) {
+	d.t.Helper()
+	eventually(d.t, healLimit, snapshot+" is replicated", func() bool {
+		list, err := d.client().Replications(d.t.Context())
+		return err == nil && len(list) == 1 && list[0].Snapshot == snapshot
+	})
+}
+
 // replicate takes a snapshot of the disk "data", waits until the other cluster has the same contents, and
 // returns the bytes that the relay has carried since the previous call.
 func (d *demo) replicate(snapshot string, relay *countingRelay, other *demo) int64 {
 	d.t.Helper()
 	d.well("snapshot", "create", "data", "--name", snapshot)
-	eventually(d.t, healLimit, snapshot+" is replicated", func() bool {
-		list, err := d.client().Replications(d.t.Context())
-		return err == nil && len(list) == 1 && list[0].Snapshot == snapshot
-	})
+	d.awaitSent(snapshot)
 	if d.sumOf(snapshot) != other.sumOf(snapshot) {
 		d.t.Errorf("snapshot %s differs between the clusters", snapshot)
 	}
@@ -158,6 +164,10 @@ func conversionKeepsReplication(t *testing.T, otherProgram string) {
 	}
 	incremental("by snapshot send --since", int64(changes.Len()))
 	first.well("snapshot", "rollback", "data@full", "--yes", "--force")
+	first.awaitSent("full")
+	if sent := relay.sent.Load(); sent > 128<<10 {
+		t.Errorf("%d bytes are sent to roll the replica back", sent)
+	}
 	incremental("after a rollback", first.replicate("back", relay, second))
 	if first.sumOf("back") != want {
 		t.Error("the rollback has not restored the contents")

@@ -235,6 +235,9 @@ func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x
 	if err != nil {
 		return err
 	}
+	if from.Offset == 0 && hasContents(has, x) {
+		base = x // the disk was rolled back, and the replica follows on a stream without data
+	}
 	send := func(ctx context.Context, w io.Writer) error {
 		return sendSince(ctx, node, x, base, from.Offset, true, w, progress)
 	}
