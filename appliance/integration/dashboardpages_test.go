@@ -101,13 +101,14 @@ const chartsFit = "[...document.querySelectorAll('.uplot')].every((e) => e.first
 // crawl follows all links and all buttons of selections. It fetches the page of each disk, node, target and host, and
 // any other path with and without parameters, because a form without them first asks for its subject. If no link leads
 // past that question, it chooses the first answer. It measures each page in place of the current one, which costs a
-// small fraction of opening it.
+// small fraction of opening it. Its optional argument limits the number of pages with the same path.
 const crawl = `return (async () => {
 	const queue = [{address: "/ui/"}], seen = new Set(["/ui/"]), answers = [];
 	const add = (to, from, key) => {
 		if (seen.has(key)) return;
 		seen.add(key);
-		queue.push({address: to.pathname + to.search, from, number: queue.filter((p) => p.address.startsWith(to.pathname + "?")).length + 1});
+		const number = queue.filter((p) => p.address.startsWith(to.pathname + "?")).length + 1;
+		if (number <= (arguments[0] ?? Infinity)) queue.push({address: to.pathname + to.search, from, number});
 	};
 	for (const page of queue) {
 		let answer;
