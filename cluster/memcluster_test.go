@@ -530,3 +530,10 @@ func (l *load) some() {
 		}
 	}
 }
+
+func (c *memCluster) must(err error) {
+	c.t.Helper()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}

@@ -57,13 +57,6 @@ func emptyModelledIn(c *memCluster, scheme string, size int) *modelled {
 	return &modelled{memCluster: c, family: s.Disk("data").Family, want: make([]byte, size)}
 }
 
-func (d *modelled) must(err error) {
-	d.t.Helper()
-	if err != nil {
-		d.t.Fatal(err)
-	}
-}
-
 func (d *modelled) propose(cmd proto.Message) *meta.State {
 	d.t.Helper()
 	s, err := d.nodes[0].Propose(d.t.Context(), meta.Command(cmd))

@@ -43,35 +43,35 @@ func (c *memCluster) checkScan() {
 	}
 }
 
-// hollowCluster has a mirrored disk "big" with many chunks of zeros. The disk "data" of its load is real, and is verified.
+// hollowCluster has a disk "big" with many chunks of zeros. The disk "data" of its load is real, and is verified.
 type hollowCluster struct {
 	*memCluster
 	load *load
 }
 
 func newHollowCluster(t *testing.T, nodes, bricks int, links uint32) *hollowCluster {
+	return newHollowClusterWith(t, "mirror", nodes, bricks, links)
+}
+
+// hollowColdAfter is the interval at which a hollowCluster seals.
+const hollowColdAfter = 30 * time.Second
+
+func newHollowClusterWith(t *testing.T, scheme string, nodes, bricks int, links uint32) *hollowCluster {
 	journal := int64(4 << 20)
 	if testenv.Soaking() { // figures need the smallest journal that users can configure
 		journal = 256 << 20
 	}
 	c := &hollowCluster{memCluster: newMemClusterWith(t, nodes, 1, func(_ int, o *Options) {
-		o.Bricks = nil
+		o.Bricks, o.ColdAfter = nil, hollowColdAfter
 		for i := range bricks {
 			o.Bricks = append(o.Bricks, BrickOptions{Path: fmt.Sprint("/brick", i), Journal: journal})
 		}
 		o.brick = func(o *brick.Options) { o.FS, o.SegmentBytes = hollow.FS(o.FS, 16e12), journal/8 }
 	})}
 	c.load = newLoadOn(c.memCluster, links)
-	c.must(c.nodes[0].Submit(t.Context(), &metapb.CreateDisk{Id: []byte{15: 2}, Name: "big", Size: 1 << 50, BlockSize: 4096, Links: links}))
+	c.must(c.nodes[0].Submit(t.Context(), &metapb.CreateDisk{Id: []byte{15: 2}, Name: "big", Size: 1 << 50, BlockSize: 4096, Links: links, Scheme: scheme}))
 	c.whole(0)
 	return c
-}
-
-func (c *hollowCluster) must(err error) {
-	c.t.Helper()
-	if err != nil {
-		c.t.Fatal(err)
-	}
 }
 
 // inflate stops all nodes, gives the current epoch of the disk "big" n chunks at the given distance, and starts the nodes again.
@@ -185,6 +185,58 @@ func TestDeletedSnapshotIsSweptOnce(t *testing.T) {
 			t.Errorf("the snapshot took %d bytes, and takes %d now that all of it is overwritten", before, inSnapshot())
 		}
 		c.load.check("after the merge")
+	})
+}
+
+// TestPassesFollowChanges checks that small changes of a large parity disk cause no walk of its map, but are sealed in the
+// end. The hollow chunks have no neighbours, so they stay mirrored.
+func TestPassesFollowChanges(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, func(t *testing.T) {
+		const chunks, links, stripe = 4200, 4, 2 * placement.ChunkSize // chunks in each link
+		c := newHollowClusterWith(t, "parity:2+1", 3, 1, links)
+		c.inflate(links*chunks, 16)
+		c.snapshot("first")
+		<-time.After(2 * hollowColdAfter)
+		write := func(number uint64, length int) {
+			c.must(<-volumetest.Write(c.volume(0, "big"), chunks*16*links*placement.ChunkSize+number*stripe, volumetest.Pattern(number, length), false))
+		}
+		wantSealed := func(when string, stripes int64) {
+			t.Helper()
+			f, bytes := c.nodes[0].State().Disk("big").Family, int64(0)
+			for _, m := range c.nodes {
+				bytes += m.storage.Load().bricks[0].Usage(f.DataShards(), 0)
+			}
+			if bytes != stripes*stripe {
+				t.Fatalf("%s, %d bytes are sealed, want %d stripes", when, bytes, stripes)
+			}
+		}
+		steps := c.steps(func() {
+			for _, name := range []string{"second", "third"} {
+				write(0, stripe)
+				c.snapshot(name)
+				<-time.After(hollowColdAfter / 3)
+			}
+			c.must(c.nodes[0].Snapshots().Delete(t.Context(), "big", "second"))
+			<-time.After(hollowColdAfter)
+		})
+		if t.Logf("two snapshots and a merge took %v steps", steps); steps > chunks/10 {
+			t.Error("the map was walked")
+		}
+		<-time.After(6 * hollowColdAfter)
+		wantSealed("after the longest wait", 1)
+
+		write(1, stripe)
+		for range chunks / 32 {
+			write(2, placement.BlockSize)
+		}
+		<-time.After(2 * hollowColdAfter)
+		wantSealed("after many writes", 2)
+
+		write(3, stripe)
+		c.must(c.nodes[0].Submit(t.Context(), &metapb.Freeze{Family: uint32(c.nodes[0].State().Disk("big").Family)}))
+		<-time.After(hollowColdAfter)
+		wantSealed("on request", 3)
 	})
 }
 

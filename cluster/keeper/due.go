@@ -206,6 +206,7 @@ type pass struct {
 	zeros  uint64
 	sealed bool          // sealing was possible during the pass
 	quiet  time.Duration // until this time, unmapping does not cause another pass
+	cost   cost
 
 	// These fields describe the last pass that followed a freeze. Other passes seal only snapshots, and not
 	// the epochs to which disks still write.
@@ -226,8 +227,8 @@ type plan struct {
 }
 
 // plan returns the work that is due in a family. A pass is due in three cases: the family was written before
-// the latest freeze, its epochs have changed, or parts of it were unmapped. The argument x is the result
-// of lastFreezes, and seals is the result of maySeal.
+// the latest freeze, its epochs have changed, or parts of it were unmapped. A large family may wait for more
+// changes (see cost). The argument x is the result of lastFreezes, and seals is the result of maySeal.
 func (w *work) plan(f *disks.Family, x freezes, seals bool) plan {
 	at, wall := version{w.head.Ver, w.head.Changes(f.ID)}, w.c.Wall()
 	w.mu.Lock()
@@ -245,8 +246,14 @@ func (w *work) plan(f *disks.Family, x freezes, seals bool) plan {
 	asked := f.Frozen.After(last.frozen) && wall.Sub(f.Frozen) < w.c.ColdAfter // a periodic freeze supersedes an older request
 	p := plan{last: last, at: at, freeze: freeze, frozen: asked || freeze.After(last.freeze) || last.freeze.After(wall)}
 	p.written = p.frozen && at != last.at
-	unmapped := at.Zeros != last.zeros && w.c.Clock.Now() >= last.quiet
-	p.walks = last.family != f || unmapped || seals && (p.written || !last.sealed)
+	changed := last.family != f || at.Zeros != last.zeros && w.c.Clock.Now() >= last.quiet
+	p.walks = changed || seals && (p.written || !last.sealed)
+	if !p.walks || asked || seals && !last.sealed || x.used > x.percent*crowdedPercent || !w.mayWait(f, last) {
+		return p
+	}
+	if (!changed || last.cost.outweighs(last.cost.at, at)) && (!p.written || last.cost.outweighs(last.at, at)) {
+		p.frozen, p.written, p.walks = false, false, false // the freeze stays due
+	}
 	return p
 }
 
@@ -265,7 +272,7 @@ func (w *work) keepFamily(f *disks.Family, x freezes, seals bool) (err error) {
 		if err == job.ErrInterrupted {
 			return err
 		}
-		t := tally{work: w}
+		t, before := tally{work: w}, w.walked
 		if err = cmp.Or(err, t.family(f.ID), t.failure); t.lacked != 0 {
 			w.setTallied(situation{})
 		}
@@ -273,6 +280,7 @@ func (w *work) keepFamily(f *disks.Family, x freezes, seals bool) (err error) {
 			return err
 		}
 		p.family, p.zeros, p.sealed = f, due.at.Zeros, seals
+		p.cost = cost{entries: uint64(w.walked - before), at: due.at, began: began}
 		p.quiet = w.task.Now() + min(max(4*w.c.Times.Current().Lease, 10*(w.task.Now()-began)), w.c.Times.Current().Replace)
 	}
 	if due.frozen && seals {
