@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"petal/appliance/api"
+	"petal/appliance/config"
 	"petal/appliance/export"
 	"petal/appliance/health"
 	"petal/cluster"
@@ -75,6 +76,7 @@ func (a status) facts(s *meta.State, c api.Cluster, own cluster.Status) health.F
 		Superseded: a.node.Superseded(), Removed: a.node.Removed(), NotServed: a.exports.Problems(),
 		Certificate: a.process.Certificate().Check(now), KeysExposed: own.KeysExposed,
 		Sessions: health.SessionRoom{Count: a.server.SessionCount(), Max: target.MaxSessions, Files: own.FilesForSessions},
+		Memory:   a.memory(own),
 	}
 	f.ReloadRefused, f.ConfigIgnored = a.process.ConfigProblems()
 	for _, node := range s.Nodes() {
@@ -89,6 +91,15 @@ func (a status) facts(s *meta.State, c api.Cluster, own cluster.Status) health.F
 	}
 	f.Bricks = a.watch.bricks(s, own)
 	return f
+}
+
+func (a status) memory(own cluster.Status) health.MemoryRoom {
+	stored := uint64(0)
+	for _, b := range own.Bricks {
+		stored += b.Used
+	}
+	resident, swapped := config.MemoryInUse()
+	return health.MemoryRoom{Used: resident + swapped, Needed: a.conf.MemoryNeeded(stored), Total: config.Memory()}
 }
 
 // PeerConditions asks the other nodes for the conditions that only they can detect.

@@ -3,11 +3,8 @@ package config
 import (
 	"fmt"
 	"math/big"
-	"os"
 	"strconv"
 	"strings"
-
-	"golang.org/x/sys/unix"
 )
 
 // sizeUnits holds the first letters of the unit prefixes (kilo, mega, ...) in ascending order.
@@ -83,23 +80,4 @@ func FormatSize(n uint64) string {
 		digits = 0
 	}
 	return strings.TrimSuffix(strconv.FormatFloat(value, 'f', digits, 64), ".0") + units[i]
-}
-
-// DefaultCache returns an eighth of the memory that this process may use, but at least MinCache.
-func DefaultCache() int64 { return max(Memory()/fractionOfMemory, MinCache) &^ (1<<20 - 1) }
-
-// Memory returns the bytes of memory that this process may use, or 0 if that is unknown.
-func Memory() int64 {
-	var info unix.Sysinfo_t
-	total := int64(0)
-	if unix.Sysinfo(&info) == nil {
-		total = int64(info.Totalram) * int64(info.Unit)
-	}
-	// In a container, the cgroup's limit may be lower than the machine's memory.
-	if text, err := os.ReadFile("/sys/fs/cgroup/memory.max"); err == nil {
-		if limit, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil && limit > 0 {
-			total = min(total, limit)
-		}
-	}
-	return total
 }

@@ -2,9 +2,7 @@ package doctor
 
 import (
 	"errors"
-	"fmt"
 	"os"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -21,8 +19,6 @@ const (
 	clockTolerance = 2 * time.Second
 	// expiryNotice is how long before its expiry a certificate or a token is reported.
 	expiryNotice = 30 * 24 * time.Hour
-	// brickMemory is roughly what a node needs for each brick besides its cache, in bytes; see docs/planning.md.
-	brickMemory = 150 << 20
 	// swapTolerance is the number of swapped bytes that is not reported. It allows for pages used only during startup.
 	swapTolerance = 16 << 20
 )
@@ -51,17 +47,16 @@ func ExamineClock(node string) []api.Condition {
 }
 
 func (r *report) checkMemory(m Machine) {
-	swapped := int64(0)
-	if status, err := os.ReadFile("/proc/self/status"); err == nil && m.Running {
-		_, rest, _ := strings.Cut(string(status), "VmSwap:")
-		fmt.Sscan(rest, &swapped) // in KiB; the line is absent if the kernel has no swapping
+	_, swapped := config.MemoryInUse()
+	if !m.Running {
+		swapped = 0
 	}
-	r.judgeMemory(m.Config, config.Memory(), swapped<<10)
+	r.judgeMemory(m.Config, config.Memory(), swapped)
 }
 
 // judgeMemory compares what a node needs with the machine's memory. Sizes are in bytes, and total is 0 if it is unknown.
 func (r *report) judgeMemory(conf *config.Config, total, swapped int64) {
-	if need := conf.Cache + int64(len(conf.Bricks))*brickMemory; len(conf.Bricks) > 0 && total > 0 && need > total/4*3 {
+	if need := conf.MemoryNeeded(0); total > 0 && need > total/4*3 {
 		r.add(memoryLow, advice("lower cache.size in petal.toml and restart the node, or add memory"),
 			"it needs about %s with its cache of %s, and the machine has only %s", phrase.Size(need), phrase.Size(conf.Cache), phrase.Size(total))
 	}

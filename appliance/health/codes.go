@@ -102,6 +102,7 @@ var (
 	notServed          = declare("not-served", critical, recordedByNode)
 	targetNotOffered   = declare("target-not-offered", critical, recorded)
 	sessionsNearLimit  = declare("sessions-near-limit", warning, recordedByNode)
+	memoryNearLimit    = declare("memory-near-limit", warning, recordedByNode)
 	certificateInvalid = declare("certificate-invalid", warning, recordedByNode)
 	reloadRefused      = declare("reload-refused", warning, recordedByNode)
 	configIgnored      = declare("config-ignored", warning, recordedByNode)

@@ -45,6 +45,7 @@ type Facts struct {
 	ConfigIgnored string // why a part of petal.toml has no effect
 
 	Sessions SessionRoom
+	Memory   MemoryRoom
 }
 
 // Brick is a brick of the reporting node. Sizes are in bytes.
@@ -90,6 +91,7 @@ func Problems(s *meta.State, f Facts) []api.Condition {
 	c.checkScrub()
 	c.checkConfig()
 	c.checkSessions()
+	c.checkMemory()
 	return c.found
 }
 
@@ -104,6 +106,7 @@ func Own(s *meta.State, f Facts) []api.Condition {
 	c.checkResync()
 	c.checkConfig()
 	c.checkSessions()
+	c.checkMemory()
 	own := slices.DeleteFunc(c.found, func(x api.Condition) bool { return x.Subject != c.self && x.Subject.Node != c.self.Name })
 	for i := range own {
 		own[i].Message = "node " + c.self.Name + ": " + own[i].Message

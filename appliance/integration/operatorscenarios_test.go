@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"petal/appliance/api"
+	"petal/appliance/config"
 	"petal/appliance/operator"
 	"petal/appliance/stream"
 	"petal/target/initiator"
@@ -149,6 +150,9 @@ var processScenarios = map[string]func(processScript){
 			})
 		}
 		s.Await(s.code)
+	},
+	"memory-near-limit": func(s processScript) {
+		s.misconfigure(`size = "64MiB"`, fmt.Sprintf(`size = "%dMiB"`, config.Memory()>>20), "systemctl restart petal")
 	},
 	"notify-failing": func(s processScript) {
 		var works atomic.Bool

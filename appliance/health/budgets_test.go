@@ -26,3 +26,17 @@ func TestSessionsNearLimit(t *testing.T) {
 		}
 	}
 }
+
+func TestMemoryNearLimit(t *testing.T) {
+	for room, want := range map[MemoryRoom]int{
+		{Used: 899, Needed: 899, Total: 1000}: 0,
+		{Used: 900, Needed: 100, Total: 1000}: 1,
+		{Used: 100, Needed: 900, Total: 1000}: 1,
+		{Used: 100, Needed: 900}:              0,
+	} {
+		c := newChecker(&meta.State{}, Facts{Name: "n1", Memory: room})
+		if c.checkMemory(); len(c.found) != want {
+			t.Errorf("%+v: the conditions are %v", room, c.found)
+		}
+	}
+}

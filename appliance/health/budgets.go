@@ -1,6 +1,10 @@
 package health
 
-import "fmt"
+import (
+	"fmt"
+
+	"petal/cluster/phrase"
+)
 
 // SessionRoom is the number of iSCSI sessions of a node, and its two limits.
 type SessionRoom struct {
@@ -23,4 +27,21 @@ func (c *checker) checkSessions() {
 		return
 	}
 	c.add(sessionsNearLimit, c.self, text, look("give each host paths to fewer nodes, or put several disks into one target", "petal session list"))
+}
+
+// MemoryRoom describes the memory of a node, in bytes.
+type MemoryRoom struct {
+	Used   int64 // now
+	Needed int64 // once the cache is full, for the present bricks and data
+	Total  int64 // 0 if unknown
+}
+
+// checkMemory warns when a node uses nine tenths of the memory that it may have, or will do so when its cache is full.
+func (c *checker) checkMemory() {
+	x := c.Memory
+	if need := max(x.Used, x.Needed); x.Total > 0 && need >= x.Total-x.Total/10 {
+		c.add(memoryNearLimit, c.self,
+			fmt.Sprintf("the node needs about %s of memory and may use only %s, so the kernel may kill it", phrase.Size(need), phrase.Size(x.Total)),
+			restartNode(c.self.Name, "after you have lowered cache.size in petal.toml or added memory"))
+	}
 }
