@@ -66,6 +66,9 @@ func (n *Node) CreateDisk(ctx context.Context, spec DiskSpec) (*disks.Disk, erro
 		Scheme: spec.Scheme, Links: n.State().NewLinks(), Home: uint32(spec.Home), Sender: spec.Sender,
 		FromDisk: spec.FromDisk, FromSnapshot: spec.FromSnapshot, Acl: spec.ACL, Replica: spec.Replica, Copy: spec.Copy, Replaces: spec.Replaces}
 	cmd.Labels = spec.Labels
+	if n.State().Supports(change.Pools) {
+		cmd.PerBrick = layout.LinksPerBrick
+	}
 	cmd.WithSnapshots = spec.Replaces && n.State().Supports(change.Conversions)
 	if c := spec.Classes; c != nil && (*c != placement.Classes{} || n.State().Supports(change.DriveClasses)) {
 		cmd.Classes = layout.EncodeClasses(*c)

@@ -95,7 +95,8 @@ func (n *Node) spaceItems() (items []job.Item) {
 			items = append(items, n.proposalItem(fmt.Sprint("stall ", b.number), name, cmd))
 		}
 		full := fullness(space.Used, total, known.Full)
-		resized := max(total, known.Capacity)-min(total, known.Capacity) > total/20 // other users of the file system can change the capacity
+		exact := b.HasExactSize() && s.Supports(change.ExactCapacities)
+		resized := isResized(known, total, exact)
 		encrypted := encryptionNews(s, placement.Brick{Server: n.self, Number: b.number}, &b.conf.env)
 		class := b.conf.classNews(s, n.self, b.number)
 		if b.Failed() != nil || full == known.Full && !resized && path == known.Path && encrypted == nil && class == "" {
@@ -103,13 +104,21 @@ func (n *Node) spaceItems() (items []job.Item) {
 		}
 		cmd := meta.Command(&metapb.BrickSpace{
 			Node: uint32(n.self), Incarnation: n.incarnation.Load(), Brick: b.number, Path: path, FullPercent: uint32(full), Bytes: total,
-			Encrypted: encrypted, Class: class,
+			Encrypted: encrypted, Class: class, Exact: exact,
 		})
 		name := fmt.Sprintf("the report of free space on brick %s of node %s", path, self.Name)
 		items = append(items, n.proposalItem(fmt.Sprint(b.number), name, cmd))
 	}
 	n.dataBytes.Store(held)
 	return items
+}
+
+// isResized reports whether the capacity of a brick differs enough from the recorded one to be reported. Other users of
+// the file system can change it at any time. A capacity that has only ceased to be exact waits for the next report, so
+// that a brick on the border does not report again and again.
+func isResized(known layout.Brick, total uint64, exact bool) bool {
+	by := max(total, known.Capacity) - min(total, known.Capacity)
+	return by > total/20 || exact && (!known.Exact || by > total/100)
 }
 
 // proposalItem returns a job item that proposes a command.

@@ -107,10 +107,16 @@ func (r *Recovery) findAbsent(node *layout.Node, bricks []closedBrick) (absent [
 // they have recorded.
 func (r *Recovery) compareBricks(s *meta.State, node *layout.Node, bricks []closedBrick) {
 	c := &r.change
-	c.Versions, c.Holdings = map[placement.LinkID]uint64{}, disks.Holdings{}
+	c.Versions, c.Holdings, c.Sightings = map[placement.LinkID]uint64{}, disks.Holdings{}, disks.Sightings{}
 	for _, b := range bricks {
 		c.Incarnation, c.Index = max(c.Incarnation, uint64(b.super.Incarnation)), max(c.Index, b.reached)
-		if err := brick.Survey(b.opt, c.Holdings.Add); err != nil {
+		known, numbered := node.BrickWithID(b.super.Brick)
+		found := func(k placement.Key) {
+			if c.Holdings.Add(k); numbered && s.Family(k.Family) == nil {
+				c.Sightings.Add(placement.Brick{Server: node.ID, Number: known.Number}, k)
+			}
+		}
+		if err := brick.Survey(b.opt, found); err != nil {
 			r.Unread = append(r.Unread, fmt.Errorf("brick %s cannot be read completely: %w", b.opt.Path, err))
 		}
 		if b.state != nil && s.CheckNotOlder(b.state) != nil { // the brick was absent during an earlier recovery

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"petal/appliance/api"
@@ -149,24 +148,4 @@ func describeClasses(c placement.Classes) (class, sealed string) {
 		return c.Copies.String(), c.Shards.String()
 	}
 	return string(c.Copies), ""
-}
-
-// classSpaces asks the nodes for the space of each class, until ctx ends.
-func (a *core) classSpaces(ctx context.Context, s *meta.State) []api.ClassSpace {
-	all := s.Classes()
-	out := make([]api.ClassSpace, len(all))
-	var wg sync.WaitGroup
-	for i, class := range all {
-		wg.Go(func() {
-			space := cluster.ClassSpace(ctx, a.node, class)
-			x := api.ClassSpace{Class: class.String(), Default: class == s.DefaultClass(),
-				Capacity: capacities(newDiskNodes(s, class, time.Now()), limitByHomes(homeHolders(s, class), space))}
-			for _, v := range layout.NodesWith(s.DataNodes(), class) {
-				x.Nodes, x.Bricks = x.Nodes+1, x.Bricks+len(v.BricksIn(class))
-			}
-			out[i] = x
-		})
-	}
-	wg.Wait()
-	return out
 }

@@ -18,6 +18,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
+	"petal/cluster/phrase"
 	"petal/placement"
 )
 
@@ -236,6 +237,9 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 				"so a crash could lose data that they have synced; attach the disk again on these hosts", d.Name))
 		}
 	}
+	if c.OffloadByMap != nil && *c.OffloadByMap {
+		warnPlacedApart(ctx, a.node.State(), d)
+	}
 	if err := a.rewrite(ctx, d, c); err != nil {
 		return api.Disk{}, err
 	}
@@ -380,6 +384,23 @@ func dataIn(free uint64, kind placement.Scheme, classes placement.Classes) uint6
 		return free / uint64(k+m) * uint64(k)
 	}
 	return free / uint64(kind.Copies())
+}
+
+// warnPlacedApart warns if d cannot share data with other disks that copy by map, although they look alike.
+func warnPlacedApart(ctx context.Context, s *meta.State, d *disks.Disk) {
+	if s.Family(d.Family) == nil { // it has been deleted meanwhile
+		return
+	}
+	g, apart := gmapOf(s, d), 0
+	for _, other := range s.Disks() {
+		if h := gmapOf(s, other); other.ByMap && h.ID != g.ID && h.Scheme == g.Scheme && h.Classes == g.Classes && h.Home == g.Home {
+			apart++
+		}
+	}
+	if apart > 0 {
+		api.Warn(ctx, fmt.Sprintf("offloaded copies between disk %s and %s with this setting will copy the data, because they are on other links; "+
+			"clones of one snapshot, and disks with the same home, share their links", d.Name, phrase.Count(apart, "other disk")))
+	}
 }
 
 // freeSpace returns how many bytes are available for copying a disk, summed over the nodes that accept new

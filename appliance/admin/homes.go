@@ -3,8 +3,6 @@ package admin
 import (
 	"context"
 	"fmt"
-	"math"
-	"slices"
 	"time"
 
 	"petal/appliance/api"
@@ -12,7 +10,6 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/layout"
-	"petal/cluster/query"
 	"petal/placement"
 )
 
@@ -52,34 +49,4 @@ func describeHome(s *meta.State, d *disks.Disk) (home, acting string) {
 		return "", ""
 	}
 	return s.NameOf(g.Home), s.NameOf(s.ActingHome(g))
-}
-
-// homeHolders returns the nodes that accept data and hold a copy of a disk of the class with a home. A node may
-// appear repeatedly.
-func homeHolders(s *meta.State, class placement.Class) (nodes []placement.NodeID) {
-	for _, g := range s.GMaps() {
-		if g.Home != 0 && g.Classes.Copies == class {
-			nodes = append(nodes, s.Holders(g.ID)...)
-		}
-	}
-	destinations := s.Destinations(time.Now())
-	return slices.DeleteFunc(nodes, func(id placement.NodeID) bool { return !slices.Contains(destinations, s.Node(id)) })
-}
-
-// limitByHomes returns the space of each node, without the free space that spread disks cannot use. Spread disks fill
-// all nodes in proportion to their sizes, and do not make room for disks with a home. Their writes therefore fail when
-// the fullest of the holders is full.
-func limitByHomes(holders []placement.NodeID, space map[placement.NodeID]query.CopyProgress) map[placement.NodeID]query.CopyProgress {
-	share := 1.0 // of the fullest holder that is free
-	for _, id := range holders {
-		if c := space[id]; c.Total > 0 {
-			share = min(share, float64(c.Available)/float64(c.Total))
-		}
-	}
-	limited := make(map[placement.NodeID]query.CopyProgress, len(space))
-	for id, c := range space {
-		c.Available = min(c.Available, uint64(math.Round(share*float64(c.Total))))
-		limited[id] = c
-	}
-	return limited
 }

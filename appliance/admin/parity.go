@@ -16,7 +16,6 @@ import (
 	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
-	"petal/cluster/query"
 	"petal/placement"
 )
 
@@ -145,23 +144,6 @@ func (a parity) Space(ctx context.Context) (out api.Space, _ error) {
 // newDiskNodes returns the nodes on which the cluster may place new data of a class.
 func newDiskNodes(s *meta.State, class placement.Class, now time.Time) []*layout.Node {
 	return slices.DeleteFunc(layout.NodesWith(s.Destinations(now), class), func(v *layout.Node) bool { return !s.CanEncrypt(v, class) })
-}
-
-// capacities returns the usable space under each scheme. It ignores nodes that have not reported their space.
-func capacities(destinations []*layout.Node, space map[placement.NodeID]query.CopyProgress) []api.Capacity {
-	var available, total []uint64
-	for _, v := range destinations {
-		if c, ok := space[v.ID]; ok {
-			available, total = append(available, c.Available), append(total, c.Total)
-		}
-	}
-	out := []api.Capacity{}
-	for _, s := range placement.Schemes() {
-		if s.Width() <= len(total) {
-			out = append(out, api.Capacity{Scheme: s.String(), Available: s.Capacity(available), Total: s.Capacity(total)})
-		}
-	}
-	return out
 }
 
 // parityFor returns the scheme that "parity" means for a number of nodes. It prefers a scheme that survives

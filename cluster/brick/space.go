@@ -58,6 +58,16 @@ func (b *Brick) Space() (used, avail, total uint64) {
 	return used, avail, used + avail
 }
 
+// exactFrom is the least size of a brick whose total space can be exact. In a smaller one, the changing size of the map
+// and the other files is too large a part.
+const exactFrom = 64 << 30
+
+// HasExactSize reports whether the total of Space is the brick's own, and not a part of a file system that others fill too.
+func (b *Brick) HasExactSize() bool {
+	_, _, total := b.Space()
+	return total >= max(exactFrom, b.alloc.Ceiling()/8*7)
+}
+
 // Freeing reports whether a write that found no space may succeed shortly, because zeroed blocks have not
 // been freed yet or the map is still being scanned.
 func (b *Brick) Freeing() bool { return b.pending.zeros.Load() > 0 || b.alloc.ScanDeferred() }

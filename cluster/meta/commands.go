@@ -68,6 +68,7 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in3 = len(c.Acl) > 0 || c.Copy || strings.HasPrefix(c.Scheme, "parity")
 		in4 = c.Guard != nil || len(c.Mask)+len(c.Labels) > 0 || c.TargetExists || c.WithSnapshots || c.Home != 0 || c.Sender != "" ||
 			c.Classes != nil
+		in5 = c.PerBrick != 0
 	case *metapb.MapLun:
 		in3, in4 = c.Make || len(c.Mask) > 0, c.Guard != nil
 	case *metapb.UpdateDisk:
@@ -113,7 +114,7 @@ func releaseOfFields(msg proto.Message) uint32 {
 	case *metapb.Confirm:
 		in4 = c.Encrypted != nil || c.Class != ""
 	case *metapb.BrickSpace:
-		in4 = c.Encrypted != nil || c.Class != ""
+		in4, in5 = c.Encrypted != nil || c.Class != "", c.Exact
 	case *metapb.BumpVVer:
 		in3 = c.Hard
 	case *metapb.UpdateNode:

@@ -51,6 +51,7 @@ type Recovery struct {
 	Versions    map[placement.LinkID]uint64
 	Index       uint64
 	Holdings    disks.Holdings
+	Sightings   disks.Sightings // of the families that the state does not know
 	// Stale is set if the state is known to be older than the bricks. Doubtful lists the links whose data
 	// does not match the state, for example because they have moved to another brick.
 	Stale    bool
@@ -76,7 +77,8 @@ func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, 
 		return id == self || slices.Contains(r.Keep, id) || slices.Contains(r.Replace, id)
 	}
 	lost := n.loseNodes(stays)
-	salvage, err := n.disks().Salvage(&disks.Evidence{Holdings: r.Holdings, Stale: r.Stale, Doubtful: r.Doubtful, NewID: r.NewID, Now: r.Now})
+	salvage, err := n.disks().Salvage(&disks.Evidence{Holdings: r.Holdings, Sightings: r.Sightings, Stale: r.Stale, Doubtful: r.Doubtful,
+		NewID: r.NewID, Now: r.Now})
 	if err != nil {
 		return nil, salvage, err
 	}

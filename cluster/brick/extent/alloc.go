@@ -28,7 +28,8 @@ type Allocator struct {
 	Files Files
 
 	fs         vfs.FS
-	limit      int64 // maximum number of extents that this brick may hold (used, free and resting)
+	limit      int64  // maximum number of extents that this brick may hold (used, free and resting)
+	ceiling    uint64 // see Ceiling
 	ballast    ballast
 	grower     grower
 	meter      spareMeter

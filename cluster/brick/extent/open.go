@@ -43,6 +43,7 @@ func (a *Allocator) Open(o Options) error {
 	if o.CapacityBytes > 0 {
 		a.limit = max(0, min(a.limit, (o.CapacityBytes-o.OtherBytes-a.ballast.size)/(Size+MapShare)))
 	}
+	a.ceiling = min(total, uint64(a.limit)*Size)
 	return a.listFiles()
 }
 

@@ -33,6 +33,9 @@ func (a *Allocator) Space() (used, avail uint64) {
 	return used, avail
 }
 
+// Ceiling returns the size of the file system or the brick's limit, whichever was less when the brick was opened, in bytes.
+func (a *Allocator) Ceiling() uint64 { return a.ceiling }
+
 // The resting extents may take one of restingParts parts of the room to grow, and at most restingMax extents.
 const (
 	restingParts = 32

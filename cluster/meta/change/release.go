@@ -100,6 +100,8 @@ const (
 	BoundNames       Feature = 5 // a command can state which disks and snapshots its names mean
 	MissedMoves      Feature = 5 // survivors keep marks for the moves that were in flight when a member failed, and list them
 	PacedMarks       Feature = 5 // a new member tells the head when it can take more marks
+	Pools            Feature = 5 // the disks of a large cluster are divided among several placements
+	ExactCapacities  Feature = 5 // the state records which capacities of bricks are exact
 )
 
 // In reports whether a release has the feature.

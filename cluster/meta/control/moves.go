@@ -59,28 +59,25 @@ func moves(s *meta.State, now int64) (out []Move) {
 	return out
 }
 
-// rooms returns the bricks that may hold copies, as input for the planner. It treats similar capacities as equal,
-// because capacities are inexact. If bricks share a file system, each brick counts all free space of that file
-// system as part of its own capacity. The brick with more data would then seem larger, and would receive even more
-// data.
+// rooms returns the bricks that may hold copies, as input for the planner.
 func rooms(s *meta.State, now int64) (rooms []placement.Room) {
+	crowded, byClass := s.Crowded(), map[placement.Class][]layout.Brick{}
 	for _, v := range copyNodes(s, now) {
 		givenUp := !v.Down.IsZero() && len(s.PartsOf(v.ID)) == 0 // rebuilds must not wait for such a node
 		for _, b := range v.AllBricks() {
-			if v.Incarnation > 0 && !b.Draining && !s.FailedForLong(b.Failed, now) {
-				rooms = append(rooms, placement.Room{Brick: placement.Brick{Server: v.ID, Number: b.Number},
-					Site: v.Site, Weight: b.Capacity, Full: givenUp || v.Unsuitability(b) > 0, Class: b.Class})
+			if at := (placement.Brick{Server: v.ID, Number: b.Number}); v.Incarnation > 0 && !b.Draining && !s.FailedForLong(b.Failed, now) {
+				full := givenUp || v.Unsuitability(b) > 0 || slices.Contains(crowded, at)
+				rooms = append(rooms, placement.Room{Brick: at, Site: v.Site, Weight: b.Capacity, Full: full, Class: b.Class})
+				byClass[b.Class] = append(byClass[b.Class], b)
 			}
 		}
 	}
-	least, most := map[placement.Class]uint64{}, map[placement.Class]uint64{}
-	for _, r := range rooms {
-		if r.Weight > 0 {
-			least[r.Class], most[r.Class] = min(cmp.Or(least[r.Class], r.Weight), r.Weight), max(most[r.Class], r.Weight)
-		}
+	equal := map[placement.Class]bool{}
+	for class, bricks := range byClass {
+		equal[class] = layout.EqualCapacities(bricks)
 	}
 	for i, r := range rooms {
-		if layout.SimilarCapacity(least[r.Class], most[r.Class]) {
+		if equal[r.Class] {
 			rooms[i].Weight = 0
 		}
 	}
@@ -163,7 +160,7 @@ const (
 )
 
 // movesMax limits how many nodes receive copies concurrently. In a large cluster, the limit is instead the
-// number of nodes divided by movesMax.
+// number of bricks and witnesses divided by movesMax.
 const movesMax = 4
 
 // These constants limit the links that one node receives concurrently.
@@ -171,7 +168,8 @@ const movesMax = 4
 //     its time waiting for raft.
 //   - intoBytes limits their total size, because hosts' writes to a moving link go to one more node.
 //   - intoLarge is the number of links that are allowed regardless of their size, so that one link can be copied
-//     while another waits for raft.
+//     while another waits for raft. Beyond that, each brick may receive one link that lacks a copy, so that all
+//     drives take part in a rebuild.
 const (
 	intoLinks = 32
 	intoLarge = 2
@@ -248,23 +246,36 @@ func addCommand(s *meta.State, adds []add) *metapb.Command {
 // node is already receiving.
 func (v *Situation) choose(adds []add, coming map[placement.NodeID][]placement.LinkID) (now []add) {
 	slices.SortStableFunc(adds, func(a, b add) int { return cmp.Or(cmp.Compare(b.why, a.why), cmp.Compare(a.margin, b.margin)) })
-	sizes := map[placement.NodeID]uint64{}
+	sizes, bricks := map[placement.NodeID]uint64{}, 0
+	for _, node := range v.State.Nodes() {
+		bricks += max(1, len(node.AllBricks()))
+	}
 	for _, a := range adds {
 		into := coming[a.to.Server]
-		if len(into) == 0 && len(coming) >= max(movesMax, v.State.NodeCount()/movesMax) || len(into) >= intoLinks {
+		if len(into) == 0 && len(coming) >= max(movesMax, bricks/movesMax) || len(into) >= intoLinks {
 			continue
 		}
 		bytes := v.size(a.link, sizes)
 		for _, id := range into {
 			bytes += v.size(id, sizes)
 		}
-		if len(into) >= intoLarge && bytes > intoBytes {
+		if len(into) >= intoLarge && bytes > intoBytes && (a.why < forSafety || v.receives(a.to, into, now)) {
 			continue
 		}
 		coming[a.to.Server] = append(into, a.link)
 		now = append(now, a)
 	}
 	return now
+}
+
+// receives reports whether a brick is the destination of one of the chosen additions, or of one of the links that its node
+// is receiving.
+func (v *Situation) receives(at placement.Brick, links []placement.LinkID, chosen []add) bool {
+	return slices.ContainsFunc(chosen, func(a add) bool { return a.to == at }) || slices.ContainsFunc(links, func(id placement.LinkID) bool {
+		l, x := v.State.LinkInfo(id), v.State.Shards(id)
+		m, member := l.MemberOn(at)
+		return member && l.Coming.Has(m) || x != nil && slices.ContainsFunc(x.Places, func(p layout.ShardPlace) bool { return p.To == at })
+	})
 }
 
 // size estimates the bytes in a link. For the node of each complete member, it computes the average size of the

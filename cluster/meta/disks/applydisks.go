@@ -67,7 +67,7 @@ func (n Edit) CreateDisk(c *metapb.CreateDisk, exported bool) error {
 	return nil
 }
 
-// blankDisk creates a new family, and returns an empty disk in it. It takes the home and the number of links from c.
+// blankDisk creates a new family, and returns an empty disk in it. It takes the home and the numbers of links from c.
 // The argument "classes" applies unless c names classes.
 func (n Edit) blankDisk(size uint64, blockSize int, scheme string, classes placement.Classes, c *metapb.CreateDisk) (_ *Disk, err error) {
 	if c.Classes != nil {
@@ -78,9 +78,9 @@ func (n Edit) blankDisk(size uint64, blockSize int, scheme string, classes place
 	case c.Home != 0:
 		g, err = n.layout().PlacementAtHome(scheme, classes, placement.NodeID(c.Home))
 	case n.Supports(change.DataMoves):
-		g, err = n.layout().PlacementFor(scheme, classes, int(c.Links))
+		g, err = n.layout().PlacementFor(scheme, classes, layout.Spread{Links: int(c.Links), PerBrick: int(min(c.PerBrick, 255)), Loads: n.loads})
 	default: // petal 0.1 ignores the number of links, and all nodes must reach the same state
-		g, err = n.layout().PlacementFor(scheme, classes, 0)
+		g, err = n.layout().PlacementFor(scheme, classes, layout.Spread{})
 	}
 	if err != nil {
 		return nil, err

@@ -112,6 +112,15 @@ func (s *Catalog) AutoHome(d *Disk, class placement.Class, now time.Time) placem
 	}).ID
 }
 
+// loads returns the sum of the sizes of the disks in each placement, in MiB.
+func (s *Catalog) loads() map[uint32]uint64 {
+	loads := map[uint32]uint64{}
+	for _, d := range s.disks.All() {
+		loads[s.families.Get(d.Family).GMap] += d.Size >> 20
+	}
+	return loads
+}
+
 // newFamily allocates a family number. In a uniform placement, each link holds runs of consecutive chunks,
 // and the family number determines where those runs begin. newFamily skips numbers until the family's first
 // chunk is at the start of a run. An aligned SCSI command then goes to a single head.

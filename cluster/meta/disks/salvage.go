@@ -9,6 +9,7 @@ import (
 
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/internal/uuid"
+	"petal/cluster/meta/layout"
 	"petal/placement"
 )
 
@@ -32,6 +33,17 @@ type Holdings map[placement.Key]placement.Chunk
 func (h Holdings) Add(k placement.Key) {
 	epoch := placement.Key{Family: k.Family, Node: k.Node}
 	h[epoch] = max(h[epoch], k.Chunk)
+}
+
+// Sightings records, for some chunks of each family, on which bricks they lie.
+type Sightings map[placement.Family]map[layout.Sighting]bool
+
+// Add records that a brick holds the chunk k.
+func (x Sightings) Add(at placement.Brick, k placement.Key) {
+	if x[k.Family] == nil {
+		x[k.Family] = map[layout.Sighting]bool{}
+	}
+	x[k.Family][layout.Sighting{At: at, Bucket: placement.BucketOf(k.Family, k.Chunk)}] = true
 }
 
 // Unknown returns the epochs in h that s has never assigned, sorted and grouped by family. If there are any,
@@ -59,11 +71,12 @@ type Salvage struct {
 
 // Evidence is what a recovery knows about the data on the survivor's bricks.
 type Evidence struct {
-	Holdings Holdings
-	Stale    bool               // the state is known to be older than the bricks
-	Doubtful []placement.LinkID // links whose data does not match the state
-	NewID    func() uuid.ID     // generates the IDs of new disks and snapshots
-	Now      time.Time
+	Holdings  Holdings
+	Sightings Sightings
+	Stale     bool               // the state is known to be older than the bricks
+	Doubtful  []placement.LinkID // links whose data does not match the state
+	NewID     func() uuid.ID     // generates the IDs of new disks and snapshots
+	Now       time.Time
 }
 
 // Salvage makes the state account for all data in r.Holdings.
@@ -139,7 +152,7 @@ func (n Edit) adopt(family placement.Family, epochs []placement.Epoch, r *Eviden
 	d := &Disk{ID: r.NewID(), Name: "found", BlockSize: 512, ReadOnly: true, Family: family, FirstEpoch: epochs[0], VVer: 1, Created: r.Now.UTC()}
 	f, parent := n.families.Get(family), placement.Epoch(0)
 	if f == nil {
-		gmap, err := n.layout().LikelyPlacement()
+		gmap, err := n.layout().LikelyPlacement(r.Sightings[family])
 		if err != nil {
 			return "", err
 		}

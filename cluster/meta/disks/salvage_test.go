@@ -102,3 +102,28 @@ func TestRecoverySkipsEpochNodes(t *testing.T) {
 		t.Errorf("the next epoch node is %d", n.Family(family).NextEpoch)
 	}
 }
+
+// TestFoundDiskKeepsItsPlacement recovers with a state that is older than a disk, which lies in the older placement of a pool.
+func TestFoundDiskKeepsItsPlacement(t *testing.T) {
+	old := Large(t, 3, 12, 16)
+	old = With(t, old, PooledDisk(old, 0, "mirror", 1<<30), PooledDisk(old, 1, "mirror", 1<<40))
+	s := With(t, old, PooledDisk(old, 2, "mirror", 1<<30))
+	f := s.Family(s.Disk("d2").Family)
+	r := meta.Recovery{Keep: []placement.NodeID{2, 3}, Stale: true, Holdings: disks.Holdings{}, Sightings: disks.Sightings{},
+		NewID: func() meta.ID { return meta.ID{9} }}
+	for c := range placement.Chunk(256) {
+		k := placement.Key{Family: f.ID, Node: 1, Chunk: c}
+		for _, at := range s.LinkBricks(s.GMap(f.GMap).LinkOf(placement.BucketOf(f.ID, c))) {
+			if r.Holdings.Add(k); at.Server == 1 {
+				r.Sightings.Add(at, k)
+			}
+		}
+	}
+	n, _, err := old.Recover(1, old, r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := n.Family(f.ID).GMap; got != f.GMap || got == old.GMaps()[1].ID {
+		t.Errorf("the disk had the placement %d, and is found in %d", f.GMap, got)
+	}
+}

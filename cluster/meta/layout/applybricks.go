@@ -179,7 +179,7 @@ func (n Edit) brickSpace(c *metapb.BrickSpace) error {
 		b.Path = c.Path
 	}
 	was := b.Full
-	b.Full, b.Capacity = int(c.FullPercent), c.Bytes
+	b.Full, b.Capacity, b.Exact = int(c.FullPercent), c.Bytes, c.Exact
 	if c.Encrypted != nil {
 		b.Encrypted = *c.Encrypted
 	}

@@ -78,7 +78,7 @@ func (n Edit) addMember(c *metapb.AddMember) error {
 	if l.Nodes[at] = node.ID; c.Brick != nil {
 		l.Bricks[at] = *c.Brick
 	} else {
-		l.Bricks[at] = n.brickForNextLink(node, class, n.linksPerBrick(c.Gmap))
+		l.Bricks[at] = n.nextBrick(node, class, n.linksPerBrick(n.gmaps[c.Gmap]), nil)
 	}
 	m := placement.Member(at)
 	l.Slots, l.Blank, l.Coming = l.Slots.With(m), l.Blank.With(m), l.Coming.With(m)

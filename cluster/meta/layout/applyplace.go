@@ -23,11 +23,11 @@ func (s *Layout) NewLinks() uint32 {
 
 // PlacementFor returns the placement for a new disk. The placement spans all nodes that accept data of its
 // classes. To keep the number of links low, PlacementFor reuses the newest suitable placement, and creates one
-// only if there is none.
+// only if there is none. A class with many bricks gets a pool of placements instead.
 //
 // The default scheme is mirror if the cluster has more than one data node, whether or not they are up. A disk
 // must not silently get a single copy because a node was down when the disk was created.
-func (n Edit) PlacementFor(scheme string, classes placement.Classes, links int) (*placement.GMap, error) {
+func (n Edit) PlacementFor(scheme string, classes placement.Classes, spread Spread) (*placement.GMap, error) {
 	kind, err := n.parseScheme(scheme, classes)
 	if err != nil {
 		return nil, err
@@ -47,9 +47,21 @@ func (n Edit) PlacementFor(scheme string, classes placement.Classes, links int) 
 	if err != nil {
 		return nil, err
 	}
-	for _, g := range slices.Backward(n.GMaps()) {
-		if spreads(g, kind, classes) && n.fits(g, nodes, links) && n.shardsFit(g, ring) && !n.usesUnfitBricks(g) {
+	usable := func(g *placement.GMap) bool {
+		return n.liesOn(g, nodes) && n.shardsFit(g, ring) && !n.usesUnfitBricks(g)
+	}
+	links, pool := spread.Links, []*placement.GMap(nil)
+	if wanted := linksWanted(kind, classes.Shards, ring, spread.PerBrick); wanted > links && links > 0 {
+		links, pool = placement.MaxLinks, append([]*placement.GMap{}, n.pool(kind, classes)...)
+		inPool := func(g *placement.GMap) bool { return usable(g) && (!n.noRebalance || n.onAllBricks(nodes, pool...)) }
+		if g := n.chooseInPool(pool, wanted, inPool, spread.Loads()); g != nil {
 			return g, nil
+		}
+	} else {
+		for _, g := range slices.Backward(n.GMaps()) {
+			if spreads(g, kind, classes) && g.Uniform == (links > 0) && g.NumLinks >= links && usable(g) && n.onAllBricks(nodes, g) {
+				return g, nil
+			}
 		}
 	}
 	if g, err := n.existingPlacement(kind, classes, links); g != nil || err != nil {
@@ -73,7 +85,7 @@ func (n Edit) PlacementFor(scheme string, classes placement.Classes, links int) 
 		return nil, change.Refuse(change.ErrInvalid, "scheme "+kind.String(), err.Error(), "")
 	}
 	g.Classes = classes
-	n.addGMap(g, members)
+	n.addGMap(g, members, pool)
 	return g, nil
 }
 
@@ -105,28 +117,28 @@ func placesOf(nodes []*Node) []placement.Place {
 	return conv.Map(nodes, func(v *Node) placement.Place { return placement.Place{Server: v.ID, Site: v.Site} })
 }
 
-// addGMap adds a new placement, which must have the next number. See assignLinksToBricks for the argument "members".
-func (n Edit) addGMap(g, members *placement.GMap) {
+// addGMap adds a new placement, which must have the next number. See assignLinksToBricks for the other arguments.
+func (n Edit) addGMap(g, members *placement.GMap, pool []*placement.GMap) {
 	n.gmaps[g.ID] = g
 	n.nextGMap++
-	n.assignLinksToBricks(g, members)
-	n.placeShards(g)
+	n.assignLinksToBricks(g, members, pool)
+	n.placeShards(g, pool)
 	n.beginScrubs(g)
 }
 
-// fits reports whether a new disk on these nodes can use the placement g. A uniform placement (one with many
-// small links) also fits if it covers only some of the nodes, because rebalancing spreads it to the others.
-func (s *Layout) fits(g *placement.GMap, nodes []*Node, links int) bool {
+// liesOn reports whether the copies of a placement are on exactly these nodes. A uniform placement (one with many
+// small links) also qualifies if it covers only some of the nodes, because rebalancing spreads it to the others.
+func (s *Layout) liesOn(g *placement.GMap, nodes []*Node) bool {
 	holders := s.Holders(g.ID)
 	for _, id := range holders {
 		if !slices.ContainsFunc(nodes, func(v *Node) bool { return v.ID == id }) {
 			return false
 		}
 	}
-	return g.Uniform == (links > 0) && g.NumLinks >= links && s.onAllBricks(g, nodes) && (len(holders) == len(nodes) || g.Uniform && !s.noRebalance)
+	return len(holders) == len(nodes) || g.Uniform && !s.noRebalance
 }
 
-// maxLinks limits the total number of links in all placements. A brick may hold a copy of every link, and its
+// maxLinks limits the links of all placements together, as linksInUse counts them. A brick may hold a copy of every link, and its
 // superblock has room for only maxLinks of them. Once the total would exceed enoughLinks, a new placement is
 // created only if no existing placement of the same scheme is usable.
 const (
@@ -141,10 +153,7 @@ const (
 // It chooses the newest placement in which every link has a complete copy on a node that is up. It returns
 // nil if the caller should create a new placement.
 func (s *Layout) existingPlacement(kind placement.Scheme, classes placement.Classes, links int) (*placement.GMap, error) {
-	all := links
-	for _, g := range s.gmaps {
-		all += g.NumLinks
-	}
+	all := s.linksInUse() + links
 	if links == 0 || all <= enoughLinks {
 		return nil, nil
 	}
@@ -159,12 +168,13 @@ func (s *Layout) existingPlacement(kind placement.Scheme, classes placement.Clas
 	}
 	if all > maxLinks && !slices.ContainsFunc(s.GMaps(), func(g *placement.GMap) bool { return spreads(g, kind, classes) }) {
 		return nil, change.Refuse(change.ErrInUse, "scheme "+kind.String(),
-			fmt.Sprintf("the cluster has no room for another scheme or class (%d links are in use)", all-links),
+			fmt.Sprintf("the cluster has no room for another scheme or class (%d links are in use)", countLinks(s.GMaps())),
 			"choose a scheme and a class that other disks already have; `petal disk list` shows them")
 	}
 	if all > maxLinks {
 		return nil, change.Refuse(change.ErrInUse, "scheme "+kind.String(),
-			fmt.Sprintf("a new disk would depend on nodes that are down, and the cluster cannot add links that avoid them (%d are in use)", all-links),
+			fmt.Sprintf("a new disk would depend on nodes that are down, and the cluster cannot add links that avoid them (%d are in use)",
+				countLinks(s.GMaps())),
 			"start the nodes that are down, then create the disk")
 	}
 	return nil, nil
@@ -219,12 +229,31 @@ func (s *Layout) DefaultScheme() string {
 	return "stripe"
 }
 
-// LikelyPlacement returns the placement that a disk of an unknown family most likely has.
-func (n Edit) LikelyPlacement() (*placement.GMap, error) {
-	if all := n.GMaps(); len(all) > 0 {
-		return all[len(all)-1], nil
+// Sighting records that a brick holds data of a bucket.
+type Sighting struct {
+	At     placement.Brick
+	Bucket placement.Bucket
+}
+
+// LikelyPlacement returns the placement that a disk of an unknown family most likely has. That is the one which explains
+// the most sightings of the family's data, and among those the newest.
+func (n Edit) LikelyPlacement(seen map[Sighting]bool) (*placement.GMap, error) {
+	best, most := (*placement.GMap)(nil), 0
+	for _, g := range n.GMaps() {
+		explained := 0
+		for x := range seen {
+			if _, member := n.MemberOn(g.LinkOf(x.Bucket), x.At); member {
+				explained++
+			}
+		}
+		if explained >= most {
+			best, most = g, explained
+		}
+	}
+	if best != nil {
+		return best, nil
 	}
 	defer func(was bool) { n.encrypted = was }(n.encrypted)
 	n.encrypted = false // the data exists already, on whichever bricks
-	return n.PlacementFor("stripe", placement.OneClass(n.DefaultClass()), int(n.NewLinks()))
+	return n.PlacementFor("stripe", placement.OneClass(n.DefaultClass()), Spread{Links: int(n.NewLinks())})
 }

@@ -55,9 +55,9 @@ func TestUniformPlacement(t *testing.T) {
 }
 
 // TestEnoughLinks checks that new disks share an imperfect placement before the links exceed maxLinks, even
-// if some node is always new or down.
+// if some node is always new or down. The first nodes run petal 0.3, so the limit does not grow with the cluster.
 func TestEnoughLinks(t *testing.T) {
-	s, n := ClusterOf(t, 3), byte(0)
+	s, n := AtRelease(ClusterOf(t, 3), 4), byte(0)
 	of := func(scheme string) *metapb.Command {
 		n++
 		c := DiskOf(fmt.Sprint("d", n), n, scheme)

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"petal/cluster/meta/change"
+	"petal/cluster/meta/internal/conv"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -19,18 +20,17 @@ import (
 // placeShards assigns the initial shard places of a new parity placement. It derives them from the ring
 // instead of calling the planner. The planner's results may differ between releases, but all nodes must reach
 // the same state.
-func (n Edit) placeShards(g *placement.GMap) {
+func (n Edit) placeShards(g *placement.GMap, pool []*placement.GMap) {
 	if !g.Scheme.Seals() {
 		return
 	}
-	held := map[placement.Brick]int{}
-	for _, id := range n.LinksIn(g.ID) {
-		x := &Shards{Ver: 1}
-		for _, node := range g.ShardServers(id.Position) {
-			at := placement.Brick{Server: node, Number: n.brickForNextLink(n.nodes[node], g.Classes.Shards, held)}
-			x.Places = append(x.Places, ShardPlace{At: at})
-		}
-		n.shards.Set(id, x)
+	ids := n.LinksIn(g.ID)
+	nodes := conv.Map(ids, func(id placement.LinkID) []placement.NodeID { return g.ShardServers(id.Position) })
+	others := n.bricksIn(pool, func(id placement.LinkID) []placement.Brick {
+		return conv.Map(n.shards.Get(id).Places, func(p ShardPlace) placement.Brick { return p.At })
+	})
+	for i, bricks := range n.deal(g.Classes.Shards, nodes, others) {
+		n.shards.Set(ids[i], &Shards{Ver: 1, Places: conv.Map(bricks, func(at placement.Brick) ShardPlace { return ShardPlace{At: at} })})
 	}
 }
 

@@ -1,9 +1,7 @@
 package layout
 
 import (
-	"cmp"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -23,6 +21,7 @@ type Brick struct {
 	Failed    time.Time // when the current process stopped serving it; zero if it has not failed
 	Full      int       // highest warning threshold, in percent, that its usage exceeds; 0 if none
 	Capacity  uint64    // in bytes, as last reported; 0 if unknown
+	Exact     bool      // Capacity is not an estimate, because the brick shares its space with nothing else
 	Draining  bool      // its data is moving to other bricks, and it receives none
 	Encrypted bool      // all its drives were encrypted when it was last open
 	Locked    bool      // Failed is set because its drive has not been unlocked
@@ -219,41 +218,6 @@ func (s *Layout) hasInitialMembers(l *Link) bool {
 	return l.Bricks == [placement.MaxSlots]uint32{} && slices.Equal(l.Nodes, s.InitialMembers(l.ID))
 }
 
-// brickForNextLink chooses which of the node's bricks gets one more link of a placement. It chooses the brick with the
-// fewest links for its size. The argument "held" has the number of links on each brick, and brickForNextLink increments
-// the number for the chosen brick. It avoids barred bricks. The node must have a brick of the class.
-func (s *Layout) brickForNextLink(v *Node, class placement.Class, held map[placement.Brick]int) uint32 {
-	if len(v.further()) == 0 {
-		return 0
-	}
-	bricks := v.BricksIn(class)
-	if s.CanEncrypt(v, class) {
-		bricks = slices.DeleteFunc(bricks, func(b Brick) bool { return s.Barred(b) })
-	}
-	least, most := uint64(math.MaxUint64), uint64(0)
-	for _, b := range bricks {
-		least, most = min(least, b.Capacity), max(most, b.Capacity)
-	}
-	size := func(b Brick) int {
-		if SimilarCapacity(least, most) {
-			return 1
-		}
-		return int(b.Capacity>>30) + 1
-	}
-	where := func(b Brick) placement.Brick { return placement.Brick{Server: v.ID, Number: b.Number} }
-	best := slices.MinFunc(bricks, func(a, b Brick) int {
-		x, y := held[where(a)]+1, held[where(b)]+1
-		return cmp.Or(cmp.Compare(v.Unsuitability(a), v.Unsuitability(b)), cmp.Compare(x*size(b), y*size(a)), cmp.Compare(a.Number, b.Number))
-	})
-	held[where(best)]++
-	return best.Number
-}
-
-// SimilarCapacity reports whether two capacities should be treated as equal. They are if they differ by at
-// most a quarter, or if one is unknown. The tolerance is needed because capacities are inexact: if bricks
-// share a file system, each brick counts all the free space of that file system as its own.
-func SimilarCapacity(least, most uint64) bool { return least == 0 || most-most/4 <= least }
-
 // OffersSpace reports whether the brick counts as space for new data. A brick that has failed or is drained does not.
 func (b Brick) OffersSpace() bool { return b.Failed.IsZero() && !b.Draining }
 
@@ -271,48 +235,19 @@ func (v *Node) Unsuitability(b Brick) int {
 	return 0
 }
 
-func (s *Layout) linksPerBrick(gmap uint32) map[placement.Brick]int {
-	out := map[placement.Brick]int{}
-	for _, id := range s.LinksIn(gmap) {
-		l := s.LinkInfo(id)
-		for m, node := range l.Members() {
-			out[placement.Brick{Server: node, Number: l.Bricks[m]}]++
-		}
-	}
-	return out
-}
-
 func (s *Layout) hasFurther() bool {
 	return slices.ContainsFunc(s.Nodes(), func(v *Node) bool { return len(v.further()) > 0 })
 }
 
-// assignLinksToBricks spreads the links of the new placement g over the bricks of its nodes. Each link begins with the
-// members that it has in the placement "members", which is g itself unless g is tiered.
-func (n Edit) assignLinksToBricks(g, members *placement.GMap) {
-	if !n.hasFurther() && g == members {
-		return
-	}
-	held := map[placement.Brick]int{}
-	for _, id := range n.LinksIn(g.ID) {
-		l := n.LinkInfo(id)
-		l.Nodes = members.Members(id.Position)
-		for m, node := range l.Members() {
-			l.Bricks[m] = n.brickForNextLink(n.nodes[node], g.Classes.Copies, held)
-		}
-		if !n.hasInitialMembers(&l) {
-			n.links.Set(id, &l)
-		}
-	}
-}
-
-// onAllBricks reports whether a placement has links on every usable brick that these nodes have in its class.
-func (s *Layout) onAllBricks(g *placement.GMap, nodes []*Node) bool {
+// onAllBricks reports whether some placements with equal classes together have links on every usable brick that these
+// nodes have in their class.
+func (s *Layout) onAllBricks(nodes []*Node, gmaps ...*placement.GMap) bool {
 	if !s.hasFurther() {
 		return true
 	}
-	held := s.linksPerBrick(g.ID)
+	held := s.linksPerBrick(gmaps...)
 	for _, v := range nodes {
-		for _, b := range v.BricksIn(g.Classes.Copies) {
+		for _, b := range v.BricksIn(gmaps[0].Classes.Copies) {
 			if v.Unsuitability(b) == 0 && !s.Barred(b) && held[placement.Brick{Server: v.ID, Number: b.Number}] == 0 {
 				return false
 			}
@@ -323,14 +258,14 @@ func (s *Layout) onAllBricks(g *placement.GMap, nodes []*Node) bool {
 
 func (b Brick) encode() *metapb.Brick {
 	return &metapb.Brick{Number: b.Number, Id: b.ID[:], Path: b.Path, Confirmed: b.Confirmed, FailedMs: conv.Millis(b.Failed),
-		FullPercent: uint32(b.Full), Bytes: b.Capacity, Draining: b.Draining, Encrypted: b.Encrypted, Locked: b.Locked,
+		FullPercent: uint32(b.Full), Bytes: b.Capacity, Exact: b.Exact, Draining: b.Draining, Encrypted: b.Encrypted, Locked: b.Locked,
 		Class: string(b.Class), ConfiguredClass: b.ConfiguredClass, JournalFailed: b.JournalFailed}
 }
 
 func brickOf(p *metapb.Brick) (Brick, error) {
 	id, err := uuid.Decode(p.Id, "brick id")
 	return Brick{Number: p.Number, ID: id, Path: p.Path, Confirmed: p.Confirmed, Failed: conv.Time(p.FailedMs),
-		Full: int(p.FullPercent), Capacity: p.Bytes, Draining: p.Draining, Encrypted: p.Encrypted, Locked: p.Locked,
+		Full: int(p.FullPercent), Capacity: p.Bytes, Exact: p.Exact, Draining: p.Draining, Encrypted: p.Encrypted, Locked: p.Locked,
 		Class: placement.Class(p.Class), ConfiguredClass: p.ConfiguredClass, JournalFailed: p.JournalFailed}, err
 }
 

@@ -114,8 +114,9 @@ func (v *Node) encode() *metapb.Node {
 		NoFirst: v.NoFirst, BricksFollow: v.BricksFollow, Numbered: v.numbered, Further: conv.Map(v.further(), Brick.encode),
 
 		Bricks: uuid.EncodeAll(v.startIDs), BrickPath: first.Path, Confirmed: first.Confirmed, FailedMs: conv.Millis(first.Failed),
-		FullPercent: uint32(first.Full), BrickBytes: first.Capacity, FirstDraining: first.Draining, FirstEncrypted: first.Encrypted,
-		FirstLocked: first.Locked, FirstJournalFailed: first.JournalFailed, FirstClass: string(first.Class), FirstConfiguredClass: first.ConfiguredClass}
+		FullPercent: uint32(first.Full), BrickBytes: first.Capacity, FirstExact: first.Exact, FirstDraining: first.Draining,
+		FirstEncrypted: first.Encrypted, FirstLocked: first.Locked, FirstJournalFailed: first.JournalFailed,
+		FirstClass: string(first.Class), FirstConfiguredClass: first.ConfiguredClass}
 }
 
 func nodeOf(p *metapb.Node) (*Node, error) {
@@ -128,7 +129,7 @@ func nodeOf(p *metapb.Node) (*Node, error) {
 		return nil, err
 	}
 	v.setFirstBrick(Brick{Path: p.BrickPath, Confirmed: p.Confirmed, Failed: conv.Time(p.FailedMs), Full: int(p.FullPercent), Capacity: p.BrickBytes,
-		Draining: p.FirstDraining, Encrypted: p.FirstEncrypted, Locked: p.FirstLocked, JournalFailed: p.FirstJournalFailed,
+		Exact: p.FirstExact, Draining: p.FirstDraining, Encrypted: p.FirstEncrypted, Locked: p.FirstLocked, JournalFailed: p.FirstJournalFailed,
 		Class: placement.Class(p.FirstClass), ConfiguredClass: p.FirstConfiguredClass}, ids)
 	further, err := conv.TryMap(p.Further, brickOf)
 	v.bricks = append(v.bricks, further...)

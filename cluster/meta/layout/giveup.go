@@ -214,7 +214,7 @@ func (n Edit) GiveUp(bricks []placement.Brick, replaced bool) (unknown, empty []
 			l.force(heirs.First())
 		default:
 			if held[id.GMap] == nil {
-				held[id.GMap] = n.linksPerBrick(id.GMap)
+				held[id.GMap] = n.linksPerBrick(n.gmaps[id.GMap])
 			}
 			to, ok := n.brickFor(n.gmaps[id.GMap].Classes.Copies, bricks, held[id.GMap])
 			if !ok {

@@ -87,17 +87,15 @@ func (n Edit) PlacementAtHome(scheme string, classes placement.Classes, home pla
 		return nil, change.Refuse(change.ErrInvalid, NamedNodeThing(n.NameOf(home)), "it cannot be a home, because it has no encrypted brick in service",
 			"choose another node with --home NODE or --home auto, or use --home none")
 	}
-	links := placement.HomeLinks
 	for _, g := range slices.Backward(n.GMaps()) {
 		if g.Home == home && g.Scheme == kind && g.Classes == classes && !n.usesUnfitBricks(g) &&
 			!slices.ContainsFunc(n.Holders(g.ID), func(id placement.NodeID) bool { return !accepts(id) }) {
 			return g, nil
 		}
-		links += g.NumLinks
 	}
-	if links > enoughLinks {
+	if n.linksInUse()+placement.HomeLinks > enoughLinks {
 		return nil, change.Refuse(change.ErrInUse, NamedNodeThing(n.NameOf(home)),
-			fmt.Sprintf("the cluster has no room for another home (%d links are in use)", links-placement.HomeLinks),
+			fmt.Sprintf("the cluster has no room for another home (%d links are in use)", countLinks(n.GMaps())),
 			"choose a home and a scheme that another disk already has (see `petal disk list`), or use --home none")
 	}
 	unfit := func(v *Node) bool { return v.ID != home && n.HomeUnfitness(v, classes.Copies) > 0 }
@@ -111,7 +109,7 @@ func (n Edit) PlacementAtHome(scheme string, classes placement.Classes, home pla
 		return nil, change.Refuse(change.ErrInvalid, "scheme "+kind.String(), err.Error(), "")
 	}
 	g.Classes = classes
-	n.addGMap(g, g)
+	n.addGMap(g, g, nil)
 	return g, nil
 }
 

@@ -36,7 +36,9 @@ func TestHomePlacements(t *testing.T) {
 	for id := range placement.NodeID(layout.EnoughLinks / placement.HomeLinks) {
 		large = With(t, large, DiskAt(fmt.Sprint("d", id), byte(id+1), "", id+1))
 	}
-	Refused(t, large, DiskAt("x", 99, "", NextNode(large)-1), change.ErrInUse, "no room for another home")
+	last := DiskAt("x", 99, "", NextNode(large)-1)
+	Refused(t, AtRelease(large, 4), last, change.ErrInUse, "no room for another home")
+	With(t, large, last) // since petal 0.4, the limit grows with the number of bricks
 	With(t, large, DiskOf("x", 99, ""))
 }
 

@@ -2822,6 +2822,7 @@ type Node struct {
 	FirstClass           string                 `protobuf:"bytes,500,opt,name=first_class,json=firstClass,proto3" json:"first_class,omitempty"`                                 // Brick.class of its first brick
 	FirstConfiguredClass string                 `protobuf:"bytes,501,opt,name=first_configured_class,json=firstConfiguredClass,proto3" json:"first_configured_class,omitempty"` // Brick.configured_class of its first brick
 	FirstJournalFailed   bool                   `protobuf:"varint,510,opt,name=first_journal_failed,json=firstJournalFailed,proto3" json:"first_journal_failed,omitempty"`      // Brick.journal_failed of its first brick
+	FirstExact           bool                   `protobuf:"varint,800,opt,name=first_exact,json=firstExact,proto3" json:"first_exact,omitempty"`                                // Brick.exact of its first brick
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -3080,6 +3081,13 @@ func (x *Node) GetFirstJournalFailed() bool {
 	return false
 }
 
+func (x *Node) GetFirstExact() bool {
+	if x != nil {
+		return x.FirstExact
+	}
+	return false
+}
+
 // Brick is a node's brick other than the first.
 type Brick struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -3096,6 +3104,7 @@ type Brick struct {
 	Class           string                 `protobuf:"bytes,500,opt,name=class,proto3" json:"class,omitempty"`                                            // empty: the class default
 	ConfiguredClass string                 `protobuf:"bytes,501,opt,name=configured_class,json=configuredClass,proto3" json:"configured_class,omitempty"` // the name that the node last reported from its configuration
 	JournalFailed   bool                   `protobuf:"varint,510,opt,name=journal_failed,json=journalFailed,proto3" json:"journal_failed,omitempty"`      // it has failed because of its journal on another device
+	Exact           bool                   `protobuf:"varint,800,opt,name=exact,proto3" json:"exact,omitempty"`                                           // the field bytes is not an estimate
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -3217,6 +3226,13 @@ func (x *Brick) GetConfiguredClass() string {
 func (x *Brick) GetJournalFailed() bool {
 	if x != nil {
 		return x.JournalFailed
+	}
+	return false
+}
+
+func (x *Brick) GetExact() bool {
+	if x != nil {
+		return x.Exact
 	}
 	return false
 }
@@ -14089,6 +14105,7 @@ type BrickSpace struct {
 	Path          string                 `protobuf:"bytes,91,opt,name=path,proto3" json:"path,omitempty"`                                  // of its directory; empty: as before
 	Encrypted     *bool                  `protobuf:"varint,440,opt,name=encrypted,proto3,oneof" json:"encrypted,omitempty"`                // absent: as before
 	Class         string                 `protobuf:"bytes,500,opt,name=class,proto3" json:"class,omitempty"`                               // the name in the configuration; empty: as before
+	Exact         bool                   `protobuf:"varint,800,opt,name=exact,proto3" json:"exact,omitempty"`                              // see Brick.exact
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -14177,6 +14194,13 @@ func (x *BrickSpace) GetClass() string {
 		return x.Class
 	}
 	return ""
+}
+
+func (x *BrickSpace) GetExact() bool {
+	if x != nil {
+		return x.Exact
+	}
+	return false
 }
 
 // Note adds an event.
@@ -14299,8 +14323,9 @@ type CreateDisk struct {
 	TargetExists  bool                   `protobuf:"varint,262,opt,name=target_exists,json=targetExists,proto3" json:"target_exists,omitempty"`    // the target is not created if it is missing
 	Home          uint32                 `protobuf:"varint,405,opt,name=home,proto3" json:"home,omitempty"`                                        // the node that heads all links of a blank disk or a copy; 0 spreads the disk over all nodes
 	Sender        string                 `protobuf:"bytes,400,opt,name=sender,proto3" json:"sender,omitempty"`
-	Labels        []string               `protobuf:"bytes,490,rep,name=labels,proto3" json:"labels,omitempty"`   // "key=value"
-	Classes       *Classes               `protobuf:"bytes,500,opt,name=classes,proto3" json:"classes,omitempty"` // of a blank disk or a copy; absent: those of the source, or the class for new disks
+	Labels        []string               `protobuf:"bytes,490,rep,name=labels,proto3" json:"labels,omitempty"`                      // "key=value"
+	Classes       *Classes               `protobuf:"bytes,500,opt,name=classes,proto3" json:"classes,omitempty"`                    // of a blank disk or a copy; absent: those of the source, or the class for new disks
+	PerBrick      uint32                 `protobuf:"varint,800,opt,name=per_brick,json=perBrick,proto3" json:"per_brick,omitempty"` // links that each brick should have, up to 255; 0: the disks of a scheme share one placement
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -14522,6 +14547,13 @@ func (x *CreateDisk) GetClasses() *Classes {
 		return x.Classes
 	}
 	return nil
+}
+
+func (x *CreateDisk) GetPerBrick() uint32 {
+	if x != nil {
+		return x.PerBrick
+	}
+	return 0
 }
 
 // StepCopy records the start, the progress or the completion of a copy.
@@ -17632,7 +17664,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x14\n" +
 	"\x05floor\x18\x03 \x01(\x04R\x05floor\x12\x18\n" +
-	"\anumbers\x18\x04 \x03(\x04R\anumbers\"\x8b\b\n" +
+	"\anumbers\x18\x04 \x03(\x04R\anumbers\"\xad\b\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -17671,7 +17703,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\vfirst_class\x18\xf4\x03 \x01(\tR\n" +
 	"firstClass\x125\n" +
 	"\x16first_configured_class\x18\xf5\x03 \x01(\tR\x14firstConfiguredClass\x121\n" +
-	"\x14first_journal_failed\x18\xfe\x03 \x01(\bR\x12firstJournalFailed\"\xf6\x02\n" +
+	"\x14first_journal_failed\x18\xfe\x03 \x01(\bR\x12firstJournalFailed\x12 \n" +
+	"\vfirst_exact\x18\xa0\x06 \x01(\bR\n" +
+	"firstExact\"\x8d\x03\n" +
 	"\x05Brick\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x12\n" +
@@ -17685,7 +17719,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06locked\x18\xb9\x03 \x01(\bR\x06locked\x12\x15\n" +
 	"\x05class\x18\xf4\x03 \x01(\tR\x05class\x12*\n" +
 	"\x10configured_class\x18\xf5\x03 \x01(\tR\x0fconfiguredClass\x12&\n" +
-	"\x0ejournal_failed\x18\xfe\x03 \x01(\bR\rjournalFailed\"\xff\x02\n" +
+	"\x0ejournal_failed\x18\xfe\x03 \x01(\bR\rjournalFailed\x12\x15\n" +
+	"\x05exact\x18\xa0\x06 \x01(\bR\x05exact\"\xff\x02\n" +
 	"\x04Link\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x10\n" +
@@ -18639,7 +18674,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05brick\x18Z \x01(\rR\x05brick\x12\x19\n" +
 	"\astalled\x18\xb6\x02 \x01(\bR\astalled\x12\x17\n" +
 	"\x06locked\x18\xb8\x03 \x01(\bR\x06locked\x12&\n" +
-	"\x0ejournal_failed\x18\xfe\x03 \x01(\bR\rjournalFailed\"\xee\x01\n" +
+	"\x0ejournal_failed\x18\xfe\x03 \x01(\bR\rjournalFailed\"\x85\x02\n" +
 	"\n" +
 	"BrickSpace\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
@@ -18649,7 +18684,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05brick\x18Z \x01(\rR\x05brick\x12\x12\n" +
 	"\x04path\x18[ \x01(\tR\x04path\x12\"\n" +
 	"\tencrypted\x18\xb8\x03 \x01(\bH\x00R\tencrypted\x88\x01\x01\x12\x15\n" +
-	"\x05class\x18\xf4\x03 \x01(\tR\x05classB\f\n" +
+	"\x05class\x18\xf4\x03 \x01(\tR\x05class\x12\x15\n" +
+	"\x05exact\x18\xa0\x06 \x01(\bR\x05exactB\f\n" +
 	"\n" +
 	"_encrypted\"\xcb\x01\n" +
 	"\x04Note\x12\x12\n" +
@@ -18660,7 +18696,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04code\x18\x05 \x01(\tR\x04code\x12'\n" +
 	"\x05about\x18\x06 \x01(\v2\x11.petal.meta.AboutR\x05about\x12 \n" +
 	"\vlast_writes\x18\xe4\x05 \x01(\bR\n" +
-	"lastWrites\"\x88\x06\n" +
+	"lastWrites\"\xa6\x06\n" +
 	"\n" +
 	"CreateDisk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
@@ -18692,7 +18728,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04home\x18\x95\x03 \x01(\rR\x04home\x12\x17\n" +
 	"\x06sender\x18\x90\x03 \x01(\tR\x06sender\x12\x17\n" +
 	"\x06labels\x18\xea\x03 \x03(\tR\x06labels\x12.\n" +
-	"\aclasses\x18\xf4\x03 \x01(\v2\x13.petal.meta.ClassesR\aclasses\"\xb3\x01\n" +
+	"\aclasses\x18\xf4\x03 \x01(\v2\x13.petal.meta.ClassesR\aclasses\x12\x1c\n" +
+	"\tper_brick\x18\xa0\x06 \x01(\rR\bperBrick\"\xb3\x01\n" +
 	"\bStepCopy\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x10\n" +
 	"\x03run\x18\x02 \x01(\x04R\x03run\x12\x14\n" +

@@ -42,7 +42,7 @@ func Reread(t interface {
 }
 
 // ClusterOf returns the state of a cluster of n started data nodes.
-func ClusterOf(t *testing.T, n int) *meta.State {
+func ClusterOf(t testing.TB, n int) *meta.State {
 	t.Helper()
 	first := InitCmd()
 	first.GetInit().Release = change.Release
@@ -61,7 +61,7 @@ func StartCmd(server int) *metapb.Command {
 }
 
 // With applies commands in order, and fails the test if one is refused.
-func With(t *testing.T, s *meta.State, cmds ...*metapb.Command) *meta.State {
+func With(t testing.TB, s *meta.State, cmds ...*metapb.Command) *meta.State {
 	t.Helper()
 	for _, c := range cmds {
 		n, err := s.Apply(c)
@@ -134,7 +134,7 @@ func DeleteCmd(name string) *metapb.Command {
 }
 
 // Build is like With, beginning with the zero State.
-func Build(t *testing.T, cmds ...*metapb.Command) *meta.State {
+func Build(t testing.TB, cmds ...*metapb.Command) *meta.State {
 	t.Helper()
 	s := &meta.State{}
 	for _, c := range cmds {

@@ -3,7 +3,10 @@ package admin
 import (
 	"testing"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/layout"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/metatest"
 	"petal/cluster/query"
 	"petal/placement"
 )
@@ -26,5 +29,17 @@ func TestRoomWithHomes(t *testing.T) {
 		if got := capacities(nodes, limitByHomes(c.holders, space))[0]; got.Scheme != "stripe" || got.Available != c.want || got.Total != 5000 {
 			t.Errorf("with homes on %v: %+v, want %d bytes available", c.holders, got, c.want)
 		}
+	}
+}
+
+func TestIsMoving(t *testing.T) {
+	s := metatest.Large(t, 3, 1, 16)
+	s = metatest.With(t, s, metatest.SpreadDisk("data", 1, "mirror"))
+	grown := metatest.WithBrick(t, s, placement.Brick{Server: 1, Number: 1}, 16)
+	fixed := metatest.With(t, grown, meta.Command(&metapb.Rebalance{Off: true}))
+	begun := metatest.With(t, fixed, meta.Command(&metapb.AddMember{Gmap: 1, Ver: 1, Node: 1, Brick: new(uint32(1))}))
+	got := [...]bool{isMoving(s, ""), isMoving(grown, ""), isMoving(fixed, ""), isMoving(begun, ""), isMoving(begun, "ssd")}
+	if want := [...]bool{false, true, false, true, false}; got != want {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
