@@ -111,7 +111,7 @@ var mutations = []mutation{
 	{"moved-despite-read-errors", "Outages", "cluster/keeper/tally.go", "Passing(t.driveFailed,", "Passing(false,"},
 	{"scrub-believes-read-errors", "Outages", "cluster/keeper/scrub.go", "&& x.driveFailed &&", "&& false &&"},
 	{"copied-despite-read-errors", "Outages", "cluster/replica/blockreader.go", "|| x.fetched.DriveFailed {", "|| false {"},
-	{"created-in-any-class", "Classes", "cluster/meta/layout/bricks.go", "	bricks := v.BricksIn(class)\n", "	bricks := v.AllBricks()\n"},
+	{"created-in-any-class", "Classes", "cluster/meta/layout/deal.go", "	bricks := v.BricksIn(class)\n", "	bricks := v.AllBricks()\n"},
 	{"planned-in-any-class", "Classes", "placement/class.go", "return r.Class != class", "return r.Class != class && false"},
 }
 
