@@ -185,6 +185,7 @@ func TestProxmoxHosts(t *testing.T) {
 		activate_volumes([vdisk_alloc('fast', 100, 'raw', undef, 2048)]);
 		fill($disk, 'zz');
 		my $base = vdisk_create_base($disk);
+		$Petal::Command::LIMIT = $Petal::Storage::ATTACH_TIMEOUT = 1200; # eight tasks share the guest's one slow processor
 		pipe(my $wait, my $start);
 		my @clones = map {
 			my ($vmid, $letter) = (101 + $_, chr(ord('a') + $_));

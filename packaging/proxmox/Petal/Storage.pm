@@ -21,6 +21,7 @@ our @EXPORT_OK = qw(checked);
 
 our $INITIATOR_FILE = '/etc/iscsi/initiatorname.iscsi';
 our $DEVICES = '/dev/disk/petal';
+our $ATTACH_TIMEOUT = 60; # seconds
 
 use constant BASE => 'pve:base'; # the snapshot from which a template is cloned; Proxmox VE allows no colon in a name
 
@@ -226,13 +227,13 @@ sub activate {
     my ($self, $volume, $snapshot) = @_;
     my $disk = $self->disk($volume, $snapshot);
     $self->create_view($volume, $snapshot) if defined($snapshot);
-    my @attach = ('attach', $disk, qw(--no-grant --shared --timeout 60s), defined($snapshot) ? '--read-only' : '--grow');
-    return if $self->petal(\@attach, limit => 70, accept => ['forbidden']);
+    my @attach = ('attach', $disk, qw(--no-grant --shared --timeout), "${ATTACH_TIMEOUT}s", defined($snapshot) ? '--read-only' : '--grow');
+    return if $self->petal(\@attach, limit => $ATTACH_TIMEOUT + 10, accept => ['forbidden']);
 
     # The host is new, or the disk has returned from the trash without its target.
     $self->admit_host;
     $self->petal([qw(target share), $disk, '--to', $self->group]) if !$self->petal([qw(disk show), $disk])->{exports}->@*;
-    $self->petal(\@attach, limit => 70);
+    $self->petal(\@attach, limit => $ATTACH_TIMEOUT + 10);
 }
 
 sub create_view {
