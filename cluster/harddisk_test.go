@@ -20,6 +20,7 @@ import (
 // the order of goroutines does.
 func TestHardDiskFigures(t *testing.T) {
 	testenv.Long(t)
+	testenv.NoRace(t) // its drives hold gigabytes in memory
 	run := func(name string, measure func(*figures), journals ...journalDrive) {
 		for _, journal := range journals {
 			t.Run(name+", journal on "+string(journal), func(t *testing.T) {
