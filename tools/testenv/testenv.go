@@ -100,8 +100,8 @@ func Timed(t testing.TB) {
 	}
 }
 
-// NoRace skips a test under the race detector, which can find nothing in a test that has one thread, and needs several
-// times the memory of a test that holds gigabytes.
+// NoRace skips a test under the race detector, which can find nothing in a test that has one thread, needs several
+// times the memory of a test that holds gigabytes, and takes minutes for a test that repeats one step hundreds of times.
 func NoRace(t testing.TB) {
 	t.Helper()
 	if race {
