@@ -11,10 +11,7 @@ import (
 
 // Survey finds the epochs that a closed brick has in its map or journal, and the last chunk of each. It calls
 // the function "found" one or more times for each epoch, with the key of a chunk in that epoch. The highest
-// Key.Chunk in these calls is the epoch's last chunk.
-//
-// Survey reports each of these chunks a second time, as if it belonged to the first epoch of its family. The
-// highest chunk reported for the first epoch is therefore the last chunk of the whole family.
+// Key.Chunk in these calls is the epoch's last chunk. The keys include those of shards.
 //
 // Survey changes nothing and reads no data. After an error the reports may be incomplete.
 func Survey(o Options, found func(placement.Key)) (err error) {
@@ -39,15 +36,8 @@ func Survey(o Options, found func(placement.Key)) (err error) {
 		return err
 	}
 	defer b.pmap.Close()
-	report := func(k placement.Key) {
-		if k.Family.IsShards() { // a shard's chunk and epoch numbers are not those of the disk, so report only the disk's family
-			k = placement.Key{Family: k.Family.Disks(), Node: 1}
-		}
-		found(k)
-		found(placement.Key{Family: k.Family, Node: 1, Chunk: k.Chunk})
-	}
-	return errors.Join(b.pmap.LastKeys(pmap.KeyData, 5, pmap.ParseKey, report), b.pmap.LastKeys(pmap.KeyEpoch, 9, pmap.ParseEpochKey, report),
-		b.surveyJournal(report))
+	return errors.Join(b.pmap.LastKeys(pmap.KeyData, 5, pmap.ParseKey, found), b.pmap.LastKeys(pmap.KeyEpoch, 9, pmap.ParseEpochKey, found),
+		b.surveyJournal(found))
 }
 
 // surveyJournal calls f with the key of each write that the map does not have yet. Marks are no writes, and may name a family that no disk has.

@@ -31,8 +31,13 @@ type Holdings map[placement.Key]placement.Chunk
 
 // Add records that a brick holds the chunk k.
 func (h Holdings) Add(k placement.Key) {
-	epoch := placement.Key{Family: k.Family, Node: k.Node}
-	h[epoch] = max(h[epoch], k.Chunk)
+	if k.Family.IsShards() { // the chunk and the epoch of a shard are not those of its disk
+		k = placement.Key{Family: k.Family.Disks(), Node: 1}
+	}
+	for _, e := range []placement.Epoch{1, k.Node} {
+		epoch := placement.Key{Family: k.Family, Node: e}
+		h[epoch] = max(h[epoch], k.Chunk)
+	}
 }
 
 // Sightings records, for some chunks of each family, on which bricks they lie.
@@ -40,10 +45,17 @@ type Sightings map[placement.Family]map[layout.Sighting]bool
 
 // Add records that a brick holds the chunk k.
 func (x Sightings) Add(at placement.Brick, k placement.Key) {
-	if x[k.Family] == nil {
-		x[k.Family] = map[layout.Sighting]bool{}
+	f, seen := k.Family, layout.Sighting{At: at, Shard: k.Family.IsShards()}
+	if seen.Shard {
+		f = f.Disks()
+		seen.Position, _, _ = k.Shard()
+	} else {
+		seen.Bucket = placement.BucketOf(f, k.Chunk)
 	}
-	x[k.Family][layout.Sighting{At: at, Bucket: placement.BucketOf(k.Family, k.Chunk)}] = true
+	if x[f] == nil {
+		x[f] = map[layout.Sighting]bool{}
+	}
+	x[f][seen] = true
 }
 
 // Unknown returns the epochs in h that s has never assigned, sorted and grouped by family. If there are any,

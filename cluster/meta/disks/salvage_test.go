@@ -127,3 +127,22 @@ func TestFoundDiskKeepsItsPlacement(t *testing.T) {
 		t.Errorf("the disk had the placement %d, and is found in %d", f.GMap, got)
 	}
 }
+
+// TestFoundParityDiskKeepsItsPlacement recovers on a node that holds only a shard of an unknown disk. A newer placement has no shards.
+func TestFoundParityDiskKeepsItsPlacement(t *testing.T) {
+	old := With(t, ClusterOf(t, 3), DiskOf("a", 1, "parity:2+1"), DiskOf("b", 2, "mirror3"))
+	s := With(t, old, DiskOf("c", 3, "parity:2+1"))
+	f := s.Family(s.Disk("c").Family)
+	r := meta.Recovery{Keep: []placement.NodeID{2, 3}, Stale: true, Holdings: disks.Holdings{}, Sightings: disks.Sightings{},
+		NewID: func() meta.ID { return meta.ID{9} }}
+	shard := placement.Key{Family: f.ID.ParityShards(), Node: 7, Chunk: 1<<28 | 2<<24 | 5}
+	r.Holdings.Add(shard)
+	r.Sightings.Add(placement.Brick{Server: 1}, shard)
+	n, _, err := old.Recover(1, old, r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if d := n.Disk("found"); d == nil || d.Size != placement.ChunkSize || n.Family(d.Family).GMap != f.GMap {
+		t.Errorf("the disk had the placement %d, and is found as %+v in %d", f.GMap, d, n.Family(f.ID).GMap)
+	}
+}

@@ -229,10 +229,22 @@ func (s *Layout) DefaultScheme() string {
 	return "stripe"
 }
 
-// Sighting records that a brick holds data of a bucket.
+// Sighting records that a brick holds a chunk of a bucket, or a shard of the link at a position.
 type Sighting struct {
-	At     placement.Brick
-	Bucket placement.Bucket
+	At       placement.Brick
+	Shard    bool
+	Bucket   placement.Bucket // of a chunk
+	Position uint32           // of a shard
+}
+
+// explains reports whether a placement puts the sighted data on the brick that holds it.
+func (s *Layout) explains(g *placement.GMap, x Sighting) bool {
+	if x.Shard {
+		shards := s.Shards(placement.LinkID{GMap: g.ID, Position: x.Position})
+		return shards != nil && shards.holds(x.At)
+	}
+	_, member := s.MemberOn(g.LinkOf(x.Bucket), x.At)
+	return member
 }
 
 // LikelyPlacement returns the placement that a disk of an unknown family most likely has. That is the one which explains
@@ -242,7 +254,7 @@ func (n Edit) LikelyPlacement(seen map[Sighting]bool) (*placement.GMap, error) {
 	for _, g := range n.GMaps() {
 		explained := 0
 		for x := range seen {
-			if _, member := n.MemberOn(g.LinkOf(x.Bucket), x.At); member {
+			if n.explains(g, x) {
 				explained++
 			}
 		}
