@@ -21,6 +21,7 @@ type Case struct {
 	Barrier bool // the I_T nexus of write 0 is preempted at some point
 	Trust   bool // heads use the resync bound even with three copies
 	Leaps   bool // a node may apply several commands at once, as from a raft snapshot
+	Early   bool // a blank member gets marks, and copies blocks, before its sync points
 	Start   Start
 	Fault   link.Fault
 	Broken  Broken
@@ -97,6 +98,9 @@ const (
 	KeepData                                  // a blank member keeps its old data
 	RecordVersionOfTwoOnly                    // the resync bound is stored only while the link has two members
 	BlankOnce                                 // a new link version clears a member's blank flag
+	FillOutdated                              // a blank member stores a block that it requested before the block's last mark
+	ListOnce                                  // a head does not list a block again that was written after its early mark
+	ListAcrossBreaks                          // a head relies on early marks that it sent before the connection broke
 )
 
 // trusts reports whether a restarted head uses the resync bound to decide that its marks are complete.

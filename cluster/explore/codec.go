@@ -94,6 +94,9 @@ func (c *codec) node(s *node, k *Case) {
 	if s.fetch.on {
 		c.u8(&s.fetch.block, &s.fetch.val, &s.fetch.ver)
 	}
+	if k.Early {
+		c.u8(&s.listing.to, &s.listing.ver, &s.listing.sent)
+	}
 	d := &s.brick
 	if k.trusts() {
 		c.u8(&d.resyncBound, &s.trust.bound, &s.trust.session)

@@ -18,8 +18,8 @@ var moveFormats = [...]string{
 	mvHealRaft:  "%[2]s reaches raft again", mvExclude: "raft excludes %[2]s", mvFence: "raft fences %[2]s", mvRejoined: "raft lets %[2]s rejoin",
 	mvAnnounce: "%[2]s announces its commits", mvAbort: "%[2]s aborts the join", mvSendSyncPoint: "%[2]s sends the sync point of bucket %[5]d",
 	mvFetch: "%[2]s fetches block %[6]d from %[3]s", mvFill: "%[2]s stores the fetched block", mvPreempt: "raft preempts the nexus of W1",
-	mvAnswer: "the preemption is answered",
-	mvAdd:    "raft adds %[2]s", mvDrop: "raft drops %[2]s", mvFilled: "%[2]s has all data", mvDie: "%[2]s is lost permanently",
+	mvAnswer: "the preemption is answered", mvList: "%[2]s sends the mark of block %[6]d early",
+	mvAdd: "raft adds %[2]s", mvDrop: "raft drops %[2]s", mvFilled: "%[2]s has all data", mvDie: "%[2]s is lost permanently",
 }
 
 // describe returns a description of a move that is about to be made in s.
@@ -69,6 +69,9 @@ func (e *entry) String() string {
 }
 
 func (p *packet) String() string {
+	if p.kind == msgEarlyMarks {
+		return fmt.Sprintf("early marks ver %d blocks %b", p.ver, p.marks)
+	}
 	t := fmt.Sprintf("%s ver %d", p.kind, p.ver)
 	switch p.kind {
 	case link.MsgReplicate, link.MsgRecover:

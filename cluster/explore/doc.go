@@ -7,6 +7,7 @@
 //	run      performs a machine's effects on the world                   run.go, net.go
 //	moves    the events that may happen next                             moves.go, describe.go
 //	members  nodes that join and leave the link                          members.go
+//	early    marks and copies before a blank member's sync points        early.go
 //	monitor  the register states that explain the answers so far         monitor.go
 //	start    the initial states                                          start.go
 //	search   breadth first, so a violation gets its shortest trace       search.go
@@ -63,6 +64,8 @@
 //	move-cut                2 writes, 1 disconnect                      8,092     27,366   28
 //	move-back               2 writes, and back to the first node       15,698     46,040   48
 //	move-dirty              the same, with its old data still there    18,280     52,161   48
+//	move-early              r = 1, it copies while it is blank         33,466     88,841   37
+//	move-early-cut          the same, 1 disconnect                    161,592    470,629   42
 //	added                   r = 2, a third joins, 2 writes              9,888     31,722   30
 //	added-crash             the same, 1 crash                         145,874    583,994   33
 //	added-lost              the third is lost permanently                 854      2,784   18

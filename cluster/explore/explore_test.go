@@ -49,6 +49,8 @@ var smallCases = []Case{
 		Max: Budget{Reads: 1, Adds: 1, Fetches: 2}},
 	{Name: "move-dirty", Members: 2, Copies: 1, Blocks: oneBlock, Writes: twoWrites, MaxVer: 6, Start: Added, Leaves: []uint8{0},
 		Broken: KeepData, Max: Budget{Reads: 1, Adds: 1, Fetches: 2}},
+	early("move-early", Budget{Reads: 1, Fetches: 2}),
+	early("move-early-cut", Budget{Reads: 1, Fetches: 1, Disconnects: 1}),
 	{Name: "added", Members: 3, Copies: 2, Blocks: oneBlock, Writes: twoWrites, MaxVer: 3, Start: Added, Max: Budget{Reads: 1}},
 	{Name: "added-crash", Members: 3, Copies: 2, Blocks: oneBlock, Writes: oneWrite, MaxVer: 4, Start: Added, Max: Budget{Reads: 1, Crashes: 1}},
 	{Name: "added-lost", Members: 3, Copies: 2, Blocks: oneBlock, Writes: oneWrite, MaxVer: 5, Start: Added, Max: Budget{Reads: 1, Deaths: 1}},

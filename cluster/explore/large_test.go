@@ -41,6 +41,8 @@ var largeCases = []Case{
 		Max: Budget{Reads: 2, Adds: 2, Crashes: 1, Disconnects: 1, Fetches: 2}},
 	{Name: "move-dirty", Members: 2, Copies: 1, Blocks: []uint8{0, 0}, Writes: twoWrites, MaxVer: 9, Start: Added, Leaves: []uint8{0, 1},
 		Broken: KeepData, Max: Budget{Reads: 1, Adds: 2, Crashes: 2, Fetches: 2}},
+	early("move-early", Budget{Reads: 1, Fetches: 2, Crashes: 1, Aborts: 1}),
+	{Name: "added-early", Members: 3, Copies: 2, Blocks: oneBlock, Writes: twoWrites, MaxVer: 3, Start: Added, Early: true, Max: Budget{Reads: 1, Fetches: 1}},
 	{Name: "added", Members: 3, Copies: 2, Blocks: oneBlock, Writes: twoWrites, MaxVer: 5, Start: Added, Max: Budget{Reads: 1, Crashes: 1, Disconnects: 1}},
 	{Name: "arrived", Members: 3, Copies: 2, Blocks: oneBlock, Writes: twoWrites, MaxVer: 6, Start: Arrived, Leaves: []uint8{0},
 		Max: Budget{Reads: 1, Crashes: 1, Fetches: 2}},

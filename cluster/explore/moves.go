@@ -34,6 +34,7 @@ const (
 	mvAnnounce                          // a announces its commits
 	mvAbort                             // a aborts a rejoin that has timed out
 	mvSendSyncPoint                     // a sends the sync point of bucket b
+	mvList                              // a sends slot b the mark of block c early
 	mvFetch                             // a fetches its missing block c from b
 	mvFill                              // the fetched block arrives
 	mvPreempt                           // raft preempts the nexus of write 0
@@ -125,9 +126,9 @@ func (s *state) eachUp(x int, f func(move)) {
 			f(move{kind: mvSendSyncPoint, a: a, b: uint8(b)})
 		}
 	}
-	if v.fetch.on {
+	if s.eachListing(x, f); v.fetch.on {
 		f(move{kind: mvFill, a: a})
-	} else if w.used.Fetches < k.Max.Fetches && v.brick.missing != 0 && m.State() == link.Open {
+	} else if w.used.Fetches < k.Max.Fetches && v.brick.missing != 0 && s.copies(x) {
 		for y := range k.Members {
 			for b := range k.Blocks {
 				if y != x && v.brick.missing>>b&1 != 0 && s.mayFetch(x, y, b) {
@@ -220,6 +221,9 @@ func (s *state) mayRead(x, block int) bool {
 	}
 	return s.m[x].MayRead(placement.Bucket(s.k.Blocks[block]), d.inDoubt(uint8(block)), 0) == link.Serve
 }
+
+// copies reports whether node x may fetch and store its missing blocks.
+func (s *state) copies(x int) bool { return s.m[x].State() == link.Open || s.copiesEarly(x) }
 
 func (s *state) mayFetch(x, y, block int) bool {
 	return s.w.nodes[y].up && s.w.net[pairOf(x, y)] == netUp && s.m[y].Config().Ver == s.m[x].Config().Ver && s.mayRead(y, block)
@@ -352,13 +356,15 @@ func (s *state) do(mv move) bool {
 		s.step(x, &link.Event{Kind: link.EventTick}, timeout)
 	case mvSendSyncPoint:
 		s.sendSyncPoint(x, mv.b)
+	case mvList:
+		s.list(x, placement.Member(mv.b), mv.c)
 	case mvFetch:
 		w.used.Fetches++
 		w.nodes[x].fetch = fetched{true, mv.c, w.nodes[y].brick.value(mv.c), uint8(s.m[y].Config().Ver)}
 	case mvFill:
 		f := w.nodes[x].fetch
 		w.nodes[x].fetch = fetched{}
-		if s.m[x].State() == link.Open && s.m[x].Config().Ver == uint64(f.ver) || k.Broken&FillLate != 0 {
+		if s.copies(x) && s.m[x].Config().Ver == uint64(f.ver) || k.Broken&FillLate != 0 {
 			w.nodes[x].brick.fill(f.block, f.val)
 		}
 	case mvPreempt:

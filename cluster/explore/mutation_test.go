@@ -74,6 +74,9 @@ var mutations = []struct {
 		Start: JoinInterrupted, Max: Budget{Reads: 1}}, broken: ForgetJoin},
 	{name: "R9 an excluded member keeps what it knew", k: three(Remembered, 10, Budget{Reads: 1}), fault: link.FaultKeepKnown},
 	{name: "R9 a committed tail is discarded", k: three(CommitUnheard, 8, Budget{Reads: 1}), broken: NoHistory},
+	{name: "R9 an early copy outlives a mark", k: early("", Budget{Reads: 1, Fetches: 1}), broken: FillOutdated},
+	{name: "R9 a write after an early mark is not listed", k: early("", Budget{Reads: 1, Fetches: 1}), broken: ListOnce},
+	{name: "R9 early marks trusted after a break", k: early("", Budget{Reads: 1, Disconnects: 1}), broken: ListAcrossBreaks},
 
 	{name: "members change under the same ver", k: Case{Members: 2, Copies: 1, Blocks: oneBlock, Writes: oneWrite, MaxVer: 4,
 		Start: Added, Leaves: []uint8{1}, Max: Budget{Reads: 1, Adds: 1}}, broken: SameVer},
@@ -109,6 +112,11 @@ func refill(b Budget) Case {
 // newcomer returns a case in which a node may be added while the only member in sync is missing a write.
 func newcomer(b Budget) Case {
 	return Case{Members: 3, Copies: 2, Blocks: []uint8{0, 0}, Writes: []uint8{0, 1}, MaxVer: 9, Start: SourceDown, Max: b}
+}
+
+// early returns a case in which the only copy gets a new member, which copies before its sync point.
+func early(name string, b Budget) Case {
+	return Case{Name: name, Members: 2, Copies: 1, Blocks: oneBlock, Writes: twoWrites, MaxVer: 4, Start: Added, Early: true, Max: b}
 }
 
 func three(at Start, maxVer uint8, b Budget) Case {

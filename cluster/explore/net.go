@@ -50,6 +50,12 @@ func (s *state) deliver(from, to int) {
 	if !ok || s.m[to] == s.idle {
 		return
 	}
+	if p.kind == msgEarlyMarks {
+		if s.copiesEarly(to) && uint64(p.ver) == s.m[to].Config().Ver {
+			s.addMissing(to, p.bucket, p.marks)
+		}
+		return
+	}
 	var list [maxBlocks]link.Entry
 	for i, l := range p.list[:p.nlist] {
 		list[i] = link.Entry{Bucket: placement.Bucket(l.bucket), Stamp: l.stamp.wide()}
@@ -105,7 +111,9 @@ func (s *state) disconnect(a, b int) {
 	w.q[a][b], w.q[b][a] = queue{}, queue{}
 	for _, e := range [2][2]int{{a, b}, {b, a}} {
 		if w.nodes[e[0]].up {
-			w.nodes[e[0]].endAttempt()
+			if w.nodes[e[0]].endAttempt(); s.k.Broken&ListAcrossBreaks == 0 {
+				w.nodes[e[0]].listing = listing{}
+			}
 			s.peer(link.EventDown, e[0], e[1])
 		}
 	}

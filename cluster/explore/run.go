@@ -96,8 +96,7 @@ func (s *state) effect(x int, e *link.Effect) {
 				d.later(todo{kind: todoHandover, blocks: blocks, members: placement.Members(0).With(placement.Member(m))})
 			}
 		}
-		d.miss(s.inHand.marks)
-		d.later(todo{kind: todoMiss, bucket: uint8(e.Bucket), blocks: s.inHand.marks})
+		s.addMissing(x, uint8(e.Bucket), s.inHand.marks)
 	case link.EffectFinishSyncPoint:
 		b := uint8(e.Bucket)
 		d.floor[b].advance(small(e.Stamp))
@@ -142,6 +141,9 @@ func (s *state) commit(x int, r link.Record) {
 	w := &s.w
 	if !w.nodes[x].brick.commit(uint8(r.Bucket), small(r.Stamp)) {
 		return
+	}
+	if s.k.Broken&ListOnce == 0 {
+		w.nodes[x].listing.sent &^= 1 << s.k.Writes[r.Ref]
 	}
 	if i := uint8(r.Ref); s.m[x].Head() && w.wst[i] == wTaken {
 		w.wst[i] = wDone
@@ -251,7 +253,9 @@ func (s *state) collectSyncPoint(x int, e *link.Effect) {
 			}
 		}
 	}
-	g.marks &= s.k.inBucket(b)
+	if g.marks &= s.k.inBucket(b); e.Blank {
+		g.marks &^= s.sentEarly(x, e.Member)
+	}
 	s.w.nodes[x].syncPoints[b] = g
 	if s.k.Broken&ForgetCommits == 0 && d.last[b].before(g.stamp) {
 		d.last[b] = g.stamp

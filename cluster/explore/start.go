@@ -265,7 +265,10 @@ func (s *state) write() {
 
 func (s *state) addLastNode() {
 	x := uint8(s.k.Members - 1)
-	s.write()
+	if s.write(); s.k.Early { // the search begins before the member asks to join
+		s.do(move{kind: mvAdd, a: x})
+		return
+	}
 	s.all(move{kind: mvAdd, a: x})
 	if s.k.Start == Added {
 		return

@@ -102,6 +102,7 @@ type node struct {
 	applied    uint8                       // number of log entries applied
 	syncPoints [maxBlocks]pendingSyncPoint // per bucket
 	fetch      fetched
+	listing    listing
 	trust      struct{ bound, session uint8 } // another member's attempt to rejoin: this node's resync bound when it began, and its session
 	brick      brick
 }
