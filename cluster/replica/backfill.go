@@ -26,8 +26,9 @@ import (
 // list of blocks to copy instead (R10, R11).
 type backfill struct {
 	l             *linkMember
-	pass          *missingPass // nil between passes
-	list          []brick.Mark // listed in this pass, and not requested yet
+	pass          *missingPass             // nil between passes
+	list          []brick.Mark             // listed in this pass, and not requested yet
+	requested     map[placement.Key]uint64 // the tag of the latest fetch in flight for each chunk, unless the chunk has been marked since
 	inFlight      int
 	listing       bool
 	queued        bool   // waiting in the node's copy queue
@@ -67,12 +68,27 @@ const (
 // the brick's count of missing blocks is known.
 const notListed = ^uint64(0)
 
-func (p *backfill) init(l *linkMember) { p.l, p.left = l, notListed }
+func (p *backfill) init(l *linkMember) {
+	p.l, p.left, p.requested = l, notListed, map[placement.Key]uint64{}
+}
+
+// allowed reports whether the member may copy blocks. The mutex is held.
+func (p *backfill) allowed() bool {
+	return !p.l.closed && (p.l.m.State() == link.Open || p.l.copiesEarly())
+}
+
+// noteMissing is called when blocks become missing. Their fetches in flight may bring outdated data. The mutex is held.
+func (p *backfill) noteMissing(marks []brick.Mark) {
+	p.left, p.lastFill = notListed, 0
+	for _, m := range marks {
+		delete(p.requested, m.Key)
+	}
+}
 
 // wake starts or continues copying if blocks are missing. The mutex is held.
 func (p *backfill) wake() {
 	l := p.l
-	if l.closed || l.m.State() != link.Open || !l.filling.Has(l.self) && l.store.MissingCount(l.id) == 0 {
+	if !p.allowed() || !l.filling.Has(l.self) && l.store.MissingCount(l.id) == 0 {
 		p.list, p.pass, p.full, p.left = nil, nil, false, notListed
 		return
 	}
@@ -352,12 +368,12 @@ func (p *backfill) copyChunk(m brick.Mark, f *fetch, sources placement.Members, 
 		p.receive(m, f, ver, moves, sources.Without(from), allAnswered && f.status == wire.OK)
 	})
 	l.sendFetch(f)
+	p.requested[m.Key] = f.tag
 }
 
 // receive appends the blocks that a source has sent and asks the remaining sources for the rest. It ignores
-// the reply if the link's version has changed since the request, or if this member has received a move since
-// then. A later sync point or a move may have made the blocks missing again, and the reply would then hold
-// outdated data.
+// the reply if the link's version has changed since the request, or if this member has received a move or a mark
+// for the chunk since then. The blocks may have become missing again, and the reply would then hold outdated data.
 func (p *backfill) receive(m brick.Mark, f *fetch, ver, moves uint64, left placement.Members, allAnswered bool) {
 	l := p.l
 	l.lock()
@@ -366,7 +382,11 @@ func (p *backfill) receive(m brick.Mark, f *fetch, ver, moves uint64, left place
 	if f.status != wire.OK && l.s.now() >= f.until {
 		p.measure(f)
 	}
-	current := ver == l.ver && l.m.State() == link.Open && !l.closed && moves == p.moves && !slices.ContainsFunc(l.tasks, (*task).isMove)
+	current := p.requested[m.Key] == f.tag
+	if current {
+		delete(p.requested, m.Key)
+	}
+	current = current && ver == l.ver && p.allowed() && moves == p.moves && !slices.ContainsFunc(l.tasks, (*task).isMove)
 	switch {
 	case current && f.status == wire.OK:
 		present := f.data | f.zeros | f.seals.Mask

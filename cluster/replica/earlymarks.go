@@ -23,14 +23,14 @@ import (
 //	head              notes the last record of each bucket
 //	head   -> member  the link's chunks, page by page, in one pass over the map; each page also has the
 //	                  blocks of the records that were committed since the previous one
-//	member -> head    after a full page: it has room for more
+//	member -> head    after a full page: it has room for more, and begins to copy (see earlyCopy)
 //	head              passes the Rejoin to the state machine; each sync point then lists only
 //	                  the blocks of the few records after the last page
 //
 // Extra blocks in a list are harmless, because the member copies everything anyway. If the member disconnects or the
-// version changes, the head sends all lists again. A node sends the lists for one link at a time. That limits
-// the CPU time that listing takes from hosts, and it keeps the sync points of many links from blocking writes
-// at the same moment.
+// version changes, the head sends all lists again. A node sends one page at a time, and its links take turns after
+// each full page. That limits the CPU time that listing takes from hosts, lets all new members begin to copy, and keeps the
+// sync points of many small links from blocking writes at the same moment.
 type earlyMarks struct {
 	l      *linkMember
 	member placement.Member
@@ -49,7 +49,6 @@ type earlyMarks struct {
 	parts    [][]brick.Mark                       // the unsent messages of the page, each for one bucket
 	begun    brick.BucketSet                      // the buckets for which a message has been sent
 	last     bool                                 // the page is the last one
-	askedAt  time.Duration                        // when the link began to wait for room in its present turn; 0 if it does not wait
 }
 
 const (
@@ -60,9 +59,8 @@ const (
 	// and space in the journal that hosts need.
 	pendingMarksMax = 1 << 17
 
-	// roomPause is the time between two questions for room. After roomPatience, the link gives the others a turn.
-	roomPause    = 20 * time.Millisecond
-	roomPatience = 3 * time.Second
+	// roomPause is the time after a question for room until the link returns to the queue.
+	roomPause = 20 * time.Millisecond
 
 	// recentMax limits earlyMarks.recent to 32 MiB. Beyond it, the pass starts over.
 	recentMax = 1 << 20
@@ -157,7 +155,7 @@ func (x *earlyMarks) sendNext() (pause time.Duration, over bool) {
 		x.upTo = nil
 		return x.yield(l.s.c.Times.Current().Complain)
 	}
-	if x.askedAt = 0; n >= earlyPage && change.PacedMarks.In(l.s.view.Load().release) {
+	if n >= earlyPage && change.PacedMarks.In(l.s.view.Load().release) {
 		x.asked++
 	}
 	return 0, false
@@ -186,13 +184,10 @@ func (x *earlyMarks) sendPart() (pause time.Duration, over bool) {
 // askRoom is sendNext while the member has not confirmed that it has room. The mutex is held.
 func (x *earlyMarks) askRoom() (pause time.Duration, over bool) {
 	l := x.l
-	if x.askedAt = cmp.Or(x.askedAt, l.s.now()); l.s.now()-x.askedAt > roomPatience {
-		x.askedAt = 0
-		return x.yield(10 * time.Millisecond)
-	}
+	x.catchUp()
 	l.body = l.body[:0]
 	l.sendEarly(x.member, codeAskRoom, 0, x.asked)
-	return roomPause, false
+	return x.yield(roomPause)
 }
 
 // yield returns the result of sendNext that gives the other links a turn. The link returns to the queue after a delay.
@@ -289,40 +284,6 @@ func (x *earlyMarks) since(e *link.Effect) (marks []brick.Mark, ok bool) {
 		marks = append(marks, brick.Mark{Key: p.key, Bucket: p.bucket, Mask: p.mask})
 	})
 	return marks, ok
-}
-
-// receiveEarlyMarks stores a list that the head has sent to this blank member. With the first part of a
-// bucket's list, it also marks all of this member's own blocks of the bucket as missing.
-func (l *linkMember) receiveEarlyMarks(from placement.Member, m *wire.Message) {
-	marks, ok := parseMarks(m, 0)
-	if !ok {
-		return
-	}
-	if m.Index == 1 && len(l.store.History(l.id, m.Bucket).Ends) > 0 { // without history the bucket is empty
-		own, err := l.ownBlocks(m.Bucket, nil)
-		if err != nil {
-			l.lock()
-			l.fail(err) // before the next message, so that no sync point is accepted
-			l.unlockAndRun()
-			return
-		}
-		marks = append(marks, own...)
-	}
-	l.lock()
-	if l.acceptsHandover(from, m) && l.m.Config().Blank.Has(l.self) {
-		l.addMissing(m.Bucket, marks)
-	}
-	l.unlockAndRun()
-}
-
-// answerRoom tells the head if this member's brick can take more marks.
-func (l *linkMember) answerRoom(from placement.Member, m *wire.Message) {
-	room := l.store.Stats().PendingMissing < pendingMarksMax
-	l.lock()
-	defer l.unlockAndRun()
-	if l.body = l.body[:0]; room && l.acceptsHandover(from, m) {
-		l.sendEarly(from, codeHasRoom, 0, m.Index)
-	}
 }
 
 // receiveRoom handles the message from answerRoom.

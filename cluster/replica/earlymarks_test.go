@@ -265,7 +265,7 @@ func TestEarlyMarksWaitForRoom(t *testing.T) {
 			return false
 		}
 		w.add(link10, 3)
-		if w.run(2 * roomPatience); early != earlyPage {
+		if w.run(5 * time.Second); early != earlyPage {
 			t.Errorf("%d marks were sent to a member without room", early)
 		}
 		for i := range 30 { // chunks before and after the position of the pass, and new ones
@@ -278,7 +278,7 @@ func TestEarlyMarksWaitForRoom(t *testing.T) {
 		w.healed()
 		want := len(cs) + 10 + 30 // all chunks, and the writes
 		if forgets {
-			want = earlyPage + len(cs) + 10
+			want = 2*earlyPage + len(cs) + 10 // the first page of the second pass makes the member start over
 		}
 		if early != want || last != 0 {
 			t.Errorf("the head forgets: %t; %d marks were sent early, want %d, and %d with the sync points", forgets, early, want, last)
@@ -340,7 +340,7 @@ func TestEarlyMarksWhileAnotherLinkIsListed(t *testing.T) {
 	for _, p := range links {
 		w.add(placement.LinkID{GMap: 1, Position: p}, 3)
 	}
-	w.run(roomPatience + time.Second) // the first link has given way to the second
+	w.run(time.Second)
 	w.ok(w.write(w.nodes[0], w.chunkOf(links[0], 0), 0, pattern(200, bs)))
 	w.run(1500 * time.Millisecond)
 	for head.history.first < head.history.next {
@@ -364,5 +364,126 @@ func TestWorkerOrder(t *testing.T) {
 	}
 	if w.run(time.Millisecond); order != "a+b+" {
 		t.Errorf("the order is %s", order)
+	}
+}
+
+// earlyWorld returns a world whose link has 60 chunks, which are listed in pages of 10, and a function that sets whether the
+// third node has room for more marks.
+func earlyWorld(t *testing.T, seed uint64) (w *world, cs []placement.Chunk, setRoom func(bool)) {
+	withEarlyPages(t, 10)
+	w = newWorldOf(t, seed, 3, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
+	w.release = uint32(change.PacedMarks)
+	w.apply()
+	w.opened()
+	cs, _ = w.chunks(0, 60)
+	late := w.nodes[2].s.stores[0]
+	d := &backlogged{spy: late.Store.(spy)}
+	late.Store = d
+	return w, cs, func(room bool) {
+		if d.marks = 0; !room {
+			d.marks = pendingMarksMax
+		}
+	}
+}
+
+// copiedEarly adds the third node, which has no room for a second page, and waits until it has copied a chunk.
+func copiedEarly(w *world, c placement.Chunk, setRoom func(bool)) {
+	setRoom(false)
+	w.add(link10, 3)
+	w.until("the blank member has a chunk", time.Second, func() bool {
+		var sums brick.Sums
+		return w.nodes[2].brick.Sums(placement.Key{Family: testFamily, Node: testEpoch, Chunk: c}, &sums) == nil && sums.Valid != 0
+	})
+	if !w.link(link10).config.Blank.Has(2) {
+		w.t.Fatal("the member has joined already")
+	}
+}
+
+// TestEarlyCopyIsKept checks that a blank member copies while the head lists, and copies again only what was written meanwhile.
+func TestEarlyCopyIsKept(t *testing.T) {
+	w, cs, setRoom := earlyWorld(t, 7)
+	copiedEarly(w, cs[0], setRoom)
+	w.run(time.Second)
+	w.ok(w.write(w.nodes[0], cs[0], 0, pattern(200, bs)))
+	fetches := 0
+	w.drop = func(_, _ placement.NodeID, m *wire.Message) bool {
+		if m.Kind == wire.Fetch {
+			fetches++
+		}
+		return false
+	}
+	setRoom(true)
+	w.healed()
+	if w.same(); fetches > len(cs)-earlyPage+1 {
+		t.Errorf("%d of %d chunks were fetched after the first page", fetches, len(cs))
+	}
+	w.want(w.nodes[2], cs[0], 0, pattern(200, bs))
+}
+
+// TestEarlyCopyOvertakenByAMark delays the reply to a fetch until the chunk has been written and marked again.
+func TestEarlyCopyOvertakenByAMark(t *testing.T) {
+	w, cs, setRoom := earlyWorld(t, 7)
+	var reply *wire.Message
+	questions := 0
+	setRoom(false)
+	w.drop = func(_, _ placement.NodeID, m *wire.Message) bool {
+		if m.Kind == wire.LinkControl && m.Code == codeHasRoom {
+			questions++
+			setRoom(false)
+		}
+		if m.Kind != wire.Fetched || m.Key.Chunk != cs[0] || reply != nil {
+			return false
+		}
+		c := *m
+		c.Data, reply = slices.Clone(m.Data), &c
+		for _, r := range c.Data {
+			r.Buf.Retain()
+		}
+		return true
+	}
+	w.add(link10, 3)
+	w.until("the head answers a fetch", time.Second, func() bool { return reply != nil })
+	w.ok(w.write(w.nodes[0], cs[0], 0, pattern(200, bs)))
+	setRoom(true)
+	w.run(10 * roomPause) // the next page has the mark
+	if questions != 1 {
+		t.Fatalf("the member had room %d times", questions)
+	}
+	w.nodes[2].receive(1, w.nodes[0].life, reply)
+	reply.Data.Release()
+	w.drop = nil
+	setRoom(true)
+	w.healed()
+	w.same()
+	w.want(w.nodes[2], cs[0], 0, pattern(200, bs))
+}
+
+// TestEarlyCopyAfterABreak zeroes a copied chunk while the new member is disconnected. No list of the head names that chunk afterwards.
+func TestEarlyCopyAfterABreak(t *testing.T) {
+	w, cs, setRoom := earlyWorld(t, 7)
+	copiedEarly(w, cs[0], setRoom)
+	w.partition(1, 3)
+	z := w.op(w.nodes[0], Zero, cs[0], 0, placement.ChunkSize)
+	w.nodes[0].s.Do(&z.Op)
+	w.ok(z)
+	w.nodes[0].destage()
+	w.heal(1, 3)
+	setRoom(true)
+	w.healed()
+	w.same()
+	w.want(w.nodes[2], cs[0], 0, make([]byte, placement.ChunkSize))
+}
+
+// TestEarlyCopyBesideWrites adds a member to a link whose chunks are being overwritten.
+func TestEarlyCopyBesideWrites(t *testing.T) {
+	for seed := range uint64(5) {
+		w, cs, _ := earlyWorld(t, seed)
+		w.add(link10, 3)
+		for i := 0; i < 2000 && w.link(link10).config.Blank != 0; i++ {
+			w.ok(w.write(w.nodes[0], cs[w.rng.IntN(len(cs))], 0, pattern(byte(i), bs)))
+			w.run(5 * time.Millisecond)
+		}
+		w.healed()
+		w.same()
 	}
 }

@@ -69,6 +69,7 @@ type linkMember struct {
 	resendAsked    time.Duration // time of the last askResend
 	resyncBound    resyncBound
 	earlyMarks     *earlyMarks // lists being sent to a blank member, or nil
+	early          earlyCopy   // lists being received
 	rejoinProbe    rejoinProbe
 	joinSession    uint64 // the attempt to rejoin that has received the latest sync point
 	worker         worker

@@ -299,7 +299,7 @@ func (l *linkMember) receiveSyncPoint(from placement.Member, m *wire.Message) {
 	}
 	l.lock()
 	defer l.unlockAndRun()
-	if l.broken { // it may have failed to store an earlier list of missing blocks
+	if l.broken || l.startsOver() { // it may lack an earlier list of missing blocks
 		return
 	}
 	l.parse(m, &msg)
@@ -313,7 +313,7 @@ func (l *linkMember) storeSyncPoint(e *link.Effect) { l.addMissing(e.Bucket, l.s
 
 // addMissing records that blocks of a bucket are missing here. The mutex is held.
 func (l *linkMember) addMissing(bucket placement.Bucket, marks []brick.Mark) {
-	l.backfill.left, l.backfill.lastFill = notListed, 0
+	l.backfill.noteMissing(marks)
 	for len(marks) > 0 {
 		n := min(len(marks), marksMax)
 		l.store.AddMissing(l.id, bucket, marks[:n], placement.Stamp{}, func(err error) {

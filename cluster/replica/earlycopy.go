@@ -1,0 +1,80 @@
+package replica
+
+import (
+	"petal/cluster/brick"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+// earlyCopy is a blank member's side of earlyMarks. The member stores the marks. If they fill more than one page, it copies
+// the marked blocks while the head is still listing. Such a copy stays current because the head marks a block again after each write,
+// and backfill drops a reply that it requested before the block's last mark. The member's mutex guards all fields.
+type earlyCopy struct {
+	heard   brick.BucketSet // the buckets for which marks have arrived
+	begun   bool            // backfill may run
+	spoiled bool            // the head has started over since, so the copied blocks may be outdated
+}
+
+// copiesEarly reports whether this member copies blocks although it is blank. The mutex is held.
+func (l *linkMember) copiesEarly() bool {
+	return l.early.begun && !l.early.spoiled && l.m.Config().Blank.Has(l.self)
+}
+
+// startsOver reports whether the member must not join with the data that it has. It then proposes a new version, which
+// discards the data in small pieces. Marking the data as missing instead would need a scan in the connection's reader. The mutex is held.
+func (l *linkMember) startsOver() bool {
+	if l.early.spoiled {
+		p := Proposal{Kind: Reopen, Link: l.id, Member: l.self, By: l.self, Ver: l.ver}
+		l.afterUnlock = append(l.afterUnlock, func() { l.s.c.Propose(p) })
+	}
+	return l.early.spoiled
+}
+
+// acceptsEarly reports whether a message is from the head of this blank member. The mutex is held.
+func (l *linkMember) acceptsEarly(from placement.Member, m *wire.Message) bool {
+	return l.acceptsHandover(from, m) && l.m.Config().Blank.Has(l.self)
+}
+
+// receiveEarlyMarks stores a list that the head has sent to this blank member. With the first part of a
+// bucket's list, it also marks all of this member's own blocks of the bucket as missing.
+func (l *linkMember) receiveEarlyMarks(from placement.Member, m *wire.Message) {
+	marks, ok := parseMarks(m, 0)
+	first := m.Index == 1
+	l.lock()
+	if ok = ok && l.acceptsEarly(from, m); ok {
+		l.early.spoiled = l.early.spoiled || first && l.early.begun && l.early.heard.Has(m.Bucket)
+		l.early.heard.Add(m.Bucket)
+		ok = !l.startsOver()
+	}
+	l.unlockAndRun()
+	if !ok {
+		return
+	}
+	var own []brick.Mark
+	var err error
+	if first && len(l.store.History(l.id, m.Bucket).Ends) > 0 { // without history the bucket is empty
+		own, err = l.ownBlocks(m.Bucket, nil)
+	}
+	l.lock()
+	defer l.unlockAndRun()
+	if err != nil {
+		l.fail(err) // before the next message, so that no sync point is accepted
+	} else if l.acceptsEarly(from, m) {
+		l.addMissing(m.Bucket, append(marks, own...))
+	}
+}
+
+// answerRoom tells the head if this member's brick can take more marks. The question shows that the link is large, so copying begins.
+func (l *linkMember) answerRoom(from placement.Member, m *wire.Message) {
+	room := l.store.Stats().PendingMissing < pendingMarksMax
+	l.lock()
+	defer l.unlockAndRun()
+	if !l.acceptsEarly(from, m) || l.startsOver() {
+		return
+	}
+	if l.body = l.body[:0]; room {
+		l.sendEarly(from, codeHasRoom, 0, m.Index)
+	}
+	l.early.begun = true
+	l.backfill.wake()
+}
