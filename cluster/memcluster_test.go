@@ -68,44 +68,12 @@ func newMemCluster(t *testing.T, n int, scale float64) *memCluster {
 func newMemClusterWith(t *testing.T, n int, scale float64, edit func(i int, o *Options)) *memCluster {
 	t.Helper()
 	c := &memCluster{t: t, net: newMemNet(), began: time.Now().Add(-time.Hour)}
-	for i := range n {
-		name := fmt.Sprintf("n%d", i+1)
-		c.nodes = append(c.nodes, &memMachine{id: placement.NodeID(i + 1), dir: vfs.NewMemory(1 << 30), disk: vfs.NewMemory(1 << 30),
-			maps: pebblefs.NewCrashableMem(), rng: rand.New(rand.NewPCG(uint64(i), 41)), opt: Options{
-				Name: name, CacheBytes: 1 << 20, MemoryBytes: 64 << 20, Times: times.Default().Scale(scale),
-				Bricks: []BrickOptions{{Path: "/brick", Journal: 16 << 20, Capacity: 256 << 20}},
-				brick:  func(o *brick.Options) { o.SegmentBytes, o.DestageAge = 1<<20, 20*time.Millisecond },
-			}})
-		edit(i, &c.nodes[i].opt)
-		tune := c.nodes[i].opt.brick
-		c.nodes[i].opt.brick = func(o *brick.Options) {
-			if o.OnScan = c.checkScan; tune != nil {
-				tune(o)
-			}
-		}
-		for range c.nodes[i].opt.Bricks[1:] {
-			c.nodes[i].more = append(c.nodes[i].more, newMemDisk())
-		}
+	for range n {
+		c.addMachine(scale, edit)
 	}
 	c.start(0)
 	for i := 1; i < n; i++ {
-		type result struct {
-			a   JoinAnswer
-			err error
-		}
-		got := make(chan result, 1)
-		o := &c.nodes[i].opt
-		r := JoinRequest{Name: o.Name, Site: o.Site, Witness: o.Witness, Addresses: []string{o.Name + ":1"}, Portals: o.Portals,
-			Release: change.Release, Times: o.timesPermille()}
-		c.nodes[0].AddMember(r, func(a JoinAnswer, err error) { got <- result{a, err} })
-		x := <-got
-		if x.err != nil {
-			t.Fatal(x.err)
-		}
-		if err := SaveMembership(Env{FS: c.nodes[i].dir}, nil, x.a); err != nil {
-			t.Fatal(err)
-		}
-		c.start(i)
+		c.join(i)
 	}
 	t.Cleanup(func() {
 		for i := range c.nodes {
@@ -116,6 +84,41 @@ func newMemClusterWith(t *testing.T, n int, scale float64, edit func(i int, o *O
 	})
 	c.settled()
 	return c
+}
+
+// addMachine adds a machine whose node has never run.
+func (c *memCluster) addMachine(scale float64, edit func(i int, o *Options)) {
+	i := len(c.nodes)
+	m := &memMachine{id: placement.NodeID(i + 1), dir: vfs.NewMemory(1 << 30), disk: vfs.NewMemory(1 << 30),
+		maps: pebblefs.NewCrashableMem(), rng: rand.New(rand.NewPCG(uint64(i), 41)), opt: Options{
+			Name: fmt.Sprintf("n%d", i+1), CacheBytes: 1 << 20, MemoryBytes: 64 << 20, Times: times.Default().Scale(scale),
+			Bricks: []BrickOptions{{Path: "/brick", Journal: 16 << 20, Capacity: 256 << 20}},
+			brick:  func(o *brick.Options) { o.SegmentBytes, o.DestageAge = 1<<20, 20*time.Millisecond },
+		}}
+	edit(i, &m.opt)
+	tune := m.opt.brick
+	m.opt.brick = func(o *brick.Options) {
+		if o.OnScan = c.checkScan; tune != nil {
+			tune(o)
+		}
+	}
+	for range m.opt.Bricks[1:] {
+		m.more = append(m.more, newMemDisk())
+	}
+	c.nodes = append(c.nodes, m)
+}
+
+// join lets a new machine join the cluster of the first node, and starts it.
+func (c *memCluster) join(i int) {
+	c.t.Helper()
+	o, joined := &c.nodes[i].opt, make(chan error, 1)
+	r := JoinRequest{Name: o.Name, Site: o.Site, Witness: o.Witness, Addresses: []string{o.Name + ":1"}, Portals: o.Portals,
+		Release: change.Release, Times: o.timesPermille()}
+	var answer JoinAnswer
+	c.nodes[0].AddMember(r, func(a JoinAnswer, err error) { answer = a; joined <- err })
+	c.must(<-joined)
+	c.must(SaveMembership(Env{FS: c.nodes[i].dir}, nil, answer))
+	c.start(i)
 }
 
 func (c *memCluster) env(s *memMachine) Env {

@@ -3,19 +3,25 @@ package cluster
 import (
 	"bytes"
 	"errors"
+	"flag"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 	"time"
 
-	"petal/cluster/brick"
-	"petal/cluster/brick/hollow"
 	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
 	"petal/tools/testenv"
 )
+
+var dayGiB = flag.Int("daygib", 2048, "the GiB that the bricks of TestDayOfALargeCluster hold in make soak")
+
+// hostMiB is the part of each disk to which manyHosts writes.
+const hostMiB = placement.MaxLinks
 
 // manyHosts writes single blocks all over many disks, and remembers them.
 type manyHosts struct {
@@ -27,7 +33,7 @@ type manyHosts struct {
 }
 
 func (h *manyHosts) write() {
-	disk, mib := h.rng.IntN(h.disks), h.rng.IntN(placement.MaxLinks)
+	disk, mib := int(h.tag)%h.disks, h.rng.IntN(hostMiB)
 	h.tag++
 	if err := <-volumetest.Write(h.volume(disk%2, fmt.Sprint("d", disk)), uint64(mib)<<20, volumetest.Pattern(h.tag, placement.BlockSize), false); err != nil {
 		h.t.Errorf("writing disk %d at %d MiB: %v", disk, mib, err)
@@ -35,7 +41,7 @@ func (h *manyHosts) write() {
 	h.written[[2]int{disk, mib}] = h.tag
 }
 
-// during writes through the first two nodes while an event takes place, and then verifies all disks.
+// during writes to each disk every five seconds, through the first two nodes, while an event takes place, and then verifies all disks.
 func (h *manyHosts) during(name string, event func()) {
 	var host sync.WaitGroup
 	stop, began := make(chan struct{}), time.Now()
@@ -44,7 +50,7 @@ func (h *manyHosts) during(name string, event func()) {
 			select {
 			case <-stop:
 				return
-			case <-time.After(200 * time.Millisecond):
+			case <-time.After(5 * time.Second / time.Duration(h.disks)):
 				h.write()
 			}
 		}
@@ -68,47 +74,74 @@ func (h *manyHosts) during(name string, event func()) {
 	h.t.Logf("%s took %v; %d blocks are right", name, time.Since(began).Round(time.Second), len(h.written))
 }
 
-// await waits, in virtual time, until all links are complete and a condition holds.
-func (h *manyHosts) await(what string, holds func(*meta.State) bool) {
-	for began := time.Now(); !holds(h.nodes[0].State()) || !whole(h.nodes[0].State()); <-time.After(time.Second) {
-		if time.Since(began) > 20*time.Minute || h.t.Failed() {
-			h.t.Fatalf("it never happens that %s", what)
-		}
-	}
-}
-
-// TestPoolSurvivesFailures runs a cluster with so many bricks that it has a pool of placements.
-func TestPoolSurvivesFailures(t *testing.T) {
+// TestDayOfALargeCluster takes a cluster with a pool of placements through a day's events, while hosts write to all its disks. In make soak
+// the cluster has 96 bricks, 300 disks, and 2 TiB in its maps.
+func TestDayOfALargeCluster(t *testing.T) {
 	testenv.Long(t)
+	testenv.NoRace(t)
+	nodes, bricks, count, stored := 4, 8, 30, 1<<30
+	if testenv.Soaking() {
+		nodes, bricks, count, stored = 8, 12, 300, *dayGiB<<30
+	}
 	virtual(t, func(t *testing.T) {
-		const nodes, bricks, disks = 4, 8, 30
-		c := newMemClusterWith(t, nodes, 1, func(_ int, o *Options) {
-			o.Bricks = nil
-			for i := range bricks {
-				o.Bricks = append(o.Bricks, BrickOptions{Path: fmt.Sprint("/brick", i), Journal: 4 << 20})
-			}
-			o.brick = func(o *brick.Options) { o.FS, o.SegmentBytes = hollow.FS(o.FS, 16e12), 512<<10 }
-		})
-		h := &manyHosts{memCluster: c, disks: disks, rng: rand.New(rand.NewPCG(1, 2)), written: map[[2]int]uint64{}}
-		for i := range disks {
-			_, err := c.nodes[0].CreateDisk(t.Context(), DiskSpec{Name: fmt.Sprint("d", i), Size: 1 << 40, BlockSize: 4096})
+		drives := func(_ int, o *Options) { hollowBricks(o, bricks, 4<<20) }
+		c := newMemClusterWith(t, nodes, 1, drives)
+		h := &manyHosts{memCluster: c, disks: count, rng: rand.New(rand.NewPCG(1, 2)), written: map[[2]int]uint64{}}
+		var names []string
+		for i := range count {
+			names = append(names, fmt.Sprint("d", i))
+			_, err := c.nodes[0].CreateDisk(t.Context(), DiskSpec{Name: names[i], Size: 1 << 40, BlockSize: 4096})
 			c.must(err)
 		}
 		if c.whole(0); len(c.nodes[0].State().GMaps()) < 2 {
 			t.Fatal("the cluster has no pool")
 		}
-		for range 1000 {
-			h.write()
-		}
+		chunks := stored/placement.ChunkSize/2/count + 1
+		c.inflateDisks(hostMiB<<20/placement.ChunkSize, chunks, 1, names...)
+		last := nodes - 1
+		h.during("hourly snapshots that expire", func() {
+			for hour := range 3 {
+				for _, name := range names {
+					_, err := c.nodes[0].Snapshots().Take(t.Context(), []CutDisk{{Disk: name, Snapshot: fmt.Sprint("h", hour)}}, nil)
+					if c.must(err); hour == 2 {
+						c.must(c.nodes[0].Snapshots().Delete(t.Context(), name, "h0"))
+					}
+				}
+				<-time.After(5 * time.Second)
+			}
+			c.reach(func(s *meta.State) bool {
+				return !slices.ContainsFunc(s.Families(), func(f *disks.Family) bool { return len(slices.Collect(f.Epochs())) > 3 })
+			})
+		})
 		h.during("the loss of a drive", func() {
 			c.nodes[2].more[0].disk.Stop(errors.New("the drive has failed"))
-			h.await("the drive is replaced", func(s *meta.State) bool { return len(s.PartsOn(3, 1)) == 0 })
+			c.reach(func(s *meta.State) bool { return len(s.PartsOn(3, 1)) == 0 })
 		})
 		h.during("a power failure of a node", func() {
-			c.kill(3)
-			c.without(3)
-			c.start(3)
-			h.await("the node has caught up", func(*meta.State) bool { return true })
+			c.kill(last)
+			c.without(last)
+			c.start(last)
+			c.reach(func(*meta.State) bool { return true })
 		})
+		h.during("a dead node and a new one", func() {
+			c.kill(last)
+			c.without(last)
+			c.addMachine(1, drives)
+			c.join(nodes)
+			c.reach(func(s *meta.State) bool {
+				return len(s.PartsOf(c.nodes[last].id)) == 0 && len(s.PartsOf(c.nodes[nodes].id)) > 0
+			})
+		})
+		for _, name := range names[:3] { // a chunk that a move has lost would read as zeros too, so it must be mapped
+			found := 0
+			for v, at := c.volume(0, name), placement.Chunk(hostMiB<<20/placement.ChunkSize); uint64(at)*placement.ChunkSize < v.Size(); {
+				some, next, err := v.Changed(0, at)
+				c.must(err)
+				at, found = next, found+len(some)
+			}
+			if found != chunks {
+				t.Errorf("disk %s has %d of its %d hollow chunks", name, found, chunks)
+			}
+		}
 	})
 }

@@ -53,8 +53,17 @@ func newHollowCluster(t *testing.T, nodes, bricks int, links uint32) *hollowClus
 	return newHollowClusterWith(t, "mirror", nodes, bricks, links)
 }
 
-// hollowColdAfter is the interval at which a hollowCluster seals.
-const hollowColdAfter = 30 * time.Second
+// A hollowCluster seals at the interval hollowColdAfter, and keeps its trash for hollowTrash.
+const hollowColdAfter, hollowTrash = 30 * time.Second, time.Hour
+
+// hollowBricks gives a node n bricks of 16 TB.
+func hollowBricks(o *Options, n int, journal int64) {
+	o.Bricks = nil
+	for i := range n {
+		o.Bricks = append(o.Bricks, BrickOptions{Path: fmt.Sprint("/brick", i), Journal: journal})
+	}
+	o.brick = func(o *brick.Options) { o.FS, o.SegmentBytes = hollow.FS(o.FS, 16e12), journal/8 }
+}
 
 func newHollowClusterWith(t *testing.T, scheme string, nodes, bricks int, links uint32) *hollowCluster {
 	journal := int64(4 << 20)
@@ -62,11 +71,8 @@ func newHollowClusterWith(t *testing.T, scheme string, nodes, bricks int, links 
 		journal = 256 << 20
 	}
 	c := &hollowCluster{memCluster: newMemClusterWith(t, nodes, 1, func(_ int, o *Options) {
-		o.Bricks, o.ColdAfter = nil, hollowColdAfter
-		for i := range bricks {
-			o.Bricks = append(o.Bricks, BrickOptions{Path: fmt.Sprint("/brick", i), Journal: journal})
-		}
-		o.brick = func(o *brick.Options) { o.FS, o.SegmentBytes = hollow.FS(o.FS, 16e12), journal/8 }
+		hollowBricks(o, bricks, journal)
+		o.ColdAfter, o.InitialTrash = hollowColdAfter, hollowTrash
 	})}
 	c.load = newLoadOn(c.memCluster, links)
 	c.must(c.nodes[0].Submit(t.Context(), &metapb.CreateDisk{Id: []byte{15: 2}, Name: "big", Size: 1 << 50, BlockSize: 4096, Links: links, Scheme: scheme}))
@@ -75,15 +81,23 @@ func newHollowClusterWith(t *testing.T, scheme string, nodes, bricks int, links 
 }
 
 // inflate stops all nodes, gives the current epoch of the disk "big" n chunks at the given distance, and starts the nodes again.
-func (c *hollowCluster) inflate(n, stride int) {
-	s := c.nodes[0].State()
-	d := s.Disk("big")
-	g := s.GMap(s.Family(d.Family).GMap)
-	on := map[placement.Brick][]placement.Key{}
-	for i := range n {
-		k := placement.Key{Family: d.Family, Node: d.Epoch, Chunk: placement.Chunk(i * stride)}
-		for _, b := range s.LinkBricks(g.LinkOf(placement.BucketOf(k.Family, k.Chunk))) {
-			on[b] = append(on[b], k)
+func (c *hollowCluster) inflate(n, stride int) { c.inflateDisks(0, n, stride, "big") }
+
+// inflateDisks is like hollowCluster.inflate for any disks, and begins at the chunk "first".
+func (c *memCluster) inflateDisks(first, n, stride int, names ...string) {
+	s, on := c.nodes[0].State(), map[placement.Brick][]placement.Key{}
+	for _, name := range names {
+		d := s.Disk(name)
+		g := s.GMap(s.Family(d.Family).GMap)
+		var bricks [][]placement.Brick
+		for _, id := range s.LinksIn(g.ID) {
+			bricks = append(bricks, s.LinkBricks(id))
+		}
+		for i := range n {
+			k := placement.Key{Family: d.Family, Node: d.Epoch, Chunk: placement.Chunk(first + i*stride)}
+			for _, b := range bricks[g.Position(placement.BucketOf(k.Family, k.Chunk))] {
+				on[b] = append(on[b], k)
+			}
 		}
 	}
 	for i := range c.nodes {
@@ -101,19 +115,38 @@ func (c *hollowCluster) inflate(n, stride int) {
 	c.whole(0)
 }
 
-// steps returns the number of steps that scans of all maps take while f runs.
-func (c *hollowCluster) steps(f func()) float64 {
-	sum := func() (n uint64) {
+// steps returns the number of steps that scans of all maps take while f runs. Each node may restart once in that time.
+func (c *hollowCluster) steps(f func()) (n float64) {
+	counted := map[*brick.Brick]bool{}
+	open := func() (all []*brick.Brick) {
 		for _, m := range c.nodes {
-			for _, b := range m.storage.Load().bricks {
-				n += b.Stats().MapSteps
+			if m.Node != nil {
+				all = append(all, m.openBricks()...)
 			}
 		}
-		return n
+		return all
 	}
-	before := sum()
+	first := open()
+	for _, b := range first {
+		n -= float64(b.Stats().MapSteps)
+	}
 	f()
-	return float64(sum() - before)
+	for _, b := range append(first, open()...) {
+		if !counted[b] {
+			n, counted[b] = n+float64(b.Stats().MapSteps), true
+		}
+	}
+	return n
+}
+
+// openBricks returns the bricks of a running node that could be opened.
+func (m *memMachine) openBricks() (all []*brick.Brick) {
+	for _, b := range m.storage.Load().bricks {
+		if b.Brick != nil {
+			all = append(all, b.Brick)
+		}
+	}
+	return all
 }
 
 func (c *hollowCluster) snapshot(name string) {
