@@ -20,8 +20,8 @@ import (
 
 // rewrite flattens a clone or changes the scheme, the classes or the home of a disk, if c asks for that. It starts a copy
 // of the disk and its snapshots. When the copy is complete, it replaces their data. Asking for the scheme that the disk
-// already has normally does nothing. But if an earlier change left some snapshots in an old scheme, rewrite
-// starts a copy that converts them.
+// already has normally does nothing. But rewrite starts a copy if an earlier change left some snapshots in an old scheme, or
+// if the disk should be spread over more links.
 func (a diskService) rewrite(ctx context.Context, d *disks.Disk, c api.DiskChange) (err error) {
 	s := a.node.State()
 	_, clone := originOf(s, d)
@@ -51,6 +51,7 @@ func (a diskService) rewrite(ctx context.Context, d *disks.Disk, c api.DiskChang
 	switch {
 	case scheme != g.Scheme.String() || classes != g.Classes || to.Home != g.Home:
 	case !d.Replica && s.CopyOf(d.ID) == nil && len(moving) > 0 && moving[0].Family != d.Family:
+	case c.Scheme != nil && slices.ContainsFunc(s.DisksToSpread(), func(x *disks.Disk) bool { return x.ID == d.ID }):
 	case !c.Flatten:
 		return nil
 	}

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"path/filepath"
 	"testing"
@@ -13,11 +14,16 @@ import (
 )
 
 // loneNode opens a node that runs alone, and closes it when the test ends.
-func loneNode(t *testing.T) *cluster.Node {
+func loneNode(t *testing.T) *cluster.Node { return nodeWithBricks(t, 1) }
+
+func nodeWithBricks(t *testing.T, n int) *cluster.Node {
 	dir := t.TempDir()
-	brick := cluster.BrickOptions{Path: filepath.Join(dir, "brick"), Journal: 64 << 20, Segment: 4 << 20, Capacity: 256 << 20}
+	var bricks []cluster.BrickOptions
+	for i := range n {
+		bricks = append(bricks, cluster.BrickOptions{Path: filepath.Join(dir, fmt.Sprint("brick", i)), Journal: 64 << 20, Segment: 4 << 20, Capacity: 256 << 20})
+	}
 	node, err := cluster.Open(cluster.Options{Dir: filepath.Join(dir, "node"), Name: "n1", CacheBytes: 4 << 20,
-		Times: times.Default().Scale(15), Bricks: []cluster.BrickOptions{brick}})
+		Times: times.Default().Scale(15), Bricks: bricks})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,8 +32,10 @@ func loneNode(t *testing.T) *cluster.Node {
 }
 
 // loneService returns the operations of a lone node.
-func loneService(t *testing.T) *core {
-	node, log := loneNode(t), slog.New(slog.DiscardHandler)
+func loneService(t *testing.T) *core { return serviceOf(t, loneNode(t)) }
+
+func serviceOf(t *testing.T, node *cluster.Node) *core {
+	log := slog.New(slog.DiscardHandler)
 	exports := export.New(export.Config{Node: node, Log: log})
 	t.Cleanup(exports.Server().Close)
 	conf := config.Default(t.TempDir())

@@ -1,8 +1,11 @@
 package admin
 
 import (
+	"cmp"
+	"fmt"
 	"testing"
 
+	"petal/appliance/api"
 	"petal/cluster/meta"
 	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
@@ -41,5 +44,27 @@ func TestIsMoving(t *testing.T) {
 	got := [...]bool{isMoving(s, ""), isMoving(grown, ""), isMoving(fixed, ""), isMoving(begun, ""), isMoving(begun, "ssd")}
 	if want := [...]bool{false, true, false, true, false}; got != want {
 		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+// TestSameSchemeSpreads checks that asking for a disk's own scheme moves it to other links, but only as long as that is of use.
+func TestSameSchemeSpreads(t *testing.T) {
+	a := serviceOf(t, nodeWithBricks(t, 8))
+	for i := range byte(2) { // as petal 0.3 creates them
+		old := &metapb.CreateDisk{Id: []byte{15: i + 1}, Name: fmt.Sprint("d", i), Size: 8 << 20 >> i, BlockSize: 4096, Links: a.node.State().NewLinks()}
+		if err := a.node.Submit(t.Context(), old); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, name := range []string{"d1", "d0"} {
+		s := a.node.State()
+		d := s.Disk(name)
+		if err := (diskService{a}).rewrite(t.Context(), d, api.DiskChange{Scheme: new("stripe")}); err != nil {
+			t.Fatal(err)
+		}
+		now := a.node.State()
+		if moves := gmapOf(now, cmp.Or(now.CopyOf(d.ID), now.DiskByID(d.ID))).ID != gmapOf(s, d).ID; moves != (name == "d0") {
+			t.Errorf("disk %s moves: %t", name, moves)
+		}
 	}
 }

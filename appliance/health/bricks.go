@@ -7,6 +7,7 @@ import (
 	"petal/appliance/api"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
@@ -117,6 +118,17 @@ func addDrive(node string) api.Fix {
 // BrickAddCommand returns the command that adds a drive to a class.
 func BrickAddCommand(s *meta.State, class placement.Class) string {
 	return ofClass(s, class, addDrive("")).Command
+}
+
+// spreadDisks returns the fix that evens out the bricks of a class, if any disk in the result of DisksToSpread has that class.
+func spreadDisks(s *meta.State, all []*disks.Disk, class placement.Class) []api.Fix {
+	gmapOf := func(d *disks.Disk) *placement.GMap { return s.GMap(s.Family(d.Family).GMap) }
+	some := slices.DeleteFunc(slices.Clone(all), func(d *disks.Disk) bool { return gmapOf(d).Classes.Shards != class })
+	if len(some) == 0 {
+		return nil
+	}
+	return []api.Fix{fix(fmt.Sprintf("the drives fill unevenly, because older disks share too few links: move %s to new links while in use, "+
+		"beginning with the largest", phrase.Count(len(some), "disk")), fmt.Sprintf("petal disk set %s --scheme %s", some[0].Name, gmapOf(some[0]).Scheme))}
 }
 
 // freeSpace returns the fix for a brick that is running out of space.

@@ -1,10 +1,14 @@
 package health
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
+	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/metatest"
 )
 
 func TestSessionsNearLimit(t *testing.T) {
@@ -38,5 +42,21 @@ func TestMemoryNearLimit(t *testing.T) {
 		if c.checkMemory(); len(c.found) != want {
 			t.Errorf("%+v: the conditions are %v", room, c.found)
 		}
+	}
+}
+
+// TestFillingBrickNamesDiskToSpread checks the first fix for a cluster whose disks are from petal 0.3.
+func TestFillingBrickNamesDiskToSpread(t *testing.T) {
+	s := metatest.Large(t, 3, 12, 16)
+	for i := range 4 {
+		old := metatest.PooledDisk(s, i, "mirror", uint64(i+1)<<40)
+		old.GetCreateDisk().PerBrick = 0
+		s = metatest.With(t, s, old)
+	}
+	s = metatest.With(t, s, meta.Command(&metapb.BrickSpace{Node: 1, Incarnation: 1, FullPercent: 80}))
+	all := Problems(s, Facts{Self: 1, Cluster: working})
+	at := slices.IndexFunc(all, func(p api.Condition) bool { return p.Code == string(brickFilling) })
+	if at < 0 || all[at].Fixes[0].Command != "petal disk set d3 --scheme mirror" {
+		t.Errorf("the conditions are %+v", all)
 	}
 }

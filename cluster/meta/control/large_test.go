@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -76,6 +77,46 @@ func TestUsableCapacity(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// TestOldDisksAreSpread converts the disks of petal 0.3, which all share one placement, in the order of their names.
+func TestOldDisksAreSpread(t *testing.T) {
+	testenv.NoRace(t)
+	for _, shape := range testenv.Scale([][2]int{{8, 12}}, [][2]int{{3, 12}, {8, 12}, {10, 12}, {10, 24}}) {
+		s, rng, written := Large(t, shape[0], shape[1], 16), rand.New(rand.NewPCG(1, 0)), map[string]float64{}
+		for i := range 300 {
+			size := uint64(100*math.Pow(100, rng.Float64())) << 30
+			old := PooledDisk(s, i, "mirror", size)
+			old.GetCreateDisk().PerBrick = 0
+			s, written[fmt.Sprint("d", i)] = With(t, s, old), float64(size)*(0.2+0.8*rng.Float64())
+		}
+		usable := func() float64 {
+			c := filledCluster{s, map[uint32]float64{}}
+			for name, bytes := range written {
+				d := cmp.Or(s.CopyOf(s.Disk(name).ID), s.Disk(name))
+				g := s.GMap(s.Family(d.Family).GMap)
+				c.data[g.ID] += bytes / float64(g.NumLinks)
+			}
+			return c.usable(rooms(s, 0), plan(s, rooms(s, 0)))
+		}
+		before, moved := usable(), 0
+		for i, d := range s.Disks() {
+			if slices.Contains(s.DisksToSpread(), d) {
+				cmd := PooledDisk(s, 1000+i, "mirror", 0)
+				c := cmd.GetCreateDisk()
+				c.FromDisk, c.Copy, c.Replaces = d.Name, true, true
+				s, moved = With(t, s, cmd), moved+1
+			}
+		}
+		after := usable()
+		t.Logf("%d nodes with %d drives: %.1f %%, and %.1f %% after %d conversions", shape[0], shape[1], before, after, moved)
+		if left := len(s.DisksToSpread()); after < 93 || left > 0 {
+			t.Errorf("that is too little, or %d disks are left", left)
+		}
+	}
+	if n := len(fill(t, Large(t, 8, 12, 16), "mirror", 1).DisksToSpread()); n > 0 {
+		t.Errorf("%d new disks should be spread", n)
 	}
 }
 

@@ -121,6 +121,35 @@ func (s *Catalog) loads() map[uint32]uint64 {
 	return loads
 }
 
+// DisksToSpread returns the disks that would fill the bricks more evenly if they were converted to their own scheme, largest first. A
+// conversion gives a disk the least loaded placement of its pool. The result has the disks that a placement can spare if it has a quarter
+// more than its fair load. That is typical of disks from the time when the cluster had fewer drives. It omits disks that cannot be
+// converted, and those that share data with a clone.
+func (s *Catalog) DisksToSpread() (out []*Disk) {
+	loads, users := s.loads(), map[placement.Family]int{}
+	all := s.AllDisks()
+	for _, d := range all {
+		if users[d.Family]++; s.replacement(d.ID) != nil {
+			loads[s.families.Get(d.Family).GMap] -= d.Size >> 20
+		}
+	}
+	spare := map[uint32]uint64{}
+	for _, g := range s.GMaps() {
+		if fair, pooled := s.FairLoad(g, loads); pooled && loads[g.ID] > fair+fair/4 {
+			spare[g.ID] = loads[g.ID] - fair
+		}
+	}
+	slices.SortStableFunc(all, func(a, b *Disk) int { return cmp.Compare(b.Size, a.Size) })
+	for _, d := range all {
+		g, size := s.families.Get(d.Family).GMap, max(d.Size>>20, 1)
+		busy := d.Copy != nil || s.CopyOf(d.ID) != nil || d.Replica || d.Trash != nil || IsPart(d.Name) || !d.LostSince.IsZero()
+		if size <= spare[g] && users[d.Family] == 1 && !busy {
+			out, spare[g] = append(out, d), spare[g]-size
+		}
+	}
+	return out
+}
+
 // newFamily allocates a family number. In a uniform placement, each link holds runs of consecutive chunks,
 // and the family number determines where those runs begin. newFamily skips numbers until the family's first
 // chunk is at the start of a run. An aligned SCSI command then goes to a single head.

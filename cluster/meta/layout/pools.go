@@ -52,7 +52,7 @@ func (s *Layout) pool(kind placement.Scheme, classes placement.Classes) []*place
 // chooseInPool returns the placement of a pool that has the least load for each link, among those that are usable. It returns
 // nil if none is usable, or if the pool has fewer links than wanted and the cluster can take another placement.
 func (s *Layout) chooseInPool(pool []*placement.GMap, wanted int, usable func(*placement.GMap) bool, loads map[uint32]uint64) *placement.GMap {
-	if countLinks(pool) < wanted && s.linksInUse()+placement.MaxLinks <= enoughLinks {
+	if countLinks(pool) < wanted && s.takesPlacement() {
 		return nil
 	}
 	load := func(g *placement.GMap) uint64 { return loads[g.ID] / uint64(g.NumLinks) }
@@ -61,6 +61,28 @@ func (s *Layout) chooseInPool(pool []*placement.GMap, wanted int, usable func(*p
 		return pool[at]
 	}
 	return nil
+}
+
+// takesPlacement reports whether the cluster has room for the links of another placement of a pool.
+func (s *Layout) takesPlacement() bool { return s.linksInUse()+placement.MaxLinks <= enoughLinks }
+
+// FairLoad returns the load that a placement would have if the disks of its scheme and classes were divided evenly among the links of a
+// complete pool. The loads are in any unit. It returns false if new disks of that kind get no pool.
+func (s *Layout) FairLoad(g *placement.GMap, loads map[uint32]uint64) (uint64, bool) {
+	wanted := linksWanted(g.Scheme, g.Classes.Shards, NodesWith(s.DataNodes(), g.Classes.Shards), LinksPerBrick)
+	if g.Home != 0 || !s.Supports(change.Pools) || wanted <= int(s.NewLinks()) {
+		return 0, false
+	}
+	links, all := 0, uint64(0)
+	for _, x := range s.GMaps() {
+		if spreads(x, g.Scheme, g.Classes) {
+			links, all = links+x.NumLinks, all+loads[x.ID]
+		}
+	}
+	if links < wanted && s.takesPlacement() {
+		links += (wanted - links + placement.MaxLinks - 1) / placement.MaxLinks * placement.MaxLinks
+	}
+	return all / uint64(links) * uint64(g.NumLinks), true
 }
 
 func countLinks(gmaps []*placement.GMap) (links int) {
