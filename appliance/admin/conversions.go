@@ -51,7 +51,7 @@ func (a diskService) rewrite(ctx context.Context, d *disks.Disk, c api.DiskChang
 	switch {
 	case scheme != g.Scheme.String() || classes != g.Classes || to.Home != g.Home:
 	case !d.Replica && s.CopyOf(d.ID) == nil && len(moving) > 0 && moving[0].Family != d.Family:
-	case c.Scheme != nil && slices.ContainsFunc(s.DisksToSpread(), func(x *disks.Disk) bool { return x.ID == d.ID }):
+	case c.Scheme != nil && slices.ContainsFunc(s.DisksToSpread(time.Now()), func(x *disks.Disk) bool { return x.ID == d.ID }):
 	case !c.Flatten:
 		return nil
 	}

@@ -8,6 +8,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/phrase"
 	"petal/placement"
 )
@@ -120,15 +121,17 @@ func BrickAddCommand(s *meta.State, class placement.Class) string {
 	return ofClass(s, class, addDrive("")).Command
 }
 
-// spreadDisks returns the fix that evens out the bricks of a class, if any disk in the result of DisksToSpread has that class.
-func spreadDisks(s *meta.State, all []*disks.Disk, class placement.Class) []api.Fix {
+// spreadDisks returns the fix that relieves a brick, if any disk in the result of DisksToSpread has its class. There is none for a brick
+// that is so full that copies wait.
+func spreadDisks(s *meta.State, all []*disks.Disk, b layout.Brick) []api.Fix {
 	gmapOf := func(d *disks.Disk) *placement.GMap { return s.GMap(s.Family(d.Family).GMap) }
-	some := slices.DeleteFunc(slices.Clone(all), func(d *disks.Disk) bool { return gmapOf(d).Classes.Shards != class })
-	if len(some) == 0 {
+	some := slices.DeleteFunc(slices.Clone(all), func(d *disks.Disk) bool { return gmapOf(d).Classes.Shards != b.Class })
+	if len(some) == 0 || b.Full >= layout.FullPercent {
 		return nil
 	}
-	return []api.Fix{fix(fmt.Sprintf("the drives fill unevenly, because older disks share too few links: move %s to new links while in use, "+
-		"beginning with the largest", phrase.Count(len(some), "disk")), fmt.Sprintf("petal disk set %s --scheme %s", some[0].Name, gmapOf(some[0]).Scheme))}
+	// The command is no Fix.Command, because the dashboard's form would find that it changes nothing.
+	return []api.Fix{fix(fmt.Sprintf("older disks share too few links, so the drives fill unevenly: move %s to new links while in use, "+
+		"beginning with `petal disk set %s --scheme %s`", phrase.Count(len(some), "disk"), some[0].Name, gmapOf(some[0]).Scheme), "")}
 }
 
 // freeSpace returns the fix for a brick that is running out of space.

@@ -56,7 +56,7 @@ func TestFillingBrickNamesDiskToSpread(t *testing.T) {
 	s = metatest.With(t, s, meta.Command(&metapb.BrickSpace{Node: 1, Incarnation: 1, FullPercent: 80}))
 	all := Problems(s, Facts{Self: 1, Cluster: working})
 	at := slices.IndexFunc(all, func(p api.Condition) bool { return p.Code == string(brickFilling) })
-	if at < 0 || all[at].Fixes[0].Command != "petal disk set d3 --scheme mirror" {
+	if at < 0 || !strings.Contains(all[at].Fixes[0].Description, "`petal disk set d3 --scheme mirror`") {
 		t.Errorf("the conditions are %+v", all)
 	}
 }

@@ -206,14 +206,14 @@ func (c *checker) checkLoss() {
 }
 
 func (c *checker) checkSpace() {
-	toSpread := sync.OnceValue(c.s.DisksToSpread)
+	toSpread := sync.OnceValue(func() []*disks.Disk { return c.s.DisksToSpread(c.Now) })
 	for _, node := range c.s.Nodes() {
 		for _, b := range node.AllBricks() {
 			if b.Full > 0 {
 				name := brickName(node, b.Number) + classNote(c.s, node.ID, b.Number)
 				c.add(brickFilling, brickSubject(c.s, node, b.Number), fmt.Sprintf("%s is more than %d%% full: when it is full, writes that need "+
 					"new space will fail on all disks with data there (%s)", name, b.Full, c.s.DisksOn(c.s.PartsOn(node.ID, b.Number))),
-					append(spreadDisks(c.s, toSpread(), b.Class), freeSpace(c.s, node.ID, b.Number), largerDrive(node.Name, b.Path))...)
+					append(spreadDisks(c.s, toSpread(), b), freeSpace(c.s, node.ID, b.Number), largerDrive(node.Name, b.Path))...)
 			}
 		}
 	}

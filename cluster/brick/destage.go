@@ -56,8 +56,10 @@ type destager struct {
 	value   []byte
 	refs    cache.Refs             // scratch space for cached
 	chosen  map[placement.Key]bool // the chunks that are in the batch
-	moves   []*pendingRecord       // the moves that chooseChunks has found
-	done    []*pendingRecord       // the records of the batch
+
+	unmarking map[memberKey]unmarking
+	moves     []*pendingRecord // the moves that chooseChunks has found
+	done      []*pendingRecord // the records of the batch
 
 	starved starvation
 	waits   journalWaits

@@ -3,6 +3,7 @@ package brick
 import (
 	"encoding/binary"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 
@@ -12,15 +13,19 @@ import (
 	"petal/placement"
 )
 
-// Links returns the links for which BucketProgress reports at least one bucket.
+// Links returns the links that have missing blocks, or for which BucketProgress reports at least one bucket.
 func (b *Brick) Links() (known []LinkID) {
 	b.progress.mu.Lock()
 	for id := range b.progress.links {
 		known = append(known, id)
 	}
 	b.progress.mu.Unlock()
-	return slices.DeleteFunc(known, func(id LinkID) bool {
-		none := true
+	b.usageMu.Lock()
+	known = slices.AppendSeq(known, maps.Keys(b.missingBlocks))
+	b.usageMu.Unlock()
+	slices.SortFunc(known, LinkID.Compare)
+	return slices.DeleteFunc(slices.Compact(known), func(id LinkID) bool {
+		none := b.MissingCount(id) <= 0
 		b.BucketProgress(id, func(placement.Bucket, Progress) { none = false })
 		return none
 	})

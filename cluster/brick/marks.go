@@ -2,6 +2,7 @@ package brick
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"petal/cluster/brick/defect"
 	"petal/placement"
@@ -55,21 +56,36 @@ func (b *Brick) MarkCount(link LinkID, m placement.Member) (n int64) {
 	return n + b.markedChunks[space]
 }
 
-// destageDropMarks removes marks from the map, in a separate batch.
+// unmarking is the progress of the removal of a member's void marks from the map.
+type unmarking struct {
+	void uint64 // the version below which marks are removed
+	next []byte // the key at which the next piece begins
+}
+
+// destageDropMarks removes a piece of the void marks from the map, in a separate batch, and journals a record for the next piece.
+// Marks that a crash leaves behind stay void, and the next DropMarks removes them.
 func (b *Brick) destageDropMarks(p *pendingRecord) error {
 	batch := b.pmap.DB.NewBatch()
 	defer batch.Close()
 	less := map[memberKey]int64{}
 	for s := p.excluded; s != 0; s = s.Without(s.First()) {
 		space := memberKey{p.progress.link, s.First()}
-		void := b.progress.voidAt(space)
+		void, prefix := b.progress.voidAt(space), space.key(keyMarks)
 		if err := batch.Set(space.key(keyVoidMarks), binary.LittleEndian.AppendUint64(nil, void), nil); err != nil {
 			return err
 		}
-		prefix := space.key(keyMarks)
-		err := b.pmap.ScanRaw(prefix, keyAfter(prefix), func(k, v []byte) error {
+		from, n := prefix, 0
+		if x, ok := b.destager.unmarking[space]; ok && x.void == void {
+			from = x.next
+		}
+		delete(b.destager.unmarking, space)
+		err := b.pmap.ScanRaw(from, keyAfter(prefix), func(k, v []byte) error {
 			if len(k) != marksKeySize {
 				return defect.Corrupt("map", "has a malformed stale index key %x", k)
+			}
+			if n++; n > pieceEntries {
+				from = slices.Clone(k)
+				return errStop
 			}
 			_, _, ver, err := parseStale(k[marksKeySize-chunkSuffixSize:], v)
 			if err != nil || ver >= void {
@@ -78,7 +94,13 @@ func (b *Brick) destageDropMarks(p *pendingRecord) error {
 			less[space]--
 			return batch.Delete(k, nil)
 		})
-		if err != nil {
+		if err == errStop {
+			if b.destager.unmarking == nil {
+				b.destager.unmarking = map[memberKey]unmarking{}
+			}
+			b.destager.unmarking[space] = unmarking{void, from}
+			defer b.DropMarks(space.link, space.member, void, func(error) {})
+		} else if err != nil {
 			return err
 		}
 	}

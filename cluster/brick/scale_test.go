@@ -1,9 +1,14 @@
 package brick
 
 import (
+	"errors"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"testing"
+	"time"
+
+	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"petal/cluster/brick/hollow"
 	"petal/cluster/brick/pmap"
@@ -116,6 +121,55 @@ func TestDropInPieces(t *testing.T) {
 		t.Errorf("%d marks are listed: %v", len(marks), err)
 	}
 	g.must(g.compareLists())
+}
+
+// TestMarksAreDroppedInPieces drops 2,000 marks, among which some of a later version must stay.
+func TestMarksAreDroppedInPieces(t *testing.T) {
+	const piece = 100
+	withPieces(t, piece)
+	g, link := newHollowRig(t, 1, 1), LinkID{GMap: 1}
+	for c := range placement.Chunk(2000) {
+		g.AddMarks(link, 2, []Mark{{Bucket: 7, Key: placement.Key{Family: 2, Node: 1, Chunk: c}, Mask: 3}}, 1+uint64(c%4/3), g.must)
+	}
+	g.destage(1000)
+	g.DropMarks(link, 1, 2, g.must)
+	most := g.destage(1000)
+	marks, err := g.Marks(link, 1, 7, placement.Key{}, make([]Mark, 0, 2000))
+	if count := g.MarkCount(link, 1); err != nil || most > 2*piece || count != 500 || len(marks) != 500 {
+		t.Errorf("the longest batch took %d steps; %d marks are counted and %d listed: %v", most, count, len(marks), err)
+	}
+}
+
+// TestDropFigures measures the memory that the deletion of a disk takes at two sizes, on a real file system.
+func TestDropFigures(t *testing.T) {
+	testenv.Long(t)
+	testenv.NoRace(t)
+	heap := func() int64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	for _, chunks := range []int{320_000, 3_200_000} {
+		o := realOptions(t)
+		o.FS, o.CapacityBytes, o.Manual = hollow.FS(o.FS, 16e12), 0, false
+		g := &hollowRig{t: t}
+		g.must(Create(o, testID))
+		g.must(hollow.Inflate(o.FS, pebblefs.Default, o.Path, func(yield func(placement.Key) bool) {
+			for i := 0; i < chunks && yield(placement.Key{Family: 1, Node: 1, Chunk: placement.Chunk(i)}); i++ {
+			}
+		}))
+		g.Brick = reopen(t, o)
+		before, most, over := heap(), int64(0), make(chan error, 1)
+		g.DropFamily(1, func(err error) { over <- err })
+		for sample := time.Tick(50 * time.Millisecond); len(over) == 0; <-sample {
+			most = max(most, heap()-before)
+		}
+		g.must(errors.Join(<-over, g.Close()))
+		if t.Logf("deleting %d GiB took %d MiB", chunks*placement.ChunkSize>>30, most>>20); most > 64<<20 {
+			t.Error("that is too much")
+		}
+	}
 }
 
 // TestDropSurvivesCrashes checks that a drop continues by itself if its record is replayed, and that a drop which was reported as

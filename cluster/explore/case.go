@@ -21,7 +21,7 @@ type Case struct {
 	Barrier bool // the I_T nexus of write 0 is preempted at some point
 	Trust   bool // heads use the resync bound even with three copies
 	Leaps   bool // a node may apply several commands at once, as from a raft snapshot
-	Early   bool // a blank member gets marks, and copies blocks, before its sync points
+	Early   bool // a member gets marks before its sync points, and copies the blocks if it is blank
 	Start   Start
 	Fault   link.Fault
 	Broken  Broken
@@ -100,6 +100,7 @@ const (
 	BlankOnce                                 // a new link version clears a member's blank flag
 	FillOutdated                              // a blank member stores a block that it requested before the block's last mark
 	ListOnce                                  // a head does not list a block again that was written after its early mark
+	ListInDoubt                               // a member with old data gets the early mark of a write that is not committed
 	ListAcrossBreaks                          // a head relies on early marks that it sent before the connection broke
 )
 

@@ -7,7 +7,7 @@
 //	run      performs a machine's effects on the world                   run.go, net.go
 //	moves    the events that may happen next                             moves.go, describe.go
 //	members  nodes that join and leave the link                          members.go
-//	early    marks and copies before a blank member's sync points        early.go
+//	early    marks and copies before a member's sync points              early.go
 //	monitor  the register states that explain the answers so far         monitor.go
 //	start    the initial states                                          start.go
 //	search   breadth first, so a violation gets its shortest trace       search.go
@@ -43,6 +43,9 @@
 //	rejoin-fill             R9, 1 block fetched, 1 fence               68,316    213,719   44
 //	rejoin-buckets          R9, 2 buckets, 1 disconnect                 8,698     24,036   38
 //	rejoin-rot              R9, 1 crash that loses the last record    181,976    601,818   44
+//	rejoin-early            R9, early marks, 1 disconnect              19,412     50,527   39
+//	source-down-early       the same, the head misses blocks, 1 crash   1,746      3,208   27
+//	tail-early              the same, a tail, 1 crash                  15,130     32,770   35
 //	joined                  a member with missing blocks, 1 crash      10,920     28,831   27
 //	source-down             the source is out of sync, 1 crash            820      1,519   24
 //	head-with-tail          a head comes back with a tail, 1 crash      3,620      8,751   32

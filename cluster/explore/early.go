@@ -5,8 +5,8 @@ import (
 	"petal/placement"
 )
 
-// With Case.Early, a head sends a blank member its marks before the sync points, and the member copies the marked
-// blocks while it is still blank (docs/internals/protocol.md, Links that change members).
+// With Case.Early, a head sends a member its marks before the sync points. A blank member also copies the marked
+// blocks before it joins (docs/internals/protocol.md, Rejoining).
 
 // msgEarlyMarks is the packet that carries such marks. The state machine never sees it.
 const msgEarlyMarks link.MsgKind = 255
@@ -17,7 +17,7 @@ type listing struct {
 	sent    uint8 // the blocks that were sent, and have not been written since
 }
 
-// sentEarly returns the blocks that a sync point from node x need not list for a blank member.
+// sentEarly returns the blocks that a sync point from node x need not list for a member.
 func (s *state) sentEarly(x int, to placement.Member) uint8 {
 	if l := s.w.nodes[x].listing; l.to == uint8(to) && uint64(l.ver) == s.m[x].Config().Ver {
 		return l.sent
@@ -28,14 +28,18 @@ func (s *state) sentEarly(x int, to placement.Member) uint8 {
 // eachListing calls f for each block that node x may send early.
 func (s *state) eachListing(x int, f func(move)) {
 	m := s.m[x]
-	if !s.k.Early || m.State() != link.Open || !m.Head() || m.Joining() || m.Config().Blank == 0 {
+	c, d := m.Config(), &s.w.nodes[x].brick
+	if !s.k.Early || m.State() != link.Open || !m.Head() || m.Joining() || c.InSync == c.Slots {
 		return
 	}
-	to := m.Config().Blank.First()
+	to := (c.Slots &^ c.InSync).First()
+	y := int(s.w.view(x).who[to]) - 1
+	if s.w.net[pairOf(x, y)] != netUp || s.m[y].Config().Ver != c.Ver { // the member has not asked to join
+		return
+	}
 	for b := range uint8(len(s.k.Blocks)) {
-		// A head lists only after the member has asked to join, so the member has applied the version.
-		y := int(s.w.view(x).who[to]) - 1
-		if s.sentEarly(x, to)>>b&1 == 0 && s.w.net[pairOf(x, y)] == netUp && s.m[y].Config().Ver == m.Config().Ver {
+		missed := d.lacks(to)>>b&1 != 0 && (!d.inDoubt(b) || s.k.Broken&ListInDoubt != 0)
+		if (c.Blank.Has(to) || missed) && s.sentEarly(x, to)>>b&1 == 0 {
 			f(move{mvList, uint8(x), uint8(to), b})
 		}
 	}

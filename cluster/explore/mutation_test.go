@@ -76,6 +76,8 @@ var mutations = []struct {
 	{name: "R9 a committed tail is discarded", k: three(CommitUnheard, 8, Budget{Reads: 1}), broken: NoHistory},
 	{name: "R9 an early copy outlives a mark", k: early("", Budget{Reads: 1, Fetches: 1}), broken: FillOutdated},
 	{name: "R9 a write after an early mark is not listed", k: early("", Budget{Reads: 1, Fetches: 1}), broken: ListOnce},
+	{name: "R9 an early mark of a write in doubt", k: Case{Members: 2, Blocks: []uint8{0, 0}, Writes: []uint8{0, 1, 0}, MaxVer: 8, Start: SourceDown,
+		Early: true, Max: Budget{Reads: 1, Crashes: 1}}, broken: ListInDoubt},
 	{name: "R9 early marks trusted after a break", k: early("", Budget{Reads: 1, Disconnects: 1}), broken: ListAcrossBreaks},
 
 	{name: "members change under the same ver", k: Case{Members: 2, Copies: 1, Blocks: oneBlock, Writes: oneWrite, MaxVer: 4,
@@ -117,6 +119,11 @@ func newcomer(b Budget) Case {
 // early returns a case in which the only copy gets a new member, which copies before its sync point.
 func early(name string, b Budget) Case {
 	return Case{Name: name, Members: 2, Copies: 1, Blocks: oneBlock, Writes: twoWrites, MaxVer: 4, Start: Added, Early: true, Max: b}
+}
+
+// returnsEarly returns a case in which a member with old data gets its marks before the sync point.
+func returnsEarly(name string, at Start, maxVer uint8, b Budget) Case {
+	return Case{Name: name, Members: 2, Blocks: oneBlock, Writes: twoWrites, MaxVer: maxVer, Start: at, Early: true, Max: b}
 }
 
 func three(at Start, maxVer uint8, b Budget) Case {

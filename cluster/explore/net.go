@@ -51,7 +51,7 @@ func (s *state) deliver(from, to int) {
 		return
 	}
 	if p.kind == msgEarlyMarks {
-		if s.copiesEarly(to) && uint64(p.ver) == s.m[to].Config().Ver {
+		if uint64(p.ver) == s.m[to].Config().Ver {
 			s.addMissing(to, p.bucket, p.marks)
 		}
 		return

@@ -253,9 +253,7 @@ func (s *state) collectSyncPoint(x int, e *link.Effect) {
 			}
 		}
 	}
-	if g.marks &= s.k.inBucket(b); e.Blank {
-		g.marks &^= s.sentEarly(x, e.Member)
-	}
+	g.marks &= s.k.inBucket(b) &^ s.sentEarly(x, e.Member)
 	s.w.nodes[x].syncPoints[b] = g
 	if s.k.Broken&ForgetCommits == 0 && d.last[b].before(g.stamp) {
 		d.last[b] = g.stamp

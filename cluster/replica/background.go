@@ -113,10 +113,10 @@ func (st *store) nearlyFull(s *meta.State) bool {
 }
 
 // leavesSpaceToHosts reports whether backfill must pause because this member is new to the link and its brick
-// is nearly full. A returning member keeps copying as long as there is any space.
+// is nearly full. A returning member keeps copying as long as there is any space. The mutex is held.
 func (l *linkMember) leavesSpaceToHosts() bool {
 	s := l.s.view.Load().state
-	return s != nil && s.LinkInfo(l.id).Coming.Has(l.self) && l.store.nearlyFull(s)
+	return s != nil && (s.LinkInfo(l.id).Coming | l.m.Config().Blank).Has(l.self) && l.store.nearlyFull(s)
 }
 
 // losses detects whether the set of lost blocks of a link has changed since the link's last scrub.

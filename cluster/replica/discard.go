@@ -131,7 +131,12 @@ func (s *Server) discardData(id placement.LinkID, st *store) {
 		st.history.drop(id.GMap, buckets)
 	}
 	st.updateLinkVersion(id, func(m *brick.LinkVersion) { *m = brick.LinkVersion{} }, func(error) {})
-	st.Discard(id, buckets, s.familiesOf(id), func(error) {
+	st.Discard(id, buckets, s.familiesOf(id), func(err error) {
+		if err != nil && st.Failed() == nil { // the next member relies on an empty link
+			s.c.Log.Warn("cannot discard this node's copy of some data; trying again", "link", id, "error", err)
+			s.c.Clock.AfterFunc(s.c.Times.Current().Complain, func() { s.discardData(id, st) })
+			return
+		}
 		s.c.Clock.AfterFunc(0, func() { s.discarded(id, st) })
 	})
 }

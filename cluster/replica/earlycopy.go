@@ -6,7 +6,7 @@ import (
 	"petal/placement"
 )
 
-// earlyCopy is a blank member's side of earlyMarks. The member stores the marks. If they fill more than one page, it copies
+// earlyCopy is the member's side of earlyMarks. The member stores the marks. If it is blank and they fill more than a page, it copies
 // the marked blocks while the head is still listing. Such a copy stays current because the head marks a block again after each write,
 // and backfill drops a reply that it requested before the block's last mark. The member's mutex guards all fields.
 type earlyCopy struct {
@@ -23,25 +23,21 @@ func (l *linkMember) copiesEarly() bool {
 // startsOver reports whether the member must not join with the data that it has. It then proposes a new version, which
 // discards the data in small pieces. Marking the data as missing instead would need a scan in the connection's reader. The mutex is held.
 func (l *linkMember) startsOver() bool {
-	if l.early.spoiled {
+	over := l.early.spoiled && l.m.Config().Blank.Has(l.self) // an accepted loss can put a blank member in sync
+	if over {
 		p := Proposal{Kind: Reopen, Link: l.id, Member: l.self, By: l.self, Ver: l.ver}
 		l.afterUnlock = append(l.afterUnlock, func() { l.s.c.Propose(p) })
 	}
-	return l.early.spoiled
+	return over
 }
 
-// acceptsEarly reports whether a message is from the head of this blank member. The mutex is held.
-func (l *linkMember) acceptsEarly(from placement.Member, m *wire.Message) bool {
-	return l.acceptsHandover(from, m) && l.m.Config().Blank.Has(l.self)
-}
-
-// receiveEarlyMarks stores a list that the head has sent to this blank member. With the first part of a
-// bucket's list, it also marks all of this member's own blocks of the bucket as missing.
+// receiveEarlyMarks stores a list that the head has sent to this member. With the first part of a
+// bucket's list, a blank member also marks all of its own blocks of the bucket as missing.
 func (l *linkMember) receiveEarlyMarks(from placement.Member, m *wire.Message) {
 	marks, ok := parseMarks(m, 0)
 	first := m.Index == 1
 	l.lock()
-	if ok = ok && l.acceptsEarly(from, m); ok {
+	if ok = ok && l.acceptsHandover(from, m); ok {
 		l.early.spoiled = l.early.spoiled || first && l.early.begun && l.early.heard.Has(m.Bucket)
 		l.early.heard.Add(m.Bucket)
 		ok = !l.startsOver()
@@ -52,14 +48,14 @@ func (l *linkMember) receiveEarlyMarks(from placement.Member, m *wire.Message) {
 	}
 	var own []brick.Mark
 	var err error
-	if first && len(l.store.History(l.id, m.Bucket).Ends) > 0 { // without history the bucket is empty
+	if first && len(l.store.History(l.id, m.Bucket).Ends) > 0 { // otherwise the bucket is empty, or the member starts over
 		own, err = l.ownBlocks(m.Bucket, nil)
 	}
 	l.lock()
 	defer l.unlockAndRun()
 	if err != nil {
 		l.fail(err) // before the next message, so that no sync point is accepted
-	} else if l.acceptsEarly(from, m) {
+	} else if l.acceptsHandover(from, m) {
 		l.addMissing(m.Bucket, append(marks, own...))
 	}
 }
@@ -69,7 +65,7 @@ func (l *linkMember) answerRoom(from placement.Member, m *wire.Message) {
 	room := l.store.Stats().PendingMissing < pendingMarksMax
 	l.lock()
 	defer l.unlockAndRun()
-	if !l.acceptsEarly(from, m) || l.startsOver() {
+	if !l.acceptsHandover(from, m) || l.startsOver() {
 		return
 	}
 	if l.body = l.body[:0]; room {

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"cmp"
-	"errors"
 	"maps"
 	"math"
 	"slices"
@@ -16,18 +15,19 @@ import (
 	"petal/placement"
 )
 
-// earlyMarks sends a blank member the lists of blocks to copy before it rejoins (R9). The member must copy
-// every bucket in full, and listing a large link takes minutes. If the lists were part of the sync points, writes
-// would be blocked for that long. So the head sends the lists first, and delays the member's Rejoin until they are sent:
+// earlyMarks sends a member the lists of blocks to copy before it rejoins (R9). That is done for a blank member, which must copy
+// every bucket in full, and for one that has missed writes to more than a page of chunks. Such lists can take minutes. If they
+// were part of the sync points, writes would be blocked for that long. So the head sends the lists first, and delays the
+// member's Rejoin until they are sent:
 //
 //	head              notes the last record of each bucket
-//	head   -> member  the link's chunks, page by page, in one pass over the map; each page also has the
+//	head   -> member  the link's chunks or the member's marks, page by page, in one pass; each page also has the
 //	                  blocks of the records that were committed since the previous one
-//	member -> head    after a full page: it has room for more, and begins to copy (see earlyCopy)
+//	member -> head    after a full page: it has room for more, and a blank one begins to copy (see earlyCopy)
 //	head              passes the Rejoin to the state machine; each sync point then lists only
 //	                  the blocks of the few records after the last page
 //
-// Extra blocks in a list are harmless, because the member copies everything anyway. If the member disconnects or the
+// Extra blocks in a list are harmless, because the member copies them again. If the member disconnects or the
 // version changes, the head sends all lists again. A node sends one page at a time, and its links take turns after
 // each full page. That limits the CPU time that listing takes from hosts, lets all new members begin to copy, and keeps the
 // sync points of many small links from blocking writes at the same moment.
@@ -35,6 +35,7 @@ type earlyMarks struct {
 	l      *linkMember
 	member placement.Member
 	ver    uint64
+	blank  bool
 
 	// These are guarded by the member's mutex.
 	msg             link.Msg // the Rejoin
@@ -42,13 +43,12 @@ type earlyMarks struct {
 	asked, answered uint64   // numbers of the last question for room, and of the last answer
 
 	// Only the queue uses these while complete is false.
-	upTo     map[placement.Bucket]placement.Stamp // for each bucket, the last record that catchUp has seen; nil if the pass must begin
-	families []placement.Family                   // those that the pass has not finished
-	after    placement.Key                        // the position of the pass in the first of them
-	recent   []brick.Mark                         // the blocks of records since the pass began that are in no page yet
-	parts    [][]brick.Mark                       // the unsent messages of the page, each for one bucket
-	begun    brick.BucketSet                      // the buckets for which a message has been sent
-	last     bool                                 // the page is the last one
+	upTo   map[placement.Bucket]placement.Stamp // for each bucket, the last record that catchUp has seen; nil if the pass must begin
+	source markSource
+	recent []brick.Mark    // the blocks of records since the pass began that are in no page yet
+	parts  [][]brick.Mark  // the unsent messages of the page, each for one bucket
+	begun  brick.BucketSet // the buckets for which a message has been sent
+	last   bool            // the page is the last one
 }
 
 const (
@@ -73,12 +73,12 @@ var earlyPage = 1 << 13
 func (l *linkMember) holdRejoin(from placement.Member, msg *link.Msg) bool {
 	c := l.m.Config()
 	if msg.Kind != link.MsgRejoin || msg.Ver != l.ver || !msg.First || !msg.Last || l.closed || l.m.State() != link.Open || !l.m.Head() ||
-		!c.Blank.Has(from) || l.m.Joining() || !change.EarlyMarks.In(l.s.view.Load().release) {
+		c.InSync.Has(from) || l.m.Joining() || !l.listsEarly(from) {
 		return false
 	}
 	x := l.earlyMarks
 	if x == nil || x.member != from || x.ver != l.ver {
-		x = &earlyMarks{l: l, member: from, ver: l.ver, complete: true}
+		x = &earlyMarks{l: l, member: from, ver: l.ver, blank: c.Blank.Has(from), complete: true}
 		l.earlyMarks = x
 	}
 	if x.complete { // a further attempt needs only the records since the last page
@@ -88,6 +88,15 @@ func (l *linkMember) holdRejoin(from placement.Member, msg *link.Msg) bool {
 	x.msg = *msg
 	x.msg.List = slices.Clone(msg.List)
 	return true
+}
+
+// listsEarly reports whether a member out of sync gets early marks. The mutex is held.
+func (l *linkMember) listsEarly(m placement.Member) bool {
+	release := l.s.view.Load().release
+	if l.m.Config().Blank.Has(m) {
+		return change.EarlyMarks.In(release)
+	}
+	return change.PacedMarks.In(release) && l.store.MarkCount(l.id, m) > int64(earlyPage)
 }
 
 // earlyMarksQueue holds the links for which this node has lists to send, and serves them in order.
@@ -169,7 +178,7 @@ func (x *earlyMarks) sendPart() (pause time.Duration, over bool) {
 		return pause, false
 	}
 	first := uint64(1)
-	if x.begun.Has(bucket) {
+	if x.begun.Has(bucket) || !x.blank {
 		first = 0
 	}
 	l.body = appendMarks(l.body[:0], marks)
@@ -212,24 +221,11 @@ func (x *earlyMarks) nextPage() (n int, err error) {
 			return 0, err
 		}
 	}
-	for left := earlyPage; left > 0 && len(x.families) > 0; {
-		g := x.l.s.view.Load().gmaps[x.l.id.GMap]
-		if g == nil {
-			return 0, errors.New("the link no longer exists")
-		}
-		list, err := x.l.store.List(x.families[0], g.Chunks(x.families[0], x.l.id.Position), x.after, left)
-		if err != nil {
-			return 0, err
-		}
-		for i := range list {
-			x.after = list[i].Key
-			marks = append(marks, brick.Mark{Key: x.after, Bucket: placement.BucketOf(x.after.Family, x.after.Chunk), Mask: placement.Full})
-		}
-		if left -= len(list); left > 0 {
-			x.families, x.after = x.families[1:], placement.Key{}
-		}
+	marks, more, err := x.source.next(marks)
+	if err != nil {
+		return 0, err
 	}
-	n, x.last = len(marks), len(x.families)+len(x.recent) == 0
+	n, x.last = len(marks), !more && len(x.recent) == 0
 	slices.SortStableFunc(marks, func(a, b brick.Mark) int { return cmp.Compare(a.Bucket, b.Bucket) })
 	for len(marks) > 0 {
 		k := 1
@@ -241,8 +237,8 @@ func (x *earlyMarks) nextPage() (n int, err error) {
 	return n, nil
 }
 
-// beginPass starts the pass over the link. It returns an empty mark for each bucket that was ever written. The member must get a
-// message for such a bucket even if it is empty now, or it would keep the blocks that it received in an earlier attempt.
+// beginPass starts the pass over the link. For a blank member it returns an empty mark for each bucket that was ever written. The member
+// must get a message for such a bucket even if it is empty now, or it would keep the blocks that it received in an earlier attempt.
 func (x *earlyMarks) beginPass() (marks []brick.Mark, err error) {
 	l := x.l
 	x.upTo, x.recent, x.begun = map[placement.Bucket]placement.Stamp{}, nil, brick.BucketSet{}
@@ -250,12 +246,16 @@ func (x *earlyMarks) beginPass() (marks []brick.Mark, err error) {
 		if !mine(b) {
 			continue
 		}
-		if x.upTo[b] = l.store.history.newest(l.id.GMap, b); len(l.store.History(l.id, b).Ends) > 0 {
+		if x.upTo[b] = l.store.history.newest(l.id.GMap, b); x.blank && len(l.store.History(l.id, b).Ends) > 0 {
 			marks = append(marks, brick.Mark{Bucket: b})
 		}
 	}
+	if !x.blank {
+		x.source = &missedWrites{l: l, member: x.member, buckets: slices.Sorted(maps.Keys(x.upTo))}
+		return nil, nil
+	}
 	families, err := l.store.Families(nil)
-	x.families, x.after = slices.DeleteFunc(families, func(f placement.Family) bool { return !l.s.belongs(f, l.id) }), placement.Key{}
+	x.source = &allChunks{l: l, families: slices.DeleteFunc(families, func(f placement.Family) bool { return !l.s.belongs(f, l.id) })}
 	return marks, err
 }
 
@@ -272,14 +272,14 @@ func (x *earlyMarks) catchUp() {
 	}
 }
 
-// since returns the blocks of the records that were committed after the lists were made. It returns false if
+// since returns the blocks that the lists lack, mainly those of the records that were committed after the lists were made. It returns false if
 // the member has not received all lists, or if the store's history has forgotten some of the records. The
 // mutex is held.
 func (x *earlyMarks) since(e *link.Effect) (marks []brick.Mark, ok bool) {
 	if x == nil || !x.complete || x.member != e.Member || x.ver != e.Ver {
 		return nil, false
 	}
-	l := x.l
+	l, marks := x.l, x.source.withheld(e.Bucket)
 	ok = l.store.history.since(l.id.GMap, e.Bucket, x.upTo[e.Bucket], e.Stamp, func(p *committedRecord) {
 		marks = append(marks, brick.Mark{Key: p.key, Bucket: p.bucket, Mask: p.mask})
 	})

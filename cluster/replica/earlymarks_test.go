@@ -459,9 +459,12 @@ func TestEarlyCopyOvertakenByAMark(t *testing.T) {
 }
 
 // TestEarlyCopyAfterABreak zeroes a copied chunk while the new member is disconnected. No list of the head names that chunk afterwards.
+// The member's first attempt to discard its data fails.
 func TestEarlyCopyAfterABreak(t *testing.T) {
 	w, cs, setRoom := earlyWorld(t, 7)
 	copiedEarly(w, cs[0], setRoom)
+	st := w.nodes[2].s.stores[0]
+	st.Store = &undiscardable{Store: st.Store}
 	w.partition(1, 3)
 	z := w.op(w.nodes[0], Zero, cs[0], 0, placement.ChunkSize)
 	w.nodes[0].s.Do(&z.Op)
@@ -486,4 +489,91 @@ func TestEarlyCopyBesideWrites(t *testing.T) {
 		w.healed()
 		w.same()
 	}
+}
+
+// TestReturnAfterManyWrites checks that a member that has missed more than a page of chunks gets their marks before the sync points, and
+// copies only those chunks.
+func TestReturnAfterManyWrites(t *testing.T) {
+	for _, breaks := range []bool{false, true} {
+		w, cs, _ := earlyWorld(t, 7)
+		head, away := w.nodes[0], w.nodes[1]
+		w.run(10 * time.Millisecond)
+		away.destage()
+		away.stop(true)
+		w.exclude(2)
+		w.opened()
+		for _, c := range cs[:45] {
+			w.ok(w.write(head, c, 0, pattern(200, bs)))
+		}
+		early, last, fetched := 0, 0, 0
+		w.drop = func(_, _ placement.NodeID, m *wire.Message) bool {
+			switch marks, _ := parseMarks(m, 0); {
+			case m.Kind == wire.Fetch:
+				fetched += m.Mask.Len()
+			case m.Kind == wire.Missing:
+				last += len(marks)
+			case m.Kind == wire.LinkControl && m.Code == codeEarlyMarks:
+				if early += len(marks); early == 5 {
+					w.after(0, func() { w.write(head, cs[50], 0, pattern(201, bs)) })
+				}
+				if breaks && early == 25 {
+					w.after(0, func() { w.partition(1, 2) })
+					w.after(50*time.Millisecond, func() { w.heal(1, 2) })
+				}
+			}
+			return false
+		}
+		away.start()
+		w.healed()
+		if w.same(); early < 46 || last > 0 || fetched != 46 {
+			t.Errorf("the connection breaks: %t; %d marks came early and %d with the sync points; %d blocks were fetched", breaks, early, last, fetched)
+		}
+	}
+}
+
+// undiscardable is a brick whose next discard fails with a read error.
+type undiscardable struct {
+	Store
+	failed bool
+}
+
+func (d *undiscardable) Discard(l placement.LinkID, buckets func(placement.Bucket) bool, families []placement.Family, done func(error)) {
+	if !d.failed {
+		d.failed = true
+		done(syscall.EIO)
+		return
+	}
+	d.Store.Discard(l, buckets, families, done)
+}
+
+// TestEarlyCopyOfARemovedMember checks that a brick reports a link of which it has only early copies, so that a start can discard them.
+func TestEarlyCopyOfARemovedMember(t *testing.T) {
+	w, cs, setRoom := earlyWorld(t, 7)
+	w.nodes[2].s.SetFillRate(placement.ChunkSize)
+	copiedEarly(w, cs[0], setRoom)
+	w.nodes[2].destage()
+	w.nodes[2].stop(true)
+	w.nodes[2].frozen = true
+	w.nodes[2].start()
+	if links := w.nodes[2].brick.Links(); !slices.Contains(links, link10) {
+		t.Errorf("the brick has the links %v", links)
+	}
+}
+
+// TestEarlyMarksWithholdWritesInDoubt lists the marks of a member while one of them belongs to a write that is not committed.
+func TestEarlyMarksWithholdWritesInDoubt(t *testing.T) {
+	w, cs, _ := earlyWorld(t, 7)
+	head := w.nodes[0]
+	w.nodes[1].stop(true)
+	w.exclude(2)
+	w.opened()
+	w.ok(w.write(head, cs[0], 0, pattern(200, bs)))
+	l, bucket := head.s.member(link10), placement.BucketOf(testFamily, cs[0])
+	open := w.write(head, cs[0]+placement.Buckets, 0, pattern(201, bs))
+	source := &missedWrites{l: l, member: 1, buckets: []placement.Bucket{bucket}}
+	marks, _, err := source.next(nil)
+	if held := source.withheld(bucket); err != nil || len(marks) != 1 || len(held) != 1 || held[0].Key.Chunk != cs[0]+placement.Buckets {
+		t.Errorf("%v are listed and %v withheld: %v", marks, held, err)
+	}
+	w.ok(open)
 }

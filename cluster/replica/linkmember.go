@@ -68,7 +68,7 @@ type linkMember struct {
 	syncPointMarks []brick.Mark  // marks of the message being handled
 	resendAsked    time.Duration // time of the last askResend
 	resyncBound    resyncBound
-	earlyMarks     *earlyMarks // lists being sent to a blank member, or nil
+	earlyMarks     *earlyMarks // lists being sent to a member out of sync, or nil
 	early          earlyCopy   // lists being received
 	rejoinProbe    rejoinProbe
 	joinSession    uint64 // the attempt to rejoin that has received the latest sync point

@@ -34,8 +34,8 @@ const (
 	codeMarks     = 1 << 6
 	codeKeep      = 1 << 7
 
-	codeEarlyMarks = codeMarks | codeKeep      // to a blank member, before its sync points
-	codeAskRoom    = codeMarks | codeAsk       // asks a blank member whether it can take more marks; Index numbers the question
+	codeEarlyMarks = codeMarks | codeKeep      // to a member out of sync, before its sync points
+	codeAskRoom    = codeMarks | codeAsk       // asks that member whether it can take more marks; Index numbers the question
 	codeHasRoom    = codeMarks | codeCommitted // the answer, with the same Index; a member that has no room is silent
 
 	// codeWhole is set in the first part of a SyncPoint. The receiver must treat all its blocks of the bucket

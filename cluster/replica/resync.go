@@ -70,13 +70,12 @@ func (l *linkMember) sendSyncPoint(e link.Effect) {
 		})
 	}
 	how := scopeMarked
-	switch {
-	case l.m.Config().Blank.Has(e.Member):
-		if how = scopeAll; l.earlyMarks != nil {
-			if since, ok := l.earlyMarks.since(&e); ok {
-				marks, how = since, scopeRecent
-			}
-		}
+	blank := l.m.Config().Blank.Has(e.Member)
+	switch since, listed := l.earlyMarks.since(&e); {
+	case listed && (blank || known):
+		marks, how = append(marks, since...), scopeRecent
+	case blank:
+		how = scopeAll
 	case !known:
 		how = scopeHeld
 	}
@@ -119,7 +118,7 @@ func (l *linkMember) finishSyncPoint(e *link.Effect, marks []brick.Mark, how cop
 	if err == nil && how > scopeMarked {
 		marks, keep, err = l.allBlocks(e.Bucket, how == scopeAll, marks)
 	}
-	if err == nil && e.All && (how == scopeMarked || how == scopeHeld) && !l.findCommon(e) {
+	if err == nil && e.All && !l.findCommon(e) {
 		l.s.c.Log.Warn("a copy of some data cannot return to service yet, because it is not known which writes it has missed",
 			"link", l.id, "bucket", e.Bucket, "member", e.Member)
 		return // the join will time out

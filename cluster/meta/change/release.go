@@ -99,7 +99,7 @@ const (
 	HardDiskClasses  Feature = 5 // a class of hard disks stays one when it is renamed
 	BoundNames       Feature = 5 // a command can state which disks and snapshots its names mean
 	MissedMoves      Feature = 5 // survivors keep marks for the moves that were in flight when a member failed, and list them
-	PacedMarks       Feature = 5 // a new member tells the head when it can take more marks
+	PacedMarks       Feature = 5 // a member that returns gets early marks too, and all tell the head when they can take more
 	Pools            Feature = 5 // the disks of a large cluster are divided among several placements
 	ExactCapacities  Feature = 5 // the state records which capacities of bricks are exact
 )

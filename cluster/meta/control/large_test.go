@@ -102,7 +102,7 @@ func TestOldDisksAreSpread(t *testing.T) {
 		}
 		before, moved := usable(), 0
 		for i, d := range s.Disks() {
-			if slices.Contains(s.DisksToSpread(), d) {
+			if slices.Contains(s.DisksToSpread(time.UnixMilli(0)), d) {
 				cmd := PooledDisk(s, 1000+i, "mirror", 0)
 				c := cmd.GetCreateDisk()
 				c.FromDisk, c.Copy, c.Replaces = d.Name, true, true
@@ -111,11 +111,21 @@ func TestOldDisksAreSpread(t *testing.T) {
 		}
 		after := usable()
 		t.Logf("%d nodes with %d drives: %.1f %%, and %.1f %% after %d conversions", shape[0], shape[1], before, after, moved)
-		if left := len(s.DisksToSpread()); after < 93 || left > 0 {
+		if left := len(s.DisksToSpread(time.UnixMilli(0))); after < 93 || left > 0 {
 			t.Errorf("that is too little, or %d disks are left", left)
 		}
 	}
-	if n := len(fill(t, Large(t, 8, 12, 16), "mirror", 1).DisksToSpread()); n > 0 {
+	few := Large(t, 4, 4, 16)
+	for i := range 10 {
+		old := PooledDisk(few, i, "mirror", 1<<40)
+		old.GetCreateDisk().PerBrick = 0
+		few = With(t, few, old)
+	}
+	fewer := With(t, few, meta.Command(&metapb.Drain{Name: few.NameOf(4)}))
+	if len(few.DisksToSpread(time.UnixMilli(0))) == 0 || len(fewer.DisksToSpread(time.UnixMilli(0))) > 0 {
+		t.Error("16 bricks need a pool, and the 12 that a drain leaves get none")
+	}
+	if n := len(fill(t, Large(t, 8, 12, 16), "mirror", 1).DisksToSpread(time.UnixMilli(0))); n > 0 {
 		t.Errorf("%d new disks should be spread", n)
 	}
 }

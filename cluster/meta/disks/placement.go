@@ -124,8 +124,8 @@ func (s *Catalog) loads() map[uint32]uint64 {
 // DisksToSpread returns the disks that would fill the bricks more evenly if they were converted to their own scheme, largest first. A
 // conversion gives a disk the least loaded placement of its pool. The result has the disks that a placement can spare if it has a quarter
 // more than its fair load. That is typical of disks from the time when the cluster had fewer drives. It omits disks that cannot be
-// converted, and those that share data with a clone.
-func (s *Catalog) DisksToSpread() (out []*Disk) {
+// converted, those that share data with a clone, and those that may share data by references.
+func (s *Catalog) DisksToSpread(now time.Time) (out []*Disk) {
 	loads, users := s.loads(), map[placement.Family]int{}
 	all := s.AllDisks()
 	for _, d := range all {
@@ -135,7 +135,7 @@ func (s *Catalog) DisksToSpread() (out []*Disk) {
 	}
 	spare := map[uint32]uint64{}
 	for _, g := range s.GMaps() {
-		if fair, pooled := s.FairLoad(g, loads); pooled && loads[g.ID] > fair+fair/4 {
+		if fair, pooled := s.FairLoad(g, loads, now); pooled && loads[g.ID] > fair+fair/4 {
 			spare[g.ID] = loads[g.ID] - fair
 		}
 	}
@@ -143,7 +143,7 @@ func (s *Catalog) DisksToSpread() (out []*Disk) {
 	for _, d := range all {
 		g, size := s.families.Get(d.Family).GMap, max(d.Size>>20, 1)
 		busy := d.Copy != nil || s.CopyOf(d.ID) != nil || d.Replica || d.Trash != nil || IsPart(d.Name) || !d.LostSince.IsZero()
-		if size <= spare[g] && users[d.Family] == 1 && !busy {
+		if size <= spare[g] && users[d.Family] == 1 && !d.ByMap && !busy {
 			out, spare[g] = append(out, d), spare[g]-size
 		}
 	}

@@ -2,7 +2,9 @@ package layout
 
 import (
 	"cmp"
+	"math"
 	"slices"
+	"time"
 
 	"petal/cluster/meta/change"
 	"petal/placement"
@@ -68,9 +70,10 @@ func (s *Layout) takesPlacement() bool { return s.linksInUse()+placement.MaxLink
 
 // FairLoad returns the load that a placement would have if the disks of its scheme and classes were divided evenly among the links of a
 // complete pool. The loads are in any unit. It returns false if new disks of that kind get no pool.
-func (s *Layout) FairLoad(g *placement.GMap, loads map[uint32]uint64) (uint64, bool) {
-	wanted := linksWanted(g.Scheme, g.Classes.Shards, NodesWith(s.DataNodes(), g.Classes.Shards), LinksPerBrick)
-	if g.Home != 0 || !s.Supports(change.Pools) || wanted <= int(s.NewLinks()) {
+func (s *Layout) FairLoad(g *placement.GMap, loads map[uint32]uint64, now time.Time) (uint64, bool) {
+	ring := slices.DeleteFunc(NodesWith(s.Destinations(now), g.Classes.Shards), func(v *Node) bool { return !s.CanEncrypt(v, g.Classes.Shards) })
+	wanted := linksWanted(g.Scheme, g.Classes.Shards, ring, LinksPerBrick)
+	if g.Home != 0 || len(ring) < g.Scheme.Width() || !s.Supports(change.Pools) || wanted <= int(s.NewLinks()) {
 		return 0, false
 	}
 	links, all := 0, uint64(0)
@@ -82,7 +85,7 @@ func (s *Layout) FairLoad(g *placement.GMap, loads map[uint32]uint64) (uint64, b
 	if links < wanted && s.takesPlacement() {
 		links += (wanted - links + placement.MaxLinks - 1) / placement.MaxLinks * placement.MaxLinks
 	}
-	return all / uint64(links) * uint64(g.NumLinks), true
+	return uint64(math.Ceil(float64(all) * float64(g.NumLinks) / float64(links))), true
 }
 
 func countLinks(gmaps []*placement.GMap) (links int) {
