@@ -84,7 +84,7 @@ func TestDayOfALargeCluster(t *testing.T) {
 		nodes, bricks, count, stored = 8, 12, 300, *dayGiB<<30
 	}
 	virtual(t, func(t *testing.T) {
-		drives := func(_ int, o *Options) { hollowBricks(o, bricks, 4<<20) }
+		drives := func(_ int, o *Options) { hollowBricks(o, bricks, hollowJournal) }
 		c := newMemClusterWith(t, nodes, 1, drives)
 		h := &manyHosts{memCluster: c, disks: count, rng: rand.New(rand.NewPCG(1, 2)), written: map[[2]int]uint64{}}
 		var names []string
@@ -98,6 +98,7 @@ func TestDayOfALargeCluster(t *testing.T) {
 		}
 		chunks := stored/placement.ChunkSize/2/count + 1
 		c.inflateDisks(hostMiB<<20/placement.ChunkSize, chunks, 1, names...)
+		t.Logf("%d bricks hold %d GiB in %d links", nodes*bricks, 2*count*chunks*placement.ChunkSize>>30, len(c.nodes[0].State().Links()))
 		last := nodes - 1
 		h.during("hourly snapshots that expire", func() {
 			for hour := range 3 {
@@ -132,15 +133,17 @@ func TestDayOfALargeCluster(t *testing.T) {
 				return len(s.PartsOf(c.nodes[last].id)) == 0 && len(s.PartsOf(c.nodes[nodes].id)) > 0
 			})
 		})
-		for _, name := range names[:3] { // a chunk that a move has lost would read as zeros too, so it must be mapped
+		for _, name := range names[:10] { // a chunk that a move has lost would read as zeros too, so it must be mapped
 			found := 0
-			for v, at := c.volume(0, name), placement.Chunk(hostMiB<<20/placement.ChunkSize); uint64(at)*placement.ChunkSize < v.Size(); {
-				some, next, err := v.Changed(0, at)
-				c.must(err)
-				at, found = next, found+len(some)
-			}
-			if found != chunks {
-				t.Errorf("disk %s has %d of its %d hollow chunks", name, found, chunks)
+			steps := c.steps(func() {
+				for v, at := c.volume(0, name), placement.Chunk(hostMiB<<20/placement.ChunkSize); uint64(at)*placement.ChunkSize < v.Size(); {
+					some, next, err := v.Changed(0, at)
+					c.must(err)
+					at, found = next, found+len(some)
+				}
+			})
+			if t.Logf("listing disk %s took %.2f steps for each chunk", name, steps/float64(chunks)); found != chunks {
+				t.Errorf("it has %d of its %d hollow chunks", found, chunks)
 			}
 		}
 	})

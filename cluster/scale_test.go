@@ -56,17 +56,24 @@ func newHollowCluster(t *testing.T, nodes, bricks int, links uint32) *hollowClus
 // A hollowCluster seals at the interval hollowColdAfter, and keeps its trash for hollowTrash.
 const hollowColdAfter, hollowTrash = 30 * time.Second, time.Hour
 
+// hollowJournal is the size of the journals in tests that count work.
+const hollowJournal = 4 << 20
+
 // hollowBricks gives a node n bricks of 16 TB.
 func hollowBricks(o *Options, n int, journal int64) {
 	o.Bricks = nil
 	for i := range n {
 		o.Bricks = append(o.Bricks, BrickOptions{Path: fmt.Sprint("/brick", i), Journal: journal})
 	}
-	o.brick = func(o *brick.Options) { o.FS, o.SegmentBytes = hollow.FS(o.FS, 16e12), journal/8 }
+	o.brick = func(o *brick.Options) {
+		if o.FS, o.SegmentBytes = hollow.FS(o.FS, 16e12), journal/8; journal == hollowJournal {
+			o.MapBaseBytes = 128 << 10 // otherwise every second flush would rewrite the whole map
+		}
+	}
 }
 
 func newHollowClusterWith(t *testing.T, scheme string, nodes, bricks int, links uint32) *hollowCluster {
-	journal := int64(4 << 20)
+	journal := int64(hollowJournal)
 	if testenv.Soaking() { // figures need the smallest journal that users can configure
 		journal = 256 << 20
 	}
@@ -116,7 +123,7 @@ func (c *memCluster) inflateDisks(first, n, stride int, names ...string) {
 }
 
 // steps returns the number of steps that scans of all maps take while f runs. Each node may restart once in that time.
-func (c *hollowCluster) steps(f func()) (n float64) {
+func (c *memCluster) steps(f func()) (n float64) {
 	counted := map[*brick.Brick]bool{}
 	open := func() (all []*brick.Brick) {
 		for _, m := range c.nodes {

@@ -40,6 +40,7 @@ type Options struct {
 	SegmentBytes  int64 // default 64 MiB
 	CapacityBytes int64 // size limit, including the map and a journal in FS; 0 means all of the file system except a reserve of 2%
 	MapCacheBytes int64 // size of the map's cache, default 64 MiB; a thousandth of the data's size is enough for the whole map
+	MapBaseBytes  int64 // see pmap.Options.BaseBytes; tests lower it, so that a small map has as many levels as a real one
 	PendingBytes  int64 // memory for data awaiting destage, default 64 MiB; data beyond that is read back from the journal
 	Readers       int   // maximum number of goroutines that wait for reads, default 256; they start on demand
 	Writers       int   // concurrent batches of extent-writes, default 3
@@ -207,7 +208,7 @@ func (o *Options) mapDir() string { return o.MapFS.PathJoin(o.Path, "map") }
 
 func (o *Options) openMap(fsys pebblefs.FS, readOnly bool) (*pmap.Map, error) {
 	return pmap.Open(pmap.Options{FS: fsys, Dir: o.mapDir(), ReadOnly: readOnly, CacheBytes: o.MapCacheBytes, OpenFiles: o.Files.eachMap,
-		Log: o.Log, OnScan: o.OnScan})
+		BaseBytes: o.MapBaseBytes, Log: o.Log, OnScan: o.OnScan})
 }
 
 func (b *Brick) journalOptions() journal.Options {

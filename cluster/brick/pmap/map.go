@@ -2,6 +2,7 @@ package pmap
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"log/slog"
@@ -53,6 +54,7 @@ type Options struct {
 	Dir        string
 	ReadOnly   bool
 	CacheBytes int64
+	BaseBytes  int64 // size of the level that receives the flushed tables; 0 means 64 MiB
 	OpenFiles  int
 	Log        *slog.Logger
 	OnScan     func() // if not nil, it is called at the start of each scan
@@ -81,7 +83,7 @@ func Open(c Options) (_ *Map, err error) {
 		MemTableStopWritesThreshold: 4,
 		L0CompactionThreshold:       2,
 		L0StopWritesThreshold:       1000,
-		LBaseMaxBytes:               64 << 20,
+		LBaseMaxBytes:               cmp.Or(c.BaseBytes, 64<<20),
 		MaxOpenFiles:                c.OpenFiles,
 		Logger:                      &m.pebbleErrors,
 		DisableTableStats:           c.ReadOnly, // statistics read tables in a background goroutine
