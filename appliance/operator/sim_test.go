@@ -30,7 +30,7 @@ var (
 	seedFlag  = flag.Uint64("seed", 0, "run only this seed, and show what the operator does")
 	nodesFlag = flag.Bool("nodes", false, "with -seed or in TestScenarios: show the logs of the nodes, too")
 	firstFlag = flag.Uint64("first", HomesFrom-150, "the first seed of TestSoak")
-	countFlag = flag.Uint64("seeds", 80, "the least number of seeds of TestSoak")
+	countFlag = flag.Uint64("seeds", 200, "the least number of seeds of TestSoak")
 	childFlag = flag.Bool("child", false, "TestSoak runs its seeds in this process, and prints their results")
 )
 
