@@ -18,7 +18,7 @@ import (
 	"petal/tools/testenv"
 )
 
-var dayGiB = flag.Int("daygib", 2048, "the GiB that the bricks of TestDayOfALargeCluster hold in make soak")
+var dayGiB = flag.Int("daygib", 0, "run TestDayOfALargeCluster with 96 bricks and 300 disks, which hold this many GiB")
 
 // hostMiB is the part of each disk to which manyHosts writes.
 const hostMiB = placement.MaxLinks
@@ -74,13 +74,13 @@ func (h *manyHosts) during(name string, event func()) {
 	h.t.Logf("%s took %v; %d blocks are right", name, time.Since(began).Round(time.Second), len(h.written))
 }
 
-// TestDayOfALargeCluster takes a cluster with a pool of placements through a day's events, while hosts write to all its disks. In make soak
-// the cluster has 96 bricks, 300 disks, and 2 TiB in its maps.
+// TestDayOfALargeCluster takes a cluster with a pool of placements through a day's events, while hosts write to all its disks. With
+// -daygib 2048, it takes 35 minutes of CPU time and 10 GiB of memory.
 func TestDayOfALargeCluster(t *testing.T) {
 	testenv.Long(t)
 	testenv.NoRace(t)
 	nodes, bricks, count, stored := 4, 8, 30, 1<<30
-	if testenv.Soaking() {
+	if *dayGiB > 0 {
 		nodes, bricks, count, stored = 8, 12, 300, *dayGiB<<30
 	}
 	virtual(t, func(t *testing.T) {
