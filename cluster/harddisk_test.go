@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"runtime/debug"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -21,6 +22,7 @@ import (
 func TestHardDiskFigures(t *testing.T) {
 	testenv.Long(t)
 	testenv.NoRace(t) // its drives hold gigabytes in memory
+	defer debug.SetGCPercent(debug.SetGCPercent(20))
 	run := func(name string, measure func(*figures), journals ...journalDrive) {
 		for _, journal := range journals {
 			t.Run(name+", journal on "+string(journal), func(t *testing.T) {

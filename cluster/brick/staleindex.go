@@ -164,8 +164,10 @@ func (x *progressTable) countPending(p *pendingRecord, sign int) {
 	if p.mayLeaveMissing() {
 		l.mayMiss += sign
 	}
-	if p.typ == typeMissing {
+	if p.typ == typeMissing || p.typ == typeMarks {
 		x.missingRecords += sign
+	}
+	if p.typ == typeMissing {
 		x.pendingMissing[l.link] += int64(sign * blocks(p.mask))
 	}
 	for s := p.excluded; s != 0; s = s.Without(s.First()) {

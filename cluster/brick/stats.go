@@ -18,7 +18,7 @@ type Stats struct {
 	PendingBytes   int64  // memory of data that is not destaged yet
 	MapSteps       uint64 // keys that scans of the map have visited or passed over
 	PendingChunks  int
-	PendingMissing int  // chunks from AddMissing that are not destaged yet
+	PendingMissing int  // chunks from AddMissing and AddMarks that are not destaged yet
 	PendingMoves   int  // records of kind Move that are not destaged yet
 	WaitsForSpace  bool // the destager or the map cannot continue until space is freed in the file system
 }

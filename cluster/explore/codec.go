@@ -95,7 +95,7 @@ func (c *codec) node(s *node, k *Case) {
 		c.u8(&s.fetch.block, &s.fetch.val, &s.fetch.ver)
 	}
 	if k.Early {
-		c.u8(&s.listing.to, &s.listing.ver, &s.listing.sent)
+		c.u8(&s.listing.to, &s.listing.ver, &s.listing.sent[0], &s.listing.sent[1], &s.listing.sent[2], &s.listing.sent[3])
 	}
 	d := &s.brick
 	if k.trusts() {
@@ -156,7 +156,7 @@ func (c *codec) queue(q *queue) {
 		c.stamp(&p.stamp, &p.prev, &p.committed)
 		c.set(&p.excluded)
 		c.bits(&p.first, &p.last)
-		if p.kind == link.MsgSyncPoint {
+		if p.kind == link.MsgSyncPoint || p.kind == msgEarlyMarks {
 			c.u8(&p.others[0], &p.others[1], &p.others[2], &p.others[3])
 			c.past(&p.history)
 		}

@@ -34,7 +34,7 @@ const (
 	mvAnnounce                          // a announces its commits
 	mvAbort                             // a aborts a rejoin that has timed out
 	mvSendSyncPoint                     // a sends the sync point of bucket b
-	mvList                              // a sends slot b the mark of block c early
+	mvList                              // a sends a mark of block c early; b holds the slots of the receiver and of the member that lacks it
 	mvFetch                             // a fetches its missing block c from b
 	mvFill                              // the fetched block arrives
 	mvPreempt                           // raft preempts the nexus of write 0
@@ -357,7 +357,7 @@ func (s *state) do(mv move) bool {
 	case mvSendSyncPoint:
 		s.sendSyncPoint(x, mv.b)
 	case mvList:
-		s.list(x, placement.Member(mv.b), mv.c)
+		s.list(x, placement.Member(mv.b/maxMembers), placement.Member(mv.b%maxMembers), mv.c)
 	case mvFetch:
 		w.used.Fetches++
 		w.nodes[x].fetch = fetched{true, mv.c, w.nodes[y].brick.value(mv.c), uint8(s.m[y].Config().Ver)}

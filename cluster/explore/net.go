@@ -51,8 +51,8 @@ func (s *state) deliver(from, to int) {
 		return
 	}
 	if p.kind == msgEarlyMarks {
-		if uint64(p.ver) == s.m[to].Config().Ver {
-			s.addMissing(to, p.bucket, p.marks)
+		if s.full = s.full || !s.w.nodes[to].brick.room(); !s.full && uint64(p.ver) == s.m[to].Config().Ver {
+			s.storeMarks(to, &p)
 		}
 		return
 	}

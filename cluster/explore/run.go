@@ -91,12 +91,7 @@ func (s *state) effect(x int, e *link.Effect) {
 		s.collectSyncPoint(x, e)
 	case link.EffectStoreSyncPoint:
 		d.past[e.Bucket].join(&s.inHand.history)
-		for m, blocks := range s.inHand.others {
-			if blocks != 0 {
-				d.later(todo{kind: todoHandover, blocks: blocks, members: placement.Members(0).With(placement.Member(m))})
-			}
-		}
-		s.addMissing(x, uint8(e.Bucket), s.inHand.marks)
+		s.storeMarks(x, s.inHand)
 	case link.EffectFinishSyncPoint:
 		b := uint8(e.Bucket)
 		d.floor[b].advance(small(e.Stamp))
@@ -142,8 +137,8 @@ func (s *state) commit(x int, r link.Record) {
 	if !w.nodes[x].brick.commit(uint8(r.Bucket), small(r.Stamp)) {
 		return
 	}
-	if s.k.Broken&ListOnce == 0 {
-		w.nodes[x].listing.sent &^= 1 << s.k.Writes[r.Ref]
+	for m := 0; m < maxMembers && s.k.Broken&ListOnce == 0; m++ {
+		w.nodes[x].listing.sent[m] &^= 1 << s.k.Writes[r.Ref]
 	}
 	if i := uint8(r.Ref); s.m[x].Head() && w.wst[i] == wTaken {
 		w.wst[i] = wDone
@@ -253,7 +248,7 @@ func (s *state) collectSyncPoint(x int, e *link.Effect) {
 			}
 		}
 	}
-	g.marks &= s.k.inBucket(b) &^ s.sentEarly(x, e.Member)
+	g.marks &= s.k.inBucket(b) &^ s.sentEarly(x, e.Member)[e.Member]
 	s.w.nodes[x].syncPoints[b] = g
 	if s.k.Broken&ForgetCommits == 0 && d.last[b].before(g.stamp) {
 		d.last[b] = g.stamp
@@ -279,7 +274,7 @@ func (s *state) marksForOthers(x int, to placement.Member, b uint8) (others [max
 	out := s.m[x].Config().Slots &^ s.m[x].Config().InSync
 	for m := range others {
 		if who := placement.Member(m); who != to && out.Has(who) && s.k.Broken&NoHandover == 0 {
-			others[m] = s.w.nodes[x].brick.lacks(who) & s.k.inBucket(b)
+			others[m] = s.w.nodes[x].brick.lacks(who) & s.k.inBucket(b) &^ s.sentEarly(x, to)[m]
 		}
 	}
 	return others

@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"slices"
+
 	"petal/cluster/brick"
 	"petal/cluster/wire"
 	"petal/placement"
@@ -13,6 +15,10 @@ type earlyCopy struct {
 	heard   brick.BucketSet // the buckets for which marks have arrived
 	begun   bool            // backfill may run
 	spoiled bool            // the head has started over since, so the copied blocks may be outdated
+
+	// parked holds the marks of chunks that have a record in doubt here, until the sync point decides that record. The brick could not
+	// destage such a mark, and so could not trim its journal for as long as the head is listing.
+	parked map[placement.Bucket][]brick.Mark
 }
 
 // copiesEarly reports whether this member copies blocks although it is blank. The mutex is held.
@@ -56,8 +62,20 @@ func (l *linkMember) receiveEarlyMarks(from placement.Member, m *wire.Message) {
 	if err != nil {
 		l.fail(err) // before the next message, so that no sync point is accepted
 	} else if l.acceptsHandover(from, m) {
-		l.addMissing(m.Bucket, append(marks, own...))
+		l.addMissing(m.Bucket, slices.DeleteFunc(append(marks, own...), l.parkMark))
 	}
+}
+
+// parkMark adds a mark to earlyCopy.parked if it must wait, and reports whether it has done so. The mutex is held.
+func (l *linkMember) parkMark(m brick.Mark) bool {
+	if !l.store.Conflict(m.Key.Family, []placement.Epoch{m.Key.Node}, m.Key.Chunk, placement.Full) {
+		return false
+	}
+	if l.early.parked == nil {
+		l.early.parked = map[placement.Bucket][]brick.Mark{}
+	}
+	l.early.parked[m.Bucket] = mergeMarks(append(l.early.parked[m.Bucket], m))
+	return true
 }
 
 // answerRoom tells the head if this member's brick can take more marks. The question shows that the link is large, so copying begins.

@@ -16,9 +16,9 @@ import (
 )
 
 // earlyMarks sends a member the lists of blocks to copy before it rejoins (R9). That is done for a blank member, which must copy
-// every bucket in full, and for one that has missed writes to more than a page of chunks. Such lists can take minutes. If they
-// were part of the sync points, writes would be blocked for that long. So the head sends the lists first, and delays the
-// member's Rejoin until they are sent:
+// every bucket in full, and if any member out of sync has marks for more than a page of chunks. The marks of other members are
+// handed over in the same way. Such lists can take minutes. If they were part of the sync points, writes would be blocked for
+// that long. So the head sends the lists first, and delays the member's Rejoin until they are sent:
 //
 //	head              notes the last record of each bucket
 //	head   -> member  the link's chunks or the member's marks, page by page, in one pass; each page also has the
@@ -38,17 +38,31 @@ type earlyMarks struct {
 	blank  bool
 
 	// These are guarded by the member's mutex.
-	msg             link.Msg // the Rejoin
-	complete        bool     // the lists are sent, and the link is not in the queue
-	asked, answered uint64   // numbers of the last question for room, and of the last answer
+	rejoin          []link.Msg // the parts of the Rejoin
+	complete        bool       // the lists are sent, and the link is not in the queue
+	asked, answered uint64     // numbers of the last question for room, and of the last answer
 
 	// Only the queue uses these while complete is false.
 	upTo   map[placement.Bucket]placement.Stamp // for each bucket, the last record that catchUp has seen; nil if the pass must begin
-	source markSource
-	recent []brick.Mark    // the blocks of records since the pass began that are in no page yet
-	parts  [][]brick.Mark  // the unsent messages of the page, each for one bucket
-	begun  brick.BucketSet // the buckets for which a message has been sent
-	last   bool            // the page is the last one
+	lists  []earlyList                          // the member's own comes first
+	listed int                                  // the number of lists whose source has ended
+	recent []brick.Mark                         // the blocks of records since the pass began that are in no page yet
+	parts  []earlyPart                          // the unsent messages of the page
+	begun  brick.BucketSet                      // the buckets for which a message has been sent
+	last   bool                                 // the page is the last one
+}
+
+// earlyList is the list of the blocks that one member lacks.
+type earlyList struct {
+	of placement.Member
+	markSource
+}
+
+// earlyPart is a message with marks of one bucket.
+type earlyPart struct {
+	of     placement.Member
+	marks  []brick.Mark
+	recent bool // the rate limit does not apply, or the pass might never catch up with the hosts
 }
 
 const (
@@ -71,32 +85,45 @@ var earlyPage = 1 << 13
 
 // holdRejoin reports whether a member's Rejoin must wait until its lists are sent. The mutex is held.
 func (l *linkMember) holdRejoin(from placement.Member, msg *link.Msg) bool {
-	c := l.m.Config()
-	if msg.Kind != link.MsgRejoin || msg.Ver != l.ver || !msg.First || !msg.Last || l.closed || l.m.State() != link.Open || !l.m.Head() ||
-		c.InSync.Has(from) || l.m.Joining() || !l.listsEarly(from) {
+	c, x := l.m.Config(), l.earlyMarks[from]
+	switch {
+	case msg.Kind != link.MsgRejoin || msg.Ver != l.ver || l.closed:
 		return false
+	case !msg.First:
+		if x == nil || x.complete || x.rejoin[0].Session != msg.Session || len(x.rejoin) == placement.Buckets {
+			return false
+		}
+	case l.m.State() != link.Open || !l.m.Head() || c.InSync.Has(from) || l.m.Joining() || !l.listsEarly(from):
+		return false
+	default:
+		if x == nil {
+			x = &earlyMarks{l: l, member: from, ver: l.ver, blank: c.Blank.Has(from), complete: true}
+			l.earlyMarks[from] = x
+		}
+		if x.rejoin = nil; x.complete { // a further attempt needs only the records since the last page
+			x.complete, x.last = false, false
+			l.afterUnlock = append(l.afterUnlock, func() { l.s.earlyMarks.add(x) })
+		}
 	}
-	x := l.earlyMarks
-	if x == nil || x.member != from || x.ver != l.ver {
-		x = &earlyMarks{l: l, member: from, ver: l.ver, blank: c.Blank.Has(from), complete: true}
-		l.earlyMarks = x
-	}
-	if x.complete { // a further attempt needs only the records since the last page
-		x.complete, x.last = false, false
-		l.afterUnlock = append(l.afterUnlock, func() { l.s.earlyMarks.add(x) })
-	}
-	x.msg = *msg
-	x.msg.List = slices.Clone(msg.List)
+	part := *msg
+	part.List = slices.Clone(msg.List)
+	x.rejoin = append(x.rejoin, part)
 	return true
 }
 
 // listsEarly reports whether a member out of sync gets early marks. The mutex is held.
 func (l *linkMember) listsEarly(m placement.Member) bool {
-	release := l.s.view.Load().release
-	if l.m.Config().Blank.Has(m) {
-		return change.EarlyMarks.In(release)
+	return l.m.Config().Blank.Has(m) && change.EarlyMarks.In(l.s.view.Load().release) || l.longAbsent() != 0
+}
+
+// longAbsent returns the members out of sync whose marks are sent in pages. The mutex is held.
+func (l *linkMember) longAbsent() (some placement.Members) {
+	for out := l.slots() &^ l.m.Config().InSync; out != 0 && change.PacedMarks.In(l.s.view.Load().release); out = out.Without(out.First()) {
+		if l.store.MarkCount(l.id, out.First()) > int64(earlyPage) {
+			some = some.With(out.First())
+		}
 	}
-	return change.PacedMarks.In(release) && l.store.MarkCount(l.id, m) > int64(earlyPage)
+	return some
 }
 
 // earlyMarksQueue holds the links for which this node has lists to send, and serves them in order.
@@ -145,19 +172,22 @@ func (x *earlyMarks) sendNext() (pause time.Duration, over bool) {
 	l.lock()
 	defer l.unlockAndRun()
 	switch {
-	case l.earlyMarks != x || l.closed || l.ver != x.ver: // the member's brick may be closed, too
+	case l.earlyMarks[x.member] != x || l.closed || l.ver != x.ver: // the member's brick may be closed, too
 		return 0, true
 	case len(x.parts) > 0:
 		return x.sendPart()
 	case x.last && x.upTo != nil && len(x.recent) == 0: // a link that has waited may have caught up again
 		x.complete = true
-		l.step(&link.Event{Kind: link.EventMessage, Member: x.member, Msg: &x.msg})
+		for i := range x.rejoin {
+			l.step(&link.Event{Kind: link.EventMessage, Member: x.member, Msg: &x.rejoin[i]})
+		}
 		return 0, true
 	case x.answered < x.asked:
 		return x.askRoom()
 	}
+	others := l.longAbsent().Without(x.member)
 	l.unlockAndRun()
-	n, err := x.nextPage()
+	n, err := x.nextPage(others)
 	l.lock()
 	if err != nil {
 		l.s.c.Log.Warn("cannot list the data for a new copy; trying again", "link", l.id, "error", err)
@@ -172,21 +202,25 @@ func (x *earlyMarks) sendNext() (pause time.Duration, over bool) {
 
 // sendPart is sendNext for the next message of a page. The mutex is held.
 func (x *earlyMarks) sendPart() (pause time.Duration, over bool) {
-	l, bucket := x.l, x.parts[0][0].Bucket
-	marks := slices.DeleteFunc(slices.Clone(x.parts[0]), func(m brick.Mark) bool { return m.Mask == 0 })
-	if pause = l.s.earlyMarksRate.take(l.s.now(), len(marks)); pause > 0 {
-		return pause, false
+	l, part, bucket := x.l, x.parts[0], x.parts[0].marks[0].Bucket
+	marks := slices.DeleteFunc(slices.Clone(part.marks), func(m brick.Mark) bool { return m.Mask == 0 })
+	if !part.recent {
+		if pause = l.s.earlyMarksRate.take(l.s.now(), len(marks)); pause > 0 {
+			return pause, false
+		}
 	}
-	first := uint64(1)
-	if x.begun.Has(bucket) || !x.blank {
-		first = 0
+	code, first := uint8(codeEarlyMarks), uint64(0)
+	if l.body = l.body[:0]; part.of != x.member {
+		code, l.body = codeMarks, append(l.body, byte(placement.Members(0).With(part.of)))
+	} else if x.blank && !x.begun.Has(bucket) {
+		first = 1
 	}
-	l.body = appendMarks(l.body[:0], marks)
-	if !l.sendEarly(x.member, codeEarlyMarks, bucket, first) { // the connection is congested
+	if l.body = appendMarks(l.body, marks); !l.sendEarly(x.member, code, bucket, first) { // the connection is congested
 		return x.yield(10 * time.Millisecond)
 	}
-	x.begun.Add(bucket)
-	x.parts = x.parts[1:]
+	if x.parts = x.parts[1:]; first == 1 {
+		x.begun.Add(bucket)
+	}
 	return 0, false
 }
 
@@ -212,36 +246,62 @@ func (l *linkMember) sendEarly(to placement.Member, code uint8, bucket placement
 	return l.sendTo(to, m)
 }
 
-// nextPage prepares the messages of the next page, and returns the number of its marks.
-func (x *earlyMarks) nextPage() (n int, err error) {
-	x.catchUp()
-	marks := slices.Clone(x.recent[:min(earlyPage, len(x.recent))])
-	if x.recent = x.recent[len(marks):]; x.upTo == nil {
-		if marks, err = x.beginPass(); err != nil {
+// nextPage prepares the messages of the next page, and returns the number of its marks. If the pass begins, it includes the
+// marks of the members in the argument.
+func (x *earlyMarks) nextPage(others placement.Members) (n int, err error) {
+	var marks []brick.Mark
+	if x.catchUp(); x.upTo == nil {
+		if marks, err = x.beginPass(others); err != nil {
 			return 0, err
 		}
 	}
-	marks, more, err := x.source.next(marks)
-	if err != nil {
-		return 0, err
+	recent := mergeMarks(x.recent)
+	if x.listed < len(x.lists) {
+		list, more := x.lists[x.listed], false
+		if marks, more, err = list.next(marks); err != nil {
+			return 0, err
+		}
+		if x.addParts(list.of, marks, false); !more {
+			x.listed++
+		}
 	}
-	n, x.last = len(marks), !more && len(x.recent) == 0
+	for _, list := range x.lists {
+		x.addParts(list.of, recent, true)
+	}
+	x.recent, x.last = nil, x.listed == len(x.lists) && len(recent) < earlyPage
+	return len(marks) + len(recent), nil
+}
+
+// mergeMarks sorts marks by key, and leaves one for each key.
+func mergeMarks(marks []brick.Mark) (merged []brick.Mark) {
+	slices.SortFunc(marks, func(a, b brick.Mark) int { return placement.CompareKeys(a.Key, b.Key) })
+	for _, m := range marks {
+		if last := len(merged) - 1; last >= 0 && merged[last].Key == m.Key {
+			merged[last].Mask |= m.Mask
+		} else {
+			merged = append(merged, m)
+		}
+	}
+	return merged
+}
+
+// addParts sorts the marks of a member by bucket, and adds them to the page.
+func (x *earlyMarks) addParts(of placement.Member, marks []brick.Mark, recent bool) {
 	slices.SortStableFunc(marks, func(a, b brick.Mark) int { return cmp.Compare(a.Bucket, b.Bucket) })
 	for len(marks) > 0 {
 		k := 1
 		for k < min(len(marks), marksMax) && marks[k].Bucket == marks[0].Bucket {
 			k++
 		}
-		x.parts, marks = append(x.parts, marks[:k]), marks[k:]
+		x.parts, marks = append(x.parts, earlyPart{of, marks[:k], recent}), marks[k:]
 	}
-	return n, nil
 }
 
 // beginPass starts the pass over the link. For a blank member it returns an empty mark for each bucket that was ever written. The member
 // must get a message for such a bucket even if it is empty now, or it would keep the blocks that it received in an earlier attempt.
-func (x *earlyMarks) beginPass() (marks []brick.Mark, err error) {
+func (x *earlyMarks) beginPass(others placement.Members) (marks []brick.Mark, err error) {
 	l := x.l
-	x.upTo, x.recent, x.begun = map[placement.Bucket]placement.Stamp{}, nil, brick.BucketSet{}
+	x.upTo, x.lists, x.listed, x.recent, x.begun = map[placement.Bucket]placement.Stamp{}, nil, 0, nil, brick.BucketSet{}
 	for b, mine := placement.Bucket(0), l.s.bucketsOf(l.id); b < placement.Buckets; b++ {
 		if !mine(b) {
 			continue
@@ -250,13 +310,21 @@ func (x *earlyMarks) beginPass() (marks []brick.Mark, err error) {
 			marks = append(marks, brick.Mark{Bucket: b})
 		}
 	}
-	if !x.blank {
-		x.source = &missedWrites{l: l, member: x.member, buckets: slices.Sorted(maps.Keys(x.upTo))}
-		return nil, nil
+	marksOf := func(m placement.Member) earlyList {
+		return earlyList{m, &missedWrites{l: l, member: m, buckets: slices.Sorted(maps.Keys(x.upTo))}}
 	}
-	families, err := l.store.Families(nil)
-	x.source = &allChunks{l: l, families: slices.DeleteFunc(families, func(f placement.Family) bool { return !l.s.belongs(f, l.id) })}
-	return marks, err
+	own := marksOf(x.member)
+	if x.blank {
+		families, err := l.store.Families(nil)
+		if err != nil {
+			return nil, err
+		}
+		own.markSource = &allChunks{l: l, families: slices.DeleteFunc(families, func(f placement.Family) bool { return !l.s.belongs(f, l.id) })}
+	}
+	for x.lists = append(x.lists, own); others != 0; others = others.Without(others.First()) {
+		x.lists = append(x.lists, marksOf(others.First()))
+	}
+	return marks, nil
 }
 
 // catchUp adds the blocks of the newly committed records to x.recent. If the history has forgotten some, the pass must start over.
@@ -272,25 +340,31 @@ func (x *earlyMarks) catchUp() {
 	}
 }
 
-// since returns the blocks that the lists lack, mainly those of the records that were committed after the lists were made. It returns false if
-// the member has not received all lists, or if the store's history has forgotten some of the records. The
-// mutex is held.
-func (x *earlyMarks) since(e *link.Effect) (marks []brick.Mark, ok bool) {
-	if x == nil || !x.complete || x.member != e.Member || x.ver != e.Ver {
-		return nil, false
+// unsent has an entry for each member whose list was sent early. It holds the marks of a bucket that the list lacks.
+type unsent map[placement.Member][]brick.Mark
+
+// unsent returns what the lists lack for a sync point, mainly the blocks of the records that were committed after the lists were made. It
+// returns nil if the member has not received all lists, or if the store's history has forgotten some of the records. The mutex is held.
+func (x *earlyMarks) unsent(e *link.Effect) unsent {
+	var recent []brick.Mark
+	add := func(p *committedRecord) {
+		recent = append(recent, brick.Mark{Key: p.key, Bucket: p.bucket, Mask: p.mask})
 	}
-	l, marks := x.l, x.source.withheld(e.Bucket)
-	ok = l.store.history.since(l.id.GMap, e.Bucket, x.upTo[e.Bucket], e.Stamp, func(p *committedRecord) {
-		marks = append(marks, brick.Mark{Key: p.key, Bucket: p.bucket, Mask: p.mask})
-	})
-	return marks, ok
+	if x == nil || !x.complete || !x.l.store.history.since(x.l.id.GMap, e.Bucket, x.upTo[e.Bucket], e.Stamp, add) {
+		return nil
+	}
+	rest := unsent{}
+	for _, list := range x.lists {
+		rest[list.of] = append(list.withheld(e.Bucket), recent...)
+	}
+	return rest
 }
 
 // receiveRoom handles the message from answerRoom.
 func (l *linkMember) receiveRoom(from placement.Member, m *wire.Message) {
 	l.lock()
 	defer l.unlockAndRun()
-	if x := l.earlyMarks; x != nil && x.member == from && x.ver == m.Ver && m.Index == x.asked {
+	if x := l.earlyMarks[from]; x != nil && x.ver == m.Ver && m.Index == x.asked {
 		x.answered = m.Index
 	}
 }

@@ -22,7 +22,7 @@ import (
 //	                           the sync point marks all its blocks as missing
 
 // handOver sends the history and marks that accompany a sync point. The mutex is not held.
-func (l *linkMember) handOver(e *link.Effect) bool {
+func (l *linkMember) handOver(e *link.Effect, rest unsent) bool {
 	l.lock()
 	out := l.slots() &^ l.m.Config().InSync &^ placement.Members(0).With(e.Member)
 	l.unlockAndRun()
@@ -30,7 +30,11 @@ func (l *linkMember) handOver(e *link.Effect) bool {
 		return false
 	}
 	for ; out != 0; out = out.Without(out.First()) {
-		marks, err := l.marksAfter(placement.Key{}, out.First(), e.Bucket, nil)
+		var err error
+		marks, early := rest[out.First()]
+		if !early {
+			marks, err = l.marksAfter(placement.Key{}, out.First(), e.Bucket, nil)
+		}
 		for err == nil && len(marks) > 0 {
 			n := min(len(marks), marksMax)
 			if !l.sendOthers(e, out.First(), marks[:n]) {

@@ -68,8 +68,8 @@ type linkMember struct {
 	syncPointMarks []brick.Mark  // marks of the message being handled
 	resendAsked    time.Duration // time of the last askResend
 	resyncBound    resyncBound
-	earlyMarks     *earlyMarks // lists being sent to a member out of sync, or nil
-	early          earlyCopy   // lists being received
+	earlyMarks     [placement.MaxSlots]*earlyMarks // the lists being sent to each member out of sync under this version, or nil
+	early          earlyCopy                       // lists being received
 	rejoinProbe    rejoinProbe
 	joinSession    uint64 // the attempt to rejoin that has received the latest sync point
 	worker         worker

@@ -211,7 +211,7 @@ func (x *logSender) sendSyncPoint() {
 	}
 	e := x.e
 	e.Session, e.Common = 0, e.Prev
-	if x.current() && l.handOver(&e) && l.sendKeep(&e, keep) {
+	if x.current() && l.handOver(&e, nil) && l.sendKeep(&e, keep) {
 		l.sendMarks(&e, marks, !known)
 	}
 }

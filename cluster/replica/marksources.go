@@ -47,7 +47,7 @@ func (x *allChunks) next(marks []brick.Mark) (_ []brick.Mark, more bool, _ error
 
 func (*allChunks) withheld(placement.Bucket) []brick.Mark { return nil }
 
-// missedWrites lists the marks of a member that returns (R8). It withholds two kinds of marks, which might hide the only good copy
+// missedWrites lists the marks of a member out of sync (R8). It withholds two kinds of marks, which might hide the only good copy
 // of a block: those of a write that is not committed yet, and those of a missed move, which the head verifies before the sync point.
 type missedWrites struct {
 	l       *linkMember
@@ -72,9 +72,9 @@ func (x *missedWrites) next(marks []brick.Mark) (_ []brick.Mark, more bool, err 
 		for _, m := range list {
 			moved := func(v missedMove) bool { return v.key.Family == m.Key.Family && v.key.Chunk == m.Key.Chunk }
 			inDoubt := x.l.store.Conflict(m.Key.Family, []placement.Epoch{m.Key.Node}, m.Key.Chunk, m.Mask)
-			if x.after = m.Key; inDoubt || slices.ContainsFunc(x.moves, moved) {
+			if x.after = m.Key; inDoubt || notesMove(m) || slices.ContainsFunc(x.moves, moved) {
 				x.held = append(x.held, m)
-			} else if !notesMove(m) {
+			} else {
 				marks, left = append(marks, m), left-1
 			}
 		}

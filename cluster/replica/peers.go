@@ -54,9 +54,7 @@ func (l *linkMember) peer(m placement.Member, up bool) {
 	}
 	l.step(&ev)
 	if !up {
-		if l.earlyMarks != nil && l.earlyMarks.member == m {
-			l.earlyMarks = nil // the member may not have received all lists
-		}
+		l.earlyMarks[m] = nil // the member may not have received all lists
 		l.failFetches(m)
 		l.resyncBound.endAttempt()
 	}

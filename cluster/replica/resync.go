@@ -70,10 +70,10 @@ func (l *linkMember) sendSyncPoint(e link.Effect) {
 		})
 	}
 	how := scopeMarked
-	blank := l.m.Config().Blank.Has(e.Member)
-	switch since, listed := l.earlyMarks.since(&e); {
-	case listed && (blank || known):
-		marks, how = append(marks, since...), scopeRecent
+	blank, rest := l.m.Config().Blank.Has(e.Member), l.earlyMarks[e.Member].unsent(&e)
+	switch {
+	case rest != nil && (blank || known):
+		marks, how = append(marks, rest[e.Member]...), scopeRecent
 	case blank:
 		how = scopeAll
 	case !known:
@@ -83,7 +83,7 @@ func (l *linkMember) sendSyncPoint(e link.Effect) {
 	// them for a tail after a crash. It would then discard them if the rejoining member, which lacks them, had
 	// meanwhile become the head.
 	l.storeSyncStamp(&e, func() {
-		l.worker.add(func() { l.verifyMissedMoves(&e, func() { l.finishSyncPoint(&e, marks, how) }) })
+		l.worker.add(func() { l.verifyMissedMoves(&e, func() { l.finishSyncPoint(&e, marks, how, rest) }) })
 	})
 }
 
@@ -105,7 +105,7 @@ const (
 )
 
 // finishSyncPoint collects the remaining marks of a sync point and sends it. The worker calls it.
-func (l *linkMember) finishSyncPoint(e *link.Effect, marks []brick.Mark, how copyScope) {
+func (l *linkMember) finishSyncPoint(e *link.Effect, marks []brick.Mark, how copyScope, rest unsent) {
 	if !l.stillJoining(e) {
 		return
 	}
@@ -113,9 +113,8 @@ func (l *linkMember) finishSyncPoint(e *link.Effect, marks []brick.Mark, how cop
 	var err error
 	if how != scopeRecent {
 		marks, err = l.marksAfter(placement.Key{}, e.Member, e.Bucket, marks)
-		marks = slices.DeleteFunc(marks, notesMove)
 	}
-	if err == nil && how > scopeMarked {
+	if marks = slices.DeleteFunc(marks, notesMove); err == nil && how > scopeMarked {
 		marks, keep, err = l.allBlocks(e.Bucket, how == scopeAll, marks)
 	}
 	if err == nil && e.All && !l.findCommon(e) {
@@ -128,7 +127,7 @@ func (l *linkMember) finishSyncPoint(e *link.Effect, marks []brick.Mark, how cop
 	}
 	l.recordJoin(e.Ver, func() {
 		l.worker.addNext(func() { // the join would time out if it made no progress while further buckets are listed
-			if l.stillJoining(e) && l.handOver(e) && l.sendKeep(e, keep) && l.sendMarks(e, marks, how > scopeMarked) {
+			if l.stillJoining(e) && l.handOver(e, rest) && l.sendKeep(e, keep) && l.sendMarks(e, marks, how > scopeMarked) {
 				l.postEvent(link.Event{Kind: link.EventSyncPointSent, Member: e.Member, Bucket: e.Bucket, Session: e.Session})
 			}
 		})
@@ -307,8 +306,11 @@ func (l *linkMember) receiveSyncPoint(from placement.Member, m *wire.Message) {
 	l.syncPointMarks = nil
 }
 
-// storeSyncPoint records the marks of the current message as missing blocks.
-func (l *linkMember) storeSyncPoint(e *link.Effect) { l.addMissing(e.Bucket, l.syncPointMarks) }
+// storeSyncPoint records the marks of the current message as missing blocks, and the bucket's early marks that had to wait.
+func (l *linkMember) storeSyncPoint(e *link.Effect) {
+	l.addMissing(e.Bucket, append(l.syncPointMarks, l.early.parked[e.Bucket]...))
+	delete(l.early.parked, e.Bucket)
+}
 
 // addMissing records that blocks of a bucket are missing here. The mutex is held.
 func (l *linkMember) addMissing(bucket placement.Bucket, marks []brick.Mark) {
