@@ -314,7 +314,6 @@ func TestDrainOfLargeLink(t *testing.T) {
 }
 
 // TestLargeBucketFigures measures in real time how a bucket of the size that a 4 TB link has gets a new member beside hosts' writes.
-// It ends after the first GiB has been copied.
 func TestLargeBucketFigures(t *testing.T) {
 	if testenv.Timed(t); !testenv.Soaking() {
 		t.Skip(testenv.Elsewhere + "make soak")
@@ -338,14 +337,31 @@ func TestLargeBucketFigures(t *testing.T) {
 			}
 		}
 	})
-	began := time.Now()
-	c.load.during(func() {
-		c.drain()
-		for _, bytes := range []uint64{16 << 20, 1 << 30} { // the disk "data" has less than the first amount
-			for tick := time.Tick(100 * time.Millisecond); copied() < bytes && !t.Failed(); <-tick {
-			}
-			t.Logf("%d MiB are copied after %v", bytes>>20, time.Since(began))
+	phase := func(name string, ended func(time.Duration) bool) {
+		began, writes, longest := time.Now(), uint64(0), time.Duration(0)
+		for _, w := range c.load.writers {
+			writes, w.longest = writes-w.tag, 0
 		}
+		c.load.during(func() {
+			for tick := time.Tick(100 * time.Millisecond); !ended(time.Since(began)) && !t.Failed(); <-tick {
+			}
+		})
+		for _, w := range c.load.writers {
+			writes, longest = writes+w.tag, max(longest, w.longest)
+		}
+		t.Logf("%s: %.1f s, %.0f writes a second, the longest took %v", name, time.Since(began).Seconds(), float64(writes)/time.Since(began).Seconds(), longest)
+	}
+	for _, name := range []string{"after the start", "before the move"} {
+		phase(name, func(took time.Duration) bool { return took > 10*time.Second })
+	}
+	leaves := c.drain()
+	phase("until copying begins", func(time.Duration) bool { return copied() > 16<<20 }) // the disk "data" has less
+	phase("until the member has joined", func(time.Duration) bool {
+		s := c.nodes[0].State()
+		return !slices.ContainsFunc(s.Links(), func(id placement.LinkID) bool { return s.Link(id).Blank != 0 })
 	})
+	phase("while it copies", func(took time.Duration) bool { return took > 20*time.Second })
+	t.Logf("%d MiB are copied", copied()>>20)
+	c.reach(func(s *meta.State) bool { return len(s.PartsOf(leaves)) == 0 }) // beside the hosts, that would take half an hour
 	c.load.check("during the move")
 }

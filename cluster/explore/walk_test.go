@@ -2,6 +2,7 @@ package explore
 
 import (
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"time"
 
@@ -11,7 +12,7 @@ import (
 // TestWalks checks cases that are too large to search, by random walks to a final state. The walks go deeper
 // than any search, but cover few paths.
 func TestWalks(t *testing.T) {
-	const cases = 11
+	const cases = 13
 	walks, each := testenv.Scale(500, 5000), max(0, time.Until(testenv.Search(t, 10)))/cases
 	starts := []Start{Healthy, Degraded, TwoOut, SourceDownOfThree, CommitUnheard, Remembered, HeadWithTailOfThree}
 	for i, name := range []string{"healthy", "degraded", "two-out", "source-down", "commit-unheard", "remembered", "head-with-tail"} {
@@ -22,9 +23,10 @@ func TestWalks(t *testing.T) {
 			}
 		})
 	}
-	moves := []Start{Degraded, SourceDown, Healthy, TwoOut}
-	for i, name := range []string{"moving-degraded", "moving-source-down", "moving-three", "moving-three-two-out"} {
+	moves := []Start{Degraded, SourceDown, Healthy, TwoOut, Degraded, TwoOut}
+	for i, name := range []string{"moving-degraded", "moving-source-down", "moving-three", "moving-three-two-out", "early", "early-two-out"} {
 		k := moving(moves[i])
+		k.Early = strings.HasPrefix(name, "early")
 		t.Run(name, func(t *testing.T) {
 			if v := walk(&k, walks, each); v != "" {
 				t.Error(v)

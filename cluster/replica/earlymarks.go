@@ -49,6 +49,7 @@ type earlyMarks struct {
 	recent []brick.Mark                         // the blocks of records since the pass began that are in no page yet
 	parts  []earlyPart                          // the unsent messages of the page
 	begun  brick.BucketSet                      // the buckets for which a message has been sent
+	rest   time.Duration                        // the pause that the page requires
 	last   bool                                 // the page is the last one
 }
 
@@ -69,9 +70,13 @@ const (
 	// earlyMarksPerSecond limits the chunks that a node lists per second for all members together.
 	earlyMarksPerSecond = 50_000
 
+	// markRest is the pause of a link for each chunk that it has listed. It keeps the marks of one link from taking all the time of the
+	// member's brick, and still lists about 1 GB of data a second.
+	markRest = 50 * time.Microsecond
+
 	// pendingMarksMax is the number of marks awaiting destage at which a brick has no room for more. They take memory,
 	// and space in the journal that hosts need.
-	pendingMarksMax = 1 << 17
+	pendingMarksMax = 1 << 15
 
 	// roomPause is the time after a question for room until the link returns to the queue.
 	roomPause = 20 * time.Millisecond
@@ -230,7 +235,9 @@ func (x *earlyMarks) askRoom() (pause time.Duration, over bool) {
 	x.catchUp()
 	l.body = l.body[:0]
 	l.sendEarly(x.member, codeAskRoom, 0, x.asked)
-	return x.yield(roomPause)
+	rest := x.rest
+	x.rest = 0
+	return x.yield(roomPause + rest)
 }
 
 // yield returns the result of sendNext that gives the other links a turn. The link returns to the queue after a delay.
@@ -268,6 +275,7 @@ func (x *earlyMarks) nextPage(others placement.Members) (n int, err error) {
 	for _, list := range x.lists {
 		x.addParts(list.of, recent, true)
 	}
+	x.rest = time.Duration(len(marks)) * markRest
 	x.recent, x.last = nil, x.listed == len(x.lists) && len(recent) < earlyPage
 	return len(marks) + len(recent), nil
 }
