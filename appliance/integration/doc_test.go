@@ -364,8 +364,12 @@ func backOff(began time.Time) {
 	time.Sleep(min(5*time.Millisecond+time.Since(began)/8, 250*time.Millisecond))
 }
 
-// running reports whether a process exists and is no zombie.
+// running reports whether a process has a thread that has not ended. The first thread can be a zombie while the others still hold the
+// process's sockets.
 func running(pid int) bool {
+	if threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid)); len(threads) > 1 {
+		return true
+	}
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return false
