@@ -20,7 +20,8 @@ func nodeWithBricks(t *testing.T, n int) *cluster.Node {
 	dir := t.TempDir()
 	var bricks []cluster.BrickOptions
 	for i := range n {
-		bricks = append(bricks, cluster.BrickOptions{Path: filepath.Join(dir, fmt.Sprint("brick", i)), Journal: 64 << 20, Segment: 4 << 20, Capacity: 256 << 20})
+		path := filepath.Join(dir, fmt.Sprint("brick", i))
+		bricks = append(bricks, cluster.BrickOptions{Path: path, Journal: 64 << 20, Segment: 4 << 20, Capacity: 256 << 20})
 	}
 	node, err := cluster.Open(cluster.Options{Dir: filepath.Join(dir, "node"), Name: "n1", CacheBytes: 4 << 20,
 		Times: times.Default().Scale(15), Bricks: bricks})

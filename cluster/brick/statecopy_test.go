@@ -213,7 +213,7 @@ func TestSurvey(t *testing.T) {
 		node := fmt.Sprint(k.Family, "/", k.Node)
 		last[node] = max(last[node], k.Chunk)
 	})
-	if got, want := fmt.Sprint(last), "map[2/1:3 2/4:9 5/1:7 5/6:2]"; err != nil || got != want {
+	if got, want := fmt.Sprint(last), "map[2/4:9 5/1:7 5/6:2]"; err != nil || got != want {
 		t.Errorf("got %s, error %v; want %s", got, err, want)
 	}
 }

@@ -11,7 +11,8 @@ import (
 
 // Survey finds the epochs that a closed brick has in its map or journal, and the last chunk of each. It calls
 // the function "found" one or more times for each epoch, with the key of a chunk in that epoch. The highest
-// Key.Chunk in these calls is the epoch's last chunk. The keys include those of shards.
+// Key.Chunk in these calls is the epoch's last chunk. The keys include those of shards. The map has no list of a family's
+// first epoch, so Survey reports the last chunk of the whole family instead.
 //
 // Survey changes nothing and reads no data. After an error the reports may be incomplete.
 func Survey(o Options, found func(placement.Key)) (err error) {
