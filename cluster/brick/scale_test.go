@@ -152,7 +152,8 @@ func TestDropFigures(t *testing.T) {
 	}
 	for _, chunks := range []int{320_000, 3_200_000} {
 		o := realOptions(t)
-		o.FS, o.CapacityBytes, o.Manual = hollow.FS(o.FS, 16e12), 0, false
+		o.FS, o.CapacityBytes = hollow.FS(o.FS, 16e12), 0
+		o.MapCacheBytes = 4 << 20 // any scan fills the cache, which has its own budget
 		g := &hollowRig{t: t}
 		g.must(Create(o, testID))
 		g.must(hollow.Inflate(o.FS, pebblefs.Default, o.Path, func(yield func(placement.Key) bool) {
