@@ -77,7 +77,23 @@ func (n *Node) requestIncarnation(cmd *metapb.Start, bricks []*openingBrick) {
 			return
 		}
 		incarnation := s.Node(n.self).Incarnation
-		n.run(func() { n.serve(incarnation, bricks) })
+		n.turnTrashOn(s, func() { n.run(func() { n.serve(incarnation, bricks) }) })
+	})
+}
+
+// turnTrashOn applies Options.InitialTrash to a new cluster, and then calls next. The node must not serve before that,
+// because a cluster is no longer new once it has a disk.
+func (n *Node) turnTrashOn(s *meta.State, next func()) {
+	cmd := s.InitialTrash(n.opt.InitialTrash)
+	if cmd == nil {
+		next()
+		return
+	}
+	n.proposeUntilDecided(cmd, func(_ *meta.State, err error) {
+		if err != nil {
+			n.opt.Log.Warn("the trash was not turned on; use `petal trash set`", "error", err)
+		}
+		next()
 	})
 }
 
@@ -151,7 +167,6 @@ func (n *Node) serve(incarnation uint64, bricks []*openingBrick) {
 			}
 		}
 	}
-	n.proposeIfAny(n.State().InitialTrash(n.opt.InitialTrash)) // the next start tries again
 	n.jobs.Add(n.spaceJob())
 	n.jobs.Add(n.trashJob())
 	n.jobs.Add(n.salvageJob())

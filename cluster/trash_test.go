@@ -150,3 +150,18 @@ func TestTrashOutlivesRestarts(t *testing.T) {
 		}
 	})
 }
+
+// TestTrashIsOnBeforeServing checks that the trash of a new cluster is on when its node becomes ready. The first disk
+// would otherwise keep it off.
+func TestTrashIsOnBeforeServing(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c := &memCluster{t: t, net: newMemNet(), began: time.Now()}
+		c.addMachine(1, func(_ int, o *Options) { o.InitialTrash = time.Hour })
+		c.open(0)
+		n := c.nodes[0]
+		defer n.Close(t.Context())
+		if <-n.Ready(); n.State().InitialTrash(time.Hour) != nil {
+			t.Errorf("the trash is still off; error %v", n.Failed())
+		}
+	})
+}
