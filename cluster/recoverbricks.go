@@ -108,15 +108,16 @@ func (r *Recovery) findAbsent(node *layout.Node, bricks []closedBrick) (absent [
 func (r *Recovery) compareBricks(s *meta.State, node *layout.Node, bricks []closedBrick) {
 	c := &r.change
 	c.Versions, c.Holdings, c.Sightings = map[placement.LinkID]uint64{}, disks.Holdings{}, disks.Sightings{}
+	unknown := func(f placement.Family) bool { return s.Family(f.Disks()) == nil && !s.FamilyGone(f.Disks()) }
 	for _, b := range bricks {
 		c.Incarnation, c.Index = max(c.Incarnation, uint64(b.super.Incarnation)), max(c.Index, b.reached)
 		known, numbered := node.BrickWithID(b.super.Brick)
 		found := func(k placement.Key) {
-			if c.Holdings.Add(k); numbered && s.Family(k.Family) == nil {
+			if c.Holdings.Add(k); numbered && unknown(k.Family) {
 				c.Sightings.Add(placement.Brick{Server: node.ID, Number: known.Number}, k)
 			}
 		}
-		if err := brick.Survey(b.opt, found); err != nil {
+		if err := brick.Survey(b.opt, unknown, found); err != nil {
 			r.Unread = append(r.Unread, fmt.Errorf("brick %s cannot be read completely: %w", b.opt.Path, err))
 		}
 		if b.state != nil && s.CheckNotOlder(b.state) != nil { // the brick was absent during an earlier recovery

@@ -414,3 +414,51 @@ func TestRecoverRestoredCluster(t *testing.T) {
 		x.verify()
 	})
 }
+
+// TestFoundDiskInCluster loses every copy of the state that knows a disk. The recovery must infer the disk's scheme from the
+// bricks of one node, whether or not the old state has a placement with that scheme, so that all nodes return its data.
+func TestFoundDiskInCluster(t *testing.T) {
+	testenv.SlowRace(t)
+	const chunks = 1024
+	for _, c := range []struct{ before, scheme string }{
+		{"mirror3", "mirror"}, {"mirror", "mirror3"}, {"mirror", "stripe"},
+	} {
+		t.Run(c.scheme+" after "+c.before, func(t *testing.T) {
+			virtual(t, func(t *testing.T) {
+				x := newRestoreTest(t, 3, 1)
+				x.create(DiskSpec{Name: "known", Size: restoreBytes, BlockSize: 512, Scheme: c.before})
+				backups := []*vfs.Memory{x.backup(0), x.backup(1), x.backup(2)}
+				x.create(DiskSpec{Name: "other", Size: chunks * placement.ChunkSize, BlockSize: 512, Scheme: c.scheme})
+				for v, i := x.volume(0, "other"), uint64(0); i < chunks; i++ {
+					writeAt(t, v, i*placement.ChunkSize, volumetest.Pattern(i, placement.BlockSize))
+				}
+				<-time.After(time.Minute) // until the maps have the writes
+				for i, s := range x.nodes {
+					x.kill(i)
+					s.dir = backups[i]
+					x.removeCopies(s.disk)
+				}
+				if r := x.recoverFrom(0, "n2", "n3"); len(r.Salvage.Found) != 1 || len(r.Salvage.Partial) > 0 {
+					t.Fatalf("%+v", r.Salvage)
+				}
+				for i := range x.nodes {
+					x.start(i)
+				}
+				x.whole(0)
+				s := x.nodes[0].State()
+				if got := s.GMap(s.Family(s.Disk("found").Family).GMap).Scheme.String(); got != c.scheme {
+					t.Errorf("the disk is found with the scheme %s", got)
+				}
+				for node := range x.nodes {
+					for v, i := x.volume(node, "found"), uint64(0); i < chunks; i++ {
+						if at := i * placement.ChunkSize; at >= s.Disk("found").Size {
+							t.Fatalf("the found disk ends before chunk %d", i)
+						} else if !bytes.Equal(readAt(t, v, at, placement.BlockSize), volumetest.Pattern(i, placement.BlockSize)) {
+							t.Fatalf("node %d returns other data for chunk %d", node+1, i)
+						}
+					}
+				}
+			})
+		})
+	}
+}

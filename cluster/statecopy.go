@@ -108,7 +108,7 @@ func checkNotOlder(s *meta.State, o brick.Options, super *brick.Super) error {
 		return nil
 	}
 	held := disks.Holdings{}
-	_ = brick.Survey(o, held.Add) // opening the brick reports what is wrong with it
+	_ = brick.Survey(o, func(placement.Family) bool { return false }, held.Add) // opening the brick reports what is wrong with it
 	if len(s.Unknown(held)) > 0 {
 		return layout.OlderThanBricks("the bricks hold data of disks or snapshots that were created after it was saved")
 	}

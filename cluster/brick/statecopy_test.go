@@ -209,7 +209,7 @@ func TestSurvey(t *testing.T) {
 	}
 	kill(b)
 	last := map[string]placement.Chunk{}
-	err := Survey(o, func(k placement.Key) {
+	err := Survey(o, func(placement.Family) bool { return false }, func(k placement.Key) {
 		node := fmt.Sprint(k.Family, "/", k.Node)
 		last[node] = max(last[node], k.Chunk)
 	})

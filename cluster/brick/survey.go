@@ -12,10 +12,11 @@ import (
 // Survey finds the epochs that a closed brick has in its map or journal, and the last chunk of each. It calls
 // the function "found" one or more times for each epoch, with the key of a chunk in that epoch. The highest
 // Key.Chunk in these calls is the epoch's last chunk. The keys include those of shards. The map has no list of a family's
-// first epoch, so Survey reports the last chunk of the whole family instead.
+// first epoch, so Survey reports the last chunk of the whole family instead. For the families that "whole" selects, it
+// reports every chunk, in a time that grows with their number.
 //
 // Survey changes nothing and reads no data. After an error the reports may be incomplete.
-func Survey(o Options, found func(placement.Key)) (err error) {
+func Survey(o Options, whole func(placement.Family) bool, found func(placement.Key)) (err error) {
 	o.setDefaults()
 	defer pmap.RecoverFatal(&err)
 	super, err := Peek(o.FS)
@@ -37,8 +38,22 @@ func Survey(o Options, found func(placement.Key)) (err error) {
 		return err
 	}
 	defer b.pmap.Close()
-	return errors.Join(b.pmap.LastKeys(pmap.KeyData, 5, pmap.ParseKey, found), b.pmap.LastKeys(pmap.KeyEpoch, 9, pmap.ParseEpochKey, found),
-		b.surveyJournal(found))
+	return errors.Join(b.surveyFamilies(whole, found), b.pmap.LastKeys(pmap.KeyEpoch, 9, pmap.ParseEpochKey, found), b.surveyJournal(found))
+}
+
+// surveyFamilies calls found with the last key of each family in the map, and with all keys of the selected families.
+func (b *Brick) surveyFamilies(whole func(placement.Family) bool, found func(placement.Key)) error {
+	var selected []placement.Family
+	err := b.pmap.LastKeys(pmap.KeyData, 5, pmap.ParseKey, func(k placement.Key) {
+		if found(k); whole(k.Family) {
+			selected = append(selected, k.Family)
+		}
+	})
+	for _, f := range selected {
+		lo, hi := pmap.FamilyBounds(f)
+		err = errors.Join(err, b.pmap.Scan(lo, hi, func(k placement.Key, _ *pmap.Entry) error { found(k); return nil }))
+	}
+	return err
 }
 
 // surveyJournal calls f with the key of each write that the map does not have yet. Marks are no writes, and may name a family that no disk has.

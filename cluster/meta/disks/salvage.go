@@ -40,15 +40,15 @@ func (h Holdings) Add(k placement.Key) {
 	}
 }
 
-// Sightings records, for some chunks of each family, on which bricks they lie.
+// Sightings records on which bricks the data of each family lies. Its size does not depend on the amount of data.
 type Sightings map[placement.Family]map[layout.Sighting]bool
 
 // Add records that a brick holds the chunk k.
 func (x Sightings) Add(at placement.Brick, k placement.Key) {
 	f, seen := k.Family, layout.Sighting{At: at, Shard: k.Family.IsShards()}
 	if seen.Shard {
-		f = f.Disks()
-		seen.Position, _, _ = k.Shard()
+		f, seen.Parity = f.Disks(), f == f.Disks().ParityShards()
+		seen.Position, seen.Place, _ = k.Shard()
 	} else {
 		seen.Bucket = placement.BucketOf(f, k.Chunk)
 	}
@@ -78,6 +78,7 @@ func (s *Catalog) Unknown(h Holdings) map[placement.Family][]placement.Epoch {
 type Salvage struct {
 	Outdated []string // may lack writes, and are marked as having lost data
 	Found    []string // created from that data
+	Partial  []string // those of Found that lack some of the data, because no placement fits all of it
 	Grown    []string // enlarged, because there is data beyond their end
 }
 
@@ -119,11 +120,18 @@ func (n Edit) Salvage(r *Evidence) (out Salvage, err error) {
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(unknown)) {
-		name, err := n.adopt(id, unknown[id], r)
-		if err != nil {
-			return out, err
+		f, whole := n.families.Get(id), true
+		if f == nil {
+			var g *placement.GMap
+			if g, whole, err = n.layout().LikelyPlacement(r.Sightings[id]); err != nil {
+				return out, err
+			}
+			f, n.nextFamily = &Family{ID: id, GMap: g.ID}, max(n.nextFamily, id+1)
 		}
-		out.Found = append(out.Found, name)
+		name := n.adopt(f.clone(), unknown[id], r)
+		if out.Found = append(out.Found, name); !whole {
+			out.Partial = append(out.Partial, name)
+		}
 		n.Log("loss.salvaged", change.About{},
 			"the bricks hold data that belongs to no disk in the recovered cluster state; this data is kept as the read-only disk %s", name)
 	}
@@ -159,18 +167,10 @@ func (n Edit) lossEverywhere(family placement.Family) Loss {
 }
 
 // adopt creates a disk from the unknown epochs of a family, and returns its name. Each epoch becomes the
-// child of the previous one. The last epoch is the disk, and the others are its snapshots.
-func (n Edit) adopt(family placement.Family, epochs []placement.Epoch, r *Evidence) (string, error) {
+// child of the previous one. The last epoch is the disk, and the others are its snapshots. It changes f.
+func (n Edit) adopt(f *Family, epochs []placement.Epoch, r *Evidence) string {
+	family, parent := f.ID, placement.Epoch(0)
 	d := &Disk{ID: r.NewID(), Name: "found", BlockSize: 512, ReadOnly: true, Family: family, FirstEpoch: epochs[0], VVer: 1, Created: r.Now.UTC()}
-	f, parent := n.families.Get(family), placement.Epoch(0)
-	if f == nil {
-		gmap, err := n.layout().LikelyPlacement(r.Sightings[family])
-		if err != nil {
-			return "", err
-		}
-		f, n.nextFamily = &Family{ID: family, GMap: gmap.ID}, max(n.nextFamily, family+1)
-	}
-	f = f.clone()
 	f.NextEpoch = epochs[len(epochs)-1] + 1
 	origin, from := n.likelyOrigin(family)
 	if from != nil {
@@ -201,7 +201,7 @@ func (n Edit) adopt(family placement.Family, epochs []placement.Epoch, r *Eviden
 			Created: n.Now(), Cut: r.NewID(), Loss: d.Loss}
 		n.snapshots.Set(snapshotKey{d.ID, x.Name}, x)
 	}
-	return d.Name, nil
+	return d.Name
 }
 
 // likelyOrigin guesses the disk from which the unknown epochs of a family descend. The second result holds

@@ -137,12 +137,25 @@ func TestFoundParityDiskKeepsItsPlacement(t *testing.T) {
 		NewID: func() meta.ID { return meta.ID{9} }}
 	shard := placement.Key{Family: f.ID.ParityShards(), Node: 7, Chunk: 1<<28 | 2<<24 | 5}
 	r.Holdings.Add(shard)
-	r.Sightings.Add(placement.Brick{Server: 1}, shard)
+	r.Sightings.Add(s.Shards(placement.LinkID{GMap: f.GMap, Position: 1}).Places[2].At, shard)
 	n, _, err := old.Recover(1, old, r)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if d := n.Disk("found"); d == nil || d.Size != placement.ChunkSize || n.Family(d.Family).GMap != f.GMap {
 		t.Errorf("the disk had the placement %d, and is found as %+v in %d", f.GMap, d, n.Family(f.ID).GMap)
+	}
+}
+
+// TestFoundDiskOutsideAllPlacements checks that a recovery names a found disk if no placement fits all of its data.
+func TestFoundDiskOutsideAllPlacements(t *testing.T) {
+	s := With(t, ClusterOf(t, 3), DiskOf("a", 1, "mirror"))
+	r := meta.Recovery{Keep: []placement.NodeID{2, 3}, Stale: true, Holdings: disks.Holdings{}, Sightings: disks.Sightings{},
+		NewID: func() meta.ID { return meta.ID{9} }}
+	shard := placement.Key{Family: (s.Disk("a").Family + 1).DataShards(), Node: 7}
+	r.Holdings.Add(shard)
+	r.Sightings.Add(placement.Brick{Server: 1}, shard)
+	if _, salvage, err := s.Recover(1, s, r); err != nil || len(salvage.Partial) != 1 || salvage.Partial[0] != "found" {
+		t.Errorf("%+v, error %v", salvage, err)
 	}
 }
