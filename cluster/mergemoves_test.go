@@ -197,6 +197,36 @@ func TestCorruptBlockInAMoveInDoubt(t *testing.T) {
 	}
 }
 
+// TestCorruptBlockInAMoveBeforeManyWrites is TestCorruptBlockInAMoveInDoubt for a member that misses so many writes that it gets
+// its marks before the sync points. Those of the move must not be among them, or they would hide the good copy.
+func TestCorruptBlockInAMoveBeforeManyWrites(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, func(t *testing.T) {
+		corruptBlockInAMoveInDoubt(t, otherFails, func(d *modelled, good int) {
+			n := d.nodes[0]
+			other, err := n.CreateDisk(t.Context(), DiskSpec{Name: "other", Size: 1 << 40, BlockSize: 4096, Scheme: "mirror3"})
+			if err != nil {
+				t.Fatal(err)
+			}
+			v, next, c := d.volume(0, "other"), n.State().GMap(d.link().GMap).Chunks(other.Family, d.link().Position), placement.Chunk(0)
+			for range 130 { // more than a page of marks
+				var writes []<-chan error
+				for range 64 {
+					c = next(c + 1)
+					writes = append(writes, volumetest.Write(v, uint64(c)*placement.ChunkSize, make([]byte, placement.BlockSize), false))
+				}
+				for _, done := range writes {
+					if err := <-done; err != nil {
+						t.Fatal(err)
+					}
+				}
+			}
+			<-time.After(5 * time.Second) // virtual time, in which the marks are destaged
+			d.start(good)
+		})
+	})
+}
+
 // moveFailure says which member fails during a move.
 type moveFailure int
 

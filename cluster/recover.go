@@ -261,7 +261,7 @@ func otherNames(s *meta.State, but placement.NodeID) string {
 func outlook(s *meta.State, d *disks.Disk, left []placement.NodeID, absent []placement.Brick) Outlook {
 	isLeft := func(b placement.Brick) bool { return slices.Contains(left, b.Server) }
 	isPresent := func(b placement.Brick) bool { return isLeft(b) && !slices.Contains(absent, b) }
-	g := s.GMap(s.Family(d.Family).GMap)
+	g := s.PlacementOf(d.Family)
 	parts, tooFewShards := make([]OutlookPart, g.NumLinks), make([]bool, g.NumLinks)
 	for p := range parts {
 		id := placement.LinkID{GMap: g.ID, Position: uint32(p)}

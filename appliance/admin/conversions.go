@@ -29,7 +29,7 @@ func (a diskService) rewrite(ctx context.Context, d *disks.Disk, c api.DiskChang
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q is not a clone, so there is nothing to flatten", d.Name),
 			Advice: "`petal disk list` shows the origin of each clone"}
 	}
-	g := gmapOf(s, d)
+	g := s.PlacementOf(d.Family)
 	if c.Scheme == nil && c.Home == nil && c.Class == nil && c.SealedClass == nil && !c.Flatten {
 		return nil
 	}
@@ -88,7 +88,7 @@ func valueOf(text *string) string {
 // classes and the home that c asks for. A command that was interrupted can therefore be repeated. The argument "to" has
 // the resolved scheme and classes of c.
 func checkSameConversion(s *meta.State, d, running *disks.Disk, c api.DiskChange, to cluster.DiskSpec) error {
-	g, home := gmapOf(s, running), api.NoHome
+	g, home := s.PlacementOf(running.Family), api.NoHome
 	if g.Home != 0 {
 		home = s.NameOf(g.Home)
 	}
@@ -166,7 +166,7 @@ func warnLeftBehind(ctx context.Context, s *meta.State, d *disks.Disk, moving []
 		api.Warn(ctx, fmt.Sprintf("%s of disk %s will keep the old scheme and %s space, %s; the disk cannot be rolled back to %s",
 			phrase.Named("snapshot", left), d.Name, phrase.Pick(len(left), "its", "their"), why, phrase.Pick(len(left), "it", "them")))
 	}
-	g := gmapOf(s, d)
+	g := s.PlacementOf(d.Family)
 	kept := "scheme" + s.OnClasses(g.Classes)
 	if g.Home != 0 {
 		kept += " and the home " + s.NameOf(g.Home)

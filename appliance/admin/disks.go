@@ -49,14 +49,14 @@ func (a diskService) describeDisk(state *meta.State, d *disks.Disk, sessions map
 	snapshots := slices.DeleteFunc(state.Snapshots(d.ID), (*disks.Snapshot).ForCopy)
 	out := api.Disk{ID: meta.UUID(d.ID), Name: d.Name, WWID: wwidOf(d.ID), Size: d.Size, Used: stored(d.Family, 0),
 		Own: stored(d.Family, d.Epoch), BlockSize: d.BlockSize,
-		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Created: d.Created, Scheme: gmapOf(state, d).Scheme.String(),
+		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Created: d.Created, Scheme: state.PlacementOf(d.Family).Scheme.String(),
 		Health: facts.Of(d), Earlier: facts.Earlier(d, snapshots), Exports: []api.Export{}, URLs: []string{},
 		Snapshots: len(snapshots), SnapshotsLeft: state.SnapshotsLeft(d), Replica: d.Replica, Sender: d.Sender,
 		Part: disks.IsPart(d.Name), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
 	out.Labels = describeLabels(d.Labels)
 	out.From, out.Clone = originOf(state, d)
 	out.Home, out.ActingHome = describeHome(state, d)
-	out.Class, out.SealedClass = describeClasses(gmapOf(state, d).Classes)
+	out.Class, out.SealedClass = describeClasses(state.PlacementOf(d.Family).Classes)
 	out.Limits, out.OffloadByMap, out.StoredAccess = describeLimits(d.Limits), d.ByMap, storedRules(a.node, state, d)
 	for _, x := range state.Exports(d.ID) {
 		out.Exports = append(out.Exports, api.Export{Target: x.Target, LUN: x.LUN})
@@ -139,7 +139,7 @@ func (a diskService) setSource(ctx context.Context, spec *cluster.DiskSpec, d ap
 		if source == nil {
 			return apierr.NoDisk(spec.FromDisk)
 		}
-		if err := a.setLayout(ctx, spec, gmapOf(s, source), d); err != nil {
+		if err := a.setLayout(ctx, spec, s.PlacementOf(source.Family), d); err != nil {
 			return err
 		}
 		return a.checkCopySpace(ctx, d.From, *spec)
@@ -391,9 +391,9 @@ func warnPlacedApart(ctx context.Context, s *meta.State, d *disks.Disk) {
 	if s.Family(d.Family) == nil { // it has been deleted meanwhile
 		return
 	}
-	g, apart := gmapOf(s, d), 0
+	g, apart := s.PlacementOf(d.Family), 0
 	for _, other := range s.Disks() {
-		if h := gmapOf(s, other); other.ByMap && h.ID != g.ID && h.Scheme == g.Scheme && h.Classes == g.Classes && h.Home == g.Home {
+		if h := s.PlacementOf(other.Family); other.ByMap && h.ID != g.ID && h.Scheme == g.Scheme && h.Classes == g.Classes && h.Home == g.Home {
 			apart++
 		}
 	}

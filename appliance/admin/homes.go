@@ -44,7 +44,7 @@ func warnUnfitHome(ctx context.Context, s *meta.State, spec cluster.DiskSpec) {
 
 // describeHome returns the values of api.Disk.Home and api.Disk.ActingHome.
 func describeHome(s *meta.State, d *disks.Disk) (home, acting string) {
-	g := gmapOf(s, d)
+	g := s.PlacementOf(d.Family)
 	if g.Home == 0 {
 		return "", ""
 	}

@@ -32,8 +32,6 @@ func (a *core) queryTimeout(ctx context.Context) (context.Context, context.Cance
 	return context.WithTimeout(ctx, 500*time.Millisecond)
 }
 
-func gmapOf(s *meta.State, d *disks.Disk) *placement.GMap { return s.GMap(s.Family(d.Family).GMap) }
-
 // parities returns a function that adds the space figures to the description of a disk with parity. That
 // function queries the nodes at most once, no matter how often it is called. The query covers the family that
 // the last argument names, or all families if that argument is 0.
@@ -45,7 +43,7 @@ func (a *core) parities(ctx context.Context, s *meta.State, only placement.Famil
 	})
 	waits := map[uint32]string{}
 	return func(d *disks.Disk, out api.Disk) api.Disk {
-		g := gmapOf(s, d)
+		g := s.PlacementOf(d.Family)
 		if !g.Scheme.Seals() {
 			return out
 		}
@@ -70,9 +68,9 @@ func parityDisk(s *meta.State, name string) (*disks.Disk, error) {
 	switch d := s.Disk(name); {
 	case d == nil:
 		return nil, apierr.NoDisk(name)
-	case !gmapOf(s, d).Scheme.Seals():
+	case !s.PlacementOf(d.Family).Scheme.Seals():
 		return nil, &api.Error{Kind: api.Invalid,
-			Message: fmt.Sprintf("disk %q has the scheme %s, and only disks with parity are sealed", name, gmapOf(s, d).Scheme),
+			Message: fmt.Sprintf("disk %q has the scheme %s, and only disks with parity are sealed", name, s.PlacementOf(d.Family).Scheme),
 			Advice:  fmt.Sprintf("`petal disk set %s --scheme parity` converts it; that needs at least three nodes", name)}
 	default:
 		return d, nil
@@ -98,7 +96,7 @@ func (a parity) Sealing(ctx context.Context, name string) (api.Sealing, error) {
 	}
 	ctx, cancel := a.queryTimeout(ctx)
 	defer cancel()
-	g := gmapOf(s, d)
+	g := s.PlacementOf(d.Family)
 	out := api.Sealing{Links: g.NumLinks, Waits: health.SealingWaits(s, g.ID)}
 	if frozen := s.Family(d.Family).Frozen; !frozen.IsZero() {
 		out.Left = max(0, g.NumLinks-a.node.AllSealedLinks(ctx, d.Family, frozen))

@@ -63,7 +63,7 @@ func TestSameSchemeSpreads(t *testing.T) {
 			t.Fatal(err)
 		}
 		now := a.node.State()
-		if moves := gmapOf(now, cmp.Or(now.CopyOf(d.ID), now.DiskByID(d.ID))).ID != gmapOf(s, d).ID; moves != (name == "d0") {
+		if moves := now.PlacementOf(cmp.Or(now.CopyOf(d.ID), now.DiskByID(d.ID)).Family).ID != s.PlacementOf(d.Family).ID; moves != (name == "d0") {
 			t.Errorf("disk %s moves: %t", name, moves)
 		}
 	}

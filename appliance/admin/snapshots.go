@@ -92,7 +92,7 @@ func (a snapshots) describeSnapshots(ctx context.Context, state *meta.State, lis
 	states := health.NewDisks(state, a.hasQuorum())
 	for i, s := range list {
 		out[i] = a.describeSnapshot(tree, state.DiskByID(s.Disk), s)
-		out[i].Scheme, out[i].Health = state.GMap(state.Family(s.Family).GMap).Scheme.String(), states.OfSnapshot(s)
+		out[i].Scheme, out[i].Health = state.PlacementOf(s.Family).Scheme.String(), states.OfSnapshot(s)
 	}
 	return out
 }

@@ -64,7 +64,7 @@ func (a trash) reclaimable(ctx context.Context, s *meta.State) map[placement.Cla
 func reclaimableOf(s *meta.State, sizes map[*disks.Disk]uint64) map[placement.Class]uint64 {
 	bytes := map[placement.Class]uint64{}
 	for d, size := range sizes {
-		g := gmapOf(s, d)
+		g := s.PlacementOf(d.Family)
 		switch k, m := g.Scheme.Shards(); {
 		case !s.Removable(d):
 		case k > 0:
@@ -172,7 +172,7 @@ func (a trash) warnTrashed(ctx context.Context, before *meta.State, disk meta.ID
 			what = "the earlier contents of disk " + d.FormerName() + " are"
 		}
 		text := fmt.Sprintf("%s in the trash until %s (`petal trash restore %s`)", what, expiryOf(s, d, a.node.Now()).Format(time.RFC3339), d.Name)
-		if cluster.Fullest(s)[gmapOf(s, d).ID] > 0 && !s.HasLocks(d.ID) {
+		if cluster.Fullest(s)[s.PlacementOf(d.Family).ID] > 0 && !s.HasLocks(d.ID) {
 			text += fmt.Sprintf("; space is short, and the trash gives way as soon as a brick is %d%% full", disks.TrashPercent)
 		}
 		api.Warn(ctx, text)

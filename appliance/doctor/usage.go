@@ -133,7 +133,7 @@ func (r *report) checkCommitment(s *meta.State) {
 		}
 	}
 	for _, d := range s.Disks() {
-		g := s.GMap(s.Family(d.Family).GMap)
+		g := s.PlacementOf(d.Family)
 		factor := float64(g.Copies)
 		if k, m := g.Scheme.Shards(); k > 0 {
 			factor = float64(k+m) / float64(k)

@@ -124,14 +124,13 @@ func BrickAddCommand(s *meta.State, class placement.Class) string {
 // spreadDisks returns the fix that relieves a brick, if any disk in the result of DisksToSpread has its class. There is none for a brick
 // that is so full that copies wait.
 func spreadDisks(s *meta.State, all []*disks.Disk, b layout.Brick) []api.Fix {
-	gmapOf := func(d *disks.Disk) *placement.GMap { return s.GMap(s.Family(d.Family).GMap) }
-	some := slices.DeleteFunc(slices.Clone(all), func(d *disks.Disk) bool { return gmapOf(d).Classes.Shards != b.Class })
+	some := slices.DeleteFunc(slices.Clone(all), func(d *disks.Disk) bool { return s.PlacementOf(d.Family).Classes.Shards != b.Class })
 	if len(some) == 0 || b.Full >= layout.FullPercent {
 		return nil
 	}
 	// The command is no Fix.Command, because the dashboard's form would find that it changes nothing.
 	return []api.Fix{fix(fmt.Sprintf("older disks share too few links, so the drives fill unevenly: move %s to new links while in use, "+
-		"beginning with `petal disk set %s --scheme %s`", phrase.Count(len(some), "disk"), some[0].Name, gmapOf(some[0]).Scheme), "")}
+		"beginning with `petal disk set %s --scheme %s`", phrase.Count(len(some), "disk"), some[0].Name, s.PlacementOf(some[0].Family).Scheme), "")}
 }
 
 // freeSpace returns the fix for a brick that is running out of space.

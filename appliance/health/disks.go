@@ -144,7 +144,7 @@ func (a assessment) withLoss(s *meta.State, d *disks.Disk) assessment {
 	if d.LostSince.IsZero() {
 		return a
 	}
-	g := s.GMap(s.Family(d.Family).GMap)
+	g := s.PlacementOf(d.Family)
 	for p := range uint32(g.NumLinks) {
 		if d.MayBeOld(p) {
 			a.LostLinks++
@@ -186,7 +186,7 @@ func lastWritesLost(s *meta.State, d *disks.Disk) api.Condition {
 // placement.Buckets. The result differs from the number of buckets in these links if the disk is too small to use
 // all buckets.
 func shareOf(s *meta.State, d *disks.Disk, selected func(position uint32) bool) int {
-	return shareOfBlocks(d, disks.BlocksIn(s.GMap(s.Family(d.Family).GMap), d.Family, d.Size, selected))
+	return shareOfBlocks(d, disks.BlocksIn(s.PlacementOf(d.Family), d.Family, d.Size, selected))
 }
 
 // shareOfBlocks converts a number of 4 KiB blocks of a disk to a scale from 1 to placement.Buckets.

@@ -76,9 +76,9 @@ func (all snapshotSet) causes(j Disks) (why []string, fixes []api.Fix) {
 func (all snapshotSet) conversions(s *meta.State) (fixes []api.Fix) {
 	for _, x := range all {
 		d := s.DiskByID(x.Disk)
-		switch scheme := s.GMap(s.Family(d.Family).GMap).Scheme; {
+		switch scheme := s.PlacementOf(d.Family).Scheme; {
 		case !s.Supports(change.Conversions) || !x.Convertible() || d.Replica || !d.LostSince.IsZero():
-		case x.Locked() && scheme.Copies() < s.GMap(s.Family(x.Family).GMap).Scheme.Copies(): // the lock forbids less redundancy
+		case x.Locked() && scheme.Copies() < s.PlacementOf(x.Family).Scheme.Copies(): // the lock forbids less redundancy
 		case s.CopyOf(d.ID) != nil:
 			fixes = union(fixes, []api.Fix{fix("wait until the copy of disk "+d.Name+" is complete", "")})
 		default:

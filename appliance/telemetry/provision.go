@@ -23,8 +23,7 @@ func (m *Monitor) Provision(ctx context.Context) (all api.Provision, byClass map
 	state, now := m.Node.State(), time.Now()
 	nodes := state.DataNodes()
 	bricks, silent := gather(ctx, m.Node, &query.Bricks, nodes, query.None{}, m.ownBricks)
-	gmap := func(d *disks.Disk) *placement.GMap { return state.GMap(state.Family(d.Family).GMap) }
-	scheme := func(d *disks.Disk) placement.Scheme { return gmap(d).Scheme }
+	scheme := func(d *disks.Disk) placement.Scheme { return state.PlacementOf(d.Family).Scheme }
 	all, byClass = provisionOf(state.Disks(), scheme, nodes, bricks, now), map[string]*api.Provision{}
 	all.Silent = silent
 	for _, class := range state.Classes() {
@@ -32,7 +31,7 @@ func (m *Monitor) Provision(ctx context.Context) (all api.Provision, byClass map
 		for _, v := range nodes {
 			own[v.Name] = slices.DeleteFunc(slices.Clone(bricks[v.Name]), func(b api.BrickSpace) bool { return v.Brick(b.Number).Class != class })
 		}
-		disks := slices.DeleteFunc(state.Disks(), func(d *disks.Disk) bool { return gmap(d).Classes.Shards != class })
+		disks := slices.DeleteFunc(state.Disks(), func(d *disks.Disk) bool { return state.PlacementOf(d.Family).Classes.Shards != class })
 		p := provisionOf(disks, scheme, nodes, own, now)
 		p.Silent, byClass[class.String()] = silent, &p
 	}

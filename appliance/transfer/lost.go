@@ -159,7 +159,7 @@ func (c *contents) sendsAsLost(bad *volume.MediumError) bool {
 		return false
 	}
 	chunk := placement.Chunk(bad.Off / placement.ChunkSize)
-	link := s.GMap(s.Family(x.Family).GMap).LinkOf(placement.BucketOf(x.Family, chunk))
+	link := s.PlacementOf(x.Family).LinkOf(placement.BucketOf(x.Family, chunk))
 	if bad.Final {
 		return c.since == nil || !x.Gaps.In(link.Position).Covers(chunk)
 	}

@@ -362,7 +362,7 @@ func (in *receiving) cloneEarlierPart(ctx context.Context, scheme string, classe
 		if !isPartOf(d, in.name) || d.Name == in.part || d.Sender != in.sender {
 			continue
 		}
-		g := s.GMap(s.Family(d.Family).GMap)
+		g := s.PlacementOf(d.Family)
 		if d.Size != in.h.Size || d.BlockSize != in.h.BlockSize || g.Scheme.String() != scheme || g.Classes != classes || d.Loss != (disks.Loss{}) {
 			continue
 		}

@@ -307,3 +307,40 @@ func TestEarlyMarksOutrunWrites(t *testing.T) {
 	w.healed()
 	w.same()
 }
+
+// TestHeadIsLostDuringEarlyMarks loses the head for good while it sends a returning member its marks, and continues with that member.
+// The marks may hide only blocks that the member has in an obsolete version.
+func TestHeadIsLostDuringEarlyMarks(t *testing.T) {
+	w, cs, _ := earlyWorld(t, 7)
+	head, away := w.nodes[0], w.nodes[1]
+	missWrites(w, cs[:45]) // in the first block
+	early := 0
+	w.drop = func(_, _ placement.NodeID, m *wire.Message) bool {
+		if marks, _ := parseMarks(m, 0); m.Kind == wire.LinkControl && m.Code == codeEarlyMarks {
+			early += len(marks)
+			return early > 25
+		}
+		return m.Kind == wire.Missing
+	}
+	away.start()
+	w.until("some marks have arrived", 10*time.Second, func() bool { return early > 25 })
+	w.run(100 * time.Millisecond)
+	head.stop(true)
+	c := &w.link(link10).config
+	c.InSync, c.Blank, c.Head, c.Ver = placement.Members(0).With(1), placement.Members(0).With(0), 1, c.Ver+1
+	w.apply()
+	w.opened()
+	hidden := 0
+	for i, c := range cs {
+		old, x := pattern(byte(i), placement.ChunkSize), w.read(away, c, 0, bs)
+		if w.done(x); x.Status == wire.Medium && i < 45 {
+			hidden++
+		} else {
+			w.want(away, c, 0, old[:bs])
+		}
+		w.want(away, c, bs, old[bs:])
+	}
+	if hidden != 25 {
+		t.Errorf("%d blocks are hidden, want the 25 whose marks have arrived", hidden)
+	}
+}

@@ -212,7 +212,7 @@ func classOf(st *meta.State, at placement.Brick) placement.Class {
 }
 
 func classesOf(st *meta.State, d *disks.Disk) placement.Classes {
-	return st.GMap(st.Family(d.Family).GMap).Classes
+	return st.PlacementOf(d.Family).Classes
 }
 
 // observe checks that each new disk has the classes that were requested, and that each new member or shard place is

@@ -105,7 +105,7 @@ func (op *coreOp) send() {
 		op.retry()
 		return
 	}
-	g := st.GMap(st.Family(d.Family).GMap)
+	g := st.PlacementOf(d.Family)
 	bucket := placement.BucketOf(op.key.Family, op.key.Chunk)
 	members, config := st.LinkNodes(g.LinkOf(bucket)), st.Link(g.LinkOf(bucket))
 	to := members[config.Head]
@@ -280,7 +280,7 @@ func (op *coreOp) cancel() {
 		return
 	}
 	st := b.group.State()
-	g := st.GMap(st.Family(d.Family).GMap)
+	g := st.PlacementOf(d.Family)
 	l := g.LinkOf(placement.BucketOf(op.key.Family, op.key.Chunk))
 	op.at = st.LinkNodes(l)[st.Link(l).Head]
 	if op.at != b.m.id {

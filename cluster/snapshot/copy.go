@@ -79,7 +79,7 @@ func (c *copier) space() error {
 	if d == nil {
 		return nil
 	}
-	classes := s.GMap(s.Family(d.Family).GMap).Classes
+	classes := s.PlacementOf(d.Family).Classes
 	if why := cmp.Or(s.FullBrickIn(d, classes.Shards), s.FullBrickIn(d, classes.Copies)); why != "" {
 		return job.NoSpace(why)
 	}

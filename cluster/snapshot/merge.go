@@ -409,7 +409,7 @@ func (x *merge) leastRest(bytes int) (rest time.Duration) {
 	if s.FullHolder(x.AsDisk()) != nil {
 		rest = x.m.c.Times.Current().Renewal / 4
 	}
-	classes := s.GMap(s.Family(x.Family).GMap).Classes
+	classes := s.PlacementOf(x.Family).Classes
 	for _, v := range s.DataNodes() {
 		for _, b := range v.AllBricks() {
 			if classes.Uses(b.Class) && b.Full > 0 && b.Capacity > 0 {

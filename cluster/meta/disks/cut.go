@@ -131,7 +131,7 @@ func (s *Catalog) CheckCut(d *Disk, snapshot, backTo string) error {
 		case back.Family != d.Family:
 			advice := "clone the snapshot instead: `petal snapshot clone`"
 			if back.Convertible() && !d.Replica && s.Supports(change.Conversions) {
-				advice = fmt.Sprintf("first convert it with `petal disk set %s --scheme %s`, or %s", d.Name, s.GMap(s.Family(d.Family).GMap).Scheme, advice)
+				advice = fmt.Sprintf("first convert it with `petal disk set %s --scheme %s`, or %s", d.Name, s.PlacementOf(d.Family).Scheme, advice)
 			}
 			return change.Refuse(change.ErrInvalid, SnapshotThing(d.Name, backTo),
 				"the disk cannot be rolled back to this snapshot, which was left out when the disk was flattened or converted to another scheme", advice)

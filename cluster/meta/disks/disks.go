@@ -106,6 +106,9 @@ func (s *Catalog) FamilyGone(id placement.Family) bool {
 	return id != 0 && id < s.nextFamily
 }
 
+// PlacementOf returns the placement of a family, which must exist.
+func (s *Catalog) PlacementOf(id placement.Family) *placement.GMap { return s.GMap(s.Family(id).GMap) }
+
 // Families returns all families, including dropped ones, sorted by id.
 func (s *Catalog) Families() []*Family { return s.families.Values() }
 

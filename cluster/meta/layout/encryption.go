@@ -49,11 +49,16 @@ func (s *Layout) CanEncrypt(v *Node, class placement.Class) bool {
 		slices.ContainsFunc(bricks, func(b Brick) bool { return b.Encrypted && v.Unsuitability(b) < 2 })
 }
 
+// ableToEncrypt returns those of the nodes that satisfy CanEncrypt.
+func (s *Layout) ableToEncrypt(nodes []*Node, class placement.Class) []*Node {
+	return slices.DeleteFunc(slices.Clone(nodes), func(v *Node) bool { return !s.CanEncrypt(v, class) })
+}
+
 // nodesForNewDisk returns the destinations that have a brick of the class and satisfy CanEncrypt. It fails if the
 // latter restriction excludes a node, and leaves fewer than the number that the scheme needs in this class.
 func (n Edit) nodesForNewDisk(kind placement.Scheme, class placement.Class, need int) ([]*Node, error) {
 	all := NodesWith(n.destinations(n.UnixMs), class)
-	nodes := slices.DeleteFunc(slices.Clone(all), func(v *Node) bool { return !n.CanEncrypt(v, class) })
+	nodes := n.ableToEncrypt(all, class)
 	if len(nodes) < need && len(nodes) < len(all) {
 		return nil, change.Refuse(change.ErrInvalid, "scheme "+kind.String(),
 			fmt.Sprintf("the cluster requires encryption, and too few nodes have an encrypted brick%s in service (%d; the scheme needs %d)",

@@ -71,7 +71,7 @@ func (s *Layout) takesPlacement() bool { return s.linksInUse()+placement.MaxLink
 // FairLoad returns the load that a placement would have if the disks of its scheme and classes were divided evenly among the links of a
 // complete pool. The loads are in any unit. It returns false if new disks of that kind get no pool.
 func (s *Layout) FairLoad(g *placement.GMap, loads map[uint32]uint64, now time.Time) (uint64, bool) {
-	ring := slices.DeleteFunc(NodesWith(s.Destinations(now), g.Classes.Shards), func(v *Node) bool { return !s.CanEncrypt(v, g.Classes.Shards) })
+	ring := s.ableToEncrypt(NodesWith(s.Destinations(now), g.Classes.Shards), g.Classes.Shards)
 	wanted := linksWanted(g.Scheme, g.Classes.Shards, ring, LinksPerBrick)
 	if g.Home != 0 || len(ring) < g.Scheme.Width() || !s.Supports(change.Pools) || wanted <= int(s.NewLinks()) {
 		return 0, false
