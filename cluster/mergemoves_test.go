@@ -203,17 +203,17 @@ func TestCorruptBlockInAMoveBeforeManyWrites(t *testing.T) {
 	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		corruptBlockInAMoveInDoubt(t, otherFails, func(d *modelled, good int) {
-			n := d.nodes[0]
-			other, err := n.CreateDisk(t.Context(), DiskSpec{Name: "other", Size: 1 << 40, BlockSize: 4096, Scheme: "mirror3"})
-			if err != nil {
-				t.Fatal(err)
+			s := d.propose(&metapb.CreateDisk{Id: []byte{15: 2}, Name: "other", Size: 1 << 40, BlockSize: 4096, Scheme: "mirror3", Links: modelledLinks})
+			other := s.Disk("other").Family
+			if s.PlacementOf(other).ID != d.link().GMap {
+				t.Fatal("the other disk does not share the link")
 			}
-			v, next, c := d.volume(0, "other"), n.State().GMap(d.link().GMap).Chunks(other.Family, d.link().Position), placement.Chunk(0)
+			v, next, c := d.volume(0, "other"), s.PlacementOf(other).Chunks(other, d.link().Position), placement.Chunk(0)
 			for range 130 { // more than a page of marks
 				var writes []<-chan error
 				for range 64 {
 					c = next(c + 1)
-					writes = append(writes, volumetest.Write(v, uint64(c)*placement.ChunkSize, make([]byte, placement.BlockSize), false))
+					writes = append(writes, volumetest.Write(v, uint64(c)*placement.ChunkSize, volumetest.Pattern(1, placement.BlockSize), false))
 				}
 				for _, done := range writes {
 					if err := <-done; err != nil {

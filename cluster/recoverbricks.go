@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"syscall"
 
@@ -111,10 +112,13 @@ func (r *Recovery) compareBricks(s *meta.State, node *layout.Node, bricks []clos
 	unknown := func(f placement.Family) bool { return s.Family(f.Disks()) == nil && !s.FamilyGone(f.Disks()) }
 	for _, b := range bricks {
 		c.Incarnation, c.Index = max(c.Incarnation, uint64(b.super.Incarnation)), max(c.Index, b.reached)
-		known, numbered := node.BrickWithID(b.super.Brick)
+		at := placement.Brick{Server: node.ID, Number: math.MaxUint32} // no placement explains data on a brick that s does not know
+		if known, ok := node.BrickWithID(b.super.Brick); ok {
+			at.Number = known.Number
+		}
 		found := func(k placement.Key) {
-			if c.Holdings.Add(k); numbered && unknown(k.Family) {
-				c.Sightings.Add(placement.Brick{Server: node.ID, Number: known.Number}, k)
+			if c.Holdings.Add(k); unknown(k.Family) {
+				c.Sightings.Add(at, k)
 			}
 		}
 		if err := brick.Survey(b.opt, unknown, found); err != nil {

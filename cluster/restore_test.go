@@ -419,9 +419,9 @@ func TestRecoverRestoredCluster(t *testing.T) {
 // bricks of one node, whether or not the old state has a placement with that scheme, so that all nodes return its data.
 func TestFoundDiskInCluster(t *testing.T) {
 	testenv.SlowRace(t)
-	const chunks = 1024
+	const chunks, step = 2048 + 128, 8 // all links get data before the last chunk of the first node
 	for _, c := range []struct{ before, scheme string }{
-		{"mirror3", "mirror"}, {"mirror", "mirror3"}, {"mirror", "stripe"},
+		{"mirror3", "mirror"}, {"stripe", "mirror3"}, {"mirror", "stripe"}, {"mirror3", "stripe"},
 	} {
 		t.Run(c.scheme+" after "+c.before, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
@@ -429,7 +429,7 @@ func TestFoundDiskInCluster(t *testing.T) {
 				x.create(DiskSpec{Name: "known", Size: restoreBytes, BlockSize: 512, Scheme: c.before})
 				backups := []*vfs.Memory{x.backup(0), x.backup(1), x.backup(2)}
 				x.create(DiskSpec{Name: "other", Size: chunks * placement.ChunkSize, BlockSize: 512, Scheme: c.scheme})
-				for v, i := x.volume(0, "other"), uint64(0); i < chunks; i++ {
+				for v, i := x.volume(0, "other"), uint64(0); i < chunks; i += step {
 					writeAt(t, v, i*placement.ChunkSize, volumetest.Pattern(i, placement.BlockSize))
 				}
 				<-time.After(time.Minute) // until the maps have the writes
@@ -449,11 +449,12 @@ func TestFoundDiskInCluster(t *testing.T) {
 				if got := s.GMap(s.Family(s.Disk("found").Family).GMap).Scheme.String(); got != c.scheme {
 					t.Errorf("the disk is found with the scheme %s", got)
 				}
+				if size := s.Disk("found").Size; size < 2048*placement.ChunkSize {
+					t.Errorf("the found disk has %d bytes", size)
+				}
 				for node := range x.nodes {
-					for v, i := x.volume(node, "found"), uint64(0); i < chunks; i++ {
-						if at := i * placement.ChunkSize; at >= s.Disk("found").Size {
-							t.Fatalf("the found disk ends before chunk %d", i)
-						} else if !bytes.Equal(readAt(t, v, at, placement.BlockSize), volumetest.Pattern(i, placement.BlockSize)) {
+					for v, i := x.volume(node, "found"), uint64(0); i*placement.ChunkSize < s.Disk("found").Size; i += step {
+						if !bytes.Equal(readAt(t, v, i*placement.ChunkSize, placement.BlockSize), volumetest.Pattern(i, placement.BlockSize)) {
 							t.Fatalf("node %d returns other data for chunk %d", node+1, i)
 						}
 					}

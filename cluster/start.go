@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -89,7 +90,11 @@ func (n *Node) turnTrashOn(s *meta.State, next func()) {
 		next()
 		return
 	}
-	n.proposeUntilDecided(cmd, func(_ *meta.State, err error) {
+	n.ProposeAsync(cmd, func(_ *meta.State, err error) {
+		if errors.Is(err, change.ErrNoQuorum) { // an administrator may set the trash meanwhile
+			n.retry(err, func() { n.turnTrashOn(n.State(), next) })
+			return
+		}
 		if err != nil {
 			n.opt.Log.Warn("the trash was not turned on; use `petal trash set`", "error", err)
 		}

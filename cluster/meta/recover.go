@@ -76,11 +76,17 @@ func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, 
 	stays := func(id placement.NodeID) bool {
 		return id == self || slices.Contains(r.Keep, id) || slices.Contains(r.Replace, id)
 	}
+	inferred := n.layout().RecoverPlacements(self, r.Versions) // before the lost nodes leave, because they had a part of the data
 	lost := n.loseNodes(stays)
 	salvage, err := n.disks().Salvage(&disks.Evidence{Holdings: r.Holdings, Sightings: r.Sightings, Stale: r.Stale, Doubtful: r.Doubtful,
 		NewID: r.NewID, Now: r.Now})
 	if err != nil {
 		return nil, salvage, err
+	}
+	for _, id := range inferred {
+		if !slices.ContainsFunc(n.Families(), func(f *disks.Family) bool { return f.GMap == id }) {
+			n.layout().DropGMap(id)
+		}
 	}
 	n.disks().LeapFamilies()
 	if r.Certificate != nil {

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 
 	"petal/cluster/meta"
@@ -157,5 +159,58 @@ func TestFoundDiskOutsideAllPlacements(t *testing.T) {
 	r.Sightings.Add(placement.Brick{Server: 1}, shard)
 	if _, salvage, err := s.Recover(1, s, r); err != nil || len(salvage.Partial) != 1 || salvage.Partial[0] != "found" {
 		t.Errorf("%+v, error %v", salvage, err)
+	}
+}
+
+// TestFoundDiskKeepsItsMembers recovers with a state that is older than a disk. Each link of the found disk must have the members that it had,
+// including lost ones, whether or not the state knows its placement, and although one chunk lies where a later move has put it.
+func TestFoundDiskKeepsItsMembers(t *testing.T) {
+	for _, c := range []struct {
+		nodes         int
+		known, scheme string // "home" is a stripe on node 1; schemes with a plus are created after the state was saved
+	}{
+		{3, "home mirror", "mirror"}, {3, "mirror +parity:2+1", "mirror"},
+		{3, "", "mirror"}, {3, "", "stripe"}, {3, "mirror", "stripe"}, {3, "stripe mirror3", "mirror"}, {3, "mirror mirror3", "mirror"},
+		{5, "mirror3", "mirror3"}, {5, "", "mirror3"}, {5, "stripe", "mirror"},
+	} {
+		old := ClusterOf(t, c.nodes)
+		s := old
+		for i, scheme := range strings.Fields(c.known) {
+			cmd := PooledDisk(s, i, strings.TrimPrefix(scheme, "+"), 1<<30)
+			if create := cmd.GetCreateDisk(); scheme == "home" {
+				create.Scheme, create.Home = "stripe", 1
+			}
+			if s = With(t, s, cmd); scheme[0] != '+' {
+				old = s
+			}
+		}
+		s = With(t, s, PooledDisk(s, 9, c.scheme, 1<<30))
+		f := s.Disk("d9").Family
+		r := meta.Recovery{Keep: []placement.NodeID{2}, Stale: true, Holdings: disks.Holdings{}, Sightings: disks.Sightings{},
+			Versions: map[placement.LinkID]uint64{}, NewID: func() meta.ID { return meta.ID{99} }}
+		for _, link := range s.Links() {
+			if _, member := s.MemberOn(link, placement.Brick{Server: 1}); member {
+				r.Versions[link] = 1
+			}
+		}
+		moved := false
+		for chunk := range placement.Chunk(placement.Buckets) {
+			k, link := placement.Key{Family: f, Node: 1, Chunk: chunk}, s.PlacementOf(f).LinkOf(placement.BucketOf(f, chunk))
+			if _, member := s.MemberOn(link, placement.Brick{Server: 1}); member || !moved {
+				r.Holdings.Add(k)
+				r.Sightings.Add(placement.Brick{Server: 1}, k)
+				r.Versions[link], moved = 1, moved || !member
+			}
+		}
+		n, salvage, err := old.Recover(1, old, r)
+		if err != nil || len(salvage.Partial) != 1 {
+			t.Fatalf("%+v: %+v, error %v", c, salvage, err)
+		}
+		for p := range uint32(s.PlacementOf(f).NumLinks) {
+			if got, want := n.PlacementOf(f).Members(p), s.PlacementOf(f).Members(p); !slices.Equal(got, want) {
+				t.Errorf("%+v: link %d has the members %v, want %v", c, p, got, want)
+				break
+			}
+		}
 	}
 }

@@ -32,10 +32,9 @@ func (s *Layout) Majority(nodes []placement.NodeID) bool {
 	return most(s.conf.Voters) && (!s.conf.Joint() || most(s.conf.Outgoing))
 }
 
-// LoseNodes begins a recovery. It removes the nodes that do not stay, and returns them. It also returns the links
+// LoseNodes removes the nodes that do not stay in a recovery, and returns them. It also returns the links
 // that have too few shards without them.
 func (n Edit) LoseNodes(stays func(placement.NodeID) bool) (lost []*Node, sealed []placement.LinkID) {
-	n.nextGMap += leapGMap
 	n.nextNode = min(n.nextNode+leapNode, max(n.nextNode, maxNodes))
 	for _, v := range n.Nodes() {
 		if stays(v.ID) {
