@@ -84,7 +84,7 @@ func (a backups) setStore(ctx context.Context, old *plans.BackupStore, x plans.B
 	for _, b := range a.process.Config().Bricks {
 		own = append(own, b.Path)
 	}
-	if transfer.SharesFileSystem(&x, own...) {
+	if transfer.SharesFileSystem(ctx, &x, own...) {
 		api.Warn(ctx, x.URL+" is on a file system that also holds this node's data, so one failure can destroy both; "+
 			"if a share belongs there, remove the store, delete its files, mount the share, and add the store again")
 	}

@@ -17,7 +17,7 @@ func TestNoStoreOnBareMountPoint(t *testing.T) {
 	}
 	defer func(was string) { mounts.Etc = was }(mounts.Etc)
 	mounts.Etc = etc
-	err := directory(share).mark()
+	err := directory(share).mark(t.Context())
 	if left, _ := os.ReadDir(share); err == nil || !strings.Contains(err.Error(), "not mounted") || len(left) > 0 {
 		t.Errorf("the store reports %v, and has the files %v", err, left)
 	}

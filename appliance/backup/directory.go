@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -27,15 +28,27 @@ const markFile = "petal-backups"
 
 func (d directory) close() {}
 
-// in calls do with the opened directory, and explains its error.
-func (d directory) in(do func(*os.Root) error) error {
-	root, err := os.OpenRoot(string(d))
-	if errors.Is(err, fs.ErrNotExist) {
-		return refuse(api.NotFound, "create the directory, or mount its file system", "the backup store %s does not exist", d)
-	} else if err == nil {
-		defer root.Close()
-		err = do(root)
-	}
+// within is Access for the opened directory, and explains the errors of do.
+func within[T any](ctx context.Context, d directory, do func(root *os.Root, alive func()) (T, error)) (T, error) {
+	return Access(ctx, string(d), func(alive func()) (result T, err error) {
+		root, err := os.OpenRoot(string(d))
+		if errors.Is(err, fs.ErrNotExist) {
+			return result, refuse(api.NotFound, "create the directory, or mount its file system", "the backup store %s does not exist", d)
+		} else if err == nil {
+			defer root.Close()
+			result, err = do(root, alive)
+		}
+		return result, d.explain(err)
+	})
+}
+
+// change is like within, for a function without a result.
+func (d directory) change(ctx context.Context, do func(root *os.Root, alive func()) error) error {
+	_, err := within(ctx, d, func(root *os.Root, alive func()) (any, error) { return nil, do(root, alive) })
+	return err
+}
+
+func (d directory) explain(err error) error {
 	_, explained := errors.AsType[*api.Error](err)
 	switch {
 	case err == nil || err == errGone || explained:
@@ -43,18 +56,23 @@ func (d directory) in(do func(*os.Root) error) error {
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
 		return refuse(api.NoSpace, "free some space there, or keep backups for a shorter time", "the backup store %s is full: %v", d, err)
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
-		return refuse(api.Forbidden, "check the owner and mode of the directory; petal.service also needs it in ReadWritePaths=", "backup store %s: %v", d, err)
+		return refuse(api.Forbidden, "check the owner and mode of the directory; ReadWritePaths= of petal.service must also cover it", "backup store %s: %v", d, err)
 	}
 	return refuse(api.Unavailable, "check the file system of the store, and try again", "backup store %s: %s", d, api.OneLine(err.Error()))
 }
 
-func (d directory) mark() error {
-	if _, err := os.Stat(path.Join(string(d), markFile)); err != nil {
-		if bare, unmounted := errors.AsType[*mounts.Error](mounts.Check(string(d))); unmounted {
-			return refuse(api.NotFound, bare.Hint(), "backup store %s: %v", d, bare)
+func (d directory) mark(ctx context.Context) error {
+	if _, err := Access(ctx, string(d), func(func()) (any, error) {
+		if _, err := os.Stat(path.Join(string(d), markFile)); err != nil {
+			if bare, unmounted := errors.AsType[*mounts.Error](mounts.Check(string(d))); unmounted {
+				return nil, refuse(api.NotFound, bare.Hint(), "backup store %s: %v", d, bare)
+			}
 		}
+		return nil, nil
+	}); err != nil {
+		return err
 	}
-	return d.in(func(root *os.Root) error {
+	return d.change(ctx, func(root *os.Root, _ func()) error {
 		return writeFile(root, markFile, strings.NewReader("This directory holds backups of petal. `petal backup list DIRECTORY` lists them.\n"))
 	})
 }
@@ -65,11 +83,11 @@ func (d directory) cannotLock() error {
 	return refuse(api.Invalid, hintLocks, "the backup store %s is a directory, which cannot lock backups", d)
 }
 
-func (d directory) put(_ context.Context, f file, body io.Reader) error {
+func (d directory) put(ctx context.Context, f file, body io.Reader) error {
 	if !f.lockedUntil.IsZero() {
 		return d.cannotLock()
 	}
-	return d.in(func(root *os.Root) error {
+	return d.change(ctx, func(root *os.Root, alive func()) error {
 		if _, err := root.Stat(markFile); errors.Is(err, fs.ErrNotExist) {
 			return refuse(api.NotFound, "mount the same file system there on every node", "%s is not a backup store: the file %s is missing", d, markFile)
 		} else if err != nil {
@@ -78,8 +96,19 @@ func (d directory) put(_ context.Context, f file, body io.Reader) error {
 		if err := makeDirectory(root, path.Dir(f.key)); err != nil {
 			return err
 		}
-		return writeFile(root, f.key, body)
+		return writeFile(root, f.key, progressReader{body, alive})
 	})
+}
+
+// progressReader reads at most 1 MiB at a time, and calls alive after each read.
+type progressReader struct {
+	r     io.Reader
+	alive func()
+}
+
+func (p progressReader) Read(b []byte) (int, error) {
+	defer p.alive()
+	return p.r.Read(b[:min(len(b), 1<<20)])
 }
 
 // makeDirectory creates a directory and its parents durably.
@@ -102,43 +131,65 @@ func writeFile(root *os.Root, name string, body io.Reader) error {
 	return atomicfile.WriteIn(root, name, body, atomicfile.Options{Perm: 0o666, Temp: name + ".tmp-" + rand.Text()})
 }
 
-func (d directory) get(_ context.Context, v version) (body io.ReadCloser, err error) {
-	err = d.in(func(root *os.Root) error {
-		if body, err = root.Open(v.key); errors.Is(err, fs.ErrNotExist) {
-			return errGone
+// get reads the file before it returns, so that the caller's reads cannot hang.
+func (d directory) get(ctx context.Context, v version) (io.ReadCloser, error) {
+	return within(ctx, d, func(root *os.Root, alive func()) (io.ReadCloser, error) {
+		f, err := root.Open(v.key)
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil, errGone
+		} else if err != nil {
+			return nil, err
 		}
-		return err
+		defer f.Close()
+		data := make([]byte, v.size)
+		_, err = io.ReadFull(progressReader{f, alive}, data)
+		return io.NopCloser(bytes.NewReader(data)), err
 	})
-	return body, err
 }
 
 func (d directory) list(ctx context.Context, prefix string) iter.Seq2[version, error] {
-	return func(yield func(version, error) bool) {
-		visit := func(name string, e fs.DirEntry, err error) error {
-			var info fs.FileInfo
-			if err == nil && e.Type().IsRegular() && strings.HasPrefix(name, prefix) {
-				info, err = e.Info()
-			}
-			switch {
-			case errors.Is(err, fs.ErrNotExist):
-				return nil
-			case err != nil:
-				return err
-			case e.IsDir() && !strings.HasPrefix(name+"/", prefix) && !strings.HasPrefix(prefix, name+"/"):
-				return fs.SkipDir
-			case ctx.Err() != nil || info != nil && !yield(version{key: name, size: info.Size(), stored: info.ModTime()}, nil):
-				return fs.SkipAll
-			}
-			return nil
-		}
-		if err := d.in(func(root *os.Root) error { return fs.WalkDir(root.FS(), path.Dir(prefix), visit) }); err != nil {
-			yield(version{}, err)
-		}
-	}
+	return func(yield func(version, error) bool) { d.walk(ctx, path.Dir(prefix), prefix, yield) }
 }
 
-func (d directory) remove(_ context.Context, v version) error {
-	return d.in(func(root *os.Root) error {
+// walk yields the files below a subdirectory whose keys begin with prefix. It returns false if the listing has ended.
+func (d directory) walk(ctx context.Context, dir, prefix string, yield func(version, error) bool) bool {
+	entries, err := within(ctx, d, func(root *os.Root, alive func()) ([]fs.FileInfo, error) { return entriesOf(root, dir, prefix, alive) })
+	if err != nil {
+		yield(version{}, err)
+		return false
+	}
+	for _, e := range entries {
+		key := path.Join(dir, e.Name())
+		if ctx.Err() != nil || e.IsDir() && !d.walk(ctx, key, prefix, yield) ||
+			e.Mode().IsRegular() && !yield(version{key: key, size: e.Size(), stored: e.ModTime()}, nil) {
+			return false
+		}
+	}
+	return true
+}
+
+// entriesOf returns the entries of a subdirectory whose keys begin with prefix, sorted by name. A missing directory has none.
+func entriesOf(root *os.Root, dir, prefix string, alive func()) (found []fs.FileInfo, _ error) {
+	all, err := fs.ReadDir(root.FS(), dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	for _, e := range all {
+		if !strings.HasPrefix(path.Join(dir, e.Name()), prefix) {
+			continue
+		}
+		if info, err := e.Info(); err == nil {
+			found = append(found, info)
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+		alive()
+	}
+	return found, nil
+}
+
+func (d directory) remove(ctx context.Context, v version) error {
+	return d.change(ctx, func(root *os.Root, _ func()) error {
 		if err := root.Remove(v.key); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}

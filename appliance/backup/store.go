@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -81,7 +82,7 @@ func Open(c Config) (*Store, error) {
 		s.limiter = rate.NewLimiter(rate.Limit(c.Limit), int(min(max(c.Limit/20, minLimit), maxObject)))
 	}
 	if c.IsDirectory() {
-		s.backend = directory(c.directory())
+		s.backend = directory(filepath.Clean(c.directory()))
 		return s, nil
 	}
 	var err error
@@ -96,7 +97,7 @@ func (s *Store) Close() { s.backend.close() }
 // locks that file for a minute and checks that the store refuses to delete it; a later call removes the file.
 func (s *Store) Prepare(ctx context.Context, lock bool) error {
 	if d, ok := s.backend.(directory); ok {
-		if err := d.mark(); err != nil {
+		if err := d.mark(ctx); err != nil {
 			return err
 		}
 	}
@@ -156,7 +157,8 @@ func (s *Store) put(ctx context.Context, key, sum string, data []byte, lockedUnt
 	})
 }
 
-// loan lends a buffer to net/http, which may continue to read the body of a request after the request has failed.
+// loan lends a buffer to a backend, which may continue to read the body of a request after the request has failed. Such reads
+// fail too, because io.EOF would make the backend store a part of the file as the whole.
 type loan struct {
 	mu sync.Mutex
 	r  *bytes.Reader
@@ -165,13 +167,16 @@ type loan struct {
 func (l *loan) Read(b []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.r == nil {
+		return 0, io.ErrClosedPipe
+	}
 	return l.r.Read(b)
 }
 
 func (l *loan) end() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.r.Reset(nil)
+	l.r = nil
 }
 
 // get reads one version, whose size the caller has checked. The error is errMismatch if its hash does not begin with sum.

@@ -156,7 +156,7 @@ func (b *backuper) writeCut(t *job.Task, s *meta.State, x *plans.BackupPlan, cut
 		source.With = slices.Delete(slices.Clone(names), i, i+1)
 		made, err := w.Write(ctx, source)
 		if err != nil {
-			return result, explainDirectory(s.BackupStoreNamed(x.Store), err)
+			return result, explainDirectory(ctx, s.BackupStoreNamed(x.Store), err)
 		}
 		result.Bytes, result.Full = result.Bytes+made.Bytes, result.Full || made.Parent == ""
 		if made.HasLoss() {

@@ -9,14 +9,17 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 
 	"petal/appliance/api"
 	"petal/appliance/backup"
 	"petal/cluster"
 	"petal/cluster/meta/plans"
+	"petal/cluster/mounts"
 	"petal/cluster/query"
 )
 
@@ -104,11 +107,21 @@ const probePrefix = ".petal-probe-"
 // there, and the other nodes look for it.
 func checkShared(ctx context.Context, node *cluster.Node, dir string) error {
 	s := node.State()
-	probe, err := createProbe(dir)
+	probe, err := backup.Access(ctx, dir, func(func()) (string, error) {
+		probe, err := createProbe(dir)
+		if err != nil {
+			return "", directoryError(s.NameOf(node.Self()), dir, err)
+		}
+		return probe, nil
+	})
 	if err != nil {
-		return directoryError(s.NameOf(node.Self()), dir, err)
+		return err
 	}
-	defer os.Remove(probe)
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second) // Access still waits for some seconds more
+		defer cancel()
+		backup.Access(ctx, dir, func(func()) (any, error) { return nil, os.Remove(probe) })
+	}()
 	answers := query.Directory.AskAll(ctx, node.Queries(), probe)
 	for _, other := range s.DataNodes() {
 		switch answer, answered := answers[other.ID]; {
@@ -186,31 +199,55 @@ func directoryError(node, dir string, err error) *api.Error {
 	return out
 }
 
+// sandboxAdvice says how to let the systemd service write to a directory. It names the parent of the share's mount point, because
+// systemd visits each path in ReadWritePaths= before it starts the service, and would wait for a share that is down.
 func sandboxAdvice(dir string) string {
-	return fmt.Sprintf("the systemd service may only write to the directories that its unit names: on each node, run `systemctl edit petal`, "+
-		"add `ReadWritePaths=%q` below `[Service]`, and restart petal", "-"+strings.ReplaceAll(dir, "%", "%%"))
+	const why = "the systemd service may only write to the directories that its unit names: on each node, "
+	point := mounts.Of(dir)
+	if bare, unmounted := errors.AsType[*mounts.Error](mounts.Check(dir)); unmounted {
+		point = bare.Point
+	}
+	if point != "/" {
+		if dir = filepath.Dir(point); dir == "/" {
+			return why + "mount the share below a local directory such as /mnt/shares, run `systemctl edit petal`, " +
+				"add `ReadWritePaths=\"-/mnt/shares\"` below `[Service]`, and restart petal"
+		}
+	}
+	return why + fmt.Sprintf("run `systemctl edit petal`, add `ReadWritePaths=%q` below `[Service]`, and restart petal",
+		"-"+strings.ReplaceAll(dir, "%", "%%"))
 }
 
 // explainDirectory replaces the error of a backup if the store is a directory that this node sees as read-only. That
-// happens after a restart if the share was mounted while the systemd service ran, and its unit does not name the share.
-func explainDirectory(x *plans.BackupStore, err error) error {
+// happens after a restart if the share was mounted while the systemd service ran, and its unit does not cover the share.
+func explainDirectory(ctx context.Context, x *plans.BackupStore, err error) error {
 	const writable = 2 // W_OK
-	if dir := directoryOf(x); dir != "" && syscall.Access(dir, writable) == syscall.EROFS {
-		return &api.Error{Kind: api.Unavailable, Message: dir + " is read-only", Advice: "check that the share is mounted; " + sandboxAdvice(dir)}
+	dir := directoryOf(x)
+	if dir == "" {
+		return err
+	}
+	if advice, _ := backup.Access(ctx, dir, func(func()) (string, error) {
+		if syscall.Access(dir, writable) != syscall.EROFS {
+			return "", nil
+		}
+		return sandboxAdvice(dir), nil
+	}); advice != "" {
+		return &api.Error{Kind: api.Unavailable, Message: dir + " is read-only", Advice: "check that the share is mounted; " + advice}
 	}
 	return err
 }
 
 // SharesFileSystem reports whether a store is a directory on the same file system as one of the given paths.
-func SharesFileSystem(x *plans.BackupStore, paths ...string) bool {
-	var store, other syscall.Stat_t
-	if dir := directoryOf(x); dir == "" || syscall.Stat(dir, &store) != nil {
+func SharesFileSystem(ctx context.Context, x *plans.BackupStore, paths ...string) bool {
+	dir := directoryOf(x)
+	if dir == "" {
 		return false
 	}
-	for _, path := range paths {
-		if syscall.Stat(path, &other) == nil && other.Dev == store.Dev {
-			return true
-		}
-	}
-	return false
+	store, err := backup.Access(ctx, dir, func(func()) (store syscall.Stat_t, err error) {
+		err = syscall.Stat(dir, &store)
+		return store, err
+	})
+	return err == nil && slices.ContainsFunc(paths, func(path string) bool {
+		var other syscall.Stat_t
+		return syscall.Stat(path, &other) == nil && other.Dev == store.Dev
+	})
 }
