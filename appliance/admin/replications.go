@@ -71,7 +71,7 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 	if _, err := api.ParseAccessToken(n.Token); err != nil {
 		return api.Replication{}, err
 	}
-	x := plans.Replication{Names: n.Names, Every: time.Duration(n.Every) * time.Second, Keep: n.Keep, Scheme: n.Scheme}
+	x := plans.Replication{Names: n.Names, Every: time.Duration(n.Every) * time.Second, Keep: n.Keep, Scheme: n.Scheme, Limit: n.Limit}
 	if x.Class, x.SealedClass, err = replicaClasses(n); err != nil {
 		return api.Replication{}, err
 	}
@@ -168,6 +168,7 @@ func (a replications) reportChange(ctx context.Context, before *meta.State, old,
 	add(old.Every > 0 && x.Every == 0, "no longer creates a snapshot every %s", phrase.Duration(old.Every))
 	add(old.Every > 0 && x.Every > old.Every, "runs every %s instead of every %s", phrase.Duration(x.Every), phrase.Duration(old.Every))
 	add(x.Keep < old.Keep, "deletes %s with its next transfer", surplusText(old.Keep, x.Keep))
+	add(old.Limit != 0 && x.Limit == 0, "no longer has a bandwidth limit")
 	add(old.Scheme != "" && x.Scheme == "", "no longer asks for the scheme %s", old.Scheme)
 	add(old.Class != "" && x.Class == "", "no longer asks for the class %s", old.Class)
 	add(old.SealedClass != "" && x.SealedClass == "", "no longer asks for the sealed class %s", old.SealedClass)

@@ -14,6 +14,7 @@ type NewReplication struct {
 	Every uint64   `json:"every_seconds,omitempty" doc:"seconds between snapshots; default: create none, and send the latest existing ones"`
 	Keep  int      `json:"keep" doc:"number of snapshots that the other cluster keeps of each disk"`
 	Token string   `json:"token" doc:"token of the other cluster with the role replica; default: the existing replication's token"`
+	Limit uint64   `json:"limit_bytes_per_second,omitempty" doc:"bandwidth limit, at least 65536; default: none"`
 
 	Scheme string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"for new replicas; default: as for any new disk"`
 
@@ -31,6 +32,7 @@ type Replication struct {
 	Every  uint64   `json:"every_seconds,omitempty"`
 	Keep   int      `json:"keep"`
 	Scheme string   `json:"scheme,omitempty" doc:"scheme of new replicas"`
+	Limit  uint64   `json:"limit_bytes_per_second,omitempty" doc:"bandwidth limit"`
 
 	Class       string `json:"class,omitempty" doc:"class of new replicas"`
 	SealedClass string `json:"sealed_class,omitempty" doc:"class of the sealed data of new replicas"`

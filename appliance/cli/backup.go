@@ -64,12 +64,18 @@ func storeConfig(c *call, url string) (backup.Config, error) {
 	return cfg, asMisuse(c, cfg.Check())
 }
 
+// bandwidthLimit returns the bytes per second that --limit gives, or 0.
+func (c *call) bandwidthLimit() (uint64, error) {
+	if !c.IsSet("limit") {
+		return 0, nil
+	}
+	return c.size("--limit", strings.TrimSuffix(c.String("limit"), "/s"))
+}
+
 // storeAccess returns the settings that the flags of storeAccessFlags give.
 func storeAccess(c *call) (cfg backup.Config, err error) {
-	if c.IsSet("limit") {
-		if cfg.Limit, err = c.size("--limit", strings.TrimSuffix(c.String("limit"), "/s")); err != nil {
-			return cfg, err
-		}
+	if cfg.Limit, err = c.bandwidthLimit(); err != nil {
+		return cfg, err
 	}
 	if cfg.CA, err = smallFile(c, "ca-file"); err != nil {
 		return cfg, err

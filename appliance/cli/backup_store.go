@@ -58,21 +58,21 @@ after a break-in, it distinguishes your backups from forged ones.`,
 	flags: nodeFlags(), run: listing((*api.Client).BackupStores, func(w io.Writer, list []api.BackupStore) {
 		rows := make([][]string, len(list))
 		for i, x := range list {
-			rows[i] = []string{x.Name, x.URL, orDash(x.Endpoint), yesNo(x.Locks), limitText(x), x.Origin}
+			rows[i] = []string{x.Name, x.URL, orDash(x.Endpoint), yesNo(x.Locks), limitText(x.Limit), x.Origin}
 		}
 		columns(w, []string{"name", "url", "endpoint", "locks", ">limit", "origin"}, rows)
 	}),
 }
 
-func limitText(x api.BackupStore) string {
-	if x.Limit == 0 {
+func limitText(perSecond uint64) string {
+	if perSecond == 0 {
 		return "none"
 	}
-	return fmt.Sprint(size(x.Limit), "/s")
+	return fmt.Sprint(size(perSecond), "/s")
 }
 
 func showStore(w io.Writer, x api.BackupStore) {
-	facts(w, "store", x.Name, "url", strings.TrimSuffix(x.URL+" at "+x.Endpoint, " at "), "can lock", yesNo(x.Locks), "limit", limitText(x),
+	facts(w, "store", x.Name, "url", strings.TrimSuffix(x.URL+" at "+x.Endpoint, " at "), "can lock", yesNo(x.Locks), "limit", limitText(x.Limit),
 		"recipients", strings.Join(x.Recipients, " "), "origin", x.Origin)
 }
 

@@ -31,8 +31,8 @@ You need an access token of the other cluster with the role replica. Create it t
     petal access create replication --role replica
 
 To change a replication, name all its disks, --to and the settings to change. The others stay as
-they are; --every 0 and an empty value such as --class "" remove theirs. A lower --keep takes
-effect after 24 hours.`,
+they are; --every 0, --limit 0 and an empty value such as --class "" remove theirs. A lower
+--keep takes effect after 24 hours.`,
 	flags: nodeFlags(
 		&cli.StringFlag{Name: "to",
 			Usage: "`ADDRESS` (admin.listen) of a node of the other cluster; with a comma-separated list, the first that responds is used"},
@@ -41,6 +41,8 @@ effect after 24 hours.`,
 			DefaultText: "the name of the disk"},
 		&cli.StringFlag{Name: "every", Usage: "create and send a snapshot every `TIME`, such as 15m, 1h or 1d; at least 1m"},
 		&cli.IntFlag{Name: "keep", Usage: "keep the newest `N` snapshots in the other cluster", Value: 7},
+		&cli.StringFlag{Name: "limit", Usage: "send at most `SIZE` per second, such as 50MiB; replications to one cluster share their limit",
+			DefaultText: "no limit"},
 		&cli.StringFlag{Name: "scheme", Usage: "for new replicas, " + schemeUsage, DefaultText: "the other cluster's default"},
 		&cli.StringFlag{Name: "class", Usage: "keep new replicas on the other cluster's bricks of this `CLASS`, such as hdd",
 			DefaultText: "its class for new disks"},
@@ -62,6 +64,9 @@ func runReplicateSet(c *call) (err error) {
 	if req.Every, err = c.secondsOrNone("every", time.Minute, "15m, 1h or 1d"); err != nil {
 		return err
 	}
+	if req.Limit, err = c.bandwidthLimit(); err != nil {
+		return err
+	}
 	if c.IsSet("to-token-file") {
 		if req.Token, err = c.readSecret("to-token-file", "the access token", false); err != nil {
 			return err
@@ -78,7 +83,8 @@ func runReplicateSet(c *call) (err error) {
 }
 
 // withOmitted gives a request the present values of the flags that are not set. If the request joins several
-// replications, it gets the longest retention and the shortest interval, and each replica keeps its name.
+// replications, it gets the longest retention, the shortest interval and the highest limit that one of them has, and each
+// replica keeps its name.
 func withOmitted(c *call, req api.NewReplication, all []api.Replication) api.NewReplication {
 	var old api.Replication
 	names := slices.Clone(req.Disks)
@@ -95,12 +101,13 @@ func withOmitted(c *call, req api.NewReplication, all []api.Replication) api.New
 				old.Every = x.Every
 			}
 			old.Scheme, old.Class, old.SealedClass = cmp.Or(old.Scheme, x.Scheme), cmp.Or(old.Class, x.Class), cmp.Or(old.SealedClass, x.SealedClass)
-			old.Names = names
+			old.Names, old.Limit = names, max(old.Limit, x.Limit)
 		}
 	}
 	req.Names, req.Every = ifSet(c, "as", req.Names, old.Names), ifSet(c, "every", req.Every, old.Every)
 	req.Keep, req.Scheme = ifSet(c, "keep", req.Keep, cmp.Or(old.Keep, req.Keep)), ifSet(c, "scheme", req.Scheme, old.Scheme)
 	req.Class, req.SealedClass = ifSet(c, "class", req.Class, old.Class), ifSet(c, "sealed-class", req.SealedClass, old.SealedClass)
+	req.Limit = ifSet(c, "limit", req.Limit, old.Limit)
 	return req
 }
 
@@ -171,6 +178,9 @@ func showReplication(w io.Writer, x api.Replication) {
 		"to", strings.Join(x.To, " "),
 		"snapshots", fmt.Sprintf("%s; the other cluster keeps %d", when, x.Keep),
 		"state", replicationState(x),
+	}
+	if x.Limit > 0 {
+		lines = append(lines, "limit", limitText(x.Limit))
 	}
 	var layout []string
 	for _, setting := range [][2]string{{"scheme", x.Scheme}, {"class", x.Class}, {"sealed class", x.SealedClass}} {

@@ -176,7 +176,7 @@ func Replications(s *meta.State, now time.Time) []api.Replication {
 // Replication describes a replication, and whether it is late or failing.
 func Replication(s *meta.State, x *plans.Replication, now time.Time) api.Replication {
 	out := api.Replication{Disks: DiskNames(s, x.Disks), Names: x.Names, To: x.To, Every: uint64(x.Every / time.Second),
-		Keep: x.Keep, Scheme: x.Scheme, Class: x.Class, SealedClass: x.SealedClass, Error: x.Failed, Hint: x.Advice, Failures: x.Failures}
+		Keep: x.Keep, Limit: x.Limit, Scheme: x.Scheme, Class: x.Class, SealedClass: x.SealedClass, Error: x.Failed, Hint: x.Advice, Failures: x.Failures}
 	if sent := SnapshotOfCut(s, x.Disks[0], x.Sent); sent != nil {
 		out.Snapshot, out.Made, out.Sent, out.Lag = sent.Name, &sent.Created, &x.SentAt, max(0, now.Sub(sent.Created).Seconds())
 		every := promisedInterval(s, x)

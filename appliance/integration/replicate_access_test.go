@@ -1,12 +1,14 @@
 package integration
 
 import (
+	"crypto/rand"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"petal/appliance/api"
 	"petal/target/initiator"
@@ -199,4 +201,28 @@ func TestReplicationSetAgain(t *testing.T) {
 	to.stop()
 	from.wants(t, 0, "", "replicate", "delete", "data")
 	set("1", "the shorter retention waits")
+}
+
+// TestReplicationLimit checks that a limit slows a transfer, and stays until it is removed.
+func TestReplicationLimit(t *testing.T) {
+	from, to, data := startSite(t), startSite(t), make([]byte, 1<<20)
+	rand.Read(data)
+	from.do("disk import " + fileWith(t, string(data)) + " data --format raw")
+	set := "replicate set data --to " + to.address + " --to-token-file " + to.token
+	if o := from.petal(t, strings.Fields(set+" --limit 1KiB")...); o.status == 0 || !strings.Contains(o.stderr, "at least 64KiB") {
+		t.Errorf("a tiny limit: status %d\n%s", o.status, o.stderr)
+	}
+	began := time.Now()
+	from.do(set + " --limit 256KiB/s")
+	from.do("replicate now data")
+	if took := time.Since(began); took < 3900*time.Millisecond {
+		t.Errorf("1 MiB was sent in %v", took)
+	}
+	from.do(set + " --keep 9")
+	if o := from.do("replicate show data"); !strings.Contains(o.stdout, "256 KiB/s") {
+		t.Errorf("another change has removed the limit:\n%s", o.stdout)
+	}
+	if o := from.do(set + " --limit 0"); !strings.Contains(o.stderr, "no longer has a bandwidth limit") {
+		t.Errorf("no warning:\n%s", o.stderr)
+	}
 }

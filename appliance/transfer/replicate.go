@@ -29,15 +29,16 @@ const replicateTimeout = 5 * time.Minute
 // replicator keeps replicas in other clusters up to date. It reads what to send from the cluster state and asks the
 // other cluster what has arrived, so any node can continue its work.
 type replicator struct {
-	node *cluster.Node
-	log  *slog.Logger
+	node   *cluster.Node
+	log    *slog.Logger
+	routes *routes
 }
 
 // ReplicationJob returns the job that sends snapshots to other clusters. The job stores its failures in the
 // plans.Replication, where nodes of petal 0.2 also find them. The job runner must therefore not report them a
 // second time.
 func ReplicationJob(node *cluster.Node, log *slog.Logger) job.Job {
-	return job.Job{Name: "replication", Items: replicator{node, log}.items, Every: time.Second,
+	return job.Job{Name: "replication", Items: replicator{node, log, new(routes)}.items, Every: time.Second,
 		Pause: 5 * time.Second, MaxPause: 10 * time.Minute, ReportAfter: job.Never}
 }
 
@@ -61,7 +62,7 @@ func (r replicator) items() (items []job.Item) {
 
 // settingsOf returns the settings of a replication as a comparable value.
 func settingsOf(x *plans.Replication) string {
-	return fmt.Sprintf("%x %q %q %x %d %q %q %q", x.Disks, x.Names, x.To, x.Token, x.Keep, x.Scheme, x.Class, x.SealedClass)
+	return fmt.Sprintf("%x %q %q %x %d %q %q %q %d", x.Disks, x.Names, x.To, x.Token, x.Keep, x.Scheme, x.Class, x.SealedClass, x.Limit)
 }
 
 // requestOf returns the options with which a replication sends its streams.
@@ -122,6 +123,7 @@ func (r replicator) send(t *job.Task, x *plans.Replication, cut []*disks.Snapsho
 			return err
 		}
 	}
+	limit := bandwidth{x.Limit, r.routes.to(status.Cluster.ID)}
 	for i, snapshot := range cut {
 		if !snapshot.LostSince.IsZero() && !change.TravellingLoss.In(status.Cluster.Release) {
 			return errCannotMark
@@ -129,7 +131,7 @@ func (r replicator) send(t *job.Task, x *plans.Replication, cut []*disks.Snapsho
 		progress := progressOf(t, cut, i)
 		replica, err := findReplica(ctx, remote, status, x.Names[i], requestOf(x))
 		if err == nil {
-			err = sendSnapshot(ctx, r.node, remote, snapshot, x.Names[i], replica != nil, requestOf(x), progress)
+			err = sendSnapshot(ctx, r.node, remote, snapshot, x.Names[i], replica != nil, requestOf(x), limit, progress)
 		}
 		if err != nil {
 			return err
@@ -208,7 +210,7 @@ func WithStrongTokens(ctx context.Context, node *cluster.Node) []*plans.Replicat
 // sendSnapshot updates a replica to snapshot x. It sends the changes since the latest common snapshot, or all
 // data if the replica does not exist.
 func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x *disks.Snapshot, name string, exists bool, ask api.Receive,
-	progress func(uint64)) (err error) {
+	limit bandwidth, progress func(uint64)) (err error) {
 	state := node.State()
 	d := state.DiskByID(x.Disk)
 	if d == nil {
@@ -241,7 +243,7 @@ func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x
 	send := func(ctx context.Context, w io.Writer) error {
 		return sendSince(ctx, node, x, base, from.Offset, true, w, progress)
 	}
-	return explainUsedName(pipe(ctx, remote, name, ask, send), has, x)
+	return explainUsedName(pipe(ctx, remote, name, ask, limit, send), has, x)
 }
 
 // findReplica returns a replica in the other cluster, or nil if it does not exist yet. It fails if the name belongs to an
@@ -303,7 +305,7 @@ func baseOf(s *meta.State, x *disks.Snapshot, list []api.Snapshot) *disks.Snapsh
 var errRemoteComplete error = &api.Error{Kind: api.Exists, Message: "the other cluster already has the snapshot"}
 
 // pipe calls the function send to produce a stream, and passes that stream to a replica in the other cluster.
-func pipe(ctx context.Context, remote *api.Client, name string, ask api.Receive, send func(context.Context, io.Writer) error) error {
+func pipe(ctx context.Context, remote *api.Client, name string, ask api.Receive, limit bandwidth, send func(context.Context, io.Writer) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	r, w := io.Pipe()
@@ -318,7 +320,7 @@ func pipe(ctx context.Context, remote *api.Client, name string, ask api.Receive,
 			Advice: "check its nodes and the network"})
 	})
 	defer silent.Stop()
-	_, err := remote.Receive(ctx, name, ask, &watchdogReader{r, silent})
+	_, err := remote.Receive(ctx, name, ask, &watchdogReader{limit.limit(ctx, r), silent})
 	ended := cmp.Or(err, errRemoteComplete)
 	r.CloseWithError(ended)
 	all.Wait()

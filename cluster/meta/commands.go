@@ -87,7 +87,7 @@ func releaseOfFields(msg proto.Message) uint32 {
 	case *metapb.MaskLun:
 		in5 = c.IfVersion != ""
 	case *metapb.Replication:
-		in4, in5 = c.Class != "" || c.SealedClass != "", c.NextKeep != 0 || c.Uncounted
+		in4, in5 = c.Class != "" || c.SealedClass != "", c.NextKeep != 0 || c.Uncounted || c.Limit != 0
 	case *metapb.NoteReplicated:
 		in5 = c.Held != nil
 	case *metapb.Note:

@@ -11,6 +11,7 @@ var replicationRows = []row{
 			{key: "every_seconds", label: "Send a new snapshot every", initial: "1h",
 				help: "Such as 15m or 1d. If empty, the snapshots that you or a schedule take are sent."},
 			{key: "keep", label: "Snapshots that the other cluster keeps", initial: "7", help: "A lower number takes effect after 24 hours."},
+			bandwidthField,
 			{key: "names", label: "Names of the replicas", flag: "as", rare: true, follows: "disks",
 				help: "One for each disk. If empty, they have the names of the disks."},
 			{key: "scheme", label: "Scheme of new replicas", rare: true},
@@ -45,7 +46,7 @@ var (
 			"Keep its private key outside the cluster: no backup can be restored without it."}
 	authorityField = field{key: "ca", label: "Certificate authorities", kind: lines, flag: "ca-file", file: true, rare: true,
 		help: "In PEM, if the server's certificate is not signed by a public authority."}
-	storeLimitField = field{key: "limit_bytes_per_second", label: "Bandwidth limit", zero: "0", help: "Such as 50 MiB/s. 0 means no limit.", rare: true}
+	bandwidthField  = field{key: "limit_bytes_per_second", label: "Bandwidth limit", zero: "0", help: "Such as 50 MiB/s. 0 means no limit.", rare: true}
 	whichStoreField = field{key: "store", label: "Store", flag: "to", pick: "store", help: "Needed if the disk is backed up to several stores."}
 )
 
@@ -54,11 +55,11 @@ var backupRows = []row{
 		command: "petal backup store add {name} {url}", about: "A store is an S3 bucket, or a directory that all nodes share.",
 		fields: []field{nameField, {key: "url", label: "Bucket or directory", help: "s3://BUCKET/PATH, or an absolute path."},
 			{key: "endpoint", label: "S3 server", help: "Such as https://s3.eu-central-1.amazonaws.com."}, credentialsField, recipientsField,
-			{key: "region", label: "Region", rare: true, help: "If empty, it is taken from the server's name."}, authorityField, storeLimitField},
+			{key: "region", label: "Region", rare: true, help: "If empty, it is taken from the server's name."}, authorityField, bandwidthField},
 		done: "Store {name} was added.", next: "backups", then: []Link{{"Back up disks to it", "do/set-backup-plan?store={name}"}}},
 	{name: "change-backup-store", route: "PATCH /v1/backup-stores/{name}", label: "Change", title: "Change {store}", button: "Check and save", primary: true,
 		command: "petal backup store set {store}", about: "Empty credentials stay as they are. New keys apply to new backups.",
-		fields: []field{credentialsField, recipientsField, authorityField, storeLimitField}, done: "Store {store} was changed."},
+		fields: []field{credentialsField, recipientsField, authorityField, bandwidthField}, done: "Store {store} was changed."},
 	{name: "remove-backup-store", route: "DELETE /v1/backup-stores/{name}", label: "Remove", title: "Remove {store}",
 		command: "petal backup store remove {store}", confirm: "{store}",
 		about: "The cluster forgets the store and its credentials. The backups in it remain.", done: "Store {store} was removed."},

@@ -5486,6 +5486,7 @@ type Replication struct {
 	NextKeep       uint32                 `protobuf:"varint,660,opt,name=next_keep,json=nextKeep,proto3" json:"next_keep,omitempty"`         // replaces keep after a delay; 0: no change is pending. Since petal 0.4.
 	NextFrom       *Deadline              `protobuf:"bytes,661,opt,name=next_from,json=nextFrom,proto3" json:"next_from,omitempty"`          // the end of that delay; ignored in a command
 	Uncounted      bool                   `protobuf:"varint,662,opt,name=uncounted,proto3" json:"uncounted,omitempty"`                       // the snapshots of the replicas must be counted before the next transfer. Since petal 0.4.
+	Limit          uint64                 `protobuf:"varint,820,opt,name=limit,proto3" json:"limit,omitempty"`                               // bytes per second; 0 means no limit. Since petal 0.4.
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -5609,6 +5610,13 @@ func (x *Replication) GetUncounted() bool {
 		return x.Uncounted
 	}
 	return false
+}
+
+func (x *Replication) GetLimit() uint64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
 }
 
 // Replicated is the progress of a replication or a backup plan.
@@ -17928,7 +17936,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x18\n" +
 	"\ahistory\x18\x03 \x01(\fR\ahistory\x12\x14\n" +
 	"\x05alarm\x18\x04 \x01(\tR\x05alarm\x12\x18\n" +
-	"\adismiss\x18\x05 \x01(\bR\adismiss\"\x8d\x03\n" +
+	"\adismiss\x18\x05 \x01(\bR\adismiss\"\xa4\x03\n" +
 	"\vReplication\x12\x14\n" +
 	"\x05disks\x18\x01 \x03(\fR\x05disks\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x0e\n" +
@@ -17942,7 +17950,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\fsealed_class\x18\x89\x04 \x01(\tR\vsealedClass\x12\x1c\n" +
 	"\tnext_keep\x18\x94\x05 \x01(\rR\bnextKeep\x122\n" +
 	"\tnext_from\x18\x95\x05 \x01(\v2\x14.petal.meta.DeadlineR\bnextFrom\x12\x1d\n" +
-	"\tuncounted\x18\x96\x05 \x01(\bR\tuncounted\"\xbc\x01\n" +
+	"\tuncounted\x18\x96\x05 \x01(\bR\tuncounted\x12\x15\n" +
+	"\x05limit\x18\xb4\x06 \x01(\x04R\x05limit\"\xbc\x01\n" +
 	"\n" +
 	"Replicated\x12\x12\n" +
 	"\x04sent\x18\x01 \x01(\fR\x04sent\x12\x17\n" +

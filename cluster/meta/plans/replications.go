@@ -24,6 +24,7 @@ type Replication struct {
 	Every  time.Duration
 	Keep   int    // snapshots of each disk to keep in the other cluster
 	Scheme string // scheme for new replicas; empty for the other cluster's default
+	Limit  uint64 // bytes per second; 0 means no limit
 
 	// Class and SealedClass name classes of the other cluster for new replicas. If they are empty, that cluster chooses.
 	Class, SealedClass string
@@ -57,6 +58,7 @@ const (
 	maxReplicateTo    = 16
 	maxAddressTo      = 128
 	maxEncryptedToken = 1024
+	minReplicateLimit = 64 << 10 // bytes per second, as for a backup store
 )
 
 // ReplicationSchedule is the name of the schedule that creates the snapshots for a replication.
@@ -180,6 +182,9 @@ func (x *Replication) check() error {
 		return change.Refuse(change.ErrInvalid, thing, "it needs an access token of the other cluster", "create one there with `petal access create`")
 	case x.Every != 0 && (x.Every < MinEvery || x.Every > maxEvery):
 		return change.Refuse(change.ErrInvalid, thing, fmt.Sprintf("the interval %v is out of range", x.Every), "use a time from 1 minute to 366 days")
+	case x.Limit != 0 && x.Limit < minReplicateLimit:
+		return change.Refuse(change.ErrInvalid, thing, fmt.Sprintf("the bandwidth limit of %d bytes per second is too low", x.Limit),
+			"give at least 64KiB, such as --limit 50MiB")
 	case x.Keep < 1 || x.Keep > disks.MaxKeep || x.NextKeep < 0 || x.NextKeep > disks.MaxKeep:
 		return change.Refuse(change.ErrInvalid, thing, fmt.Sprintf("it would keep %d snapshots in the other cluster", x.Keep),
 			fmt.Sprintf("keep 1 to %d", disks.MaxKeep))
@@ -259,7 +264,7 @@ func (n Edit) unreplicate(disk uuid.ID) {
 func (x *Replication) encode() *metapb.Replication {
 	return &metapb.Replication{Disks: uuid.EncodeAll(x.Disks), Names: x.Names, To: x.To, EncryptedToken: x.Token,
 		EveryS: uint64(x.Every / time.Second), Keep: uint32(x.Keep), Scheme: x.Scheme, Class: x.Class, SealedClass: x.SealedClass,
-		NextKeep: uint32(x.NextKeep), NextFrom: x.NextFrom.Encode(), Uncounted: x.Uncounted, Now: x.Replicated.encode()}
+		NextKeep: uint32(x.NextKeep), NextFrom: x.NextFrom.Encode(), Uncounted: x.Uncounted, Limit: x.Limit, Now: x.Replicated.encode()}
 }
 
 // Command returns the command that creates or changes the replication. The command omits the progress,
@@ -304,7 +309,7 @@ func replicatedOf(p *metapb.Replicated) (r Replicated, err error) {
 
 func replicationOf(p *metapb.Replication) (*Replication, error) {
 	x := &Replication{Names: p.Names, To: p.To, Token: p.EncryptedToken, Keep: int(p.Keep), Scheme: p.Scheme, Class: p.Class, SealedClass: p.SealedClass,
-		NextKeep: int(p.NextKeep), NextFrom: disks.DecodeDeadline(p.NextFrom), Uncounted: p.Uncounted,
+		NextKeep: int(p.NextKeep), NextFrom: disks.DecodeDeadline(p.NextFrom), Uncounted: p.Uncounted, Limit: p.Limit,
 		Every: time.Duration(min(p.EveryS, uint64(2*maxEvery/time.Second))) * time.Second}
 	var err error
 	if x.Replicated, err = replicatedOf(p.Now); err != nil {
