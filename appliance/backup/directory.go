@@ -56,7 +56,8 @@ func (d directory) explain(err error) error {
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
 		return refuse(api.NoSpace, "free some space there, or keep backups for a shorter time", "the backup store %s is full: %v", d, err)
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
-		return refuse(api.Forbidden, "check the owner and mode of the directory; ReadWritePaths= of petal.service must also cover it", "backup store %s: %v", d, err)
+		return refuse(api.Forbidden, "check the owner and mode of the directory; ReadWritePaths= of petal.service must also cover it",
+			"backup store %s: %v", d, err)
 	}
 	return refuse(api.Unavailable, "check the file system of the store, and try again", "backup store %s: %s", d, api.OneLine(err.Error()))
 }

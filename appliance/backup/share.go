@@ -2,10 +2,13 @@ package backup
 
 import (
 	"context"
+	"errors"
+	"path/filepath"
 	"sync"
 	"time"
 
 	"petal/appliance/api"
+	"petal/cluster/mounts"
 	"petal/cluster/phrase"
 )
 
@@ -108,4 +111,18 @@ func (x *access) end() {
 func stallError(dir string) error {
 	return refuse(api.Unavailable, "check the server of that share and the network; petal continues when the share answers again",
 		"the backup store %s has not answered for %s or more", dir, phrase.Duration(stallTimeout))
+}
+
+// LocalDirectory returns the directory above the mount point of a store's directory, or the store's directory itself if that
+// belongs on the root file system. ReadWritePaths= should name the result, because systemd visits those paths before it starts
+// the service, and would wait for a share that is down. LocalDirectory may wait for the share too.
+func LocalDirectory(dir string) string {
+	point := mounts.Of(dir)
+	if bare, unmounted := errors.AsType[*mounts.Error](mounts.Check(dir)); unmounted {
+		point = bare.Point
+	}
+	if point == "/" {
+		return dir
+	}
+	return filepath.Dir(point)
 }

@@ -19,7 +19,6 @@ import (
 	"petal/appliance/backup"
 	"petal/cluster"
 	"petal/cluster/meta/plans"
-	"petal/cluster/mounts"
 	"petal/cluster/query"
 )
 
@@ -199,22 +198,14 @@ func directoryError(node, dir string, err error) *api.Error {
 	return out
 }
 
-// sandboxAdvice says how to let the systemd service write to a directory. It names the parent of the share's mount point, because
-// systemd visits each path in ReadWritePaths= before it starts the service, and would wait for a share that is down.
+// sandboxAdvice says how to let the systemd service write to a directory.
 func sandboxAdvice(dir string) string {
-	const why = "the systemd service may only write to the directories that its unit names: on each node, "
-	point := mounts.Of(dir)
-	if bare, unmounted := errors.AsType[*mounts.Error](mounts.Check(dir)); unmounted {
-		point = bare.Point
+	first := ""
+	if dir = backup.LocalDirectory(dir); dir == "/" {
+		first, dir = "mount the share below /mnt/shares instead, ", "/mnt/shares"
 	}
-	if point != "/" {
-		if dir = filepath.Dir(point); dir == "/" {
-			return why + "mount the share below a local directory such as /mnt/shares, run `systemctl edit petal`, " +
-				"add `ReadWritePaths=\"-/mnt/shares\"` below `[Service]`, and restart petal"
-		}
-	}
-	return why + fmt.Sprintf("run `systemctl edit petal`, add `ReadWritePaths=%q` below `[Service]`, and restart petal",
-		"-"+strings.ReplaceAll(dir, "%", "%%"))
+	return fmt.Sprintf("the systemd service may only write to the directories that its unit names: on each node, %srun `systemctl edit petal`, "+
+		"add `ReadWritePaths=%q` below `[Service]`, and restart petal", first, "-"+strings.ReplaceAll(dir, "%", "%%"))
 }
 
 // explainDirectory replaces the error of a backup if the store is a directory that this node sees as read-only. That
