@@ -219,7 +219,7 @@ func TestReplicationLimit(t *testing.T) {
 		t.Errorf("1 MiB was sent in %v", took)
 	}
 	from.do(set + " --keep 9")
-	if o := from.do("replicate show data"); !strings.Contains(o.stdout, "256 KiB/s") {
+	if o := from.do("replicate show data"); !strings.Contains(o.stdout, "256KiB/s") {
 		t.Errorf("another change has removed the limit:\n%s", o.stdout)
 	}
 	if o := from.do(set + " --limit 0"); !strings.Contains(o.stderr, "no longer has a bandwidth limit") {
