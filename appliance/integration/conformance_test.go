@@ -75,7 +75,7 @@ func conformance(t *testing.T, n *node) {
 const disk4Kn = "disk4kn"
 
 // conformLimit keeps a test from hanging. Those of ORWRITE take minutes in a cluster on a busy machine.
-const conformLimit = 10 * time.Minute
+const conformLimit = 30 * time.Minute
 
 // conform runs one test; want is "skips", "fails" or empty for one that passes.
 func (n *node) conform(t *testing.T, disk, name, want string) {

@@ -104,7 +104,9 @@ func TestReplicate(t *testing.T) {
 	}
 
 	startDemo(t, dir, "--nodes", "3")
-	well(there, "snapshot", "create", "demo,log", "--name", "s3")
+	eventually(t, healLimit, "s3 is taken", func() bool { // a node that is still rejoining may answer too late
+		return run(t, runLimit, binary, "snapshot", "create", "demo,log", "--name", "s3", "--admin", there).status == 0
+	})
 	eventually(t, healLimit, "it is said that s3 is refused", func() bool {
 		return strings.Contains(well(there, "replicate", "list"), `disk "copy": it is not a replica, or was taken over`)
 	})
