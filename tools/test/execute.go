@@ -101,7 +101,7 @@ func (r *runner) arguments(j job, search time.Duration) []string {
 	}
 	hung := 30 * time.Minute
 	if r.level != testenv.LevelShort {
-		hung = 2*time.Hour + search
+		hung = 6*time.Hour + search // a large simulation gets little of the processors for the first two hours
 	}
 	args := []string{r.binary(first.suite), "-test.v=test2json", "-test.paniconexit0", "-test.timeout=" + hung.String(), "-test.run=" + pattern}
 	if first.race {
