@@ -214,3 +214,28 @@ func TestFoundDiskKeepsItsMembers(t *testing.T) {
 		}
 	}
 }
+
+// TestFoundDiskWithHome checks that a disk with a home and two copies does not get the members of a placement with three.
+func TestFoundDiskWithHome(t *testing.T) {
+	old := ClusterOf(t, 3)
+	old = With(t, old, PooledDisk(old, 0, "mirror3", 1<<30))
+	create := PooledDisk(old, 1, "mirror", 1<<30)
+	create.GetCreateDisk().Home = 1
+	s := With(t, old, create)
+	f := s.Disk("d1").Family
+	r := meta.Recovery{Keep: []placement.NodeID{2, 3}, Stale: true, Holdings: disks.Holdings{}, Sightings: disks.Sightings{},
+		Versions: map[placement.LinkID]uint64{}, NewID: func() meta.ID { return meta.ID{99} }}
+	for chunk := range placement.Chunk(placement.Buckets) {
+		k := placement.Key{Family: f, Node: 1, Chunk: chunk}
+		r.Holdings.Add(k)
+		r.Sightings.Add(placement.Brick{Server: 1}, k)
+		r.Versions[s.PlacementOf(f).LinkOf(placement.BucketOf(f, chunk))] = 1
+	}
+	n, salvage, err := old.Recover(1, old, r)
+	if err != nil || len(salvage.Partial) > 0 {
+		t.Fatalf("%+v, error %v", salvage, err)
+	}
+	if holders := n.Holders(n.PlacementOf(f).ID); !slices.Equal(holders, []placement.NodeID{1}) {
+		t.Errorf("the disk is found on the nodes %v", holders)
+	}
+}

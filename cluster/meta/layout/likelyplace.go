@@ -72,17 +72,21 @@ func (n Edit) LikelyPlacement(seen map[Sighting]bool) (best *placement.GMap, who
 	if best != nil {
 		return best, whole, nil
 	}
-	if _, err = n.freshPlacement(placement.Stripe); err != nil {
+	if _, err = n.freshPlacement(placement.Stripe, 0); err != nil {
 		return nil, false, err
 	}
 	return n.LikelyPlacement(seen)
 }
 
-// freshPlacement adds the placement that the first disk of a cluster would get.
-func (n Edit) freshPlacement(scheme placement.Scheme) (*placement.GMap, error) {
-	others, encrypted := n.gmaps, n.encrypted
+// freshPlacement adds the placement that the first disk of a cluster would get. The home may be 0.
+func (n Edit) freshPlacement(scheme placement.Scheme, home placement.NodeID) (g *placement.GMap, err error) {
+	others, encrypted, classes := n.gmaps, n.encrypted, placement.OneClass(n.DefaultClass())
 	n.gmaps, n.encrypted = map[uint32]*placement.GMap{}, false // the data exists already, on whichever bricks
-	g, err := n.PlacementFor(scheme.String(), placement.OneClass(n.DefaultClass()), Spread{Links: int(n.NewLinks())})
+	if home != 0 {
+		g, err = n.PlacementAtHome(scheme.String(), classes, home)
+	} else {
+		g, err = n.PlacementFor(scheme.String(), classes, Spread{Links: int(n.NewLinks())})
+	}
 	maps.Copy(n.gmaps, others)
 	n.encrypted = encrypted
 	return g, err
@@ -114,13 +118,19 @@ func (n Edit) RecoverPlacements(self placement.NodeID, served map[placement.Link
 // what a placement with the given number would have been. It returns nil if there is none. It prefers fewer copies.
 func (n Edit) withPlacementLike(id uint32, node placement.NodeID, positions map[uint32]bool) (best *Layout) {
 	fewest := len(positions)/8 + 1 // a few links may have moved
-	for _, scheme := range []placement.Scheme{placement.Stripe, placement.Mirror, placement.Mirror3} {
+	for _, like := range []struct {
+		scheme placement.Scheme
+		home   placement.NodeID
+	}{
+		{placement.Stripe, 0}, {placement.Mirror, 0}, {placement.Mirror3, 0},
+		{placement.Stripe, node}, // each member of a placement with a home has all the data, and the others are not known
+	} {
 		for _, now := range []int64{1, n.UnixMs} { // a node that is down may or may not have been left out
 			trial, c := n.CloneLayout(), *n.Change
 			c.UnixMs = now
 			ring := uint32(max(1, len(NodesWith(n.destinations(now), n.DefaultClass()))))
 			trial.nextGMap += (id%ring + ring - n.nextGMap%ring) % ring // the members of a few links depend on this remainder
-			if g, err := (Edit{&trial, &c}).freshPlacement(scheme); err == nil && mismatches(g, node, positions) < fewest {
+			if g, err := (Edit{&trial, &c}).freshPlacement(like.scheme, like.home); err == nil && mismatches(g, node, positions) < fewest {
 				best, fewest = &trial, mismatches(g, node, positions)
 			}
 		}
