@@ -22,8 +22,8 @@ func (r *routes) to(cluster string) *route {
 	return x.(*route)
 }
 
-// turnTime is the time of one turn on a route, in which a replication may send at its own limit. Up to plans.MaxReplications turns lie between two of the same
-// replication, and must take less than replicateTimeout.
+// turnTime is the time of one turn on a route, in which a replication may send at its own limit. Up to plans.MaxReplications
+// turns lie between two of the same replication, and must take less than replicateTimeout.
 const turnTime = 50 * time.Millisecond
 
 // take reserves the next turn, and returns the delay until it begins. A route that was idle has credit for one turn, which makes up
