@@ -13,6 +13,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/phrase"
+	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -462,4 +463,72 @@ func TestFoundDiskInCluster(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestFoundDiskThatHadMoved recovers with a state that knows neither a disk nor the drain that has moved a third of it. A block on a brick
+// outside the inferred placement must not read as zeros, and must survive the moves that follow.
+func TestFoundDiskThatHadMoved(t *testing.T) { virtual(t, foundDiskThatHadMoved) }
+
+func foundDiskThatHadMoved(t *testing.T) {
+	const chunks, step = 512, 16
+	x := &restoreTest{memCluster: newMemClusterWith(t, 3, 1, func(int, *Options) {})}
+	backups := []*vfs.Memory{x.backup(0), x.backup(1), x.backup(2)}
+	drainThird := func() {
+		x.drain("n3", true)
+		x.moved(func(s *meta.State) bool { return len(s.LinksOf(3)) == 0 })
+		<-time.After(time.Minute) // until the maps have the writes and the discards
+	}
+	x.create(DiskSpec{Name: "other", Size: chunks * placement.ChunkSize, BlockSize: 512, Scheme: "stripe"})
+	for v, i := x.volume(0, "other"), uint64(0); i < chunks; i += step {
+		writeAt(t, v, i*placement.ChunkSize, volumetest.Pattern(i+1, placement.BlockSize))
+	}
+	family := x.nodes[0].State().Disk("other").Family
+	drainThird()
+	for i, s := range x.nodes {
+		x.kill(i)
+		s.dir = backups[i]
+		x.removeCopies(s.disk)
+	}
+	x.recoverFrom(0, "n2", "n3")
+	for i := range x.nodes {
+		x.start(i)
+	}
+	x.whole(0)
+	readAll := func() (failed int) {
+		for v, i := x.volume(0, "found"), uint64(0); i*placement.ChunkSize < x.nodes[0].State().Disk("found").Size; i += step {
+			r := <-volumetest.Read(v, i*placement.ChunkSize, placement.BlockSize)
+			if _, medium := errors.AsType[*volume.MediumError](r.Err); medium {
+				failed++
+			} else if r.Err != nil || !bytes.Equal(r.Data, volumetest.Pattern(i+1, placement.BlockSize)) {
+				t.Fatalf("chunk %d has other data, error %v", i, r.Err)
+			}
+		}
+		return failed
+	}
+	if failed := readAll(); failed == 0 || failed > chunks/step/2 {
+		t.Errorf("%d of %d reads have failed, want about a third", failed, chunks/step)
+	}
+
+	drainThird()
+	readAll()
+	stored := map[placement.Chunk]bool{}
+	for _, s := range x.nodes {
+		list, err := s.brickAt(0).List(family, func(c placement.Chunk) placement.Chunk { return c }, placement.Key{}, chunks)
+		x.must(err)
+		for _, c := range list {
+			stored[c.Key.Chunk] = stored[c.Key.Chunk] || c.Valid != 0
+		}
+	}
+	for i := placement.Chunk(0); i < chunks; i += step {
+		if !stored[i] {
+			t.Errorf("chunk %d has been erased", i)
+		}
+	}
+
+	if _, err := x.nodes[0].UpdateDisk(t.Context(), "found", DiskChange{ReadOnly: new(false)}); !errors.Is(err, change.ErrInvalid) {
+		t.Errorf("the disk became writable with its gap, error %v", err)
+	}
+	_, err := x.nodes[0].UpdateDisk(t.Context(), "found", DiskChange{ReadOnly: new(false), ClearLoss: true})
+	x.must(err)
+	readAt(t, x.volume(0, "found"), placement.BlockSize, placement.BlockSize)
 }

@@ -170,8 +170,8 @@ func stateWarnings(r *cluster.Recovery) (out []string) {
 			"the data may be a mix of several disks. In a cluster, a disk that was created in the meantime may also be incomplete")
 	}
 	if names := r.Salvage.Partial; len(names) > 0 {
-		out = append(out, "part of the data of "+strings.Join(names, ", ")+" cannot be read, because the state does not show on which bricks it belongs, "+
-			"and petal may erase that part later; if another node or a backup has a newer state, recover from that instead")
+		out = append(out, "part of the data of "+strings.Join(names, ", ")+" cannot be read, because the state does not show on which bricks it belongs; "+
+			"if another node or a backup has a newer state, recover from that instead")
 	}
 	if names := r.Salvage.Grown; len(names) > 0 {
 		out = append(out, "there is data beyond the recorded end of "+strings.Join(names, ", ")+", so petal increases the size to keep that data; "+

@@ -78,8 +78,8 @@ func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, 
 	}
 	inferred := n.layout().RecoverPlacements(self, r.Versions) // before the lost nodes leave, because they had a part of the data
 	lost := n.loseNodes(stays)
-	salvage, err := n.disks().Salvage(&disks.Evidence{Holdings: r.Holdings, Sightings: r.Sightings, Stale: r.Stale, Doubtful: r.Doubtful,
-		NewID: r.NewID, Now: r.Now})
+	salvage, err := n.disks().Salvage(&disks.Evidence{Holdings: r.Holdings, Sightings: r.Sightings, Alone: len(s.Nodes()) == 1,
+		Stale: r.Stale, Doubtful: r.Doubtful, NewID: r.NewID, Now: r.Now})
 	if err != nil {
 		return nil, salvage, err
 	}

@@ -131,7 +131,11 @@ func (s *Server) discardData(id placement.LinkID, st *store) {
 		st.history.drop(id.GMap, buckets)
 	}
 	st.updateLinkVersion(id, func(m *brick.LinkVersion) { *m = brick.LinkVersion{} }, func(error) {})
-	st.Discard(id, buckets, s.familiesOf(id), func(err error) {
+	families := s.familiesOf(id)
+	if state := s.view.Load().state; state != nil {
+		families = slices.DeleteFunc(families, state.MayHaveStrays)
+	}
+	st.Discard(id, buckets, families, func(err error) {
 		if err != nil && st.Failed() == nil { // the next member relies on an empty link
 			s.c.Log.Warn("cannot discard this node's copy of some data; trying again", "link", id, "error", err)
 			s.c.Clock.AfterFunc(s.c.Times.Current().Complain, func() { s.discardData(id, st) })

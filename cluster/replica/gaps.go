@@ -22,6 +22,9 @@ func (d *diskView) gapAt(f placement.Family, c placement.Chunk) (above []placeme
 	if !g.Covers(c) {
 		return nil, false
 	}
+	if g.Inferred() {
+		return d.lineage, true
+	}
 	hidden := slices.IndexFunc(d.lineage, func(e placement.Epoch) bool { return e < g.Below })
 	return d.lineage[:max(hidden, 0)], hidden >= 0
 }

@@ -206,7 +206,7 @@ func (d *diskView) since(epoch placement.Epoch) (mappedQuery, bool) {
 	case epoch == MissedMoves:
 		return mappedQuery{missedMoves: true}, true
 	case epoch == 0:
-		return mappedQuery{epochs: d.lineage, layers: len(d.lineage)}, true
+		return mappedQuery{epochs: d.lineage, layers: len(d.lineage) + 1}, true // also a gap that hides no epoch
 	}
 	i := slices.Index(d.lineage, epoch&^Written)
 	q := mappedQuery{epochs: d.lineage[:max(i, 0)], layers: i, zeros: true}

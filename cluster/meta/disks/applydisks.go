@@ -149,6 +149,10 @@ func (n Edit) updateDisk(c *metapb.UpdateDisk) error {
 		d.WriteBack = *c.WriteBack
 	}
 	if c.ReadOnly != nil {
+		if d.ReadOnly && !*c.ReadOnly && !c.ClearLoss && d.Gaps.Inferred() { // a discard leaves no record in a first epoch
+			return change.Refuse(change.ErrInvalid, DiskThing(d.Name), "a recovery has found it, and some of its data may be out of reach",
+				"check the disk from a host; to keep it as it is, add --clear-loss")
+		}
 		if *c.ReadOnly != d.ReadOnly {
 			how := map[bool]string{true: "read-only", false: "writable"}
 			n.Log("disk.read-only", AboutDisk(d), "made disk %s %s", d.Name, how[*c.ReadOnly])

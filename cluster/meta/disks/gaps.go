@@ -46,6 +46,21 @@ func (g *Gap) Covers(c placement.Chunk) bool {
 	return g != nil && uint64(c) <= (g.Size-1)/placement.ChunkSize
 }
 
+// Inferred reports whether the gap covers a disk whose placement a recovery has inferred. Such a gap hides no epoch. It only keeps
+// petal from returning zeros for a block that may be stored on another brick. g may be nil.
+func (g *Gap) Inferred() bool { return g != nil && g.Below == 1 }
+
+// Inferred reports whether any gap is that of an inferred placement.
+func (x *Gaps) Inferred() bool { return x.HasBound(1) }
+
+// MayHaveStrays reports whether bricks may hold the only copy of some of a family's blocks outside its placement. A brick then
+// must not erase the family's part of a link that it leaves or joins. That ends when the found disk is deleted or its loss is cleared.
+func (s *Catalog) MayHaveStrays(family placement.Family) bool {
+	f := s.families.Get(family)
+	return f != nil && slices.Contains(f.GapBounds, 1) &&
+		slices.ContainsFunc(s.AllDisks(), func(d *Disk) bool { return d.Family == family && d.ReadOnly && d.Gaps.Inferred() })
+}
+
 // Hide reports whether any gap hides an epoch. Hosts cannot write to a gap while it hides the disk's current epoch.
 func (x *Gaps) Hide(epoch placement.Epoch) bool {
 	return slices.ContainsFunc(x.all(), func(g Gap) bool { return epoch < g.Below })

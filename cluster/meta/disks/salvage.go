@@ -86,6 +86,7 @@ type Salvage struct {
 type Evidence struct {
 	Holdings  Holdings
 	Sightings Sightings
+	Alone     bool               // the cluster has no other node, so Sightings is complete
 	Stale     bool               // the state is known to be older than the bricks
 	Doubtful  []placement.LinkID // links whose data does not match the state
 	NewID     func() uuid.ID     // generates the IDs of new disks and snapshots
@@ -120,15 +121,15 @@ func (n Edit) Salvage(r *Evidence) (out Salvage, err error) {
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(unknown)) {
-		f, whole := n.families.Get(id), true
+		f, whole, certain := n.families.Get(id), true, true
 		if f == nil {
 			var g *placement.GMap
 			if g, whole, err = n.layout().LikelyPlacement(r.Sightings[id]); err != nil {
 				return out, err
 			}
-			f, n.nextFamily = &Family{ID: id, GMap: g.ID}, max(n.nextFamily, id+1)
+			f, n.nextFamily, certain = &Family{ID: id, GMap: g.ID}, max(n.nextFamily, id+1), whole && r.Alone
 		}
-		name := n.adopt(f.clone(), unknown[id], r)
+		name := n.adopt(f.clone(), unknown[id], certain, r)
 		if out.Found = append(out.Found, name); !whole {
 			out.Partial = append(out.Partial, name)
 		}
@@ -168,7 +169,8 @@ func (n Edit) lossEverywhere(family placement.Family) Loss {
 
 // adopt creates a disk from the unknown epochs of a family, and returns its name. Each epoch becomes the
 // child of the previous one. The last epoch is the disk, and the others are its snapshots. It changes f.
-func (n Edit) adopt(f *Family, epochs []placement.Epoch, r *Evidence) string {
+// Unless the family's placement is certain, the disk gets a gap that hides nothing.
+func (n Edit) adopt(f *Family, epochs []placement.Epoch, certain bool, r *Evidence) string {
 	family, parent := f.ID, placement.Epoch(0)
 	d := &Disk{ID: r.NewID(), Name: "found", BlockSize: 512, ReadOnly: true, Family: family, FirstEpoch: epochs[0], VVer: 1, Created: r.Now.UTC()}
 	f.NextEpoch = epochs[len(epochs)-1] + 1
@@ -193,7 +195,11 @@ func (n Edit) adopt(f *Family, epochs []placement.Epoch, r *Evidence) string {
 	for base, i := d.Name, 2; n.Disk(d.Name) != nil; i++ {
 		d.Name = fmt.Sprintf("%s-%d", base, i)
 	}
-	d.Loss = n.lossEverywhere(family)
+	if d.Loss = n.lossEverywhere(family); !certain && n.Supports(change.ExactLoss) {
+		f = f.clone()
+		f.GapBounds, d.Gaps = []placement.Epoch{1}, &Gaps{[]Gap{{linksWithin(n.GMap(f.GMap), family, d.Size, d.Lost), 1, d.Size}}}
+		n.setFamily(f)
+	}
 	n.disks.Set(d.ID, d)
 	n.diskNames.Set(d.Name, d.ID)
 	for i, id := range epochs[:len(epochs)-1] {
