@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
+
 	"petal/cluster/brick"
 	"petal/cluster/meta"
 	"petal/cluster/volume"
@@ -286,4 +288,37 @@ func (w *livesWriter) check(v *volume.Volume) error {
 		}
 	}
 	return nil
+}
+
+// TestLastWriteAfterDeletedDisk cuts the power after a write whose predecessor in its bucket belongs to a disk that has just been deleted. The write
+// is in doubt after the crash. It must not be taken for one that follows a gap in the order of its bucket, and be undone.
+func TestLastWriteAfterDeletedDisk(t *testing.T) { virtual(t, lastWriteAfterDeletedDisk) }
+
+func lastWriteAfterDeletedDisk(t *testing.T) {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	const size = placement.Buckets * placement.ChunkSize
+	m := newMemoryNode(t, nil)
+	data, other := m.volume("data", size, 512, false), m.volume("other", size, 512, false)
+	bucket, off := placement.BucketOf(other.Family(), 0), uint64(0)
+	for placement.BucketOf(data.Family(), placement.Chunk(off/placement.ChunkSize)) != bucket {
+		off += placement.ChunkSize
+	}
+	must(<-volumetest.Write(other, 0, volumetest.Sector(1, 512), false))
+	must(m.DeleteDisk(t.Context(), "other", false, false))
+	eventually(t, m.Node, func(s *meta.State) bool { return len(s.Families()) == 1 })
+	must(<-volumetest.Write(data, off, volumetest.Sector(2, 512), false))
+
+	disk, maps := m.disk.Crash(1), m.maps.CrashClone(pebblefs.CrashCloneCfg{})
+	must(m.Close(t.Context()))
+	m.disk, m.maps = disk, maps
+	m.start()
+	got := <-volumetest.Read(m.volume("data", size, 512, false), off, 512)
+	if value, _ := volumetest.SectorValue(got.Data); got.Err != nil || value != 2 {
+		t.Errorf("the sector holds %#x, error %v", value, got.Err)
+	}
 }

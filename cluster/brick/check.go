@@ -240,7 +240,7 @@ func (c *checker) entry(k placement.Key, e *pmap.Entry) {
 	if fe := (*defect.Error)(nil); errors.As(c.b.alloc.LoadEntry(k, e.Ref()), &fe) {
 		c.report(Problem{Thing: "map", Key: k, Blocks: e.Valid, Why: fe.Why})
 	}
-	if e.Valid &^= c.inJournal[k]; !c.gone.has(k) && !c.gone.hasEpoch(k) {
+	if e.Valid &^= c.inJournal[k]; !c.gone.hasDiscarded(k) && !c.gone.hasDropped(k) {
 		c.compare(k, e)
 	}
 }

@@ -67,3 +67,34 @@ func TestCommittedAfterDrop(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+// TestDropLeavesNoGapInBucket crashes after a family was dropped. The record in doubt that follows that family's record in a bucket must
+// still follow it afterwards, whether that one is committed or in doubt too. A member would otherwise undo it, although it may be acknowledged.
+func TestDropLeavesNoGapInBucket(t *testing.T) {
+	for _, committed := range []bool{true, false} {
+		g := startMember(t, 1)
+		gone, other := placement.Key{Family: 1, Node: 1}, placement.Key{Family: 2, Node: 1}
+		bucket := placement.BucketOf(gone.Family, gone.Chunk)
+		other.Chunk = bucketChunk(other.Family, bucket, 0)
+		g.put(t, gone, placement.Full, placement.Stamp{Ver: 1, Seq: 1}, committed)
+		g.b.DropFamily(gone.Family, func(error) {})
+		g.runSteps()
+		g.put(t, other, 1, placement.Stamp{Ver: 1, Seq: 2}, false)
+		g.crashAndReopen(t)
+		next := g.last(bucket).Committed.Seq + 1
+		for _, r := range g.recovery.Prepared {
+			if r.Seq == next {
+				next++
+			}
+			g.b.Commit(r)
+		}
+		if next != 3 {
+			t.Errorf("committed %t: the bucket lacks record %d", committed, next)
+		}
+		for g.b.Step() || g.b.StepDestage(0) {
+		}
+		if f, err := g.b.Families(nil); err != nil || len(f) != 1 || f[0] != other.Family {
+			t.Errorf("committed %t: the brick has the families %v, error %v", committed, f, err)
+		}
+	}
+}

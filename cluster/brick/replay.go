@@ -26,7 +26,7 @@ type loggedRecord struct {
 	destaged      bool // its effect is in the map
 	committed     bool // it is known to be committed
 	void          bool // it has no effect, or a later record has removed its effect
-	covered       bool // it is void because later records have replaced all its blocks, or its epoch was dropped
+	covered       bool // it is void because later records have replaced all its blocks, or its family or epoch was dropped
 	linkDiscarded bool // its link was discarded later, so neither the record nor its marks are kept
 	corrupt       bool // its data is lost
 
@@ -43,9 +43,9 @@ type loggedRecord struct {
 //	record                                 valid?
 //	------------------------------------------------------------------------------------
 //	named by an abort                      no
-//	family dropped or bucket discarded     no: its extent may have been reused
-//	epoch dropped, record committed        no, for the same reason; but its operation is
-//	                                         remembered, since its disk still exists (R12)
+//	bucket discarded                       no: its extent may have been reused
+//	family or epoch dropped, record        no, for the same reason; but its stamp counts, or the
+//	  committed                              bucket's next record would seem to follow a gap (R3)
 //	link discarded                         as in the rows below, but its marks are void
 //	before a move that is in the map       no: the map has its effect (see skipBeforeMoves)
 //	write, zero, move                      yes: the journal has all of it
@@ -288,13 +288,16 @@ func (x *erased) add(h *header) {
 	}
 }
 
-func (x *erased) has(k placement.Key) bool {
+// hasDiscarded reports whether a chunk's bucket was discarded.
+func (x *erased) hasDiscarded(k placement.Key) bool {
 	s := x.discarded[k.Family]
-	return x.dropped[placement.Key{Family: k.Family}] || s != nil && s.Has(placement.BucketOf(k.Family, k.Chunk))
+	return s != nil && s.Has(placement.BucketOf(k.Family, k.Chunk))
 }
 
-// hasEpoch reports whether a chunk's epoch was dropped.
-func (x *erased) hasEpoch(k placement.Key) bool { return x.dropped[epochOf(k)] }
+// hasDropped reports whether a chunk's family or epoch was dropped.
+func (x *erased) hasDropped(k placement.Key) bool {
+	return x.dropped[placement.Key{Family: k.Family}] || x.dropped[epochOf(k)]
+}
 
 // markVoid marks the invalid records, from the newest to the oldest, and returns the torn ones.
 func (b *Brick) markVoid(log []loggedRecord, settled journal.LSN, rec *Recovery) (torn []*loggedRecord, err error) {
@@ -320,12 +323,12 @@ func (b *Brick) markVoid(log []loggedRecord, settled journal.LSN, rec *Recovery)
 		case h.Type.control():
 			gone.add(h)
 			continue
-		case void[r.origin] == placement.Full || gone.has(h.Key):
+		case void[r.origin] == placement.Full || gone.hasDiscarded(h.Key):
 			r.void = true
 			continue
 		case r.destaged || r.void:
 			continue
-		case r.committed && gone.hasEpoch(h.Key):
+		case r.committed && gone.hasDropped(h.Key):
 			r.void, r.covered, h.Excluded = true, true, 0
 			continue
 		}
