@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math/bits"
 	"math/rand/v2"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"time"
@@ -186,6 +187,10 @@ type crash struct {
 }
 
 type crashNow struct{}
+
+// A brick has a sync.Pool, which keeps it and its drive in memory for two more collections. With a higher percentage, the
+// tests that open thousands of bricks would therefore double their heap at each collection.
+func init() { debug.SetGCPercent(100) }
 
 func newRig(seed uint64, change func(*Options)) *rig {
 	g := &rig{seed: seed, rng: rand.New(rand.NewPCG(seed, 99)), model: newModel(), clock: time.Unix(1e9, 0), epoch: 1}

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"runtime/debug"
 	"slices"
 	"testing"
 	"time"
@@ -18,6 +19,7 @@ func TestLarge(t *testing.T) {
 	servers, disks := 12, 100
 	if testenv.Full() {
 		servers, disks = 100, 10_000
+		defer debug.SetGCPercent(debug.SetGCPercent(100)) // its nodes take gigabytes
 	}
 	s := newSim(Config{Seed: 1, Machines: servers, Scale: 1, Scheme: placement.Mirror, Links: uint32(placement.LinksFor(servers))})
 	defer s.close()
