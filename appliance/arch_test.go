@@ -43,6 +43,7 @@ cluster/slab
 cluster/loop
 cluster/job               > cluster/times
 cluster/qos               > cluster/times
+cluster/share             > cluster/times
 cluster/blocklock         > placement
 cluster/cache             > cluster/slab, placement
 cluster/wire              > cluster/cache, cluster/slab, placement
@@ -58,7 +59,7 @@ cluster/brick/extent      > cluster/brick/defect, journal/vfs, placement
 cluster/brick/pmap        > cluster/brick/defect, cluster/brick/extent, journal, journal/vfs, placement
 cluster/brick/hollow      > cluster/brick/extent, cluster/brick/pmap, journal/vfs, placement
 cluster/brick             > journal, journal/vfs, journal/record, cluster/slab, cluster/cache, cluster/loop, cluster/mounts, placement
-                          > cluster/atomicfile, cluster/brick/defect, cluster/brick/extent, cluster/brick/pmap
+                          > cluster/atomicfile, cluster/brick/defect, cluster/brick/extent, cluster/brick/pmap, cluster/share
 cluster/phrase
 cluster/meta/metapb
 cluster/meta/internal/table
@@ -77,8 +78,9 @@ cluster/meta/control      > cluster/meta, cluster/meta/metapb, placement
 cluster/meta/metatest     > cluster/meta, cluster/meta/metapb, placement
 cluster/consensus         > cluster/meta, cluster/meta/metapb, cluster/times, journal, journal/vfs, placement, cluster/atomicfile
 cluster/shard             > cluster/brick, cluster/cache, cluster/meta, cluster/slab, cluster/times, cluster/wire, placement, placement/erasure
+                          > cluster/share
 cluster/replica           > cluster/blocklock, cluster/brick, cluster/cache, cluster/link, cluster/meta, cluster/shard, cluster/slab
-                          > cluster/times, cluster/wire, placement
+                          > cluster/share, cluster/times, cluster/wire, placement
 cluster/keeper            > cluster/brick, cluster/job, cluster/meta, cluster/meta/metapb, cluster/replica, cluster/shard, cluster/slab
                           > cluster/times, cluster/wire, placement
 cluster/volume            > cluster/blocklock, cluster/meta, cluster/replica, cluster/slab, cluster/times, cluster/wire, placement
@@ -89,7 +91,7 @@ cluster/snapshot          > cluster/barrier, cluster/job, cluster/meta, cluster/
 cluster                   > cluster/barrier, cluster/query, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper
                           > cluster/shard, cluster/meta, cluster/meta/metapb, cluster/peer, cluster/peer/pki, cluster/qos, cluster/replica
                           > cluster/slab, cluster/times, cluster/volume, cluster/wire, journal, journal/vfs, placement, cluster/snapshot, cluster/loop
-                          > cluster/credential, cluster/dmcrypt, cluster/mounts, cluster/atomicfile
+                          > cluster/credential, cluster/dmcrypt, cluster/mounts, cluster/atomicfile, cluster/share
 cluster/sim               > cluster, cluster/volume, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper, cluster/link
                           > cluster/meta, cluster/meta/metapb, cluster/replica, cluster/slab, cluster/times, cluster/wire, journal, journal/vfs
                           > placement, placement/erasure

@@ -62,7 +62,7 @@ func Run(ctx context.Context, conf *config.Config, reload Reload, logTo io.Write
 	for _, j := range append(a.service.NotifyJobs(), transfer.ReplicationJob(a.node, a.log), transfer.RetentionJob(a.node), a.service.DriveJob()) {
 		stopWhenDone(a.node.Jobs().Add(j))
 	}
-	for _, j := range transfer.BackupJobs(a.node, a.log, a.monitor.HostLoad) {
+	for _, j := range transfer.BackupJobs(a.node, a.log) {
 		stopWhenDone(a.node.Jobs().Add(j))
 	}
 	a.node.WatchClocks()

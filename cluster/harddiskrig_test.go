@@ -196,12 +196,14 @@ func (c *mixedCluster) create(name, scheme string, size int, classes placement.C
 func (c *mixedCluster) rest() {
 	c.until("the end of the destaging", func() bool {
 		return !slices.ContainsFunc(c.nodes, func(s *memMachine) bool {
-			return slices.ContainsFunc(s.storage.Load().bricks, func(b openBrick) bool { return b.Stats().PendingChunks > 0 })
+			return s.Node != nil && slices.ContainsFunc(s.storage.Load().bricks, func(b openBrick) bool { return b.Stats().PendingChunks > 0 })
 		})
 	})
 	<-time.After(5 * time.Second)
 	for _, s := range c.nodes {
-		s.cache.Clear()
+		if s.Node != nil {
+			s.cache.Clear()
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"petal/cluster/job"
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/snapshot"
 	"petal/cluster/wire"
@@ -45,10 +47,11 @@ func TestMergeKeepsTheCopyOfAnAbsentNode(t *testing.T) {
 				d.without(2)
 				d.deleteSnapshots("one")
 				<-time.After(10 * time.Second) // virtual time, in which a merge would be complete and destaged
-				if !slices.ContainsFunc(d.nodes[0].Jobs().Status(), func(j job.Status) bool {
+				jobs := slices.Concat(d.nodes[0].Jobs().Status(), d.nodes[1].Jobs().Status())
+				if !slices.ContainsFunc(jobs, func(j job.Status) bool {
 					return j.Name == snapshot.MergeJob && j.State == job.Paused && strings.Contains(j.Items[0].Hint, "up to date")
 				}) {
-					t.Errorf("the merge is not listed as paused: %+v", d.nodes[0].Jobs().Status())
+					t.Errorf("the merge is not listed as paused: %+v", jobs)
 				}
 				d.rot(0, 3)
 				d.start(2)
@@ -93,4 +96,46 @@ func nodeFailsWhileAMergeCopies(t *testing.T) {
 	d.start(victim)
 	d.hasEpochs(2)
 	d.holds("data", d.want)
+}
+
+// TestNodesShareMerges checks that the merges of many disks run on all nodes, and only on the first while a brick is filling up.
+func TestNodesShareMerges(t *testing.T) { virtual(t, nodesShareMerges) }
+
+func nodesShareMerges(t *testing.T) {
+	const disks = 24
+	x := newRestoreTest(t, 3, 1)
+	mergeAll := func() (mergers int) {
+		began := time.Now()
+		for i := range disks {
+			name := fmt.Sprint("d", i)
+			if x.nodes[0].State().Disk(name) == nil {
+				x.create(DiskSpec{Name: name, Size: restoreBytes, BlockSize: 512})
+			}
+			for _, snapshot := range []string{"a", "b"} {
+				x.write(name, uint64(len(x.want)+int(snapshot[0])))
+				x.cut(CutDisk{Disk: name, Snapshot: snapshot})
+			}
+			x.must(x.nodes[0].Snapshots().Delete(t.Context(), name, "a"))
+			x.must(x.nodes[0].Snapshots().Delete(t.Context(), name, "b"))
+		}
+		<-time.After(time.Minute)
+		x.verify()
+		for _, s := range x.nodes {
+			if slices.ContainsFunc(s.Jobs().Status(), func(j job.Status) bool { return j.Name == snapshot.MergeJob && j.Active && j.LastSuccess.After(began) }) {
+				mergers++
+			}
+		}
+		return mergers
+	}
+	if n := mergeAll(); n != len(x.nodes) {
+		t.Errorf("%d nodes have merged", n)
+	}
+	last := x.nodes[0].State().Node(3)
+	x.must(x.nodes[0].Submit(t.Context(), &metapb.BrickSpace{Node: 3, Incarnation: last.Incarnation, Bytes: last.Brick(0).Capacity, FullPercent: 80}))
+	eventually(t, x.nodes[1].Node, func(s *meta.State) bool { return s.Node(3).Brick(0).Full > 0 })
+	x.nodes[1].Jobs().Wake(snapshot.MergeJob)
+	<-time.After(time.Millisecond)
+	if slices.ContainsFunc(x.nodes[1].Jobs().Status(), func(j job.Status) bool { return j.Name == snapshot.MergeJob && j.Active }) {
+		t.Error("the second node merges although a brick is filling up")
+	}
 }

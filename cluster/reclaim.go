@@ -200,6 +200,9 @@ func (r *reclaimer) freeForgotten(s *meta.State) {
 }
 
 func (r *reclaimer) freeForgottenEpochs(b *openBrick, f *disks.Family) {
+	if r.State().MayHaveStrays(f.ID) {
+		return
+	}
 	found, err := b.Epochs(f.ID, nil)
 	if err != nil {
 		r.opt.Log.Error("could not look for the data of deleted snapshots", "brick", b.number, "error", err)

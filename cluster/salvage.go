@@ -258,7 +258,7 @@ func (x *salvage) giveUp(t *job.Task) error {
 
 // fill reads a chunk from the brick, and offers its intact blocks to the disk. It reports whether the drive has failed to read others.
 func (x *salvage) fill(t *job.Task, c source) (driveFailed bool, err error) {
-	op := &brick.ReadOp{Family: c.read.Family, Lineage: c.epochs, Chunk: c.read.Chunk, Count: placement.BlocksPerChunk, Raw: true}
+	op := &brick.ReadOp{Family: c.read.Family, Lineage: c.epochs, Chunk: c.read.Chunk, Count: placement.BlocksPerChunk, Raw: true, Job: true}
 	if err := t.Await(func(done func(error)) { op.Done = func(*brick.ReadOp) { done(nil) }; x.from.Read(op) }); err != nil {
 		return false, err
 	}
@@ -285,7 +285,7 @@ func (x *salvage) fill(t *job.Task, c source) (driveFailed bool, err error) {
 			return false, err
 		}
 		var settled placement.Mask
-		settled, err = job.Call(t, func(done func(placement.Mask, error)) { x.to.WriteIfLost(off, run, done) })
+		settled, err = job.Call(t, func(done func(placement.Mask, error)) { x.to.ForJob().WriteIfLost(off, run, done) })
 		left &^= settled
 	}
 	return op.DriveFailed() && bad&c.blocks != 0, err

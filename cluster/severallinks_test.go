@@ -14,8 +14,8 @@ import (
 	"petal/tools/testenv"
 )
 
-// TestSeveralLinksAtOnce checks that idle nodes seal and rebuild several small links at once, and that they stop doing so when a
-// host begins to use one node. The other heads learn of that host only because the node refuses their long runs.
+// TestSeveralLinksAtOnce checks that idle nodes seal and rebuild several small links at once, and that a host which begins to use
+// one node soon waits for no more than a slice of that work.
 func TestSeveralLinksAtOnce(t *testing.T) {
 	testenv.SlowRace(t)
 	virtual(t, severalLinksAtOnce)
@@ -70,17 +70,13 @@ func (f *figures) hostArrives(name string, v *volume.Volume) {
 		more := during(d)
 		return load.run(f.t, v, func(n int) bool { <-time.After(5 * time.Millisecond); return more(n) })
 	}
-	first := write(time.Second / 2) // the steps in flight end meanwhile
-	later := write(time.Second)
+	first := write(time.Second / 4) // the steps in flight end meanwhile
+	later := write(time.Second / 4)
 	f.t.Logf("%s: the longest of the first writes took %v; then the mean was %v and the longest %v", name, slices.Max(first), mean(later), slices.Max(later))
-	if longest := slices.Max(later); longest > 80*time.Millisecond { // a short step of each head, and the seeks between them
+	if longest := slices.Max(later); longest > 110*time.Millisecond { // its own seek, and the 100 ms that a job may add
 		f.t.Errorf("%s: a write took %v", name, longest)
 	}
 	if f.runningLinks(name) == 0 {
 		f.t.Errorf("%s: the job has not continued beside the host", name)
-	}
-	write(time.Second) // an extra link may still have been resting after its last step
-	if n := f.runningLinks(name); n > 1 {
-		f.t.Errorf("%s: a node works on %d links beside the host", name, n)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/mounts"
 	"petal/cluster/replica"
+	"petal/cluster/share"
 	"petal/placement"
 )
 
@@ -112,6 +113,7 @@ func (n *Node) brickOptions(b *configuredBrick, number uint32) brick.Options {
 		DoneFor: func() time.Duration { return 4 * n.times.Longest().Lease },
 		OnLost:  func(rec *brick.Recovery) error { return n.checkJournalLoss(b, number, rec) },
 		Files:   n.files,
+		Share:   share.New(n.env.Clock),
 		OnFail:  func(err error) { n.brickFailed(number, err) },
 		Loop:    n.opt.Loops.Pick(loop.ForBrick),
 

@@ -19,8 +19,7 @@ const DefaultColdAfter = 4 * time.Hour
 func (n *Node) newShards(incarnation uint64) *shard.Service {
 	return shard.New(shard.Config{
 		Self: n.self, Incarnation: incarnation, Pool: n.pool, Clock: n.env.Clock, Times: n.times, State: n.State, Brick: n.brickAt, Run: n.run,
-		Wall: n.env.Wall, Send: n.send, HostsActive: func() bool { return n.storage.Load().replica.HostsActive() },
-		NoteHostRead: func() { n.storage.Load().replica.NoteHostRead() },
+		Wall: n.env.Wall, Send: n.send,
 		Repair: func(link placement.LinkID, brick uint32, key placement.Key, bad placement.Mask, done func()) {
 			n.storage.Load().replica.Repair(link, brick, key, bad, done)
 		},

@@ -72,7 +72,7 @@ func (c *checker) checkGaps() {
 		if x.Snapshot != "" {
 			d = c.s.Snapshot(d.ID, x.Snapshot).AsDisk()
 		}
-		if d.Gaps != nil && !d.Gaps.Inferred() { // the conditions of a found disk describe its gap
+		if d.Gaps.Lost() != nil { // the conditions of a found disk describe its gap
 			names, lost = append(names, lostName(x)), append(lost, x)
 		}
 	}
@@ -120,7 +120,7 @@ func (a assessment) withGaps(s *meta.State, d *disks.Disk, blocks uint64) assess
 		share = shareOf(s, d, func(p uint32) bool { return d.Gaps.In(p) != nil })
 	}
 	loss := rangesLost.of(api.Subject{}, message, overwrite(""), useOlderData(s, d))
-	if d.Gaps.Inferred() {
+	if d.Gaps.Lost() == nil {
 		loss.Message = "was never written, or is on bricks that the recovery could not identify: hosts get an I/O error when they read these blocks"
 		loss.Fixes = []api.Fix{lossyFix("check the disk from a host; then let hosts read zeros there, without an error",
 			"petal disk set "+d.Name+" --clear-loss")}

@@ -131,12 +131,6 @@ func (m *Monitor) Activity(ctx context.Context) (api.Activity, error) {
 	return out, nil
 }
 
-// HostLoad returns the I/O of all hosts in about the last second. It omits nodes that do not answer.
-func (m *Monitor) HostLoad(ctx context.Context) api.Load {
-	reports, _ := askAll(ctx, m, askActivity, m.ownActivity, parseActivity)
-	return mergeActivity(reports, time.Now()).Total
-}
-
 // mergeActivity adds up the reports of nodes. It adds up the latency histograms of the nodes first, and computes the
 // percentiles from the sum.
 func mergeActivity(reports map[string]activityReport, now time.Time) api.Activity {

@@ -34,7 +34,6 @@ func BackupSubject(x *plans.BackupPlan) string { return meta.UUID(x.ID) }
 type backuper struct {
 	node *cluster.Node
 	log  *slog.Logger
-	load func(context.Context) api.Load
 
 	mu      sync.Mutex
 	pruned  map[meta.ID]pruning   // by plan
@@ -48,10 +47,9 @@ type pruning struct {
 }
 
 // BackupJobs returns the jobs that write backups, delete expired ones, and extend the locks of the last ones. They are
-// separate so that the failure of one does not stop the others. The function load returns the I/O of all hosts in about
-// the last second.
-func BackupJobs(node *cluster.Node, log *slog.Logger, load func(context.Context) api.Load) []job.Job {
-	b := &backuper{node: node, log: log, load: load}
+// separate so that the failure of one does not stop the others.
+func BackupJobs(node *cluster.Node, log *slog.Logger) []job.Job {
+	b := &backuper{node: node, log: log}
 	return []job.Job{
 		{Name: BackupJob, Items: b.writeItems, Every: time.Second, Pause: 5 * time.Second, MaxPause: 10 * time.Minute,
 			ReportAfter: job.Never}, // the plan records its failures
@@ -143,16 +141,10 @@ func (b *backuper) writeCut(t *job.Task, s *meta.State, x *plans.BackupPlan, cut
 		return result, err
 	}
 	defer w.Store.Close()
-	pace, stop := startPacer(ctx, b.load)
-	defer stop()
 	names := health.DiskNames(s, x.Disks)
 	var losses []string
 	for i, snapshot := range cut {
-		progress := progressOf(t, cut, i)
-		source := b.source(ctx, x, snapshot, func(offset uint64) {
-			progress(offset)
-			pace.wait(ctx)
-		})
+		source := b.source(ctx, x, snapshot, progressOf(t, cut, i))
 		source.With = slices.Delete(slices.Clone(names), i, i+1)
 		made, err := w.Write(ctx, source)
 		if err != nil {

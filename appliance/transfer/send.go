@@ -26,6 +26,10 @@ import (
 // framesAhead is how many frames of a stream are processed concurrently. Each takes a few MiB.
 const framesAhead = 4
 
+// rangesInFlight is how many ranges of a frame are read concurrently. A read waits only briefly for its turn at a drive, so this also
+// limits what a stream of scattered blocks takes from hosts that saturate the drives.
+const rangesInFlight = 16
+
 // ContentsID returns an identifier of a snapshot's contents that is the same in every cluster.
 func ContentsID(x *disks.Snapshot) string {
 	for _, l := range x.Labels {
@@ -197,12 +201,14 @@ func (c *contents) read(batch []api.Range) ([]byte, error) {
 	errs := make([]error, len(batch))
 	var all sync.WaitGroup
 	all.Add(len(batch))
-	rest := data
+	rest, from, slots := data, c.volume.ForJob(), make(chan struct{}, rangesInFlight)
 	for i, r := range batch {
 		into := rest[:r.Length]
 		rest = rest[r.Length:]
-		c.volume.Read(r.Offset, int(r.Length), func(vec [][]byte, loan any, err error) {
+		slots <- struct{}{}
+		from.Read(r.Offset, int(r.Length), func(vec [][]byte, loan any, err error) {
 			defer all.Done()
+			<-slots
 			if errs[i] = err; err != nil {
 				return
 			}

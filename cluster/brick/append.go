@@ -6,6 +6,7 @@ import (
 	"syscall"
 
 	"petal/cluster/brick/pmap"
+	"petal/cluster/share"
 	"petal/cluster/slab"
 	"petal/journal"
 	"petal/placement"
@@ -56,6 +57,9 @@ type Record struct {
 	// MergeRoom).
 	Merge bool
 
+	// Job is set if the record is for a background job, not for a host (see Brick.Share). Fills and shards always are.
+	Job bool
+
 	// Ahead is the number of whole chunks that directly follow this whole chunk in the same command, and are about
 	// to be appended too. They get adjacent extents if possible (extent/rows.go). Ahead is only a hint, and is not stored.
 	Ahead int
@@ -70,7 +74,9 @@ type Record struct {
 
 	b       *Brick
 	p       *pendingRecord
-	ownType recordType   // type of a record that the brick creates itself; zero for a record ordered by the link's head
+	ownType recordType // type of a record that the brick creates itself; zero for a record ordered by the link's head
+	use     share.Use
+	inSlice bool
 	parts   atomic.Int32 // number of unfinished writes: the journal record and possibly the extent
 	err     atomic.Pointer[error]
 	enc     [headerMax]byte
@@ -81,6 +87,8 @@ type Record struct {
 
 // Stamp returns the record's position in the order of its bucket.
 func (r *Record) Stamp() placement.Stamp { return placement.Stamp{Ver: r.Ver, Seq: r.Seq} }
+
+func (r *Record) forJob() bool { return r.Job || r.ownType != 0 || r.Key.Family.IsShards() }
 
 // valid reports whether the record is well-formed.
 func (r *Record) valid() bool {
@@ -178,7 +186,7 @@ func (b *Brick) submit(r *Record, p *pendingRecord) {
 	b.encode(r, p)
 	b.journal.Append(&r.Record)
 	if extent {
-		b.writes.push(r)
+		b.queueWrites(r)
 	}
 }
 
@@ -190,16 +198,21 @@ func (b *Brick) encode(r *Record, p *pendingRecord) {
 	r.Record.Data, r.Record.CRC, r.Held = nil, nil, false
 	r.err.Store(nil)
 	r.parts.Store(1)
+	bytes := placement.BlockSize
 	switch {
 	case p.typ.extent():
 		h.Target, h.Sum = p.extent, r.Sum
 		r.parts.Store(2)
-		r.Held = !r.Lazy && b.writes.len() >= batchMax // see extentWriter
+		r.inSlice = r.forJob() && b.o.Share.Contended()
+		r.Held = !r.Lazy && (r.inSlice || b.writes.len() >= batchMax) // see extentWriter
 	case p.typ == typeMove:
 		h.Target = uint64(r.Child)
 	case p.typ.data():
 		r.vec[0] = r.Buf.Bytes()
-		r.Record.Data, r.Record.CRC = r.vec[:], p.sums()
+		r.Record.Data, r.Record.CRC, bytes = r.vec[:], p.sums(), r.Buf.Len()
+	}
+	if r.use = (share.Use{}); b.o.journalAt.Path == "" { // the records in flight share their requests
+		r.use = b.o.Share.Begin(r.forJob(), 0, bytes)
 	}
 	r.Record.Head = h.append(r.enc[:0])
 	if r.Record.Done == nil {
@@ -329,6 +342,7 @@ func (r *Record) partDone(err error) {
 	if r.parts.Add(-1) != 0 {
 		return
 	}
+	r.b.o.Share.End(r.use)
 	if e := r.err.Load(); e != nil {
 		r.Done(r, *e)
 		return

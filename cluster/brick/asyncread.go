@@ -8,6 +8,7 @@ import (
 
 	"petal/cluster/cache"
 	"petal/cluster/loop"
+	"petal/cluster/share"
 	"petal/journal/vfs"
 	"petal/placement"
 )
@@ -109,7 +110,7 @@ func (a *asyncReads) start(op *ReadOp, fill *cache.Fill, noWait bool) (started b
 		return false
 	}
 	b.stats.reads.Add(uint64(len(r.gather.requests)))
-	r.Requests = r.gather.requests
+	r.Requests, r.use = r.gather.requests, b.o.Share.Begin(op.Job, len(r.gather.requests), blocks(r.stored)*placement.BlockSize)
 	a.queue.Add(&r.Batch)
 	a.task.Wake()
 	return true
@@ -130,6 +131,7 @@ type asyncRead struct {
 	stored placement.Mask // the blocks that come from the drive
 	to     target
 	gather gather
+	use    share.Use
 }
 
 var asyncPool sync.Pool
@@ -156,6 +158,7 @@ func (r *asyncRead) finish(err error) {
 	op, fill, ok := r.op, r.fill, err == nil
 	b := op.b
 	defer b.reader.async.leave()
+	b.o.Share.End(r.use)
 	for m := r.stored; m != 0 && ok; m &= m - 1 {
 		i := bits.TrailingZeros16(uint16(m))
 		ok = blockSum(r.to.block(i)) == op.place[i].sum

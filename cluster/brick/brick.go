@@ -15,6 +15,7 @@ import (
 	"petal/cluster/brick/pmap"
 	"petal/cluster/cache"
 	"petal/cluster/loop"
+	"petal/cluster/share"
 	"petal/cluster/slab"
 	"petal/journal"
 	"petal/journal/vfs"
@@ -30,6 +31,9 @@ type Options struct {
 	Cache *cache.Cache // optional
 	Files *FileBudget  // shared by the bricks of a node; by default the brick has its own
 	Loop  *loop.Loop   // optional; runs the journal's committer, and completes reads
+
+	// Share, if not nil, is told about the requests to the drive. The brick itself delays none. Close closes it.
+	Share *share.Scheduler
 
 	// OpenPath opens the directory of a journal on another device (see MoveJournal). nil means the real file system.
 	OpenPath func(path string) (vfs.FS, error)
@@ -174,6 +178,7 @@ type Brick struct {
 
 	reader   reader
 	writes   queue[*Record]
+	slice    slice
 	writer   extentWriter // used only by a Manual brick
 	destager destager
 	doneOps  doneOps
@@ -255,6 +260,9 @@ func (b *Brick) start() {
 	run(1, func() { b.marker.run(b) })
 }
 
+// Share returns the scheduler at which a job must wait for its turn before it reads or writes. It may be nil.
+func (b *Brick) Share() *share.Scheduler { return b.o.Share }
+
 // Failed returns the cause of the brick's failure, ErrClosed after Close, and otherwise nil. A failure is
 // permanent.
 func (b *Brick) Failed() error {
@@ -290,6 +298,7 @@ func (b *Brick) Close() error {
 	if !b.closed.CompareAndSwap(false, true) {
 		return ErrClosed
 	}
+	b.o.Share.Close()
 	close(b.stop)
 	b.reader.close()
 	b.writes.close()

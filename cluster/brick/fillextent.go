@@ -39,7 +39,7 @@ func (b *Brick) fillExtent(r *Record) bool {
 	if b.discards.began != began || !b.appendExtent(r, s, destages, e.Missing) {
 		return false
 	}
-	b.writes.push(r)
+	b.queueWrites(r)
 	return true
 }
 

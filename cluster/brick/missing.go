@@ -100,27 +100,29 @@ func (b *Brick) appendConditional(r *Record, typ recordType) error {
 // Missing appends to dst the blocks of a link that this copy lacks, sorted by bucket and then as in Marks.
 // They start after the mark "from", whose Mask is ignored, or at the beginning if that is zero. The result is
 // exact for committed records: if it is empty, nothing is missing. Missing may wait for the drive.
-func (b *Brick) Missing(link LinkID, from Mark, dst []Mark) ([]Mark, error) {
-	after := from.Key
-	for bucket := from.Bucket; ; {
-		l := b.progress.find(link, bucket)
-		var pending []Mark
-		if l != nil {
-			pending = b.progress.pendingStale(l, 0, true, after)
+func (b *Brick) Missing(link LinkID, from Mark, dst []Mark) (_ []Mark, err error) {
+	for ok := true; ok && len(dst) < cap(dst); from.Key = (placement.Key{}) {
+		if dst, err = b.MissingInBucket(link, from, dst); err == nil && len(dst) < cap(dst) {
+			from.Bucket, ok, err = b.nextMissingBucket(link, from.Bucket+1)
 		}
-		var err error
-		if dst, err = b.missingIn(link, bucket, after, pending, dst); err != nil || len(dst) == cap(dst) {
-			return dst, err
-		}
-		after = placement.Key{}
-		var ok bool
-		if bucket, ok, err = b.nextMissingBucket(link, bucket+1); err != nil || !ok {
+		if err != nil {
 			return dst, err
 		}
 	}
+	return dst, nil
 }
 
-// missingIn implements Missing for one bucket. The stale index only lists the chunks that may have missing
+// MissingInBucket is like Missing, but ends with the bucket of the mark "from". The search for the next bucket can be long, because it
+// passes over the deleted keys of all blocks that have been copied recently.
+func (b *Brick) MissingInBucket(link LinkID, from Mark, dst []Mark) ([]Mark, error) {
+	var pending []Mark
+	if l := b.progress.find(link, from.Bucket); l != nil {
+		pending = b.progress.pendingStale(l, 0, true, from.Key)
+	}
+	return b.missingIn(link, from.Bucket, from.Key, pending, dst)
+}
+
+// missingIn implements MissingInBucket. The stale index only lists the chunks that may have missing
 // blocks, so missingIn looks each of them up.
 func (b *Brick) missingIn(link LinkID, bucket placement.Bucket, after placement.Key, pending []Mark, dst []Mark) ([]Mark, error) {
 	for n := cap(dst) - len(dst); len(dst) < cap(dst); n *= 2 {

@@ -23,6 +23,8 @@ type Prefetch struct {
 	// not skipped when the readers are busy, and it leaves the chunks that are not entirely in the data files to those reads.
 	Awaited bool
 
+	Job bool // as in ReadOp
+
 	// HardDisk is set if the drive seeks slowly. Such prefetches are then read in the order of their extents (sweep.go).
 	HardDisk bool
 
@@ -57,6 +59,7 @@ func (b *Brick) Prefetch(p Prefetch) {
 		r.chunks, r.fills = slices.Grow(r.chunks[:0], n)[:n], slices.Grow(r.fills[:0], n)[:n]
 		for i := range r.chunks {
 			op := &r.chunks[i]
+			op.Job = p.Job
 			op.Family, op.Lineage, op.Chunk, op.Count = p.Family, r.lineage, p.First+placement.Chunk(i*(1+p.Skip)), placement.BlocksPerChunk
 		}
 		b.reader.push(r)

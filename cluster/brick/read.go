@@ -11,7 +11,7 @@ import (
 )
 
 // ReadOp is a read of blocks of one chunk, as seen from one epoch. The caller sets the fields from Family to
-// Raw and must not touch the op until Done.
+// Job and must not touch the op until Done.
 type ReadOp struct {
 	cache.Waiter // used while another read fills the same chunk
 
@@ -28,6 +28,8 @@ type ReadOp struct {
 	// Raw bypasses the cache and sets Zero and Absent. It is used to copy a chunk exactly as it is in one
 	// epoch, and to read only the youngest epochs of a disk.
 	Raw bool
+	// Job is set if the read is for a background job, not for a host (see Brick.Share).
+	Job bool
 
 	// Bufs and Err are the results. If Err is nil, Bufs holds the blocks in order, and the caller must
 	// release them with Bufs.Release. The next Read of the op reuses the slice. If Err is a *MediumError,
@@ -270,7 +272,9 @@ func (b *Brick) reportBad(k placement.Key, bad placement.Mask, cause error) *Med
 func (b *Brick) collect(op *ReadOp, want placement.Mask) (bad placement.Mask, cause error) {
 	var to target
 	if stored := op.assignBuffers(b, want, &to); stored != 0 {
+		use := b.o.Share.Begin(op.Job, 1, blocks(stored)*placement.BlockSize)
 		bad, cause = b.fetch(&op.place, stored, &to)
+		b.o.Share.End(use)
 	}
 	for m := bad; m != 0; m &= m - 1 {
 		clear(to.block(bits.TrailingZeros16(uint16(m))))

@@ -10,13 +10,13 @@ import (
 	"petal/placement"
 )
 
-// ReadRun performs a Raw read of several whole chunks. Chunks in contiguous extents share one request. Only
+// ReadRun performs a Raw read of several whole chunks for a job. Chunks in contiguous extents share one request. Only
 // Family, Lineage and Chunk of each op are used, and done is called once instead of the ops' Done.
 func (b *Brick) ReadRun(ops []ReadOp, done func()) {
 	err := b.Failed()
 	for i := range ops {
 		op := &ops[i]
-		op.b, op.Raw, op.First, op.Count, op.Err, op.Bufs = b, true, 0, placement.BlocksPerChunk, err, op.Bufs[:0]
+		op.b, op.Raw, op.Job, op.First, op.Count, op.Err, op.Bufs = b, true, true, 0, placement.BlocksPerChunk, err, op.Bufs[:0]
 	}
 	if err != nil || len(ops) == 0 {
 		done()
@@ -101,7 +101,7 @@ func (b *Brick) readWhole(ops []*ReadOp) {
 		bufs[i] = b.o.Pool.Get(extent.Size)
 		pieces = op.place.appendPieces(pieces, bufs[i].Bytes())
 	}
-	read := b.readPieces(pieces)
+	read := len(ops) > 0 && b.readPieces(pieces, ops[0].Job)
 	for i, op := range ops {
 		intact := read
 		for k := range op.place {
@@ -131,10 +131,7 @@ const maxGap = 4
 
 // readPieces reads the pieces concurrently, and reports whether it has read all. Pieces that are at most maxGap blocks apart
 // share one request. It fails instead of waiting if too many files are open.
-func (b *Brick) readPieces(pieces []piece) bool {
-	if len(pieces) == 0 {
-		return true
-	}
+func (b *Brick) readPieces(pieces []piece, job bool) bool {
 	slices.SortFunc(pieces, func(x, y piece) int { return cmp.Compare(x.first, y.first) })
 	g := gathers.Get().(*gather)
 	defer gathers.Put(g)
@@ -155,6 +152,11 @@ func (b *Brick) readPieces(pieces []piece) bool {
 		g.extend(p.to)
 	}
 	b.stats.reads.Add(uint64(len(g.requests)))
+	bytes := 0
+	for _, p := range pieces {
+		bytes += len(p.to)
+	}
+	defer b.o.Share.End(b.o.Share.Begin(job, len(g.requests), bytes))
 	return vfs.ReadMany(g.requests) == nil
 }
 

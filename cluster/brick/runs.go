@@ -11,7 +11,7 @@ import (
 // spends about as much time transferring as seeking.
 const RunChunks = 16
 
-// LongRunChunks is the number of shards that are read or written together while no host would have to wait for them. At
+// LongRunChunks is the number of shards that are read or written together at most. At
 // 16 MiB, a hard drive spends most of its time transferring, even if it also seeks to its journal.
 const LongRunChunks = 16 * RunChunks
 
@@ -65,10 +65,7 @@ func (b *Brick) AppendShards(records []*Record) {
 		}
 		b.journal.Append(&r.Record)
 	}
-	if len(whole) > batchMax { // separate batches would reach the drive in any order
-		whole[0].followers, whole = whole[1:], whole[:1]
-	}
-	b.writes.push(whole...)
+	b.queueWrites(whole...)
 }
 
 func (r *Record) validShard() bool { return r.valid() && r.Key.Family.IsShards() }

@@ -2,8 +2,10 @@ package brick
 
 import (
 	"slices"
+	"sync"
 
 	"petal/cluster/brick/extent"
+	"petal/cluster/share"
 	"petal/journal"
 	"petal/journal/vfs"
 )
@@ -25,6 +27,41 @@ type extentWriter struct {
 	runs  []vfs.Request  // not written yet
 	vec   [][]byte       // memory of the runs
 	dirty []*extent.File // the distinct files of the batch
+}
+
+// slice collects the extent-writes of jobs that start together on a contended drive. They form one batch, and share one write
+// to the journal. A hard disk would otherwise spend most of the slice on seeks.
+type slice struct {
+	mu      sync.Mutex
+	records []*Record
+}
+
+// queueWrites passes records to the writers. The first one decides whether they join the slice.
+func (b *Brick) queueWrites(records ...*Record) {
+	if len(records) == 0 || !records[0].inSlice {
+		b.pushWrites(records, len(records) > batchMax) // separate batches would reach the drive in any order
+		return
+	}
+	b.slice.mu.Lock()
+	first := len(b.slice.records) == 0
+	b.slice.records = append(b.slice.records, records...)
+	if b.slice.mu.Unlock(); !first {
+		return
+	}
+	b.o.Share.AfterStarts(func() {
+		b.slice.mu.Lock()
+		all := b.slice.records
+		b.slice.records = nil
+		b.slice.mu.Unlock()
+		b.pushWrites(all, true)
+	})
+}
+
+func (b *Brick) pushWrites(records []*Record, oneBatch bool) {
+	if oneBatch {
+		records[0].followers, records = slices.Clone(records[1:]), records[:1]
+	}
+	b.writes.push(records...)
 }
 
 func (w *extentWriter) run(b *Brick) {
@@ -50,7 +87,10 @@ func (w *extentWriter) write(b *Brick) {
 		}
 		return 1
 	})
+	jobs, hosts := w.beginUse(b, true), w.beginUse(b, false)
 	err := w.writeRuns(b)
+	b.o.Share.End(jobs)
+	b.o.Share.End(hosts)
 	b.writes.done()
 	if err != nil {
 		b.fail(err)
@@ -73,6 +113,17 @@ func (w *extentWriter) write(b *Brick) {
 		}
 		r.partDone(err)
 	}
+}
+
+// beginUse reports the batch's requests for jobs, or those for hosts, to the drive's scheduler.
+func (w *extentWriter) beginUse(b *Brick, job bool) share.Use {
+	requests, chunks := 0, 0
+	for rest, n := w.batch, 0; len(rest) > 0; rest = rest[n:] {
+		if n = run(rest); rest[0].forJob() == job {
+			requests, chunks = requests+1, chunks+n
+		}
+	}
+	return b.o.Share.Begin(job, requests, chunks*extent.Size)
 }
 
 // writeRuns makes the batch durable.

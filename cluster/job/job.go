@@ -40,6 +40,9 @@ type Job struct {
 	// returns true.
 	Local  bool
 	Active func() bool
+	// Owns, if not nil, divides the work of the cluster among the nodes on which the job is active. It reports whether this node
+	// works on a subject, and reports its failures. Items must list only such subjects.
+	Owns func(subject string) bool
 
 	// Pause is the time from a failure of an item to its next attempt. It doubles with each further failure, up to
 	// MaxPause.

@@ -47,7 +47,7 @@ func (r *Runner) report(e *entry) {
 			if r.c.Leads() && !r.c.Up(node) {
 				r.c.Reports.End(e.Name, subject, "has stopped, because its node is down or was removed")
 			}
-		case r.c.Clock.Now()-e.added < e.GoneAfter:
+		case r.c.Clock.Now()-e.added < e.GoneAfter || e.Owns != nil && !e.Owns(subject):
 		case !listed:
 			r.c.Reports.End(e.Name, subject, cmp.Or(e.Gone, "has no work left"))
 		case ok:

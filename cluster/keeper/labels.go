@@ -143,7 +143,7 @@ func (w *work) restoreSeals() error {
 			if err := w.restoreRun(f, run); err != nil {
 				return err
 			}
-			if err := w.rest(0, restUrgent); err != nil {
+			if err := w.current(); err != nil {
 				return err
 			}
 		}

@@ -64,7 +64,7 @@ func (w *work) reseal(families []*disks.Family) error {
 				w.wantScrub()
 				w.setTallied(situation{}) // a tally deletes the shards of the old stripes
 			}
-			return cmp.Or(err, w.rest(stored, restUrgent))
+			return cmp.Or(err, w.rest(stored))
 		})
 		if err != nil {
 			return err

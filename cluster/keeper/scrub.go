@@ -27,7 +27,8 @@ const findingsMax = 16
 type scrub struct {
 	*work
 	result *metapb.Scrubbed
-	unpaid uint64 // bytes that the bricks have read since the last pause
+	began  time.Duration // the end of the last pause
+	unpaid uint64        // bytes that the bricks have read since then
 
 	round   shard.Round // see scrubpass.go
 	regular bool        // the round is shared with other links
@@ -86,7 +87,8 @@ func (w *work) scrub() error {
 	if w.scrubItem().Idle {
 		return nil
 	}
-	x := scrub{work: w, result: &metapb.Scrubbed{Gmap: w.ID.GMap, Position: w.ID.Position, Asked: w.state.Scrub().Asked, BeganMs: w.c.Wall().UnixMilli()}}
+	x := scrub{work: w, began: w.task.Now(),
+		result: &metapb.Scrubbed{Gmap: w.ID.GMap, Position: w.ID.Position, Asked: w.state.Scrub().Asked, BeganMs: w.c.Wall().UnixMilli()}}
 	if w.head.ResetLosses() {
 		w.wantScrub() // ResetLosses has cleared the flag that made this scrub due; the request ensures a retry if the scrub fails
 	}
@@ -128,12 +130,12 @@ func (w *work) scrub() error {
 	return nil
 }
 
-// pace ends a step. It sleeps to keep the scrub within its configured rate and hours, and to yield to hosts.
+// pace ends a step. It sleeps to keep the scrub within its configured rate and hours.
 func (x *scrub) pace() error {
 	bytes, began := x.unpaid, x.began
 	x.unpaid = 0
 	x.scrubbed.Add(bytes)
-	err := x.rest(0, restUsual)
+	err := x.current()
 	for ; err == nil; err = cmp.Or(err, x.current()) {
 		s := x.c.Replica.State()
 		wait := began + time.Duration(bytes)*time.Second/time.Duration(max(1, s.Scrub().Rate)) - x.task.Now()

@@ -36,7 +36,7 @@ func (w *work) seal(f *disks.Family, freeze bool) error {
 		for _, g := range run {
 			old = max(old, len(g.seals()))
 		}
-		n, err := w.step(len(run), (1+old)*(w.K+w.M), restUsual, func(n int) (int, error) { return w.sealRun(f.ID, run[:n]) })
+		n, err := w.step(len(run), (1+old)*(w.K+w.M), func(n int) (int, error) { return w.sealRun(f.ID, run[:n]) })
 		if err == nil && w.task.Outranked() { // another link needs a rebuild
 			err = job.ErrInterrupted
 		}

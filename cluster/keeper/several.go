@@ -9,7 +9,7 @@ import (
 
 // A step cannot span links, so the steps of a small disk are not long enough to make up for their seeks. A lane then
 // works on several links at once, whose labels, records and data share the seeks. All attempts but the oldest are
-// extra. They take only long steps, which holders refuse beside hosts, and they give way whenever they cannot take one.
+// extra. They take only long steps, and they give way whenever they cannot take one.
 
 // maxLinks is the number of links on which a lane works at most. About a third of them are in a step at any time. The
 // others wait for lists, labels or the cluster state.
@@ -36,7 +36,7 @@ func (w *work) stripesAtOnce(width int) int {
 func (w *work) widen(stripes, width int) {
 	w.mostStripes = max(w.mostStripes, stripes)
 	links := 1
-	if _, several := w.steps.spare(w.task.Now()); several && !w.c.Replica.HostsActive() && w.mostStripes < w.MaxRun() {
+	if _, several := w.steps.spare(w.task.Now()); several && w.mostStripes < w.MaxRun() {
 		if steps := w.stripesAtOnce(width) / w.mostStripes; steps > 1 {
 			links = min(3*steps, maxLinks)
 		}

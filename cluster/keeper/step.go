@@ -11,15 +11,15 @@ import (
 )
 
 // Sealing and rebuilding proceed in steps, each of which sends one run to a holder. A step costs a hard drive several
-// seeks whatever its length, so steps are long if possible. They are short, with brick.RunChunks stripes, while hosts
-// would have to wait behind them, or if memory is scarce.
+// seeks whatever its length, so steps are long if possible. They are short, with brick.RunChunks stripes, if memory
+// is scarce or the holders are slow. The scheduler of a holder's drive divides a step that would keep hosts waiting.
 
 // MaxStepBytes is the largest useful value of Config.StepBytes. With it, the steps of two nodes together fill at most
 // a third of the send queue between them, whose overflow would end the connection.
 const MaxStepBytes = 64 << 20
 
 // After a long step has failed or was slow, the node's steps stay short for this many times its duration, and at least
-// for this many times the duration at which a step counts as slow.
+// for this many times Times.Complain/2.
 const shortAfterSetback = 16
 
 // stepBudget shares the memory for long steps among the lanes of a node. Short steps do not count, so every lane
@@ -71,16 +71,19 @@ func (b *stepBudget) spare(now time.Duration) (free int, several bool) {
 	return b.free, now >= max(b.shortUntil, b.aloneUntil)
 }
 
-// longestStep returns the number of stripes that the holders, the hosts and the limit on the copy rate allow in a step.
+// contendedStripes limits a step to SSDs beside hosts. Their reads of shards use the same connections as the step.
+const contendedStripes = 4 * brick.RunChunks
+
+// longestStep returns the number of stripes that the holders, the network and the limit on the copy rate allow in a step.
 func (w *work) longestStep() int {
-	if w.c.Replica.HostsActive() {
-		return brick.RunChunks
+	most := w.MaxRun()
+	if w.store.Share().Contended() && !w.OnHardDisks() {
+		most = min(most, contendedStripes)
 	}
-	rate := w.c.Replica.FillRate()
-	if rate < 0 {
-		return w.MaxRun()
+	if rate := w.c.Replica.FillRate(); rate >= 0 {
+		most = max(brick.RunChunks, min(most, w.burst(rate)/brick.RunChunks*brick.RunChunks))
 	}
-	return max(brick.RunChunks, min(w.MaxRun(), w.burst(rate)/brick.RunChunks*brick.RunChunks))
+	return most
 }
 
 // burst returns the number of stripes that a rate allows in a quarter of a second.
@@ -91,7 +94,7 @@ func (w *work) burst(rate int64) int { return int(rate / 4 / placement.ChunkSize
 //
 // Holders refuse long runs when they are busy, so the failure of a long step is no error. step then returns 0, and the
 // next steps are short, or are at least taken for one link at a time.
-func (w *work) step(stripes, width int, rest time.Duration, do func(n int) (stored int, err error)) (n int, err error) {
+func (w *work) step(stripes, width int, do func(n int) (stored int, err error)) (n int, err error) {
 	shared, err := w.awaitTurn(stripes, width)
 	if err != nil {
 		return 0, err
@@ -110,15 +113,15 @@ func (w *work) step(stripes, width int, rest time.Duration, do func(n int) (stor
 			n, err = 0, nil
 		}
 	}
-	return n, cmp.Or(err, w.rest(stored, rest))
+	return n, cmp.Or(err, w.rest(stored))
 }
 
 // setback returns the time until which steps stay short after a long one that has just ended with the given error. It
 // returns 0 if that step succeeded and was not slow.
 func (w *work) setback(began time.Duration, err error) time.Duration {
-	took, slow := w.task.Now()-began, w.c.Times.Current().Complain/2
-	if err == nil && took <= slow {
+	took, t := w.task.Now()-began, w.c.Times.Current()
+	if err == nil && took <= t.Barrier/2 { // half of the time after which a call fails
 		return 0
 	}
-	return w.task.Now() + shortAfterSetback*max(took, slow)
+	return w.task.Now() + shortAfterSetback*max(took, t.Complain/2)
 }

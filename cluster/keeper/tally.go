@@ -215,6 +215,7 @@ func (t *tally) holder(f placement.Family, h shard.Holder, collects bool) error 
 			t.lack[n] |= h.Bit
 		}
 	}
+	collects = collects && !t.state.MayHaveStrays(f)
 	labelled := !t.state.Supports(change.ShardLabels)
 	for after := t.Key(f, 0, h.Place); ; {
 		marks, err := t.list(h.Brick, after)
@@ -274,7 +275,7 @@ func (t *tally) rebuild(f placement.Family) error {
 		if len(due) == 0 {
 			break
 		}
-		n, err := t.work.step(len(due), t.K+t.M, restUrgent, func(n int) (int, error) { return t.rebuildRun(f, due[:n], to) })
+		n, err := t.work.step(len(due), t.K+t.M, func(n int) (int, error) { return t.rebuildRun(f, due[:n], to) })
 		if err != nil {
 			return err
 		}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"petal/cluster/brick"
 	"petal/cluster/job"
@@ -26,7 +25,6 @@ type work struct {
 	state *meta.State
 	store *brick.Brick
 	notes *notes
-	began time.Duration // when the current step began
 
 	accompanied bool // the attempt was extra when it began
 	mostStripes int  // the most stripes that were due at any long step; see widen
@@ -47,7 +45,7 @@ func (k *Keeper) newWork(h replica.Head, t *job.Task) *work {
 	}
 	w := &work{Keeper: k, Link: k.c.Shards.Link(s, h.Link), task: t, head: h, state: s, store: store, notes: k.notesOf(h.Link)}
 	if t != nil {
-		w.began, w.accompanied = t.Now(), t.Extra()
+		w.accompanied = t.Extra()
 	}
 	return w
 }
@@ -89,19 +87,8 @@ func (w *work) current() error {
 	return nil
 }
 
-// While hosts use this node, each step is followed by a pause. The pause lasts as long as the step,
-// multiplied by one of these factors.
-const (
-	restUrgent = 1
-	restUsual  = 4
-)
-
-// rest pauses after a step. It yields to hosts, and then waits until the node's limit on the copy rate allows
-// for the given number of written chunks.
-func (w *work) rest(chunks int, times time.Duration) (err error) {
-	if w.c.Replica.HostsActive() {
-		err = w.task.Sleep(min(times*(w.task.Now()-w.began), w.c.Times.Current().Lease))
-	}
+// rest ends a step. It waits until the node's limit on the copy rate allows for the given number of written chunks.
+func (w *work) rest(chunks int) (err error) {
 	for chunks > 0 && err == nil && w.current() == nil {
 		if wait := w.c.Replica.Throttle(placement.ChunkSize); wait > 0 {
 			err = w.task.Sleep(min(wait, w.c.Times.Current().Renewal)) // the rate may change meanwhile
@@ -109,7 +96,6 @@ func (w *work) rest(chunks int, times time.Duration) (err error) {
 			chunks--
 		}
 	}
-	w.began = w.task.Now()
 	return cmp.Or(err, w.current())
 }
 
@@ -158,7 +144,7 @@ func (w *work) walkBy(family placement.Family, most int, which func(group) bool,
 	var run []group
 	for more := true; more; {
 		page, err := w.store.List(family, next, after, shard.ListMax)
-		if err = cmp.Or(err, w.task.Sleep(0), w.rest(0, restUrgent)); err != nil {
+		if err = cmp.Or(err, w.task.Sleep(0), w.current()); err != nil {
 			return err
 		}
 		if more = len(page) == shard.ListMax; more {

@@ -150,6 +150,7 @@ func (s *Server) updateMembers(v *view) {
 	}
 	for _, st := range stores {
 		st.holdSuperWrites()
+		st.configure(v.state, len(stores))
 	}
 	for _, l := range fresh {
 		l.begin(up, lease)

@@ -8,6 +8,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/link"
+	"petal/cluster/share"
 	"petal/cluster/times"
 	"petal/cluster/wire"
 	"petal/placement"
@@ -18,7 +19,7 @@ import (
 // once. It proposes Filled when no block is missing, or when no member has any of the blocks that are still
 // missing.
 //
-// The links of a node copy in step: the one with the lowest address goes next (see turn). Drives therefore read and
+// The links of a brick copy in step: the one with the lowest address goes next (see turn). Drives therefore read and
 // write in the order of the addresses, and a rebuilt brick is as fast to read as one that a host has filled sequentially.
 //
 // A member can have missing blocks even if the cluster state does not list it as filling. That happens when
@@ -31,7 +32,7 @@ type backfill struct {
 	requested     map[placement.Key]uint64 // the tag of the latest fetch in flight for each chunk, unless the chunk has been marked since
 	inFlight      int
 	listing       bool
-	queued        bool   // waiting in the node's copy queue
+	queued        bool   // waiting in the brick's copy queue
 	sleeping      bool   // a timer will call wake
 	full          bool   // the brick has no space for the copies
 	copied        uint64 // blocks copied since the last rejoin
@@ -107,7 +108,7 @@ func (p *backfill) wake() {
 			}
 			return // wake is called again when a peer connects
 		}
-		if !l.s.copyIn.room(p.limit(), p.turn(), p.slotFree) {
+		if !l.store.copyIn.room(p.limit(), p.turn(), p.slotFree) {
 			p.queued = true
 			p.passTurn()
 			return
@@ -116,9 +117,9 @@ func (p *backfill) wake() {
 	}
 }
 
-// turn returns the link's position in the node's copy queue. Links with fewer complete copies come first, so a rebuild does
+// turn returns the link's position in the brick's copy queue. Links with fewer complete copies come first, so a rebuild does
 // not wait for a rebalance. A link without space comes last. Its passes begin at the lowest address again and again, and
-// would otherwise keep the links of other bricks from copying. The mutex is held.
+// would otherwise keep the other links from copying. The mutex is held.
 func (p *backfill) turn() turn {
 	if p.full {
 		return turn{math.MaxUint64}
@@ -127,16 +128,23 @@ func (p *backfill) turn() turn {
 	return turn{uint64(complete.Len()), at[0], at[1]}
 }
 
-// limit returns the number of chunks that may be copied to this node concurrently.
-func (p *backfill) limit() int { return p.l.s.copyWindow.size(p.l.s.now(), p.l.s.HostsActive()) }
+// limit returns the number of chunks that may be copied to the brick concurrently.
+func (p *backfill) limit() int {
+	return p.l.store.copyWindow.size(p.l.s.now(), p.l.s.c.Times.Current())
+}
 
-// copyRun requests the first run of the list, or a part of it if hosts or the rate limit require that. The mutex is held.
+// copyClass returns the urgency of the link's copying. The mutex is held.
+func (l *linkMember) copyClass() share.Class {
+	if g := l.s.view.Load().gmaps[l.id.GMap]; g != nil && (l.m.Config().InSync&^l.filling).Len() < g.Copies {
+		return share.Repair
+	}
+	return share.Routine
+}
+
+// copyRun requests the first run of the list, or a part of it if the rate limit or a narrow window requires that. The mutex is held.
 func (p *backfill) copyRun(sources placement.Members) {
 	l, run := p.l, leadingRun(p.list)
-	n := min(run, l.s.fill.burstChunks())
-	if l.s.HostsActive() {
-		n = 1
-	}
+	n := min(run, l.s.fill.burstChunks(), p.limit())
 	if wait := l.s.fill.take(l.s.now(), n*chunkBytes(p.list[0].Mask)); wait > 0 {
 		p.sleep(min(wait, backfillRetry)) // wake early, because the rate may be changed
 		return
@@ -147,7 +155,7 @@ func (p *backfill) copyRun(sources placement.Members) {
 	p.list = p.list[n:]
 }
 
-// slotFree is called when another chunk may be copied to this node.
+// slotFree is called when another chunk may be copied to the brick.
 func (p *backfill) slotFree() {
 	l := p.l
 	l.runLocked(func() {
@@ -159,18 +167,18 @@ func (p *backfill) slotFree() {
 
 // passTurn wakes the next link if a slot is free. The mutex is held.
 func (p *backfill) passTurn() {
-	p.l.afterUnlock = append(p.l.afterUnlock, func() { p.l.s.copyIn.next(p.limit()) })
+	p.l.afterUnlock = append(p.l.afterUnlock, func() { p.l.store.copyIn.next(p.limit()) })
 }
 
 // begin and end count the chunks in flight. The mutex is held.
 func (p *backfill) begin() {
 	p.inFlight++
-	p.l.s.copyIn.enter()
+	p.l.store.copyIn.enter()
 }
 
 func (p *backfill) end() {
 	p.inFlight--
-	p.l.s.copyIn.leave()
+	p.l.store.copyIn.leave()
 	p.passTurn()
 }
 
@@ -364,7 +372,7 @@ func (p *backfill) copyChunk(m brick.Mark, f *fetch, sources placement.Members, 
 	}
 	ver, moves := l.ver, p.moves
 	f.l, f.to, f.key, f.mask, f.raw, f.began = l, from, m.Key, m.Mask, true, l.s.now()
-	f.done = l.store.arrivals.expect(func(f *fetch) {
+	f.done = l.store.arrivals.expect(l.store.Share(), l.copyClass(), func(f *fetch) {
 		p.receive(m, f, ver, moves, sources.Without(from), allAnswered && f.status == wire.OK)
 	})
 	l.sendFetch(f)
@@ -418,10 +426,10 @@ func (p *backfill) receive(m brick.Mark, f *fetch, ver, moves uint64, left place
 	p.wake()
 }
 
-// measure adapts the node's window to the time that a chunk has taken.
+// measure adapts the brick's window to the time that a chunk has taken.
 func (p *backfill) measure(f *fetch) {
-	s := p.l.s
-	s.copyWindow.adapt(s.now(), s.now()-f.began < s.c.Times.Current().Admission/3)
+	l, now := p.l, p.l.s.now()
+	l.store.copyWindow.adapt(now, l.node(f.to), f.trip, now-f.began >= l.s.c.Times.Current().Command/3)
 }
 
 // fill appends blocks of one kind. The mutex is held.
@@ -441,6 +449,7 @@ func (p *backfill) fill(m brick.Mark, kind brick.Kind, mask placement.Mask, f *f
 	r.Done = func(_ *brick.Record, err error) {
 		if r.Buf != nil {
 			r.Buf.Release()
+			l.store.Share().Leave(1)
 		}
 		p.measure(f)
 		l.runLocked(func() {
@@ -459,6 +468,7 @@ func (p *backfill) fill(m brick.Mark, kind brick.Kind, mask placement.Mask, f *f
 	if kind != brick.Write || !l.leavesSpaceToHosts() {
 		err = l.store.AppendFill(r)
 	}
+	f.writing = f.writing || kind == brick.Write && err == nil
 	if err != nil {
 		p.end()
 		p.unanswered++

@@ -83,7 +83,7 @@ func (x *blockReader) issue() {
 			return
 		}
 	}
-	x.rd.Family, x.rd.Chunk, x.rd.Raw = t.op.Key.Family, t.op.Key.Chunk, x.floor() != 0
+	x.rd.Family, x.rd.Chunk, x.rd.Raw, x.rd.Job = t.op.Key.Family, t.op.Key.Chunk, x.floor() != 0, t.op.Job
 	t.s.meter.begin()
 	t.l.store.Read(&x.rd)
 }
@@ -143,6 +143,7 @@ func (x *blockReader) allowed(now time.Duration) wire.Status {
 func (x *blockReader) read() {
 	t := x.t
 	t.s.meter.end()
+	t.endTurn()
 	err := x.rd.Err
 	if err == nil {
 		x.readSource()
@@ -209,7 +210,7 @@ func (x *blockReader) readShards() {
 			x.endLost(lost)
 			return
 		}
-		t.s.c.Shards.Read(t.l.id, t.op.Key, &x.rd.Seals, x.onShards)
+		t.s.c.Shards.Read(t.l.id, t.op.Key, &x.rd.Seals, t.op.Job, x.onShards)
 		return
 	}
 	x.complete(0)
@@ -332,7 +333,6 @@ func (x *blockReader) stillValid(now time.Duration) bool {
 func (x *blockReader) finish() {
 	t := x.t
 	now := t.s.now()
-	t.s.hostActive(now)
 	if !x.stillValid(now) {
 		x.rd.Bufs.Release()
 		x.restart()

@@ -74,6 +74,11 @@ func (d *listed) Missing(_ placement.LinkID, from brick.Mark, dst []brick.Mark) 
 	return dst, nil
 }
 
+func (d *listed) MissingInBucket(id placement.LinkID, from brick.Mark, dst []brick.Mark) ([]brick.Mark, error) {
+	dst, err := d.Missing(id, from, dst)
+	return slices.DeleteFunc(dst, func(m brick.Mark) bool { return m.Bucket != from.Bucket }), err
+}
+
 // TestPassListsInBatches checks that a pass lists every chunk once and in order, with few calls of Missing.
 func TestPassListsInBatches(t *testing.T) {
 	for _, each := range []int{1, 2, 3, 4, 500} {
@@ -146,7 +151,7 @@ func (d *fullFor) AppendFill(r *brick.Record) error {
 
 // TestFullLinkCopiesLast checks that a link without space does not keep the others waiting with its lower addresses.
 func TestFullLinkCopiesLast(t *testing.T) {
-	const stuck = 8 * copiesIdle
+	const stuck = 8 * copiesFirst
 	w := manyLinks(t, 2, 2, 2)
 	w.opened()
 	w.nodes[1].stop(true)
@@ -155,17 +160,17 @@ func TestFullLinkCopiesLast(t *testing.T) {
 	for i := range stuck {
 		w.ok(w.write(w.nodes[0], w.chunkOf(0, i), 0, pattern(1, 4096)))
 	}
-	for i := range 2 * copiesIdle {
+	for i := range 2 * copiesFirst {
 		w.ok(w.write(w.nodes[0], w.chunkOf(1, placement.Buckets+i), 0, pattern(2, 4096)))
 	}
 	w.run(time.Second)
 	d := &fullFor{link: link10, before: -1}
 	w.nodes[1].startOn(func(s spy) Store { d.spy = s; return d })
-	queue := &w.nodes[1].s.copyIn
+	queue := &w.nodes[1].s.stores[0].copyIn
 	queue.in += copiesMax
 	w.until("both links wait", 10*time.Second, func() bool { return len(queue.waiting) == 2 })
 	queue.in -= copiesMax
-	queue.next(copiesIdle)
+	queue.next(copiesFirst)
 	w.run(2 * time.Second)
 	if d.refused < stuck || d.before < 0 || d.before >= stuck/2 {
 		t.Errorf("the other link was complete after %d of %d refused copies", d.before, d.refused)

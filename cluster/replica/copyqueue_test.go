@@ -2,71 +2,11 @@ package replica
 
 import (
 	"testing"
+	"time"
 
-	"petal/cluster/brick"
+	"petal/cluster/times"
 	"petal/placement"
 )
-
-// busiest is a brick that records its highest number of concurrent reads for other members.
-type busiest struct {
-	spy
-	now, most int
-}
-
-func (d *busiest) Read(op *brick.ReadOp) {
-	if op.Raw {
-		d.now++
-		d.most = max(d.most, d.now)
-		done := op.Done
-		op.Done = func(op *brick.ReadOp) {
-			op.Done = done
-			d.now--
-			done(op)
-		}
-	}
-	d.spy.Read(op)
-}
-
-func (d *busiest) ReadTogether(ops []*brick.ReadOp) { readEach(d, ops) }
-
-// TestCopyingYieldsToHosts checks that a node with host I/O reads only a few chunks at a time for copying,
-// and otherwise as many as requested. The limit applies to all links together, and no link starves.
-func TestCopyingYieldsToHosts(t *testing.T) {
-	for _, hosts := range []bool{false, true} {
-		w := manyLinks(t, 2, 2, 16)
-		w.opened()
-		w.nodes[1].stop(true)
-		w.exclude(2)
-		w.opened()
-		for p := range uint32(16) {
-			for i := range 8 {
-				c := w.chunkOf(p, i)
-				w.ok(w.write(w.nodes[0], c, 0, pattern(byte(i), 65536)))
-			}
-		}
-		d := &busiest{spy: w.nodes[0].s.stores[0].Store.(spy)}
-		w.nodes[0].s.stores[0].Store = d
-		w.run(2 * hostActiveFor)
-		stop := false
-		var work func()
-		work = func() {
-			if !stop {
-				w.read(w.nodes[0], w.chunkOf(0, 0), 0, 4096)
-				w.after(hostActiveFor/4, work)
-			}
-		}
-		if hosts {
-			work()
-		}
-		w.nodes[1].start()
-		w.healed()
-		stop = true
-		if hosts && d.most > copiesBusy || !hosts && (d.most <= copiesBusy || d.most > copiesIdle) {
-			t.Errorf("hosts at work: %t: %d chunks are read at a time", hosts, d.most)
-		}
-		w.same()
-	}
-}
 
 // TestFilledDespiteLoss checks that blocks which no member in sync has are considered lost, unless an absent member may
 // have them. Members that are all filling must not wait for each other.
@@ -109,20 +49,44 @@ func TestCopyQueuePassesTurnOn(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
 	s := w.nodes[1].s
-	s.lastHostIO.Store(int64(w.now))
-	for range copiesBusy {
-		s.copyIn.enter()
+	queue := &s.stores[0].copyIn
+	for range copiesFirst {
+		queue.enter()
 	}
 	idle, served := &s.member(link10).backfill, false
-	for range 2 * copiesBusy {
-		s.copyIn.room(copiesBusy, turn{}, idle.slotFree)
+	for range 2 * copiesFirst {
+		queue.room(copiesFirst, turn{}, idle.slotFree)
 	}
-	s.copyIn.room(copiesBusy, turn{}, func() { served = true })
-	for range copiesBusy {
-		s.copyIn.leave()
-		s.copyIn.next(copiesBusy)
+	queue.room(copiesFirst, turn{}, func() { served = true })
+	for range copiesFirst {
+		queue.leave()
+		queue.next(copiesFirst)
 	}
 	if !served {
 		t.Error("nobody is copied to, and one waits for its turn")
+	}
+}
+
+// TestCopyWindow checks that the window covers a long round trip, but builds no queue in a slow network.
+func TestCopyWindow(t *testing.T) {
+	for _, c := range []struct {
+		trip, chunk time.Duration // without a queue; to send a chunk
+		least, most int
+	}{
+		{100 * time.Millisecond, 0, copiesMax, copiesMax},
+		{time.Millisecond, 500 * time.Microsecond, 38, 44}, // 1 Gbit/s
+		{time.Millisecond, 500 * time.Millisecond, copiesMin, copiesMin + 2},
+	} {
+		var w copyWindow
+		w.setMax(copiesMax)
+		now, tm := time.Duration(0), times.Default()
+		for i := range 2000 {
+			trip := c.trip + c.chunk*time.Duration(min(i, w.size(now, tm)))
+			now += time.Millisecond
+			w.adapt(now, 2, trip, trip >= tm.Command/3)
+		}
+		if n := w.size(now, tm); n < c.least || n > c.most {
+			t.Errorf("%+v: the window has %d chunks", c, n)
+		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petal/cluster/link"
+	"petal/cluster/share"
 	"petal/cluster/times"
 	"petal/cluster/wire"
 	"petal/placement"
@@ -40,10 +41,6 @@ type Server struct {
 	fill           throttle
 	earlyMarksRate throttle // limits the chunks per second that are listed for blank members
 	earlyMarks     earlyMarksQueue
-	lastHostIO     atomic.Int64  // time of the latest host I/O on this node
-	copyIn         copyQueue     // limits the chunks that are copied to this node
-	copyWindow     copyWindow    // the limit of copyIn
-	copyOut        copyQueue     // limits the chunks that are read for copies to other nodes
 	damaged        atomic.Uint64 // number of messages with checksum errors
 	repaired       atomic.Uint64 // number of repaired blocks
 }
@@ -83,7 +80,36 @@ func (s *Server) Do(op *Op) {
 	if op.ID.Coordinator != uint32(s.c.Self) {
 		t.arrived = s.now()
 	}
+	if op.Job {
+		s.routeInTurn(t)
+		return
+	}
 	s.route(t)
+}
+
+// routeInTurn routes the task of a job when the scheduler of its drive allows it, and before the task becomes too old (R13).
+func (s *Server) routeInTurn(t *task) {
+	var drive *share.Scheduler
+	if d := s.view.Load().disk(t.op.Key); d != nil {
+		if l := d.member(t.bucket); l != nil {
+			drive = l.store.Share()
+		}
+	}
+	drive.EnterWithin(s.maxWait(), func(turn *share.Scheduler) {
+		if t.turn.Store(turn); s.closed.Load() {
+			t.reply(wire.NotReady)
+			return
+		}
+		s.route(t)
+	})
+}
+
+// endTurn is called when the task no longer needs its drive. A task that kept its turn while it waits for another drive could
+// deadlock with one that waits for this drive.
+func (t *task) endTurn() {
+	if t.turn.Load() != nil {
+		t.turn.Swap(nil).Leave(1)
+	}
 }
 
 // answer completes an operation without involving a task.

@@ -26,9 +26,11 @@ type fetch struct {
 	done  func(*fetch)
 
 	// These fields are used only by backfill.
-	ahead int           // number of fetches that follow at once, and that the source should read together with this one
-	row   int           // see brick.Record.Ahead
-	began time.Duration // time of the request
+	ahead   int           // number of fetches that follow at once, and that the source should read together with this one
+	row     int           // see brick.Record.Ahead
+	began   time.Duration // time of the request
+	trip    time.Duration // the part of the time until the reply that the source did not spend on it
+	writing bool          // the brick has accepted the data
 
 	// The remaining fields hold the reply. If a requested block is in none of the sets data, zeros, seals and
 	// bad, it was never written.
@@ -60,6 +62,9 @@ func (l *linkMember) fetch(f *fetch) {
 func (l *linkMember) sendFetch(f *fetch) {
 	l.tag++
 	f.tag, f.until = l.tag, l.s.now()+l.s.c.Times.Current().Admission
+	if f.raw { // it waits for its turn at the source's drive
+		f.until = l.s.now() + l.s.c.Times.Current().Command
+	}
 	l.fetches = append(l.fetches, f)
 	if l.closed {
 		l.endFetch(f, wire.NoLease)
@@ -140,6 +145,7 @@ func (l *linkMember) receiveFetched(from placement.Member, m *wire.Message) {
 			continue
 		}
 		f.data, f.zeros, f.bad, f.sum = m.Mask, m.Zeros, m.Bad, m.Sum
+		f.trip = max(l.s.now()-f.began-time.Duration(m.Load.Held)*time.Microsecond, 1)
 		f.driveFailed = f.driveFailed || m.Code == wire.CodeDriveError
 		if m.Seals != nil {
 			f.seals = *m.Seals
@@ -195,7 +201,7 @@ func (l *linkMember) answerFetch(from placement.Member, m *wire.Message) {
 		return
 	}
 	x.m.Mask = m.Mask
-	x.rd.Family, x.rd.Lineage, x.rd.Chunk, x.rd.Raw = m.Key.Family, lineage, m.Key.Chunk, x.copies || x.floor != 0
+	x.rd.Family, x.rd.Lineage, x.rd.Chunk, x.rd.Raw, x.rd.Job = m.Key.Family, lineage, m.Key.Chunk, x.copies || x.floor != 0, x.copies
 	x.rd.First = firstBlock(m.Mask)
 	x.rd.Count = lastBlock(m.Mask) - x.rd.First + 1
 	x.rd.Done = func(*brick.ReadOp) { x.read() }
@@ -220,37 +226,28 @@ func (r *fetchRun) add(l *linkMember, x *fetchReply, m *wire.Message) {
 	}
 	if run := *r; len(run) == RunChunks || len(run) > 0 && aheadOf(m.Code) == 0 {
 		*r = nil
-		l.afterUnlock = append(l.afterUnlock, run.begin)
+		class := l.copyClass()
+		l.afterUnlock = append(l.afterUnlock, func() { l.store.Share().Enter(class, len(run), func(from, to int) { run[from:to].begin() }) })
 	}
 }
 
-// begin starts the reads when copyOut has room, singly while hosts are active. It drops the fetches that their sender has
-// given up, because a backlog of them would make all later ones expire too.
+// begin starts the reads. It drops the fetches that their sender has given up, because a backlog of them would make all later ones
+// expire too.
 func (r fetchRun) begin() {
 	l, s := r[0].l, r[0].l.s
-	defer func() { s.copyOut.next(s.copyLimit()) }()
-	for len(r) > 0 {
-		if s.now()-r[0].asked > s.c.Times.Current().Admission {
-			r = r[1:]
+	var ops []*brick.ReadOp
+	for _, x := range r {
+		if s.now()-x.asked > s.c.Times.Current().Command || s.closed.Load() {
+			l.store.Share().Leave(1)
 			continue
 		}
-		if !s.copyOut.room(s.copyLimit(), turn{uint64(r[0].asked)}, r.begin) {
-			return
-		}
-		ops := make([]*brick.ReadOp, len(r))
-		if s.HostsActive() {
-			ops = ops[:1]
-		}
-		for i := range ops {
-			s.copyOut.enter()
-			s.meter.begin()
-			ops[i] = &r[i].rd
-		}
-		if r = r[len(ops):]; len(ops) == 1 {
-			l.store.Read(ops[0])
-		} else {
-			l.store.ReadTogether(ops)
-		}
+		s.meter.begin()
+		ops = append(ops, &x.rd)
+	}
+	if len(ops) == 1 {
+		l.store.Read(ops[0])
+	} else if len(ops) > 1 {
+		l.store.ReadTogether(ops)
 	}
 }
 
@@ -261,6 +258,7 @@ func (x *fetchReply) fail(st wire.Status) {
 
 func (x *fetchReply) send() {
 	x.l.s.meter.fill(&x.m.Load)
+	x.m.Load.Held = uint32(min(x.l.s.now()-x.asked, time.Hour) / time.Microsecond)
 	x.l.sendTo(x.to, &x.m)
 }
 
@@ -269,8 +267,7 @@ func (x *fetchReply) read() {
 	s := x.l.s
 	s.meter.end()
 	if x.copies {
-		s.copyOut.leave()
-		s.copyOut.next(s.copyLimit())
+		x.l.store.Share().Leave(1)
 	}
 	if x.floor != 0 && (x.floor != x.rd.Lineage[len(x.rd.Lineage)-1] || !s.reads(x.m.Key, x.floor)) ||
 		x.child != 0 && !s.view.Load().merging(x.m.Key, x.child) {

@@ -58,3 +58,34 @@ func TestFilledAwaitsLaterCheckpoint(t *testing.T) {
 		})
 	}
 }
+
+// TestSparedFamilyIsListedAgain discards a link except for one family, while a chunk of it is missing. When the chunk becomes missing
+// again, it must be listed. Otherwise the member would count as complete without it.
+func TestSparedFamilyIsListedAgain(t *testing.T) {
+	w := newWorld(t, 1, 2, placement.Mirror)
+	w.opened()
+	n := w.nodes[0]
+	st, id := n.s.stores[0], placement.LinkID{GMap: 9}
+	m := brick.Mark{Key: placement.Key{Family: 77, Node: 1}, Bucket: placement.BucketOf(77, 0), Mask: placement.Full}
+	await := func(begin func(done func(error))) {
+		ended := false
+		begin(func(err error) {
+			if ended = true; err != nil {
+				t.Error(err)
+			}
+		})
+		w.until("the brick has finished", time.Minute, func() bool {
+			for n.brick.StepDestage(0) || n.brick.Step() {
+			}
+			return ended
+		})
+	}
+	mark := func(done func(error)) { st.AddMissing(id, m.Bucket, []brick.Mark{m}, placement.Stamp{}, done) }
+	await(mark)
+	await(func(done func(error)) { st.forgetMissing(id, []placement.Family{77}, brick.Mark{}, done) })
+	await(func(done func(error)) { st.Discard(id, func(placement.Bucket) bool { return true }, nil, done) })
+	await(mark)
+	if found, err := st.Missing(id, brick.Mark{}, make([]brick.Mark, 0, 2)); len(found) != 1 || err != nil {
+		t.Errorf("the missing chunks are %v, error %v", found, err)
+	}
+}

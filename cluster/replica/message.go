@@ -4,6 +4,7 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/cache"
 	"petal/cluster/link"
+	"petal/cluster/meta/change"
 	"petal/cluster/slab"
 	"petal/cluster/wire"
 	"petal/placement"
@@ -54,6 +55,9 @@ func (l *linkMember) send(e *link.Effect) {
 	if e.Msg.Kind == link.MsgReplicate {
 		t := l.tasks[e.Rec.Ref-1]
 		p := payload{key: t.rec.Key, mask: t.rec.Mask, sum: &t.rec.Sum, buf: t.buf, seals: t.rec.Seals, child: t.rec.Child, flags: flagsOf(t.rec)}
+		if t.rec.Job && change.JobMessages.In(l.s.view.Load().release) {
+			p.flags |= wire.FlagJob
+		}
 		p.ahead = t.rec.Ahead
 		l.sendRecord(e.Member, &e.Msg, t.rec.Op, &p)
 		return

@@ -17,14 +17,10 @@ type missingPass struct {
 }
 
 // bucketHead holds the next marks of one bucket, and at least one.
-type bucketHead struct {
-	marks []brick.Mark
-	batch int // number of marks to list when these are used up
-}
+type bucketHead struct{ marks []brick.Mark }
 
 // bucketBatch is the maximum number of marks that are listed at a time in one bucket. Each listing sorts all marks of the
-// bucket that are not destaged yet, under a lock that writes need. A pass begins with one mark and doubles the number,
-// because a listing continues in the following buckets, and that work is wasted.
+// bucket that are not destaged yet, under a lock that writes need.
 const bucketBatch = 16
 
 // list returns the next backfillBatch marks or more, and fewer only at the end of the pass. It does not split a run, and
@@ -36,7 +32,7 @@ func (x *missingPass) list(store Store, link placement.LinkID) (list []brick.Mar
 			return nil, err
 		}
 		if len(found) > 0 {
-			x.insert(bucketHead{found, 1})
+			x.insert(bucketHead{found})
 			b = found[0].Bucket + 1
 		}
 		x.begun = len(found) == 0 || b == placement.Buckets
@@ -45,11 +41,11 @@ func (x *missingPass) list(store Store, link placement.LinkID) (list []brick.Mar
 		h, m := x.heads[0], x.heads[0].marks[0]
 		list, x.heads, h.marks = append(list, m), x.heads[1:], h.marks[1:]
 		if len(h.marks) == 0 {
-			found, err := store.Missing(link, m, make([]brick.Mark, 0, h.batch))
+			found, err := store.MissingInBucket(link, m, make([]brick.Mark, 0, bucketBatch))
 			if err != nil {
 				return nil, err
 			}
-			h = bucketHead{slices.DeleteFunc(found, func(f brick.Mark) bool { return f.Bucket != m.Bucket }), min(2*h.batch, bucketBatch)}
+			h.marks = found
 		}
 		if len(h.marks) > 0 {
 			x.insert(h)

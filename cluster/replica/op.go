@@ -58,6 +58,8 @@ type Op struct {
 	// that need not be offered again: that run, or blocks that stay as they are. It may be empty if the op was resent.
 	// From must be the start of a block.
 	IfLost bool
+	// Job is set if the op is for a background job. It then waits for its turn at the drive (package share).
+	Job bool
 
 	// Key identifies the chunk. Key.Family and Key.Node (the disk's first epoch) identify the disk.
 	Key placement.Key

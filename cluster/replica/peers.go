@@ -239,7 +239,7 @@ func (l *linkMember) appendRecord(from placement.Member, m *wire.Message, msg *l
 			l.noteReceivedMove(r)
 		}
 	}
-	r.Merge, r.Ahead = m.Flags&wire.FlagMerge != 0, aheadOf(m.Code)
+	r.Merge, r.Job, r.Ahead = m.Flags&wire.FlagMerge != 0, m.Flags&wire.FlagJob != 0, aheadOf(m.Code)
 	s.view.Load().noteEpoch(r.Key)
 	t.users.Store(2)
 	if err := l.store.Append(r); err != nil {

@@ -36,17 +36,17 @@ func (t *task) aheadOnBrick() (n int) {
 // Prefetch reads n consecutive chunks into the cache, if their drives are not busy.
 func (s *Server) Prefetch(key placement.Key, n int) {
 	if d := s.view.Load().disk(key); d != nil {
-		d.prefetch(key, n, false)
+		d.prefetch(key, n, brick.Prefetch{})
 	}
 }
 
 // prefetchRun prefetches the chunks that the task's Read announces. On a parity disk, these chunks have the same
 // place, and its holder prefetches the shards of those that are sealed.
 func (t *task) prefetchRun() {
-	d, key, n := t.d, t.op.Key, 1+t.op.Ahead
+	d, key, n, job := t.d, t.op.Key, 1+t.op.Ahead, t.op.Job
 	k, _ := d.gmap.Scheme.Shards()
 	if k == 0 {
-		d.prefetch(key, n, true)
+		d.prefetch(key, n, brick.Prefetch{Awaited: true, Job: job})
 		return
 	}
 	n = 1 + t.aheadOnBrick()
@@ -57,7 +57,7 @@ func (t *task) prefetchRun() {
 	}
 	shards, id := t.s.c.Shards, t.l.id
 	t.l.store.Prefetch(brick.Prefetch{Family: key.Family, Lineage: d.lineage, First: key.Chunk, Count: (n + k - 1) / k, Skip: k - 1, Awaited: true,
-		Sealed: func(seals []placement.Seal) { shards.Prefetch(id, key, seals) }})
+		Job: job, Sealed: func(seals []placement.Seal) { shards.Prefetch(id, key, seals, job) }})
 }
 
 // cacheable reports whether a chunk is read through the cache. That excludes the chunks with a reference or in a gap.
@@ -67,8 +67,9 @@ func (d *diskView) cacheable(f placement.Family, c placement.Chunk) bool {
 	return reference == nil && !inGap
 }
 
-// prefetch asks each brick to prefetch its part of n chunks. It omits the chunks that are not cacheable.
-func (d *diskView) prefetch(key placement.Key, n int, awaited bool) {
+// prefetch asks each brick to prefetch its part of n chunks. It omits the chunks that are not cacheable. Only the fields Awaited
+// and Job of p are used.
+func (d *diskView) prefetch(key placement.Key, n int, p brick.Prefetch) {
 	storeOf := func(c placement.Chunk) *store {
 		if !d.cacheable(key.Family, c) {
 			return nil
@@ -81,8 +82,8 @@ func (d *diskView) prefetch(key placement.Key, n int, awaited bool) {
 			c++
 		}
 		if to != nil && !to.withheld.Load() {
-			to.Prefetch(brick.Prefetch{Family: key.Family, Lineage: d.lineage, First: first, Count: int(c - first), Awaited: awaited,
-				HardDisk: d.hardDisks})
+			p.Family, p.Lineage, p.First, p.Count, p.HardDisk = key.Family, d.lineage, first, int(c-first), d.hardDisks
+			to.Prefetch(p)
 		}
 	}
 }

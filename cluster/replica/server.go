@@ -8,6 +8,7 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/cache"
 	"petal/cluster/shard"
+	"petal/cluster/share"
 	"petal/cluster/slab"
 	"petal/cluster/times"
 	"petal/cluster/wire"
@@ -34,6 +35,7 @@ type Store interface {
 	MergeRoom() uint64
 	Freeing() bool
 	Stats() brick.Stats
+	Share() *share.Scheduler
 	Failed() error
 	Super() *brick.Super
 	UpdateSuper(func(*brick.Super) error) error
@@ -46,6 +48,7 @@ type Store interface {
 	MarkCount(placement.LinkID, placement.Member) int64
 	AddMissing(link placement.LinkID, b placement.Bucket, marks []brick.Mark, last placement.Stamp, done func(error))
 	Missing(link placement.LinkID, from brick.Mark, dst []brick.Mark) ([]brick.Mark, error)
+	MissingInBucket(link placement.LinkID, from brick.Mark, dst []brick.Mark) ([]brick.Mark, error)
 	MissingCount(placement.LinkID) int64
 	History(placement.LinkID, placement.Bucket) brick.History
 	AddHistory(placement.LinkID, placement.Bucket, brick.History)
@@ -68,8 +71,8 @@ type Transport interface {
 
 // Shards reads sealed blocks. *shard.Service implements it and documents the methods.
 type Shards interface {
-	Read(link placement.LinkID, key placement.Key, seals *placement.Seals, done func(got *shard.Blocks, sure bool))
-	Prefetch(link placement.LinkID, key placement.Key, seals []placement.Seal)
+	Read(link placement.LinkID, key placement.Key, seals *placement.Seals, job bool, done func(got *shard.Blocks, sure bool))
+	Prefetch(link placement.LinkID, key placement.Key, seals []placement.Seal, job bool)
 }
 
 // Config configures a Server. Self, Incarnation, Pool, Clock, Times and Propose are required.

@@ -6,6 +6,7 @@ import (
 
 	"petal/cluster/blocklock"
 	"petal/cluster/brick"
+	"petal/cluster/meta"
 	"petal/placement"
 )
 
@@ -21,9 +22,11 @@ type store struct {
 
 	drive atomic.Uint32 // a DriveState
 
-	locks    blocklock.Table
-	history  history
-	arrivals arrivals
+	locks      blocklock.Table
+	history    history
+	arrivals   arrivals
+	copyIn     copyQueue  // limits the chunks that are copied to this brick
+	copyWindow copyWindow // the limit of copyIn
 
 	leaving map[placement.LinkID]bool // links whose data is being discarded; guarded by Server.mu
 	kept    map[placement.LinkID]bool // links without a member whose data stays (see layout.KeptCopy); guarded by Server.mu
@@ -68,6 +71,14 @@ func (s *Server) Remove(number uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.stores = slices.DeleteFunc(slices.Clone(s.stores), func(st *store) bool { return st.number == number })
+}
+
+// configure adapts the copying to the kind of the drive, and to the number of bricks that share the node's memory. s may be nil.
+func (st *store) configure(s *meta.State, bricks int) {
+	st.copyWindow.setMax(min(max(copiesOfNode/bricks, copiesMax/4), copiesMax))
+	if s != nil && s.Node(st.s.c.Self) != nil {
+		st.Share().SetHardDisk(s.HardDisks(s.Node(st.s.c.Self).Brick(st.number).Class))
+	}
 }
 
 // bricks returns all stores.

@@ -10,6 +10,7 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/link"
 	"petal/cluster/meta/change"
+	"petal/cluster/share"
 	"petal/cluster/slab"
 	"petal/cluster/wire"
 	"petal/placement"
@@ -46,6 +47,7 @@ type task struct {
 	mapped     bool      // the blocks that it writes are already allocated
 	watch      *Watch    // for Move and MoveSeals; started before the child epoch was examined
 	users      atomic.Int32
+	turn       atomic.Pointer[share.Scheduler] // set while the task of a job counts as running there
 
 	reader blockReader
 
@@ -120,6 +122,7 @@ func (t *task) answer(st wire.Status) {
 	if op == nil {
 		return
 	}
+	t.endTurn()
 	t.op = nil
 	op.Status = st
 	if st == wire.Redirect {
@@ -269,7 +272,7 @@ func (t *task) admitLocked(now time.Duration) wire.Status {
 	}
 	lazy := op.Lazy && l.alone() && s.lazy.take(t.buf)
 	r := t.rec
-	r.Ver, r.Seq, r.Excluded, r.Lazy = stamp.Ver, stamp.Seq, excluded, lazy
+	r.Ver, r.Seq, r.Excluded, r.Lazy, r.Job = stamp.Ver, stamp.Seq, excluded, lazy, op.Job
 	t.users.Store(2)
 	err := l.store.Append(r)
 	if err == syscall.ENOSPC && !l.store.Freeing() {
@@ -294,7 +297,6 @@ func (t *task) admitLocked(now time.Duration) wire.Status {
 		t.users.Add(1)
 		l.store.Commit(r)
 	}
-	s.hostActive(now)
 	l.stepAt(&link.Event{Kind: link.EventAppended, Rec: t.record()}, now)
 	if lazy {
 		return ackedEarly
@@ -310,7 +312,7 @@ func (t *task) record() link.Record {
 // durable is the Done function of the task's record.
 func (t *task) durable(_ *brick.Record, err error) {
 	l := t.l
-	if t.rec.Lazy {
+	if t.endTurn(); t.rec.Lazy {
 		if err != nil {
 			first := err // taking the address of err itself would move it to the heap on every call
 			t.s.lazy.lost.CompareAndSwap(nil, &first)

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"petal/cluster/times"
 	"petal/placement"
 )
 
@@ -54,49 +55,63 @@ func (x *throttle) burstChunks() int {
 	return int(min(RunChunks, max(1, x.rate/10/placement.ChunkSize)))
 }
 
-// Background copying yields to hosts. While a node has host I/O, only a few chunks are copied to or from it
-// concurrently. Otherwise enough are copied to keep the drive and the network busy.
+// The number of chunks that are copied to a brick concurrently. The schedulers of the two drives decide when they are read
+// and written, so the window only has to cover the round trip and the waits there.
 const (
-	copiesIdle = 32
-	copiesBusy = 2
-	// copiesMax is the largest copyWindow. Its 32 MiB let a hard disk write 16 MiB between two seeks to its journal.
-	copiesMax = 512
-	// hostActiveFor is how long hosts are considered active after an operation.
-	hostActiveFor = 100 * time.Millisecond
+	copiesMin   = 2
+	copiesFirst = 32
+	copiesMax   = 512
+	// copiesOfNode is divided among the bricks of a node, to limit the memory.
+	copiesOfNode = 3 * copiesMax
 	// copyQueueMax is the maximum number of waiters in a copyQueue.
 	copyQueueMax = 4096
+	// networkQueueMax is the delay that copies may cause in the network, which hosts use too.
+	networkQueueMax = 20 * time.Millisecond
 )
 
-// copyWindow is the number of chunks that a node may copy to itself concurrently. Hard disks need a wide window. But a
-// fetch expires, and hosts that become active wait behind the copies, so the window widens only while copies are quick.
+// copyWindow is the number of chunks that may be copied to a brick concurrently. It widens while fetches are far from
+// expiring, and build no queue in the network.
 type copyWindow struct {
-	mu    sync.Mutex
-	extra int           // beyond copiesIdle
-	at    time.Duration // time of the last call of adapt
+	mu      sync.Mutex
+	n, most int
+	at      time.Duration                      // time of the last call of adapt
+	fastest map[placement.NodeID]time.Duration // the shortest round trip to each source
 }
 
-// size returns the current window. The window starts narrow again after host I/O and after a pause.
-func (w *copyWindow) size(now time.Duration, hostsActive bool) int {
+func (w *copyWindow) setMax(most int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if hostsActive || now-w.at > backfillRetry {
-		w.extra = 0
-	}
-	if hostsActive {
-		return copiesBusy
-	}
-	return copiesIdle + w.extra
+	w.most = most
 }
 
-// adapt is called for each chunk that was copied or has timed out. A slow chunk outweighs several quick ones, because
-// it may come from the only slow source among many.
-func (w *copyWindow) adapt(now time.Duration, quick bool) {
+// size returns the current window. It starts over after a pause, which is longer than any fetch.
+func (w *copyWindow) size(now time.Duration, t times.Times) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.at = now; quick {
-		w.extra = min(w.extra+1, copiesMax-copiesIdle)
-	} else {
-		w.extra = max(w.extra-4, 0)
+	if w.n == 0 || now-w.at > 2*t.Command {
+		w.n, w.at, w.fastest = copiesFirst, now, nil
+	}
+	return w.n
+}
+
+// adapt is called for each chunk that was copied or has timed out. The argument "trip" is the time that its fetch spent in the
+// network. A slow chunk outweighs several quick ones, because it may come from the only slow source among many.
+func (w *copyWindow) adapt(now time.Duration, from placement.NodeID, trip time.Duration, slow bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.fastest == nil {
+		w.fastest = map[placement.NodeID]time.Duration{}
+	}
+	if fastest, known := w.fastest[from]; trip > 0 && (!known || trip < fastest) {
+		w.fastest[from] = trip
+	}
+	switch w.at = now; {
+	case slow:
+		w.n = max(w.n-4, copiesMin)
+	case trip > w.fastest[from]+networkQueueMax:
+		w.n = max(w.n-1, min(w.n, RunChunks))
+	default:
+		w.n = min(w.n+1, w.most)
 	}
 }
 
@@ -161,30 +176,6 @@ func (x *copyQueue) next(most int) {
 	x.waiting = slices.Delete(x.waiting, 0, 1)
 	x.mu.Unlock()
 	again()
-}
-
-// hostActive records the time of host I/O.
-func (s *Server) hostActive(now time.Duration) {
-	if last := s.lastHostIO.Load(); int64(now)-last > int64(hostActiveFor/10) {
-		s.lastHostIO.Store(int64(now))
-	}
-}
-
-// NoteHostRead records that this node serves a host's read for a member on any node, as the holder of a shard does.
-func (s *Server) NoteHostRead() { s.hostActive(s.now()) }
-
-// HostsActive reports whether this node has served host I/O very recently.
-func (s *Server) HostsActive() bool {
-	last := s.lastHostIO.Load()
-	return last != 0 && s.now()-time.Duration(last) < hostActiveFor
-}
-
-// copyLimit returns the number of chunks that may be read concurrently for copies to other nodes.
-func (s *Server) copyLimit() int {
-	if s.HostsActive() {
-		return copiesBusy
-	}
-	return copiesIdle
 }
 
 // rateMeter measures throughput over intervals of at least a second.

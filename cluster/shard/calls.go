@@ -44,6 +44,7 @@ type Link struct {
 
 	s     *Service
 	state *meta.State
+	job   bool // the reads of single chunks are for a job, not for a host
 }
 
 // Link returns the link id as of the given cluster state.
@@ -134,6 +135,9 @@ func (l Link) callWith(at placement.Brick, code uint8, key placement.Key, c *cal
 	m := l.message(wire.Call, at)
 	defer recycle(m)
 	m.Code, m.Key, m.Body = code, key, appendBody(m.Body)
+	if l.job && l.state.Supports(change.JobMessages) {
+		m.Flags = wire.FlagJob
+	}
 	if c.to, c.limit = at, l.s.c.Times.Current().Barrier; code == codeRead {
 		c.limit = l.s.c.Times.Current().Command
 	}

@@ -242,17 +242,17 @@ func (c *gatherCall) take(st wire.Status, _ []byte) {
 	c.g.step()
 }
 
-// Read reads the sealed blocks of a chunk for a host. done receives the blocks that match the checksums in
+// Read reads the sealed blocks of a chunk for a host or a job. done receives the blocks that match the checksums in
 // the seals. These blocks are valid until done returns, and the caller must not change the seals before then.
 // If "sure" is true, every holder that was asked has answered, so the other blocks cannot be read or
 // reconstructed. If Read reconstructs a corrupt block, it also rewrites that block in its shard.
-func (s *Service) Read(link placement.LinkID, key placement.Key, seals *placement.Seals, done func(got *Blocks, sure bool)) {
+func (s *Service) Read(link placement.LinkID, key placement.Key, seals *placement.Seals, job bool, done func(got *Blocks, sure bool)) {
 	r, _ := reads.Get().(*read)
 	if r == nil {
 		r = new(read)
 	}
 	r.Link, r.key, r.seals, r.done, r.sure = s.Link(s.c.State(), link), key, seals, done, false
-	if r.Shards != nil {
+	if r.job = job; r.Shards != nil {
 		r.left, r.sure = seals.Mask, true
 	}
 	r.next()

@@ -9,6 +9,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/share"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -63,7 +64,9 @@ type request struct {
 	id   placement.OpID
 	b    *brick.Brick
 	place
-	key   placement.Key // the first key in the call
+	key   placement.Key    // the first key in the call
+	job   bool             // a read has wire.FlagJob
+	turn  *share.Scheduler // at which that read counts as running, or nil
 	marks []wire.Mark
 	op    *brick.ReadOp // used by read
 }
@@ -73,6 +76,7 @@ var requests = sync.Pool{New: func() any { return new(request) }}
 
 func (r *request) init(h *holder, from placement.NodeID, m *wire.Message, key placement.Key) {
 	_, i, _ := key.Shard()
+	r.job = m.Flags&wire.FlagJob != 0
 	r.h, r.from, r.id, r.b, r.place, r.key = h, from, m.Op, h.s.c.Brick(m.Brick), place{m.Link, i, m.Brick}, key
 }
 
@@ -87,14 +91,15 @@ func (r *request) end(err error) {
 		r.reply(wire.OK, nil)
 	case syscall.ENOSPC:
 		r.reply(wire.NoSpace, nil)
+	case errOutdated:
+		r.reply(wire.NotReady, nil)
 	default:
 		r.reply(wire.Failed, nil)
 	}
 }
 
 // enter counts blocks as queued for the brick until leave is called. It refuses the request if too many are
-// queued. Otherwise the retries of callers that time out would pile up behind a hung drive. It also refuses a
-// long run while this node serves hosts, because they would have to wait for it.
+// queued. Otherwise the retries of callers that time out would pile up behind a hung drive.
 func (r *request) enter(blocks int) bool {
 	room := r.tryEnter(blocks)
 	if !room {
@@ -107,9 +112,7 @@ func (r *request) enter(blocks int) bool {
 func (r *request) tryEnter(blocks int) bool {
 	most := busyMax
 	if blocks > brick.RunChunks*placement.BlocksPerChunk {
-		if most = longBusyMax; r.h.s.c.HostsActive() {
-			most = 0
-		}
+		most = longBusyMax
 	}
 	r.h.mu.Lock()
 	defer r.h.mu.Unlock()
@@ -193,23 +196,32 @@ func (h *holder) call(from placement.NodeID, m *wire.Message) {
 	}
 }
 
-// read serves a host. This node may have no copy of the disk, and then learns of the host only here.
+// read serves a host, or a job that reads a disk as a host does.
 func (r *request) read() {
-	r.h.s.c.NoteHostRead()
 	if r.op == nil {
 		r.op = &brick.ReadOp{Lineage: make([]placement.Epoch, 1), Done: r.sendRead}
 	}
 	op, m := r.op, uint16(r.marks[0].Mask)
-	op.Family, op.Lineage[0], op.Chunk, op.First = r.key.Family, r.key.Node, r.key.Chunk, bits.TrailingZeros16(m)
-	if op.Count = bits.Len16(m) - op.First; r.enter(op.Count) {
-		if op.Count == placement.BlocksPerChunk { // a command with only one shard in this place has not announced it
-			r.prefetchShards(r.key, 1)
-		}
-		r.b.Read(op)
+	op.Family, op.Lineage[0], op.Chunk, op.First, op.Job = r.key.Family, r.key.Node, r.key.Chunk, bits.TrailingZeros16(m), r.job
+	switch op.Count = bits.Len16(m) - op.First; {
+	case !r.enter(op.Count):
+	case r.job:
+		r.b.Share().EnterWithin(r.h.s.c.Times.Current().Admission/2, r.startRead)
+	default:
+		r.startRead(nil)
 	}
 }
 
+func (r *request) startRead(turn *share.Scheduler) {
+	r.turn = turn
+	if r.op.Count == placement.BlocksPerChunk { // a command with only one shard in this place has not announced it
+		r.prefetchShards(r.key, 1)
+	}
+	r.b.Read(r.op)
+}
+
 func (r *request) sendRead(op *brick.ReadOp) {
+	r.turn.Leave(1)
 	r.send(0, op)
 	op.Bufs.Release()
 	r.leave(op.Count)
@@ -227,7 +239,7 @@ func (r *request) readRun(then func([]brick.ReadOp)) {
 	for i, m := range r.marks {
 		ops[i].Family, ops[i].Lineage, ops[i].Chunk = m.Key.Family, []placement.Epoch{m.Key.Node}, m.Key.Chunk
 	}
-	r.b.ReadRun(ops, func() {
+	r.readInTurn(ops, func() {
 		then(ops)
 		for i := range ops {
 			ops[i].Bufs.Release()

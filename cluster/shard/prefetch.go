@@ -11,9 +11,9 @@ import (
 // Prefetch announces that the data shards of up to brick.RunChunks stripes are about to be read, from the place that
 // holds the chunk of key. The holder then reads adjacent shards with one request, and the Reads find them in its cache.
 // Prefetch is only a hint. A holder that runs petal 0.2 refuses it, and reads each shard separately.
-func (s *Service) Prefetch(link placement.LinkID, key placement.Key, seals []placement.Seal) {
+func (s *Service) Prefetch(link placement.LinkID, key placement.Key, seals []placement.Seal, job bool) {
 	l := s.Link(s.c.State(), link)
-	if l.Shards == nil {
+	if l.job = job; l.Shards == nil {
 		return
 	}
 	i := int(key.Chunk % placement.Chunk(l.K))
@@ -49,18 +49,18 @@ func (r *request) prefetch() {
 // cache holds the place's share of two whole MiB. With less, the cache would often evict those shards before their use.
 func (r *request) prefetchShards(first placement.Key, n int) {
 	l := r.h.s.Link(r.h.s.c.State(), r.link)
-	if n == 1 && !l.onHardDisks() {
+	if n == 1 && !l.OnHardDisks() {
 		return
 	}
-	p := brick.Prefetch{Family: first.Family, Lineage: []placement.Epoch{first.Node}, First: first.Chunk, Count: n, Awaited: true}
-	if l.onHardDisks() {
+	p := brick.Prefetch{Family: first.Family, Lineage: []placement.Epoch{first.Node}, First: first.Chunk, Count: n, Awaited: true, Job: r.job}
+	if l.OnHardDisks() {
 		p.HardDisk, p.AheadAfter = true, 2*brick.RunChunks/l.K
 	}
 	r.b.Prefetch(p)
 }
 
-// onHardDisks reports whether the link has shards, and they belong on drives that seek slowly.
-func (l Link) onHardDisks() bool {
+// OnHardDisks reports whether the link has shards, and they belong on drives that seek slowly.
+func (l Link) OnHardDisks() bool {
 	return l.Shards != nil && l.state.HardDisks(l.state.GMap(l.ID.GMap).Classes.Shards)
 }
 
@@ -68,10 +68,10 @@ func (l Link) onHardDisks() bool {
 const lateOnHardDisks = 4
 
 // lateAfter returns the time after which a host's read asks other holders too. On hard disks a whole shard may wait behind
-// the read-ahead of many other places, and reconstructing it would cost several drives a seek.
+// the read-ahead of many other places, and reconstructing it would cost several drives a seek. The read of a job waits for its turn.
 func (l Link) lateAfter(blocks placement.Mask) time.Duration {
 	after := l.s.c.Times.Current().Renewal
-	if blocks == placement.Full && l.onHardDisks() {
+	if l.job || blocks == placement.Full && l.OnHardDisks() {
 		return lateOnHardDisks * after
 	}
 	return after

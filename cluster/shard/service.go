@@ -32,10 +32,6 @@ type Config struct {
 	Send func(to placement.NodeID, m *wire.Message) bool
 	// Run calls f in a context that may block on the drive, unless the node is shutting down.
 	Run func(f func())
-	// HostsActive is replica.Server.HostsActive.
-	HostsActive func() bool
-	// NoteHostRead is replica.Server.NoteHostRead.
-	NoteHostRead func()
 	// Repair is replica.Server.Repair.
 	Repair func(link placement.LinkID, brick uint32, key placement.Key, bad placement.Mask, done func())
 }

@@ -2,6 +2,7 @@ package shard
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 
 	"petal/cluster/brick"
@@ -86,18 +87,28 @@ func (r *request) write(m *wire.Message, records []*brick.Record) {
 		release(records)
 		return
 	}
-	began := h.write(r.b, r.place, records, func() bool { return r.allowed(m) }, func(err error) {
-		if s := h.s.c.State(); !h.has(s, r.place) || s.FamilyGone(r.key.Family.Disks()) {
+	call := &wire.Message{Kind: m.Kind, Code: m.Code, Ver: m.Ver, VVer: m.VVer} // m is not retained
+	part := func(from, to int, done func(error)) {
+		if !h.write(r.b, r.place, records[from:to], func() bool { return r.allowed(call) }, done) {
+			done(errOutdated)
+		}
+	}
+	then := func(err error) {
+		if s := h.s.c.State(); r.b != nil && (!h.has(s, r.place) || s.FamilyGone(r.key.Family.Disks())) {
 			h.s.Sweep(r.brick)
 		}
 		r.leave(blocks)
 		r.end(err)
-	})
-	if !began {
-		r.reply(wire.NotReady, nil)
-		r.leave(blocks)
+	}
+	if m.Kind == wire.Put && r.b != nil {
+		r.inTurn(len(records), part, then)
+	} else {
+		part(0, len(records), then)
 	}
 }
+
+// errOutdated means that the cluster state does not allow a write.
+var errOutdated = errors.New("shard: the request is outdated")
 
 // write appends records to a place if the function "may" returns true. It releases the records' data in
 // either case.
@@ -186,7 +197,7 @@ func (h *holder) sweep(number uint32, families []placement.Family, after placeme
 func (h *holder) sweepFamily(b *brick.Brick, number uint32, families []placement.Family, after placement.Key) bool {
 	s, f := h.s.c.State(), families[0]
 	family := s.Family(f.Disks())
-	if family == nil {
+	if family == nil || s.MayHaveStrays(family.ID) {
 		return false
 	}
 	placeOf := func(c placement.Chunk) place {

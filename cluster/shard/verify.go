@@ -112,7 +112,7 @@ func (r *request) advance(p *pass, at *progress, chunks int) {
 	for i, k := range keys {
 		ops[i].Family, ops[i].Lineage, ops[i].Chunk = k.Family, []placement.Epoch{k.Node}, k.Chunk
 	}
-	r.b.ReadRun(ops, func() {
+	r.readInTurn(ops, func() {
 		bytes, st := 0, wire.OK
 		for i := range ops {
 			_, failure := ops[i].Bad()

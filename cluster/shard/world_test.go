@@ -96,12 +96,10 @@ func newWorld(t testing.TB) *world {
 		w.addBrick(placement.Brick{Server: self})
 		s := New(Config{
 			Self: self, Incarnation: 1, Pool: w.pool, Clock: &w.clock, Times: times.Default(), Wall: func() time.Time { return time.Unix(1e9, 0).Add(w.now) },
-			State:        func() *meta.State { return state },
-			Brick:        func(n uint32) *brick.Brick { return w.bricks[placement.Brick{Server: self, Number: n}] },
-			Run:          func(f func()) { f() },
-			HostsActive:  func() bool { return false },
-			NoteHostRead: func() {},
-			Repair:       func(_ placement.LinkID, _ uint32, _ placement.Key, _ placement.Mask, done func()) { done() },
+			State:  func() *meta.State { return state },
+			Brick:  func(n uint32) *brick.Brick { return w.bricks[placement.Brick{Server: self, Number: n}] },
+			Run:    func(f func()) { f() },
+			Repair: func(_ placement.LinkID, _ uint32, _ placement.Key, _ placement.Mask, done func()) { done() },
 			Send: func(to placement.NodeID, m *wire.Message) bool {
 				if err := m.Check(); err != nil {
 					panic(err)
@@ -188,7 +186,7 @@ func (w *world) seal(stripes ...*Stripe) *placement.Seals {
 // were correct.
 func (w *world) read(seals *placement.Seals) *placement.Mask {
 	right := new(placement.Mask)
-	w.s.Read(w.ID, placement.Key{Family: w.family, Node: 1, Chunk: 1}, seals, func(got *Blocks, _ bool) {
+	w.s.Read(w.ID, placement.Key{Family: w.family, Node: 1, Chunk: 1}, seals, false, func(got *Blocks, _ bool) {
 		for i := range got.Have.All() {
 			if wire.Sum(got.bytes(i)) == seals.Sum[i] {
 				*right |= 1 << i

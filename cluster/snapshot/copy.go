@@ -21,9 +21,7 @@ import (
 )
 
 const (
-	// chunksInFlight is how many chunks are copied concurrently, for all disks together. After each chunk,
-	// the copier pauses for as long as the chunk took. It therefore slows down when hosts keep the drives
-	// busy.
+	// chunksInFlight is how many chunks are copied concurrently, for all disks together.
 	chunksInFlight = 16
 	// If a whole pass copies less than fewBytes, the next step is to switch the disk to its copy, no matter how
 	// long the pass took.
@@ -65,7 +63,7 @@ type copier struct {
 	run uint64         // the disks.DiskCopy.Run of this attempt; 0 before it has claimed the copy
 	to  *volume.Volume // the new disk; it accepts writes only during that run
 
-	hurries  bool          // the copy runs without pauses, because hosts are waiting for it or are writing faster than it copies
+	hurries  bool          // the copy does not yield, because hosts are waiting for it or are writing faster than it copies
 	deadline time.Duration // not 0 while hosts wait for a switch
 	copied   atomic.Int64  // bytes in the current pass
 
@@ -292,7 +290,11 @@ func (c *copier) open(pass uint32) (*blockCopier, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &blockCopier{m: c.m, from: from, to: c.to, family: snap.Family, gmap: s.Family(snap.Family).GMap, onLoss: c.reportLoss}, nil
+	to := c.to
+	if !c.hurries {
+		from, to = from.ForJob(), to.ForJob()
+	}
+	return &blockCopier{m: c.m, from: from, to: to, family: snap.Family, gmap: s.Family(snap.Family).GMap, onLoss: c.reportLoss}, nil
 }
 
 // list returns the next chunks of a pass.
@@ -339,7 +341,7 @@ func (c *copier) copyUntil(t *job.Task, end time.Duration, blocks *blockCopier, 
 }
 
 // copyChunk copies the listed blocks of a chunk. Unless c.hurries is set, it obeys the node's limit on the
-// rate of copying, and pauses afterwards for as long as the chunk took.
+// rate of copying.
 func (c *copier) copyChunk(t *job.Task, blocks *blockCopier, x replica.MappedChunk) error {
 	runs := runsOf(x, blocks.from.Size())
 	for i := 0; i < len(runs) && !c.hurries; {
@@ -349,17 +351,13 @@ func (c *copier) copyChunk(t *job.Task, blocks *blockCopier, x replica.MappedChu
 			return err
 		}
 	}
-	began := t.Now()
 	for _, r := range runs {
 		c.copied.Add(int64(r.len))
 		if err := c.retry(t, func() error { return blocks.copy(t, &r) }); err != nil {
 			return err
 		}
 	}
-	if c.hurries {
-		return nil
-	}
-	return t.Sleep(t.Now() - began)
+	return nil
 }
 
 // retry repeats a step that fails with a temporary error, as long as the copy belongs to this attempt.

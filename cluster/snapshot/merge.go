@@ -42,13 +42,13 @@ const (
 	catchUpPause = 50 * time.Millisecond
 )
 
-// mergeItems lists the merges that are due (see disks.Merge). They run one at a time. If two nodes run
+// mergeItems lists this node's share of the merges that are due (see disks.Merge). They run one at a time. If two nodes run
 // the same merge for a moment, they write the same data.
 func (m *Manager) mergeItems() (items []job.Item) {
-	s := m.c.State()
+	s, mergers := m.c.State(), m.mergers()
 	for _, f := range s.Families() {
 		merges, name := s.Merges(f), "(deleted)"
-		if len(merges) == 0 {
+		if len(merges) == 0 || mergerOf(fmt.Sprint(uint32(f.ID)), mergers) != m.c.Self {
 			continue
 		}
 		if d := s.AnyDisk(f); d != nil {
@@ -58,6 +58,8 @@ func (m *Manager) mergeItems() (items []job.Item) {
 		until := ""
 		if s.MergesPaused(f) {
 			until = "all copies of the disk are up to date again, or a brick is 80% full"
+		} else if s.MayHaveStrays(f.ID) {
+			until = "the loss of the disk is cleared"
 		}
 		for _, x := range merges {
 			items = append(items, job.Item{
@@ -162,7 +164,7 @@ func (m *Manager) newMerge(t *job.Task, s *meta.State, at *mergePosition) (*merg
 	if err != nil {
 		return nil, err
 	}
-	gmap := s.Family(at.Family).GMap
+	v, gmap := v.ForJob(), s.Family(at.Family).GMap
 	x := &merge{mergePosition: at, task: t, sealed: s.GMap(gmap).Scheme.Seals()}
 	x.blockCopier = blockCopier{m: m, from: v, to: v, family: at.Family, gmap: gmap, onLoss: x.reportLoss}
 	return x, nil
@@ -267,8 +269,11 @@ func (x *merge) soleReader(s *meta.State) *volume.Volume {
 	if d == nil || d.ReadOnly || d.Replica || x.sealed && s.FullHolder(x.AsDisk()) != nil {
 		return nil
 	}
-	v, _ := x.m.c.Volumes.Volume(s, d.ID) // nil if the disk was just deleted
-	return v
+	v, err := x.m.c.Volumes.Volume(s, d.ID)
+	if err != nil { // the disk was just deleted
+		return nil
+	}
+	return v.ForJob()
 }
 
 // lister returns one page of a list of chunks, beginning at the chunk "from". At the end of the list, the
@@ -328,10 +333,10 @@ func (x *merge) sweep(list lister, n int, do func(*job.Task, blockRun) error) er
 }
 
 // moveEntries moves chunks from the child into the epoch without their data, and returns the chunks that the heads have
-// declined to move. After each batch it pauses for as long as the batch took.
+// declined to move.
 func (x *merge) moveEntries(chunks []replica.MappedChunk) (left []replica.MappedChunk, err error) {
 	for batch := range slices.Chunk(chunks, entriesInFlight) {
-		began, moved := x.task.Now(), make([]bool, len(batch))
+		moved := make([]bool, len(batch))
 		err := x.task.Each(len(batch), len(batch), func(t *job.Task, i int) (err error) {
 			moved[i], err = x.moveEntry(t, batch[i].Chunk)
 			return err
@@ -346,9 +351,6 @@ func (x *merge) moveEntries(chunks []replica.MappedChunk) (left []replica.Mapped
 		}
 		if len(left) == 0 && x.skipped == nil {
 			x.task.Recovered()
-		}
-		if err := x.task.Sleep(x.task.Now() - began); err != nil {
-			return nil, err
 		}
 	}
 	return left, nil
@@ -368,13 +370,12 @@ func (x *merge) moveEntry(t *job.Task, c placement.Chunk) (bool, error) {
 	}
 }
 
-// batch calls the function "do" for some runs concurrently, and then pauses for at least as long as that
-// took.
+// batch calls the function "do" for some runs concurrently.
 func (x *merge) batch(runs []blockRun, do func(*job.Task, blockRun) error) error {
 	if x.paused() {
 		return job.ErrInterrupted
 	}
-	began, bytes, skipped := x.task.Now(), 0, make([]error, len(runs))
+	bytes, skipped := 0, make([]error, len(runs))
 	for _, r := range runs {
 		bytes += r.len
 	}
@@ -391,7 +392,7 @@ func (x *merge) batch(runs []blockRun, do func(*job.Task, blockRun) error) error
 	if x.skipped = cmp.Or(append(skipped, x.skipped)...); x.skipped == nil && !x.Stays {
 		x.task.Recovered()
 	}
-	return x.task.Sleep(max(x.task.Now()-began, x.leastRest(bytes)))
+	return x.task.Sleep(x.leastRest(bytes))
 }
 
 // leastRest returns the minimum pause after a merge has copied the given number of bytes. A pause is needed

@@ -13,15 +13,16 @@
 //	gaps.go        job "gap": makes the lost parts of disks writable
 //	cleanup.go     job "cleanup": deletes the snapshots that petal took for its own use
 //
-// All progress is in the cluster state or on the bricks. The first node that is up runs the jobs. If that node
-// fails, the next node continues them. Two nodes may both run a job for a moment; each job explains why that is
-// safe.
+// All progress is in the cluster state or on the bricks. The first node that is up runs the jobs, except that
+// all nodes share the merges. If a node fails, another continues its work. Two nodes may both run a job for a moment;
+// each job explains why that is safe.
 //
 // The code in cut.go and references.go uses callbacks instead of a job.Task, because it also serves requests from outside jobs.
 package snapshot
 
 import (
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -29,6 +30,7 @@ import (
 	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/meta/plans"
 	"petal/cluster/times"
@@ -66,6 +68,8 @@ type Config struct {
 	Checkpoint func(b placement.Brick, done func(JournalMarks, error))
 	// Leads reports whether this node runs the jobs of the whole cluster.
 	Leads func() bool
+	// Workers returns the nodes that hold data and are up, beginning with the one that leads. It returns nil while this node has no lease.
+	Workers func() []*layout.Node
 	// Throttle charges bytes to the node's limit on copying and returns 0, or returns how long to wait before asking
 	// again. It is called only on nodes that hold data.
 	Throttle func(bytes int) time.Duration
@@ -111,7 +115,9 @@ func (m *Manager) Start() {
 	})
 	m.c.Jobs.Add(job.Job{
 		Name: MergeJob, Items: m.mergeItems, Every: lease, Scale: m.c.Times,
-		Pause: lease / 2, MaxPause: 8 * lease, ReportAfter: 8 * lease, Gone: "has ended",
+		Active: func() bool { return slices.Contains(m.mergers(), m.c.Self) },
+		Owns:   func(subject string) bool { return mergerOf(subject, m.mergers()) == m.c.Self },
+		Pause:  lease / 2, MaxPause: 8 * lease, ReportAfter: 8 * lease, Gone: "has ended",
 	})
 	m.c.Jobs.Add(job.Job{
 		Name: CopyJob, Items: m.copyItems, Every: lease, Scale: m.c.Times,

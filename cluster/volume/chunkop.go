@@ -90,7 +90,7 @@ func (v *Volume) newChunkOp(owner opOwner, kind replica.OpKind, s span) *chunkOp
 		p.Done = func(*replica.Op) { p.replicaDone() }
 	}
 	p.v, p.owner, p.span = v, owner, s
-	p.Kind, p.From, p.To = kind, uint32(s.from), uint32(s.to)
+	p.Kind, p.From, p.To, p.Job = kind, uint32(s.from), uint32(s.to), v.job
 	return p
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/replica"
 	"petal/cluster/slab"
 	"petal/cluster/times"
@@ -233,7 +234,7 @@ func (c *Coordinator) sendLocal(p *chunkOp, r *route) {
 		c.attemptEnded(p)
 		return
 	}
-	if !p.writes() && !r.singleCopy() {
+	if !p.writes() && !r.singleCopy() && !p.Job {
 		p.sent = c.clock.Now()
 	}
 	c.track(p)
@@ -279,6 +280,9 @@ func (c *Coordinator) sendRemote(p *chunkOp, r *route, to placement.NodeID) {
 	m.From, m.To = p.From, p.To
 	if m.Code = replica.AheadCode(p.Ahead); p.Again {
 		m.Code |= replica.CodeAgain
+	}
+	if p.Job && c.volumes.now.Load().Supports(change.JobMessages) {
+		m.Flags |= wire.FlagJob
 	}
 	switch p.Kind {
 	case replica.Read:

@@ -44,7 +44,9 @@ func (v *Volume) Read(off uint64, n int, done func(vec [][]byte, loan any, err e
 	op.v, op.off, op.n, op.done = v, off, n, done
 	stream := v.last.continuedBy(st.routes, off, n)
 	op.start(st, stream)
-	v.prefetch(st, off, n, stream)
+	if !v.job { // a job has several reads in flight, and a prefetch would not wait for its turn
+		v.prefetch(st, off, n, stream)
+	}
 	op.partDone()
 }
 

@@ -135,7 +135,7 @@ func (t *copyTable) begin(p *chunkOp) {
 	if s := t.of(p.node); s != nil {
 		s.outstanding.Add(1)
 	}
-	if p.node != p.v.c.self {
+	if p.node != p.v.c.self && !p.Job { // the wait of a job says nothing about the node, and is no reason for a hedge
 		p.sent = p.v.c.clock.Now()
 	}
 }
@@ -153,7 +153,7 @@ func (t *copyTable) end(p *chunkOp, c *Coordinator, ok bool) {
 		s.queue.Store(p.Load.Queue)
 	}
 	if p.sent == 0 {
-		if ok && p.node == c.self {
+		if ok && p.node == c.self && !p.Job {
 			s.addHit()
 		}
 		return

@@ -32,6 +32,12 @@ import (
 // Write-back caching applies only if this node holds the whole disk (see flush.go). All other writes are durable when
 // they are acknowledged, regardless of WriteCache.
 type Volume struct {
+	*volumeCore
+	job bool // see ForJob
+}
+
+// volumeCore is the state that a Volume shares with the results of its method ForJob.
+type volumeCore struct {
 	c         *Coordinator
 	id        meta.ID
 	blockSize int
@@ -63,7 +69,7 @@ type volumeState struct {
 }
 
 func newVolume(c *Coordinator, d *disks.Disk, r *routes) *Volume {
-	v := &Volume{c: c, id: d.ID, blockSize: d.BlockSize}
+	v := &Volume{volumeCore: &volumeCore{c: c, id: d.ID, blockSize: d.BlockSize}}
 	v.commands.init()
 	v.update(d, r)
 	return v
@@ -91,6 +97,9 @@ func (v *Volume) update(d *disks.Disk, r *routes) {
 		v.Flush(func(error) {}) // the next Flush reports a failure
 	}
 }
+
+// ForJob returns the same volume for use by a background job. Its commands wait for their turn at each drive (package share).
+func (v *Volume) ForJob() *Volume { return &Volume{v.volumeCore, true} }
 
 // Size returns the disk's current size in bytes.
 func (v *Volume) Size() uint64 { return v.state.Load().size }

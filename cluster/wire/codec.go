@@ -212,7 +212,7 @@ func (m *Message) appendDetail(b []byte, r *row, sums int) []byte {
 		b = appendStamp(b, m.Committed)
 	}
 	if f&fieldLoad != 0 {
-		b = le.AppendUint64(b, uint64(m.Load.Queue)) // includes four unused bytes
+		b = le.AppendUint32(le.AppendUint32(b, m.Load.Queue), m.Load.Held)
 		b = le.AppendUint64(b, m.Load.Avail)
 	}
 	if f&fieldHead != 0 {

@@ -78,7 +78,8 @@ func (m *Message) detail(b []byte, r *row, payload int) error {
 		m.Committed = placement.Stamp{Ver: d.u64(), Seq: d.u64()}
 	}
 	if d.next(fieldLoad) {
-		m.Load = Load{uint32(d.u64()), d.u64()}
+		both := d.u64()
+		m.Load = Load{Queue: uint32(both), Held: uint32(both >> 32), Avail: d.u64()}
 	}
 	if d.next(fieldHead) {
 		m.Head = placement.NodeID(d.u64())

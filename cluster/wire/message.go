@@ -15,6 +15,7 @@ import (
 // Coordinators).
 type Load struct {
 	Queue uint32 // operations queued at the node's drives
+	Held  uint32 // in a Fetched: the microseconds since the Fetch arrived; 0 before petal 0.4
 	Avail uint64 // free space of the sender's brick
 }
 
@@ -286,6 +287,7 @@ const (
 	FlagErase    Flags = 1 << 6  // Replicate, with FlagZero: remove the blocks from the epoch; since petal 0.3
 	FlagMove     Flags = 1 << 7  // Replicate, with FlagZero: move the blocks from the epoch in VVer to the epoch in Key; since petal 0.3
 	FlagIfLost   Flags = 1 << 12 // Write: replace only blocks that are lost; since petal 0.4
+	FlagJob      Flags = 1 << 13 // an operation, its Replicate, or a Call that reads: for a background job, not for a host; since petal 0.4
 
-	flagsKnown = FlagIfLost | FlagLazy | FlagZero | FlagRecovery | FlagMore | FlagLocal | FlagMerge | FlagErase | FlagMove
+	flagsKnown = FlagJob | FlagIfLost | FlagLazy | FlagZero | FlagRecovery | FlagMore | FlagLocal | FlagMerge | FlagErase | FlagMove
 )

@@ -102,6 +102,9 @@ const (
 	PacedMarks       Feature = 5 // a member that returns gets early marks too, and all tell the head when they can take more
 	Pools            Feature = 5 // the disks of a large cluster are divided among several placements
 	ExactCapacities  Feature = 5 // the state records which capacities of bricks are exact
+	JobMessages      Feature = 5 // a message states that it is for a background job
+	SharedMerges     Feature = 5 // the nodes divide the merges among themselves
+	InferredGaps     Feature = 5 // a disk whose placement a recovery has inferred has a gap
 )
 
 // In reports whether a release has the feature.

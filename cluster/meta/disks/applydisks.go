@@ -149,7 +149,8 @@ func (n Edit) updateDisk(c *metapb.UpdateDisk) error {
 		d.WriteBack = *c.WriteBack
 	}
 	if c.ReadOnly != nil {
-		if d.ReadOnly && !*c.ReadOnly && !c.ClearLoss && d.Gaps.Inferred() { // a discard leaves no record in a first epoch
+		// A discard leaves no record in a first epoch, so its blocks would stay in the gap. A salvage needs a writable disk, though.
+		if d.ReadOnly && !*c.ReadOnly && !c.ClearLoss && d.Gaps.Inferred() && n.Supports(change.InferredGaps) && len(n.NeededBy(d)) == 0 {
 			return change.Refuse(change.ErrInvalid, DiskThing(d.Name), "a recovery has found it, and some of its data may be out of reach",
 				"check the disk from a host; to keep it as it is, add --clear-loss")
 		}

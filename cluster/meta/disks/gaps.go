@@ -53,8 +53,16 @@ func (g *Gap) Inferred() bool { return g != nil && g.Below == 1 }
 // Inferred reports whether any gap is that of an inferred placement.
 func (x *Gaps) Inferred() bool { return x.HasBound(1) }
 
-// MayHaveStrays reports whether bricks may hold the only copy of some of a family's blocks outside its placement. A brick then
-// must not erase the family's part of a link that it leaves or joins. That ends when the found disk is deleted or its loss is cleared.
+// Lost returns x without the gap of an inferred placement.
+func (x *Gaps) Lost() *Gaps {
+	if i := slices.IndexFunc(x.all(), func(g Gap) bool { return g.Inferred() }); i >= 0 {
+		return x.without(x.list[i].Links)
+	}
+	return x
+}
+
+// MayHaveStrays reports whether bricks may hold the only copy of some of a family's blocks outside its placement. Nothing of the
+// family may then be erased because it seems to be misplaced or unused. That ends when the found disk is deleted or made writable, or loses its gap.
 func (s *Catalog) MayHaveStrays(family placement.Family) bool {
 	f := s.families.Get(family)
 	return f != nil && slices.Contains(f.GapBounds, 1) &&

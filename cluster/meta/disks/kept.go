@@ -23,7 +23,7 @@ func (s *Catalog) Needed() []layout.KeptCopy {
 	}
 	gaps := map[placement.LinkID]bool{}
 	note := func(f placement.Family, x *Gaps) {
-		if x == nil {
+		if x = x.Lost(); x == nil {
 			return
 		}
 		gmap := s.families.Get(f).GMap
@@ -55,7 +55,7 @@ func (s *Catalog) NeededBy(d *Disk) []layout.KeptCopy {
 		last := s.Scrubbed(k.Link)
 		damaged := last.Lost > 0 && (len(last.Findings) == layout.MaxFindings ||
 			slices.ContainsFunc(last.Findings, func(f layout.Finding) bool { return f.Family == d.Family }))
-		return d.Gaps.In(k.Link.Position) == nil && !damaged && !slices.Contains(s.MarkedFamilies(k.Link), uint32(d.Family))
+		return d.Gaps.Lost().In(k.Link.Position) == nil && !damaged && !slices.Contains(s.MarkedFamilies(k.Link), uint32(d.Family))
 	})
 }
 

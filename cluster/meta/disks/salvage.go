@@ -195,7 +195,7 @@ func (n Edit) adopt(f *Family, epochs []placement.Epoch, certain bool, r *Eviden
 	for base, i := d.Name, 2; n.Disk(d.Name) != nil; i++ {
 		d.Name = fmt.Sprintf("%s-%d", base, i)
 	}
-	if d.Loss = n.lossEverywhere(family); !certain && n.Supports(change.ExactLoss) {
+	if d.Loss = n.lossEverywhere(family); !certain {
 		f = f.clone()
 		f.GapBounds, d.Gaps = []placement.Epoch{1}, &Gaps{[]Gap{{linksWithin(n.GMap(f.GMap), family, d.Size, d.Lost), 1, d.Size}}}
 		n.setFamily(f)

@@ -1,0 +1,285 @@
+package cluster
+
+import (
+	"math/rand/v2"
+	"runtime/debug"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/volume"
+	"petal/cluster/volume/volumetest"
+	"petal/placement"
+	"petal/tools/testenv"
+)
+
+// TestJobsBesideHosts measures both sides of the drives' schedulers in virtual time: the rate of each job beside several loads, and
+// what the hosts get in the same run. docs/drives.md has the figures.
+func TestJobsBesideHosts(t *testing.T) {
+	testenv.Long(t)
+	testenv.NoRace(t) // its drives hold gigabytes in memory
+	defer debug.SetGCPercent(debug.SetGCPercent(20))
+	for _, journal := range []journalDrive{onHardDisk, onSharedSSD} {
+		for _, j := range sharedJobs {
+			t.Run(j.name+", journal on "+string(journal), func(t *testing.T) {
+				virtual(t, func(t *testing.T) { newShareRig(t, journal, "hdd").compare(j) })
+			})
+		}
+	}
+	for _, j := range sharedJobs[:3] {
+		t.Run(j.name+" on SSDs", func(t *testing.T) { virtual(t, func(t *testing.T) { newShareRig(t, onOwnSSD, "ssd").compare(j) }) })
+	}
+}
+
+// sharedJob is a job whose rate is measured. The function begin starts it, and returns a count of its progress, and the final value of that.
+type sharedJob struct {
+	name  string
+	begin func(*shareRig) (progress func() uint64, total uint64)
+	// The percentages of its idle rate that it must keep beside a light load, beside saturating hosts, and beside a load on other
+	// drives. The targets for the first and the last are 60 and 90. A lower value only guards against a regression.
+	light, saturated, elsewhere float64
+	// By how much it may raise the 99th percentile of the light load on a hard disk. The target is 100 ms.
+	growth time.Duration
+}
+
+var sharedJobs = []sharedJob{
+	{"rebuild", (*shareRig).beginRebuild, 60, 25, 90, 100 * time.Millisecond},
+	{"scrub", (*shareRig).beginScrub, 60, 15, 90, 100 * time.Millisecond},
+	{"backup", (*shareRig).beginBackup, 50, 5, 90, 100 * time.Millisecond},
+	{"copy", (*shareRig).beginCopy, 45, 7, 65, 100 * time.Millisecond},      // its idle rate varies by a quarter
+	{"sealing", (*shareRig).beginSealing, 40, 8, 0, 130 * time.Millisecond}, // it reads from the other drives
+}
+
+// shareRig is a cluster with the disk "data", on which the jobs work. Hosts read from a disk on the same drives, or from one on the others.
+type shareRig struct {
+	*figures
+	class       placement.Class
+	data        *volume.Volume
+	same, other *volume.Volume
+}
+
+func newShareRig(t *testing.T, journal journalDrive, class placement.Class) *shareRig {
+	x := &shareRig{figures: &figures{newMixedCluster(t, journal)}, class: class}
+	other := map[placement.Class]placement.Class{"hdd": "ssd", "ssd": "hdd"}[class]
+	x.same = x.fill(x.create("same", "stripe", hostBytes, placement.OneClass(class)))
+	x.other = x.fill(x.create("other", "stripe", hostBytes/4, placement.OneClass(other)))
+	return x
+}
+
+const (
+	hostBytes = 256 << 20
+	jobBytes  = 512 << 20
+	jobChunks = jobBytes / placement.ChunkSize
+)
+
+// fill writes all of a disk, in no time.
+func (x *shareRig) fill(v *volume.Volume) *volume.Volume {
+	x.off.Store(true)
+	defer x.off.Store(false)
+	hostLoad{write: true, bytes: 1 << 20, depth: 1, span: int(v.Size())}.once(x.t, v)
+	x.rest()
+	return v
+}
+
+func (x *shareRig) needMirror() {
+	if x.data == nil {
+		x.data = x.fill(x.create("data", "mirror", jobBytes, placement.OneClass(x.class)))
+	}
+}
+
+// written returns a count of the whole chunks that the given nodes have written to their bricks of the rig's class since the call.
+func (x *shareRig) written(nodes ...*memMachine) func() uint64 {
+	count := func() (n uint64) {
+		for _, s := range nodes {
+			n += s.brickAt(map[placement.Class]uint32{"ssd": 1, "hdd": hddNumber}[x.class]).Stats().ExtentWrites
+		}
+		return n
+	}
+	before := count()
+	return func() uint64 { return count() - before }
+}
+
+// beginRebuild lets a node return that has missed all of the disk. Unlike an empty drive, its drive serves hosts meanwhile.
+func (x *shareRig) beginRebuild() (func() uint64, uint64) {
+	const last = mixedNodes - 1
+	x.needMirror()
+	x.kill(last)
+	x.fill(x.data)
+	x.start(last)
+	return x.written(x.nodes[last]), 2 * jobChunks / mixedNodes
+}
+
+func (x *shareRig) beginScrub() (func() uint64, uint64) {
+	x.needMirror()
+	count := func() (n uint64) {
+		for _, s := range x.nodes {
+			n += s.Upkeep().Scrubbed
+		}
+		return n
+	}
+	before := count()
+	x.propose(&metapb.SetScrub{Now: true, Rate: new(int64(1 << 34))})
+	return func() uint64 { return count() - before }, 2*jobBytes + hostBytes
+}
+
+// beginBackup reads the disk as a stream does.
+func (x *shareRig) beginBackup() (func() uint64, uint64) {
+	x.needMirror()
+	var started atomic.Uint64
+	go hostLoad{bytes: 1 << 20, depth: 4, span: jobBytes}.run(x.t, x.data.ForJob(), func(n int) bool { started.Store(uint64(n)); return n < jobBytes>>20 })
+	return started.Load, jobBytes >> 20
+}
+
+func (x *shareRig) beginCopy() (func() uint64, uint64) {
+	const size = jobBytes / 8
+	if x.data == nil {
+		x.data = x.fill(x.create("data", "mirror", size, placement.OneClass(x.class)))
+	}
+	if x.nodes[0].State().Disk("copy") != nil {
+		eventually(x.t, x.nodes[0].Node, func(s *meta.State) bool { return s.Disk("copy").Copy == nil })
+		x.must(x.nodes[0].DeleteDisk(x.t.Context(), "copy", false, true))
+		x.rest()
+	}
+	progress := x.written(x.nodes...)
+	_, err := x.nodes[0].CreateDisk(x.t.Context(), DiskSpec{Name: "copy", FromDisk: "data", Copy: true})
+	x.must(err)
+	return progress, 2 * size / placement.ChunkSize
+}
+
+func (x *shareRig) beginSealing() (func() uint64, uint64) {
+	if x.data == nil {
+		x.data = x.create("data", "parity:2+1", jobBytes, placement.Classes{Copies: "ssd", Shards: x.class})
+	}
+	x.fill(x.data)
+	progress := x.written(x.nodes...)
+	x.propose(&metapb.Freeze{Family: uint32(x.nodes[0].State().Disk("data").Family)})
+	return progress, jobChunks * 3 / 2
+}
+
+// hostReads are random reads of 4 KiB, either at a fixed rate or at a fixed depth.
+type hostReads struct {
+	v         *volume.Volume
+	perSecond int
+	depth     int
+}
+
+// start4k starts the reads. The function stop ends them, and returns the sorted latencies of those that began in a span of time.
+func (x *shareRig) start4k(l hostReads) (stop func(from, to time.Time) []time.Duration) {
+	type sample struct {
+		began time.Time
+		took  time.Duration
+	}
+	var mu sync.Mutex
+	var all []sample
+	var stopped atomic.Bool
+	var wg sync.WaitGroup
+	rng := rand.New(rand.NewPCG(1, 2))
+	read := func() {
+		mu.Lock()
+		off, began := uint64(rng.IntN(int(l.v.Size()/placement.BlockSize)))*placement.BlockSize, time.Now()
+		mu.Unlock()
+		if err := (<-volumetest.Read(l.v, off, placement.BlockSize)).Err; err != nil && !stopped.Swap(true) {
+			x.t.Error(err)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		all = append(all, sample{began, time.Since(began)})
+	}
+	for range l.depth {
+		wg.Go(func() {
+			for !stopped.Load() {
+				read()
+			}
+		})
+	}
+	wg.Go(func() {
+		for l.perSecond > 0 && !stopped.Load() {
+			wg.Go(read)
+			<-time.After(time.Second / time.Duration(l.perSecond))
+		}
+	})
+	return func(from, to time.Time) (took []time.Duration) {
+		stopped.Store(true)
+		wg.Wait()
+		for _, s := range all {
+			if !s.began.Before(from) && s.began.Before(to) {
+				took = append(took, s.took)
+			}
+		}
+		slices.Sort(took)
+		return took
+	}
+}
+
+// outcome is what both sides got in one run.
+type outcome struct {
+	span time.Duration   // the time that the job took from 30 to 90 % of its work
+	took []time.Duration // the reads in that time
+}
+
+func (o outcome) iops() float64 { return float64(len(o.took)) / o.span.Seconds() }
+
+func (x *shareRig) beside(j sharedJob, l hostReads) outcome {
+	progress, total := j.begin(x)
+	reach := func(percent uint64) time.Time {
+		for began := time.Now(); progress()*100 < total*percent; <-time.After(5 * time.Millisecond) {
+			if time.Since(began) > time.Minute {
+				x.t.Fatalf("the job has stopped at %d of %d", progress(), total)
+			}
+		}
+		return time.Now()
+	}
+	reach(1)
+	stop := x.start4k(l)
+	from := reach(30)
+	to := reach(90)
+	o := outcome{to.Sub(from), stop(from, to)}
+	for last := uint64(0); last != progress(); <-time.After(3 * time.Second) { // until the job has ended
+		last = progress()
+	}
+	x.whole(0)
+	x.rest()
+	return o
+}
+
+func (x *shareRig) alone(l hostReads, span time.Duration) outcome {
+	stop, from := x.start4k(l), time.Now()
+	<-time.After(span)
+	defer x.rest()
+	return outcome{span, stop(from, time.Now())}
+}
+
+// compare runs a job alone, and beside each load.
+func (x *shareRig) compare(j sharedJob) {
+	// A read takes 8 ms on a hard disk and 0.1 ms on an SSD, so the light loads keep each drive busy for a tenth of the time.
+	light, heavy, elsewhere := hostReads{v: x.same, perSecond: 50}, hostReads{v: x.same, depth: 32}, hostReads{v: x.other, perSecond: 200}
+	growth, span := j.growth, 5*time.Second
+	if x.class == "ssd" {
+		light.perSecond, growth, span = 4000, 5*time.Millisecond, 100*time.Millisecond
+	}
+	idle := x.beside(j, hostReads{}).span
+	x.t.Logf("alone: %v", idle)
+	check := func(what string, got, least float64) {
+		x.t.Helper()
+		if x.t.Logf("%-50s %3.0f %%", what, 100*got); 100*got < least {
+			x.t.Errorf("%s: %.0f %%, want at least %.0f", what, 100*got, least)
+		}
+	}
+	rate := func(o outcome) float64 { return idle.Seconds() / o.span.Seconds() }
+
+	before, o := x.alone(light, span), x.beside(j, light)
+	check("the job's rate beside a light load", rate(o), j.light)
+	if x.t.Logf("the 99th percentile of that load grows from %v to %v", p99(before.took), p99(o.took)); p99(o.took) > p99(before.took)+growth {
+		x.t.Errorf("the 99th percentile grows by more than %v", growth)
+	}
+	before, o = x.alone(heavy, span), x.beside(j, heavy)
+	check("the job's rate beside saturating hosts", rate(o), j.saturated)
+	check("the rate of these hosts", o.iops()/before.iops(), 60)
+	if j.elsewhere > 0 {
+		check("the job's rate beside a load on other drives", rate(x.beside(j, elsewhere)), j.elsewhere)
+	}
+}
