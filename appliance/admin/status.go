@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"math"
 	"os"
 	"slices"
 
@@ -227,7 +228,7 @@ func (a status) ownJobs() []api.Job {
 func describeJob(node string, s job.Status) api.Job {
 	j := api.Job{Name: s.Name, Node: node, State: string(s.State)}
 	if len(s.Items) > 0 {
-		j.Done, j.Total = s.Done, s.Total
+		j.Done, j.Total, j.Seconds = s.Done, s.Total, math.Ceil(s.Left.Seconds())
 	}
 	if !s.LastSuccess.IsZero() {
 		j.LastSuccess = &s.LastSuccess
@@ -242,7 +243,7 @@ func describeJob(node string, s job.Status) api.Job {
 			}
 			x := api.JobItem{Subject: it.Subject, Name: api.Excerpt(it.Name, maxJobText), State: string(state), Hint: api.Excerpt(it.Hint, maxJobText)}
 			if it.Total > 0 {
-				x.Percent = int(100 * it.Done / it.Total)
+				x.Percent, x.Seconds = int(100*it.Done/it.Total), math.Ceil(it.Left.Seconds())
 			}
 			if it.Err != nil {
 				x.Error = api.Excerpt(it.Err.Error(), maxJobText)

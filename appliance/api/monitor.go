@@ -86,12 +86,13 @@ type Jobs struct {
 
 // Job is one kind of background work on one node. Its history begins when the node starts.
 type Job struct {
-	Name  string    `json:"name"`
-	Node  string    `json:"node"`
-	State string    `json:"state" enum:"failing,waiting-for-space,running,paused,waiting" doc:"the first state in this list that applies to any item of the job"`
-	Done  uint64    `json:"done" doc:"items completed since the job last had no work"`
-	Total uint64    `json:"total" doc:"completed plus remaining items; 0 if the job has no work"`
-	Items []JobItem `json:"items,omitempty" doc:"at most 8 of the items that are failing or running, the failing ones first"`
+	Name    string    `json:"name"`
+	Node    string    `json:"node"`
+	State   string    `json:"state" enum:"failing,waiting-for-space,running,paused,waiting" doc:"the first state in this list that applies to any item of the job"`
+	Done    uint64    `json:"done" doc:"items completed since the job last had no work"`
+	Total   uint64    `json:"total" doc:"completed plus remaining items; 0 if the job has no work"`
+	Seconds float64   `json:"seconds,omitempty" doc:"expected time until the remaining items are done, at the rate so far; absent if it is unknown"`
+	Items   []JobItem `json:"items,omitempty" doc:"at most 8 of the items that are failing or running, the failing ones first"`
 
 	LastSuccess *time.Time `json:"last_success,omitempty"`
 	LastFailure *time.Time `json:"last_failure,omitempty"`
@@ -100,12 +101,13 @@ type Job struct {
 
 // JobItem is one thing that a job works on, such as the copy of a disk.
 type JobItem struct {
-	Subject string `json:"subject,omitempty" doc:"identifies what the item works on, also after a rename"`
-	Name    string `json:"name"`
-	State   string `json:"state" enum:"failing,waiting-for-space,running,paused"`
-	Percent int    `json:"percent,omitempty" doc:"progress of the latest attempt; absent if it is 0 or unknown"`
-	Error   string `json:"error,omitempty"`
-	Hint    string `json:"hint,omitempty"`
+	Subject string  `json:"subject,omitempty" doc:"identifies what the item works on, also after a rename"`
+	Name    string  `json:"name"`
+	State   string  `json:"state" enum:"failing,waiting-for-space,running,paused"`
+	Percent int     `json:"percent,omitempty" doc:"progress of the latest attempt; absent if it is 0 or unknown"`
+	Seconds float64 `json:"seconds,omitempty" doc:"expected time until the attempt ends, at its rate so far; absent if it is unknown"`
+	Error   string  `json:"error,omitempty"`
+	Hint    string  `json:"hint,omitempty"`
 }
 
 // JobService reports background work.

@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"io"
+	"time"
 
 	"petal/appliance/api"
 	"petal/cluster/phrase"
@@ -15,13 +16,21 @@ The last error stays in the list after a later success, until the node restarts.
 	flags: nodeFlags(), run: listing((*api.Client).Jobs, showJobs),
 })
 
+// timeLeft returns a phrase to append to a progress, or "" if the time is unknown.
+func timeLeft(seconds float64) string {
+	if seconds == 0 {
+		return ""
+	}
+	return ", about " + phrase.Duration(time.Duration(seconds)*time.Second) + " left"
+}
+
 func showJobs(w io.Writer, list api.Jobs) {
 	var rows [][]string
 	var notes []string
 	for _, j := range list.Jobs {
 		progress, success, failure := "-", "-", "-"
 		if j.Total > 0 {
-			progress = fmt.Sprintf("%d of %d", j.Done, j.Total)
+			progress = fmt.Sprintf("%d of %d%s", j.Done, j.Total, timeLeft(j.Seconds))
 		}
 		if j.LastSuccess != nil {
 			success = ago(*j.LastSuccess) + " ago"
@@ -33,7 +42,7 @@ func showJobs(w io.Writer, list api.Jobs) {
 		for _, it := range j.Items {
 			note := fmt.Sprintf("%s: %s is %s", j.Node, it.Name, it.State)
 			if it.Percent > 0 {
-				note += fmt.Sprintf(" (%d %%)", it.Percent)
+				note += fmt.Sprintf(" (%d %%%s)", it.Percent, timeLeft(it.Seconds))
 			}
 			if it.Error != "" {
 				note += ": " + it.Error

@@ -119,6 +119,8 @@ func scrubJob(s api.Scrub) job {
 	return j
 }
 
+func timeLeft(seconds float64) string { return textIf(seconds > 0, ", about "+span(seconds)+" left") }
+
 var jobTable = table[api.Job]{
 	name: "jobs",
 	key:  func(j api.Job) string { return j.Name + " of " + j.Node },
@@ -127,9 +129,9 @@ var jobTable = table[api.Job]{
 		textColumn("Node", func(j api.Job) string { return j.Node }).linked("node").styled("word"),
 		stateColumn("State", func(j api.Job) string { return j.State }),
 		piecesColumn("Progress", func(j api.Job) []piece {
-			out := plain(textIf(j.Total > 0, fmt.Sprintf("%d of %d", j.Done, j.Total)))
+			out := plain(textIf(j.Total > 0, fmt.Sprintf("%d of %d%s", j.Done, j.Total, timeLeft(j.Seconds))))
 			for _, item := range j.Items {
-				share := textIf(item.Percent > 0, fmt.Sprintf(" (%d\u00a0%%)", item.Percent))
+				share := textIf(item.Percent > 0, fmt.Sprintf(" (%d\u00a0%%%s)", item.Percent, timeLeft(item.Seconds)))
 				out = append(out, hint(item.Name+" is "+item.State+share), trouble(item.Error), hint(item.Hint))
 			}
 			return out

@@ -368,3 +368,46 @@ func TestBriefAbsence(t *testing.T) {
 	w.pass(7 * time.Second)
 	w.reported("1/x has no work left")
 }
+
+// TestTimeLeft checks the expected end of a resumed attempt, and that of a job with many items.
+func TestTimeLeft(t *testing.T) {
+	w, finished := newWorld(t), 0
+	r, _ := w.start("1", Job{Items: func() (items []Item) {
+		for i := finished; i < 10; i++ {
+			items = append(items, Item{Key: i, Lane: 1, Run: func(t *Task) (err error) {
+				for done := uint64(80); done < 100 && err == nil; done++ {
+					t.Progress(done, 100)
+					err = t.Sleep(time.Second)
+				}
+				finished++
+				return err
+			}})
+		}
+		return items
+	}})
+	if w.pass(2 * time.Second); r.Status()[0].Left != 0 || r.Status()[0].Items[0].Left != 0 {
+		t.Errorf("there is an estimate after 2 s: %+v", r.Status()[0])
+	}
+	w.pass(86 * time.Second)
+	if s := r.Status()[0]; s.Left != 132*time.Second || s.Items[0].Left != 12*time.Second {
+		t.Errorf("the job has %v left, and its item %v", s.Left, s.Items[0].Left)
+	}
+}
+
+// TestOwnedSubjects checks that a node leaves the reports about the subjects of other nodes alone.
+func TestOwnedSubjects(t *testing.T) {
+	w, owner := newWorld(t), "1"
+	for _, node := range []string{"1", "2"} {
+		w.start(node, Job{Active: func() bool { return true }, Owns: func(string) bool { return node == owner }, Items: func() []Item {
+			if node != owner {
+				return nil
+			}
+			return []Item{{Subject: "a", Run: func(*Task) error { return map[string]error{"1": io.EOF}[node] }}}
+		}})
+	}
+	w.pass(time.Minute)
+	w.reported("a fails: EOF; ")
+	owner = "2"
+	w.pass(time.Minute)
+	w.reported("a works again")
+}

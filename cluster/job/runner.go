@@ -50,7 +50,8 @@ type entry struct {
 	removed     bool
 	active      bool // this node runs the job
 	items       []*item
-	finished    uint64 // successful attempts since the job last had no work
+	finished    uint64        // successful attempts since the job last had no work
+	busySince   time.Duration // when the job last had no work
 	lastSuccess time.Time
 	lastFailure time.Time
 	lastError   error
@@ -72,6 +73,8 @@ type item struct {
 	queued      bool
 	cancel      context.CancelFunc // not nil while an attempt is running
 	done, total uint64             // progress of the attempt
+	first       uint64             // the first progress that it has reported, which a resumed attempt did not make itself
+	firstAt     time.Duration
 	notBefore   time.Duration
 	listedAt    time.Duration // when the job last listed it
 
@@ -188,7 +191,7 @@ func (r *Runner) runs(e *entry) bool {
 // update replaces the items of a job with those that it has listed. The caller holds mu.
 func (r *Runner) update(e *entry, listed []Item) {
 	if !slices.ContainsFunc(e.items, (*item).pending) {
-		e.finished = 0
+		e.finished, e.busySince = 0, r.c.Clock.Now()
 	}
 	unlisted := make(map[identity]*item, len(e.items))
 	for _, it := range e.items {

@@ -32,7 +32,8 @@ type Status struct {
 	State  State
 	// Done counts the items that have succeeded since the job last had no work. Total is Done plus the length of Items.
 	Done, Total uint64
-	Items       []ItemStatus // the items that have work
+	Left        time.Duration // until those items are done, at the rate so far; 0 if that is unknown
+	Items       []ItemStatus  // the items that have work
 
 	LastSuccess, LastFailure time.Time // zero if there has been none since the node started
 	LastError                error     // of LastFailure
@@ -42,7 +43,8 @@ type Status struct {
 type ItemStatus struct {
 	Subject, Name string
 	State         State
-	Done, Total   uint64 // see Task.Progress; Total is 0 if the progress is unknown
+	Done, Total   uint64        // see Task.Progress; Total is 0 if the progress is unknown
+	Left          time.Duration // until the running attempt ends, at its rate so far; 0 if that is unknown
 
 	// These are set in the states Failing and WaitingForSpace. Hint is also set in the state Paused.
 	Err          error
@@ -64,6 +66,9 @@ func (r *Runner) Status() []Status {
 				continue
 			}
 			x := ItemStatus{Subject: it.Subject, Name: it.Name, State: it.state(), Done: it.done, Total: it.total}
+			if x.State == Running && it.done > it.first && it.total > 0 {
+				x.Left = timeLeft(now-it.firstAt, it.done-it.first, it.total-min(it.done, it.total))
+			}
 			if it.err != nil {
 				x.Err, x.Hint, x.FailingSince = it.err, phrase.HintOf(it.err), wall.Add(it.failingSince-now)
 			} else if x.State == Paused {
@@ -75,9 +80,26 @@ func (r *Runner) Status() []Status {
 			s.Items = append(s.Items, x)
 		}
 		s.Total = s.Done + uint64(len(s.Items))
+		if s.State == Running && s.Done >= leastItems {
+			s.Left = timeLeft(now-e.busySince, s.Done, uint64(len(s.Items)))
+		}
 		all = append(all, s)
 	}
 	return all
+}
+
+// An estimate needs this much experience.
+const (
+	leastTime  = 5 * time.Second
+	leastItems = 3
+)
+
+// timeLeft extrapolates from the time that some work has taken. The result is 0 if that time is too short, and at most a year.
+func timeLeft(took time.Duration, done, left uint64) time.Duration {
+	if took < leastTime {
+		return 0
+	}
+	return time.Duration(min(float64(took)*float64(left)/float64(done), float64(365*24*time.Hour)))
 }
 
 func (it *item) state() State {

@@ -209,10 +209,13 @@ func (t *Task) CheckSpace() error {
 	return t.listed.Space()
 }
 
-// Progress records how far the attempt is, in a unit of the job's choice.
+// Progress records how far the attempt is, in a unit of the job's choice. The runner derives the expected end from it.
 func (t *Task) Progress(done, total uint64) {
 	t.r.mu.Lock()
 	defer t.r.mu.Unlock()
+	if it := t.item; it.total != total || done < it.first {
+		it.first, it.firstAt = done, t.r.c.Clock.Now()
+	}
 	t.item.done, t.item.total = done, total
 }
 
