@@ -314,9 +314,11 @@ func (n *staleBatch) add(p *chunkPlan) error {
 	return nil
 }
 
-// addMissing keeps the list of missing blocks consistent with the chunk's entry.
+// addMissing keeps the list of missing blocks consistent with the chunk's entry. It does not assume that they were consistent before,
+// because a Discard erases the whole list, but may spare the entries of some families.
 func (n *staleBatch) addMissing(p *chunkPlan) error {
-	if p.before.Missing == p.after.Missing {
+	marked := slices.ContainsFunc(p.records, func(r *pendingRecord) bool { return r.typ == typeMissing })
+	if p.before.Missing == p.after.Missing && !marked {
 		return nil
 	}
 	var l *bucketProgress
@@ -328,8 +330,20 @@ func (n *staleBatch) addMissing(p *chunkPlan) error {
 	if n.missing == nil {
 		n.missing = map[LinkID]int64{}
 	}
-	n.missing[l.link] += int64(blocks(p.after.Missing) - blocks(p.before.Missing))
 	k := appendChunkSuffix(missingPrefix(l.link, l.bucket), p.key)
+	if p.before.Missing != 0 {
+		old, c, err := n.b.pmap.DB.Get(k)
+		if err == nil {
+			var listed placement.Mask
+			_, listed, _, err = parseStale(k[len(k)-chunkSuffixSize:], old)
+			n.missing[l.link] -= int64(blocks(listed))
+			c.Close()
+		}
+		if err != nil && !errors.Is(err, pebble.ErrNotFound) {
+			return err
+		}
+	}
+	n.missing[l.link] += int64(blocks(p.after.Missing))
 	if p.after.Missing == 0 {
 		return n.batch.Delete(k, nil)
 	}

@@ -131,71 +131,18 @@ func (s *Server) discardData(id placement.LinkID, st *store) {
 		st.history.drop(id.GMap, buckets)
 	}
 	st.updateLinkVersion(id, func(m *brick.LinkVersion) { *m = brick.LinkVersion{} }, func(error) {})
-	done := func(err error) {
+	families := s.familiesOf(id)
+	if state := s.view.Load().state; state != nil {
+		families = slices.DeleteFunc(families, state.MayHaveStrays)
+	}
+	st.Discard(id, buckets, families, func(err error) {
 		if err != nil && st.Failed() == nil { // the next member relies on an empty link
 			s.c.Log.Warn("cannot discard this node's copy of some data; trying again", "link", id, "error", err)
 			s.c.Clock.AfterFunc(s.c.Times.Current().Complain, func() { s.discardData(id, st) })
 			return
 		}
 		s.c.Clock.AfterFunc(0, func() { s.discarded(id, st) })
-	}
-	var erased, spared []placement.Family
-	for _, f := range s.familiesOf(id) {
-		if state := s.view.Load().state; state != nil && state.MayHaveStrays(f) {
-			spared = append(spared, f)
-		} else {
-			erased = append(erased, f)
-		}
-	}
-	st.forgetMissing(id, spared, brick.Mark{}, func(err error) {
-		if err != nil {
-			done(err)
-			return
-		}
-		st.Discard(id, buckets, erased, done)
 	})
-}
-
-// forgetMissing turns the missing blocks of some families in a link into absent ones, from a mark on. It precedes a discard that spares these
-// families. That discard erases the link's list of missing blocks, and blocks that stayed missing would never enter it again.
-// The function "then" may wait for the drive.
-func (st *store) forgetMissing(id placement.LinkID, families []placement.Family, from brick.Mark, then func(error)) {
-	if len(families) == 0 {
-		then(nil)
-		return
-	}
-	marks, err := st.Missing(id, from, make([]brick.Mark, 0, backfillBatch))
-	if err != nil || len(marks) == 0 {
-		then(err)
-		return
-	}
-	var left atomic.Int64
-	var failure atomic.Pointer[error]
-	left.Store(1)
-	one := func(_ *brick.Record, err error) {
-		if err != nil {
-			failure.Store(&err)
-		}
-		if left.Add(-1) > 0 {
-			return
-		}
-		st.s.c.Clock.AfterFunc(0, func() {
-			if err := failure.Load(); err != nil {
-				then(*err)
-			} else if !st.s.closed.Load() {
-				st.forgetMissing(id, families, marks[len(marks)-1], then)
-			}
-		})
-	}
-	for _, m := range marks {
-		if slices.Contains(families, m.Key.Family) {
-			left.Add(1)
-			if err := st.AppendFill(&brick.Record{Kind: brick.Absent, Key: m.Key, Mask: m.Mask, Link: id, Bucket: m.Bucket, Done: one}); err != nil {
-				one(nil, err)
-			}
-		}
-	}
-	one(nil, nil)
 }
 
 // discarded completes discardLink, and creates a new member if the link is still assigned to the brick.

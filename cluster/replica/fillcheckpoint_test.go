@@ -82,10 +82,9 @@ func TestSparedFamilyIsListedAgain(t *testing.T) {
 	}
 	mark := func(done func(error)) { st.AddMissing(id, m.Bucket, []brick.Mark{m}, placement.Stamp{}, done) }
 	await(mark)
-	await(func(done func(error)) { st.forgetMissing(id, []placement.Family{77}, brick.Mark{}, done) })
 	await(func(done func(error)) { st.Discard(id, func(placement.Bucket) bool { return true }, nil, done) })
 	await(mark)
-	if found, err := st.Missing(id, brick.Mark{}, make([]brick.Mark, 0, 2)); len(found) != 1 || err != nil {
-		t.Errorf("the missing chunks are %v, error %v", found, err)
+	if found, err := st.Missing(id, brick.Mark{}, make([]brick.Mark, 0, 2)); len(found) != 1 || err != nil || st.MissingCount(id) != placement.BlocksPerChunk {
+		t.Errorf("%d blocks are missing, in the chunks %v; error %v", st.MissingCount(id), found, err)
 	}
 }
