@@ -98,3 +98,18 @@ func TestDropLeavesNoGapInBucket(t *testing.T) {
 		}
 	}
 }
+
+// TestDropDuringRelocation destages the drop of a family while the copy of one of its committed records is not durable yet.
+func TestDropDuringRelocation(t *testing.T) {
+	g := startMember(t, 1)
+	o := g.put(t, placement.Key{Family: 1, Node: 1}, placement.Full, placement.Stamp{Ver: 1, Seq: 1}, false)
+	g.b.DropFamily(1, func(error) {})
+	g.runSteps()
+	g.b.relocateOne(o.r.p)
+	g.b.Commit(o.r)
+	for g.b.StepDestage(0) || g.b.Step() {
+	}
+	if f, err := g.b.Families(nil); err != nil || len(f) > 0 || g.b.order.applied.Load() != uint64(g.b.journal.Next()-1) {
+		t.Errorf("the brick has the families %v, error %v, and has applied its journal up to %d", f, err, g.b.order.applied.Load())
+	}
+}

@@ -203,6 +203,9 @@ func (s *pendingShard) dropFamily(b *Brick, f placement.Family) (gone []*pending
 	slices.SortFunc(keys, placement.CompareKeys)
 	for _, k := range keys {
 		c := s.chunks[k]
+		if c.isRelocating() { // the chunk is destaged normally when the copy is durable, and leaves no data
+			continue
+		}
 		for p := c.newest; p != nil; p = p.older {
 			b.pending.uncountZero(p)
 			b.pending.dropBuffer(p)

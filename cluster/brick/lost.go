@@ -85,6 +85,20 @@ func (b *Brick) undoBehindTorn(log []loggedRecord, torn []*loggedRecord, x *limi
 	return torn
 }
 
+// bridgeDestaged is called if the journal has corrupt records, but the map has the effects of all of them. Their stamps may be
+// lost all the same, because the map stores them only at a flush. A record in doubt would then seem to follow a gap, and be undone.
+// The predecessor of a bucket's first record in doubt is therefore taken as committed.
+func (b *Brick) bridgeDestaged(prepared []*Record) {
+	seen := map[bucketID]bool{}
+	for _, r := range prepared {
+		id, before := bucketID{r.Link, r.Bucket}, placement.Stamp{Ver: r.Ver, Seq: r.Seq - 1}
+		if l := b.progress.get(r.Link, r.Bucket); !seen[id] && r.Seq > 1 && l.Committed.Before(before) {
+			b.order.setSyncPoint(l, before)
+		}
+		seen[id] = true
+	}
+}
+
 // findLost finds the acknowledged records whose headers are lost, so that it is unknown which blocks they
 // wrote. The brick must not serve the older contents of those blocks unless another member of the link can
 // restore them or the administrator accepts the loss.

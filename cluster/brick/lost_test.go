@@ -166,3 +166,23 @@ func TestGivenUp(t *testing.T) {
 		})
 	}
 }
+
+// TestCorruptHeaderOfDestagedRecord corrupts the header of a record whose data is in the map, but whose stamp is not. The bucket's next
+// record is in doubt, and must not seem to follow a gap.
+func TestCorruptHeaderOfDestagedRecord(t *testing.T) {
+	g, k := startMember(t, 3), placement.Key{Family: 1, Node: 1}
+	first := g.put(t, k, 1, placement.Stamp{Ver: 1, Seq: 1}, true)
+	for g.b.StepDestage(0) {
+	}
+	if err := g.b.pmap.DB.Flush(); err != nil { // as Pebble does when its memory is full
+		t.Fatal(err)
+	}
+	g.put(t, k, 2, placement.Stamp{Ver: 1, Seq: 2}, false)
+	g.corruptHeaders(t, first)
+	if err := g.reopen(hold); err != nil {
+		t.Fatal(err)
+	}
+	if l := g.last(placement.BucketOf(1, 0)); l.Committed.Seq != 1 || len(g.recovery.Prepared) != 1 {
+		t.Errorf("the bucket is at %+v, with %d records in doubt", l, len(g.recovery.Prepared))
+	}
+}

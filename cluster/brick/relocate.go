@@ -70,6 +70,16 @@ func (d *destager) trimWaitsForQueue(b *Brick) bool {
 	return p.relocating || p.pinned && !p.abandoned
 }
 
+// isRelocating reports whether a committed record of the chunk is being copied. The caller holds the shard's lock.
+func (c *pendingChunk) isRelocating() bool {
+	for p := c.newest; p != nil; p = p.older {
+		if p.relocating {
+			return true
+		}
+	}
+	return false
+}
+
 // relocateRetry is the delay before an unreadable record is read again.
 const relocateRetry = 2 * time.Second
 

@@ -118,6 +118,9 @@ func (b *Brick) replay(applied journal.LSN, jr *journal.Recovery, rec *Recovery)
 		}
 	}
 	limits.apply(b)
+	if len(jr.Rotten) > 0 && len(rec.Lost)+len(jr.Gone) == 0 {
+		b.bridgeDestaged(rec.Prepared)
+	}
 	b.order.refresh()
 	if err := b.abortAll(torn); err != nil {
 		return err
@@ -309,6 +312,7 @@ func (b *Brick) markVoid(log []loggedRecord, settled journal.LSN, rec *Recovery)
 		h := &r.header
 		if gone.links[h.Link] && !h.Type.control() {
 			r.linkDiscarded, h.Excluded = true, 0
+			r.committed = true // the link had no record in doubt then, and the progress that would show it is erased
 		}
 		switch {
 		case r.superseded:

@@ -82,6 +82,20 @@ func TestReuseAfterADiscard(t *testing.T) {
 	})
 }
 
+// TestReuseAfterADropAndADiscard is the same test with a family that is dropped before its link is discarded. The discard erases the
+// progress from which recovery would learn that the record was committed.
+func TestReuseAfterADropAndADiscard(t *testing.T) {
+	reusedOnce(t, func(g *rig, late func() uint64) uint64 {
+		ext := late()
+		g.destageAndFlush(t)
+		g.b.DropFamily(2, func(error) {})
+		g.destageAndFlush(t)
+		g.b.Discard(LinkID{GMap: 2}, func(placement.Bucket) bool { return true }, nil, func(error) {})
+		g.destageAndFlush(t)
+		return ext
+	})
+}
+
 // reusedOnce checks that another chunk can reuse the extent that end returns, and keeps it through two
 // crashes. end writes a whole chunk of family 2 with late, and drops the family or discards its link.
 func reusedOnce(t *testing.T, end func(g *rig, late func() uint64) uint64) {
@@ -116,6 +130,10 @@ func reusedOnce(t *testing.T, end func(g *rig, late func() uint64) uint64) {
 		t.Fatalf("extent %d was not used again, %d was", ext, again)
 	}
 	g.destageAndFlush(t)
+	g.crash()
+	if err := g.reopen(func(o *Options) { plenty(o); hold(o) }); err != nil { // as a member opens it
+		t.Fatal(err)
+	}
 	for range 2 {
 		g.crash()
 		if err := g.restart(plenty); err != nil {
