@@ -99,7 +99,7 @@ type Config struct {
 	// Beyond the limit, writes are acknowledged only when they are durable.
 	LazyBytes int64
 	// FillRate limits the copying of missing blocks for all links together, in bytes per second. The default
-	// is 1 GiB/s, and a negative value means no limit. Copying also slows down while hosts are active. See
+	// is 1 GiB/s, and a negative value means no limit. Copying also yields to hosts at each drive. See
 	// SetFillRate.
 	FillRate int64
 }

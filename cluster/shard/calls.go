@@ -57,7 +57,7 @@ func (s *Service) Link(state *meta.State, id placement.LinkID) Link {
 }
 
 // MaxRun returns the maximum number of chunks that ReadRun, Put and Gather accept. A run of more than brick.RunChunks is
-// long. A holder refuses a long run with NotReady if it is busy or serves hosts, and the caller must then use short ones.
+// long. A holder refuses a long run with NotReady if it is busy, and the caller must then use short ones.
 func (l Link) MaxRun() int {
 	if l.state.Supports(change.LongRuns) {
 		return brick.LongRunChunks
