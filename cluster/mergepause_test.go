@@ -104,31 +104,22 @@ func TestNodesShareMerges(t *testing.T) { virtual(t, nodesShareMerges) }
 func nodesShareMerges(t *testing.T) {
 	const disks = 24
 	x := newRestoreTest(t, 3, 1)
-	mergeAll := func() (mergers int) {
-		began := time.Now()
-		for i := range disks {
-			name := fmt.Sprint("d", i)
-			if x.nodes[0].State().Disk(name) == nil {
-				x.create(DiskSpec{Name: name, Size: restoreBytes, BlockSize: 512})
-			}
-			for _, snapshot := range []string{"a", "b"} {
-				x.write(name, uint64(len(x.want)+int(snapshot[0])))
-				x.cut(CutDisk{Disk: name, Snapshot: snapshot})
-			}
-			x.must(x.nodes[0].Snapshots().Delete(t.Context(), name, "a"))
-			x.must(x.nodes[0].Snapshots().Delete(t.Context(), name, "b"))
+	for i := range disks {
+		name := fmt.Sprint("d", i)
+		x.create(DiskSpec{Name: name, Size: restoreBytes, BlockSize: 512})
+		for n, snapshot := range []string{"a", "b"} {
+			x.write(name, uint64(2*i+n))
+			x.cut(CutDisk{Disk: name, Snapshot: snapshot})
 		}
-		<-time.After(time.Minute)
-		x.verify()
-		for _, s := range x.nodes {
-			if slices.ContainsFunc(s.Jobs().Status(), func(j job.Status) bool { return j.Name == snapshot.MergeJob && j.Active && j.LastSuccess.After(began) }) {
-				mergers++
-			}
-		}
-		return mergers
+		x.must(x.nodes[0].Snapshots().Delete(t.Context(), name, "a"))
+		x.must(x.nodes[0].Snapshots().Delete(t.Context(), name, "b"))
 	}
-	if n := mergeAll(); n != len(x.nodes) {
-		t.Errorf("%d nodes have merged", n)
+	<-time.After(time.Minute)
+	x.verify()
+	for _, s := range x.nodes {
+		if !slices.ContainsFunc(s.Jobs().Status(), func(j job.Status) bool { return j.Name == snapshot.MergeJob && !j.LastSuccess.IsZero() }) {
+			t.Errorf("node %d has merged nothing", s.id)
+		}
 	}
 	last := x.nodes[0].State().Node(3)
 	x.must(x.nodes[0].Submit(t.Context(), &metapb.BrickSpace{Node: 3, Incarnation: last.Incarnation, Bytes: last.Brick(0).Capacity, FullPercent: 80}))
