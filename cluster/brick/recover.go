@@ -101,6 +101,9 @@ func Open(o Options) (*Brick, *Recovery, error) {
 	began := time.Now()
 	b := &Brick{o: o, stop: make(chan struct{}), badBlockLog: rate.Sometimes{First: 10, Interval: time.Second},
 		usage: usage{}, dropped: map[placement.Key]bool{}}
+	if o.Manual { // the interval follows the real clock, so a simulation would not log the same lines twice
+		b.badBlockLog.Interval = 0
+	}
 	b.destager.kick, b.marker.kick = make(chan struct{}, 1), make(chan struct{}, 1)
 	b.destager.flushAt = o.Now()
 	b.doneOps.keep = o.DoneFor
