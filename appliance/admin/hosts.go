@@ -14,6 +14,7 @@ import (
 	"petal/appliance/apierr"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
@@ -82,7 +83,7 @@ func (a hosts) change(ctx context.Context, cmd *metapb.ChangeHost, c api.HostCha
 		return err
 	}
 	cmd.System, cmd.Take, cmd.NewSecret = c.System, c.RemoveDisks, c.RenewCHAP
-	if cmd.Give, err = a.gifts(ctx, before, cmd, c.AddDisks); err != nil {
+	if cmd.Give, err = a.gifts(ctx, before, cmd, c); err != nil {
 		return err
 	}
 	// A host that is switched off or cut off may come back, and resend its writes to a LUN that it has lost.
@@ -107,9 +108,9 @@ func (a hosts) change(ctx context.Context, cmd *metapb.ChangeHost, c api.HostCha
 }
 
 // gifts chooses a target for each disk that the host gets. If the secret is renewed, it adds the host's other targets.
-func (a hosts) gifts(ctx context.Context, s *meta.State, cmd *metapb.ChangeHost, disks []string) (out []*metapb.ChangeHost_Gift, _ error) {
+func (a hosts) gifts(ctx context.Context, s *meta.State, cmd *metapb.ChangeHost, c api.HostChange) (out []*metapb.ChangeHost_Gift, _ error) {
 	held, who := s.LUNsOfHost(cmd.Name), server.CallerOf(ctx)
-	for _, name := range slices.Compact(slices.Sorted(slices.Values(disks))) {
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(c.AddDisks))) {
 		d := s.Disk(name)
 		if d == nil {
 			return nil, apierr.NoDisk(name)
@@ -123,7 +124,8 @@ func (a hosts) gifts(ctx context.Context, s *meta.State, cmd *metapb.ChangeHost,
 		if who.Narrow() && !a.api.Scope(who).Includes(server.Target, target) {
 			return nil, server.NeedsWideToken(fmt.Sprintf("exporting disk %s through a target that has disks of others", name), who)
 		}
-		out = append(out, &metapb.ChangeHost_Gift{Disk: name, Target: target})
+		out = append(out, &metapb.ChangeHost_Gift{Disk: name, Target: target,
+			RequireChap: slices.Contains(c.RequireCHAP, name) && s.Supports(change.RequiredCHAP)})
 	}
 	for _, x := range held {
 		if name := s.DiskByID(x.Disk).Name; cmd.NewSecret && !slices.Contains(cmd.Take, name) && x.Target.Account(cmd.Name).Enabled() {

@@ -18,7 +18,8 @@ import (
 // makes the disk in no target, and then calls giveNewDisk. That is one command of the cluster state, which maps the disk
 // and sets the access list and the CHAP account. An interruption therefore leaves a disk that nobody can use, never an open one.
 // The check is repeated at that point, because a target may have appeared during a transfer. A restore that the client runs
-// reaches it through HostChange.RequireCHAP.
+// reaches it through HostChange.RequireCHAP. The command itself refuses to give the disk without CHAP, in case another request
+// changes the target after the check.
 
 // checkHost refuses a request whose host could not get the named disks with CHAP. The host may be empty. otherRules
 // reports that the request also says in another way how to export the disks.

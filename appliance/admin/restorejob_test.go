@@ -142,6 +142,17 @@ func TestAccessToRestoredDisks(t *testing.T) {
 	}
 }
 
+// TestNewDiskInTakenTarget lets another request export a new disk, in a target without CHAP, before its host gets it.
+func TestNewDiskInTakenTarget(t *testing.T) {
+	r, ctx := newRestoreRig(t), t.Context()
+	r.must(r.api.CreateDisk(ctx, api.NewDisk{Name: "other", Size: 1 << 20}))
+	r.must(r.api.CreateDisk(ctx, api.NewDisk{Name: "new", Size: 1 << 20, Target: r.defaultTarget("other")}))
+	_, err := r.api.ChangeHost(ctx, "a", api.HostChange{AddDisks: []string{"new"}, RequireCHAP: []string{"new"}})
+	if given := r.node.State().LUNsOfHost("a"); !api.IsKind(err, api.InUse) || len(given) > 0 {
+		t.Errorf("the host has %v; the error is %v", given, err)
+	}
+}
+
 // TestTemporaryDiskOfRestore checks that no token gets the disk through its temporary name, and that a cancel bypasses the trash.
 func TestTemporaryDiskOfRestore(t *testing.T) {
 	r, ctx := newRestoreRig(t), t.Context()

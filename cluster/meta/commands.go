@@ -82,6 +82,8 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in5 = c.HardDisks
 	case *metapb.LockSnapshot:
 		in5 = c.Charged
+	case *metapb.ChangeHost:
+		in5 = slices.ContainsFunc(c.Give, (*metapb.ChangeHost_Gift).GetRequireChap)
 	case *metapb.SetAcl:
 		in5 = c.IfVersion != ""
 	case *metapb.MaskLun:

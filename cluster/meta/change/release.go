@@ -115,6 +115,7 @@ const (
 	Policies         Feature = 5 // policies protect the disks that they select
 	RestoreJobs      Feature = 5 // the state records restores from backups, and nodes pass a lent key on to each other
 	InferredGaps     Feature = 5 // a disk whose placement a recovery has inferred has a gap
+	RequiredCHAP     Feature = 5 // a command can give a disk to a host only with CHAP
 )
 
 // In reports whether a release has the feature.

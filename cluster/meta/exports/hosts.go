@@ -207,6 +207,10 @@ func (n Edit) admitHost(host *InitiatorGroup, g *metapb.ChangeHost_Gift, wanted 
 		return len(others) > 0 || anyone && !wanted[l.Disk]
 	}))
 	l, had := &t.LUNs[at], t.gives(t.LUNs[at], host.Name)
+	if withoutCHAP && !had && g.RequireChap {
+		return change.Refuse(change.ErrInUse, disks.DiskThing(g.Disk), fmt.Sprintf("other initiators use its target %s without CHAP", t.Name),
+			"give the target's initiators accounts with `petal target chap`, or move the disk to a target of its own")
+	}
 	if len(l.Mask) > 0 || withoutCHAP && len(t.ACL) == 0 {
 		l.Mask = host.addedTo(l.Mask)
 	}

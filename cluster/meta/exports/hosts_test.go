@@ -142,6 +142,23 @@ func TestHostChanges(t *testing.T) {
 	}
 }
 
+// TestRequiredCHAP changes the target between the preparation of a command and its application.
+func TestRequiredCHAP(t *testing.T) {
+	const target = "iqn.2026-11.petal:t"
+	s, give := With(t, ClusterOf(t, 1), CreateCmd("a", 1, "")), addHostCmd(target, "a")
+	give.GetChangeHost().Give[0].RequireChap = true
+	if got := rulesOf(With(t, s, give), target); got != "acl [h] accounts [h] a[]" {
+		t.Errorf("in a new target: %s", got)
+	}
+	taken := With(t, s, CreateCmd("b", 2, target))
+	Refused(t, taken, give, change.ErrInUse, "without CHAP")
+	Refused(t, With(t, taken, meta.Command(&metapb.SetAcl{Target: target, Acl: []string{otherInitiator}})), give, change.ErrInUse, "without CHAP")
+	With(t, taken, addHostCmd(target, "a"), give) // a repetition gives nothing, so it is not refused
+	if got := meta.ReleaseOf(give); got != uint32(change.RequiredCHAP) {
+		t.Errorf("the command is known since release %d", got)
+	}
+}
+
 func TestNewSecretKeepsMutualCHAP(t *testing.T) {
 	const target = "iqn.2026-11.petal:t"
 	renew := addHostCmd(target, "a")

@@ -19265,6 +19265,7 @@ type ChangeHost_Gift struct {
 	Target        string                 `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"` // exports the disk, or will export it
 	Chap          *Chap                  `protobuf:"bytes,3,opt,name=chap,proto3" json:"chap,omitempty"`     // the host's account, encrypted for this target
 	LunRule       LunRule                `protobuf:"varint,4,opt,name=lun_rule,json=lunRule,proto3,enum=petal.meta.LunRule" json:"lun_rule,omitempty"`
+	RequireChap   bool                   `protobuf:"varint,5,opt,name=require_chap,json=requireChap,proto3" json:"require_chap,omitempty"` // refuse if the host would get the disk without an account
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -19325,6 +19326,13 @@ func (x *ChangeHost_Gift) GetLunRule() LunRule {
 		return x.LunRule
 	}
 	return LunRule_NEVER_AGAIN
+}
+
+func (x *ChangeHost_Gift) GetRequireChap() bool {
+	if x != nil {
+		return x.RequireChap
+	}
+	return false
 }
 
 type LimitTarget_Texts struct {
@@ -20215,7 +20223,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"initiators\x18\x02 \x03(\tR\n" +
 	"initiators\x12\x17\n" +
-	"\x06system\x18\xc2\x03 \x01(\tR\x06system\"\x98\x03\n" +
+	"\x06system\x18\xc2\x03 \x01(\tR\x06system\"\xbb\x03\n" +
 	"\n" +
 	"ChangeHost\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
@@ -20229,12 +20237,13 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"new_secret\x18\t \x01(\bR\tnewSecret\x12\x15\n" +
 	"\x06in_use\x18\n" +
-	" \x01(\bR\x05inUse\x1a\x88\x01\n" +
+	" \x01(\bR\x05inUse\x1a\xab\x01\n" +
 	"\x04Gift\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x16\n" +
 	"\x06target\x18\x02 \x01(\tR\x06target\x12$\n" +
 	"\x04chap\x18\x03 \x01(\v2\x10.petal.meta.ChapR\x04chap\x12.\n" +
-	"\blun_rule\x18\x04 \x01(\x0e2\x13.petal.meta.LunRuleR\alunRule\"B\n" +
+	"\blun_rule\x18\x04 \x01(\x0e2\x13.petal.meta.LunRuleR\alunRule\x12!\n" +
+	"\frequire_chap\x18\x05 \x01(\bR\vrequireChap\"B\n" +
 	"\bChapUser\x12\x10\n" +
 	"\x03who\x18\x01 \x01(\tR\x03who\x12$\n" +
 	"\x04chap\x18\x02 \x01(\v2\x10.petal.meta.ChapR\x04chap\"c\n" +
