@@ -146,6 +146,7 @@ func (a diskService) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, e
 		warnNotInherited(ctx, d.Name, spec.ACL, sourceRules, spec.Guard)
 	}
 	warnUnfitHome(ctx, a.node.State(), spec)
+	warnUncached(ctx, a.node.State(), made.ID)
 	a.warnAboutExport(ctx, spec.Target, d.Name)
 	a.admit.warnWithoutCHAP(ctx, spec.Target, d.Name)
 	a.warnOneCopy(ctx, d.Name)
@@ -286,6 +287,9 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 	}
 	if err := a.changeLayout(ctx, d, c); err != nil {
 		return api.Disk{}, err
+	}
+	if c.WriteBack != nil {
+		warnUncached(ctx, a.node.State(), d.ID)
 	}
 	a.log.Info("disk changed", "disk", name, "called", cmp.Or(change.Name, name))
 	return a.diskNamed(ctx, cmp.Or(change.Name, name))

@@ -102,10 +102,18 @@ func (a diskService) changeLayout(ctx context.Context, d *disks.Disk, c api.Disk
 	return a.publish(ctx, err)
 }
 
+// moveOf returns the copy that is to replace the data of d, if the job has started it, and otherwise nil.
+func moveOf(s *meta.State, d *disks.Disk) *disks.Disk {
+	if x := s.CopyOf(d.ID); x != nil && x.Copy.Replaces && slices.Contains(x.Labels, moveLabel) {
+		return x
+	}
+	return nil
+}
+
 // cancelMove ends the conversion of a disk if the job has started it.
 func (a *core) cancelMove(ctx context.Context, d *disks.Disk) error {
-	move := a.node.State().CopyOf(d.ID)
-	if move == nil || !move.Copy.Replaces || !slices.Contains(move.Labels, moveLabel) {
+	move := moveOf(a.node.State(), d)
+	if move == nil {
 		return nil
 	}
 	err := a.node.DeleteDisk(meta.BindNames(ctx, move), move.Name, false, true)

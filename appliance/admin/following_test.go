@@ -3,6 +3,7 @@ package admin
 import (
 	"crypto/rand"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +11,8 @@ import (
 	"petal/appliance/api"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/meta/metatest"
 	"petal/cluster/query"
@@ -89,31 +92,68 @@ func TestDueMoves(t *testing.T) {
 	}
 }
 
-// TestMoveGivesWay checks that requests which a conversion blocks cancel the move of a home.
+// TestMoveGivesWay checks that requests which a conversion blocks cancel the move of a home, and that a refused rollback does not.
 func TestMoveGivesWay(t *testing.T) {
-	a, ctx := loneService(t), t.Context()
-	must := func(_ any, err error) {
+	a, ctx, must, number := loneService(t), t.Context(), succeeds(t), 0
+	// duringMove makes a request while a new disk is moving, and reports whether the move has survived it. A move that
+	// completes first proves nothing, so the request is then repeated with another disk.
+	duringMove := func(request func(disk string)) (survived bool) {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
+		for range 50 {
+			number++
+			name := fmt.Sprint("data", number)
+			d, err := a.node.CreateDisk(ctx, cluster.DiskSpec{Name: name, Size: 1 << 20, BlockSize: 512, Labels: []string{followLabel}})
+			must(nil, err)
+			must(a.node.Snapshots().Take(ctx, []cluster.CutDisk{{Disk: name, Snapshot: "one"}}, nil))
+			must(nil, a.api.rewrite(ctx, a.node.State().Disk(name), api.DiskChange{Home: new("n1")}, []string{moveLabel}))
+			request(name)
+			s := a.node.State()
+			if !slices.ContainsFunc(s.Events(), func(e *change.Event) bool { return e.Code == "disk.converted" && e.About == disks.AboutDisk(d) }) {
+				return moveOf(s, d) != nil
+			}
+		}
+		t.Fatal("each move was complete before the request")
+		return false
+	}
+	for what, request := range map[string]func(string){
+		"a rollback": func(disk string) { must(a.api.RollBack(ctx, disk, api.Rollback{Snapshot: "one"})) },
+		"a deletion": func(disk string) { must(nil, a.api.DeleteDisk(ctx, disk, api.DeleteDisk{Snapshots: true})) },
+		"--home none": func(disk string) {
+			must(a.api.ChangeDisk(ctx, disk, api.DiskChange{Home: new(api.NoHome)}))
+			if follows(a.node.State().Disk(disk)) {
+				t.Error("the disk still follows its host")
+			}
+		},
+	} {
+		if duringMove(request) {
+			t.Errorf("the move continues after %s", what)
 		}
 	}
-	move := func() {
-		t.Helper()
-		must(nil, a.api.rewrite(ctx, a.node.State().Disk("data"), api.DiskChange{Home: new("n1")}, []string{moveLabel}))
+	for kind, r := range map[api.Kind]api.Rollback{api.NotFound: {Snapshot: "two"}, api.Exists: {Snapshot: "one", KeepAs: "one"}} {
+		if !duringMove(func(disk string) {
+			if _, err := a.api.RollBack(ctx, disk, r); !api.IsKind(err, kind) {
+				t.Errorf("the rollback %+v: %v", r, err)
+			}
+		}) {
+			t.Errorf("the refused rollback %+v has canceled the move", r)
+		}
 	}
-	must(a.node.CreateDisk(ctx, cluster.DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 512, Labels: []string{followLabel}}))
-	must(a.node.Snapshots().Take(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: "one"}}, nil))
-	move()
-	must(a.api.RollBack(ctx, "data", api.Rollback{Snapshot: "one"}))
-	move()
-	must(nil, a.api.DeleteDisk(ctx, "data", api.DeleteDisk{Snapshots: true}))
+}
 
-	must(a.node.CreateDisk(ctx, cluster.DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 512, Labels: []string{followLabel}}))
-	move()
-	must(a.api.ChangeDisk(ctx, "data", api.DiskChange{Home: new(api.NoHome)}))
-	if follows(a.node.State().Disk("data")) {
-		t.Error("the disk still follows its host")
+// TestUncachedDisks checks which write-back disks get the warning that they are not cached.
+func TestUncachedDisks(t *testing.T) {
+	for _, c := range []struct {
+		nodes  int
+		scheme string
+		home   placement.NodeID
+		want   bool
+	}{{1, "stripe", 0, false}, {4, "stripe", 0, true}, {4, "stripe", 2, false}, {4, "mirror", 2, true}} {
+		create := metatest.DiskAt("fast", 99, c.scheme, c.home)
+		create.GetCreateDisk().WriteBack = true
+		s := metatest.With(t, metatest.Large(t, c.nodes, 1, 16), create)
+		if got := isUncached(s, s.Disk("fast")); got != c.want {
+			t.Errorf("%+v: the result is %v", c, got)
+		}
 	}
 }
 

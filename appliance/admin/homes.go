@@ -45,6 +45,22 @@ func warnUnfitHome(ctx context.Context, s *meta.State, spec cluster.DiskSpec) {
 	}
 }
 
+// warnUncached warns if a disk is set to write-back, but is not cached with the layout that it has or is about to get.
+func warnUncached(ctx context.Context, s *meta.State, id meta.ID) {
+	if d := s.DiskByID(id); d != nil && isUncached(s, d) {
+		api.Warn(ctx, fmt.Sprintf("write-back has no effect while disk %s is stored on several nodes; "+
+			"in a cluster, it needs the scheme stripe, which has no redundancy, and a home", d.Name))
+	}
+}
+
+func isUncached(s *meta.State, d *disks.Disk) bool {
+	g := s.PlacementOf(d.Family)
+	if next := s.CopyOf(d.ID); next != nil && next.Copy.Replaces {
+		g = s.PlacementOf(next.Family)
+	}
+	return d.WriteBack && len(s.DataNodes()) > 1 && (g.Scheme != placement.Stripe || g.Home == 0)
+}
+
 // describeHome returns the values of api.Disk.Home and api.Disk.ActingHome.
 func describeHome(s *meta.State, d *disks.Disk) (home, acting string) {
 	g := s.PlacementOf(d.Family)

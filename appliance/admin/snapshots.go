@@ -1,9 +1,9 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -17,6 +17,7 @@ import (
 	"petal/appliance/transfer"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
 	"petal/cluster/phrase"
 	"petal/placement"
@@ -206,18 +207,21 @@ func (a snapshots) RollBack(ctx context.Context, disk string, r api.Rollback) (a
 	if d == nil {
 		return api.Disk{}, apierr.NoDisk(disk)
 	}
-	if err := a.cancelMove(ctx, d); err != nil {
-		return api.Disk{}, err
+	ctx = meta.BindNames(ctx, d)
+	err := state.CheckCut(d, r.KeepAs, r.Snapshot)
+	if errors.Is(err, change.ErrInUse) && moveOf(state, d) != nil { // the move gives way, but only if nothing else refuses the rollback
+		err = state.CheckCut(d, r.KeepAs, "")
 	}
-	state, ctx = a.node.State(), meta.BindNames(ctx, d)
-	d = cmp.Or(state.DiskByID(d.ID), d) // the move may have ended first
-	if err := state.CheckCut(d, r.KeepAs, r.Snapshot); err != nil {
+	if err != nil {
 		return api.Disk{}, apierr.From(err)
 	}
 	if !r.Force {
 		if _, err := a.checkDiskUnused(ctx, d, harmOfRollback); err != nil {
 			return api.Disk{}, err
 		}
+	}
+	if err := a.cancelMove(ctx, d); err != nil {
+		return api.Disk{}, err
 	}
 	if _, err := a.cutDisks(ctx, []cluster.CutDisk{{Disk: disk, Snapshot: r.KeepAs, BackTo: r.Snapshot}}, nil); err != nil {
 		return api.Disk{}, err

@@ -105,6 +105,7 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 	}
 	if s.Header.Since == "" {
 		a.warnOneCopy(ctx, name)
+		warnUncached(ctx, a.node.State(), d.ID)
 	}
 	if ask.Host != "" {
 		err = a.api.hosts.giveNewDisk(ctx, ask.Host, d)

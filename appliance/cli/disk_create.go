@@ -37,7 +37,7 @@ func exportFlags() []cli.Flag {
 func newDiskFlags() []cli.Flag {
 	return append(placeFlags(),
 		&cli.BoolFlag{Name: "write-back",
-			Usage: "acknowledge writes before they are durable (stripe on one node only); faster, but a crash loses unflushed writes"},
+			Usage: "acknowledge writes before they are durable (in a cluster, only a stripe with a home); a crash loses unflushed writes"},
 		&cli.BoolFlag{Name: "read-only", Usage: "refuse writes"})
 }
 

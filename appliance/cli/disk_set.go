@@ -67,7 +67,7 @@ func runDiskSet(c *call) error {
 	}
 	d, err := c.node().ChangeDisk(c.ctx(), c.arg(0), change)
 	var to api.Disk
-	if err == nil {
+	if err == nil && converts(change, d) { // otherwise a copy of the disk is somebody else's, such as the move of a home
 		d, to, err = c.awaitReplacement(d)
 	}
 	// The classes may have been renamed during the copy, so the disk need not have the names that were asked for.
@@ -77,6 +77,11 @@ func runDiskSet(c *call) error {
 		return copyCancelled(d)
 	}
 	return show(c, d, err, showDisk)
+}
+
+// converts reports whether a change, whose result is d, asks for a conversion.
+func converts(change api.DiskChange, d api.Disk) bool {
+	return change.Scheme != nil || change.Class != nil || change.SealedClass != nil || change.Home != nil && !(*change.Home == api.FollowHome && d.Follows())
 }
 
 // hasScheme reports whether a disk has the requested scheme. "parity" matches every parity scheme.

@@ -51,3 +51,28 @@ func TestClassRenamedDuringChange(t *testing.T) {
 		}
 	}
 }
+
+// TestSetWaitsOnlyForItsCopy checks that `petal disk set` does not wait for a copy that it has not asked for.
+func TestSetWaitsOnlyForItsCopy(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "s")
+	l, err := net.Listen("unix", socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	go http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var answer any = api.Disk{Name: "d", CopiedTo: "d.copy", Labels: map[string]string{api.HomeLabel: api.FollowHome}}
+		if r.URL.Path == "/v1/disks/d.copy" {
+			w.WriteHeader(http.StatusInternalServerError)
+			answer = api.Error{Kind: api.Internal, Message: "asked for the copy"}
+		}
+		json.NewEncoder(w).Encode(answer)
+	}))
+	for flag, waits := range map[string]bool{"--iops=50": false, "--home=follow": false, "--home=n2": true, "--scheme=mirror": true} {
+		var out, stderr bytes.Buffer
+		status := Run([]string{"petal", "--admin", socket, "disk", "set", "d", flag}, strings.NewReader(""), &out, &stderr)
+		if (status != 0) != waits || strings.Contains(stderr.String(), "asked for the copy") != waits {
+			t.Errorf("%s: exit status %d\n%s%s", flag, status, &out, &stderr)
+		}
+	}
+}

@@ -126,7 +126,7 @@ var diskRows = []row{
 			{key: "write_back", label: "Write mode", flag: "write", spelling: [2]string{"through", "back"},
 				captions: map[string]string{"through": "write-through", "back": "write-back"},
 				help: "Write-through acknowledges writes when they are durable. Write-back is faster, " +
-					"but a crash loses the writes that hosts have not flushed."},
+					"but a crash loses the writes that hosts have not flushed. In a cluster, it affects only a stripe with a home."},
 			{key: "offload_by_map", label: "Copies that hosts offload", flag: "offload", spelling: [2]string{"data", "map"}, rare: true,
 				captions: map[string]string{"data": "copy the blocks", "map": "share the blocks"},
 				help:     "This concerns ODX in Windows and XCOPY in VMware. Sharing uses a snapshot, and must be set on both disks."},
