@@ -2,6 +2,7 @@ package exports
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"petal/cluster/meta/change"
@@ -147,6 +148,7 @@ func (n Edit) giveDisks(host *InitiatorGroup, c *metapb.ChangeHost) error {
 	for _, x := range n.LUNsOfHost(host.Name) {
 		wanted[x.Disk] = true
 	}
+	held := maps.Clone(wanted)
 	for _, g := range c.Give {
 		d, err := n.Catalog.DiskForChange(g.Disk)
 		if err == nil && len(n.Exports(d.ID)) == 0 {
@@ -160,6 +162,10 @@ func (n Edit) giveDisks(host *InitiatorGroup, c *metapb.ChangeHost) error {
 	for _, g := range c.Give {
 		if err := n.admitHost(host, g, wanted, c.NewSecret); err != nil {
 			return err
+		}
+		if g.RequireChap && !held[n.Catalog.Disk(g.Disk).ID] && !n.targets.Get(g.Target).NeedsCHAP() {
+			return change.Refuse(change.ErrInUse, disks.DiskThing(g.Disk), fmt.Sprintf("other initiators use its target %s without CHAP", g.Target),
+				"give them accounts with `petal target chap`, or export the disk through a target of its own")
 		}
 	}
 	for _, x := range n.LUNsOfHost(host.Name) {
@@ -207,10 +213,6 @@ func (n Edit) admitHost(host *InitiatorGroup, g *metapb.ChangeHost_Gift, wanted 
 		return len(others) > 0 || anyone && !wanted[l.Disk]
 	}))
 	l, had := &t.LUNs[at], t.gives(t.LUNs[at], host.Name)
-	if withoutCHAP && !had && g.RequireChap {
-		return change.Refuse(change.ErrInUse, disks.DiskThing(g.Disk), fmt.Sprintf("other initiators use its target %s without CHAP", t.Name),
-			"give the target's initiators accounts with `petal target chap`, or move the disk to a target of its own")
-	}
 	if len(l.Mask) > 0 || withoutCHAP && len(t.ACL) == 0 {
 		l.Mask = host.addedTo(l.Mask)
 	}
