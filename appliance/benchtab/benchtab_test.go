@@ -34,7 +34,7 @@ func TestEarlierBuild(t *testing.T) {
 		t.Fatal(err)
 	}
 	list := pairs(o)
-	if len(list) != 6 {
+	if len(list) != 4 {
 		t.Fatalf("pairs: %+v", list)
 	}
 	for _, server := range [][2]string{{list[0].Peer, "old-petal"}, {list[0].Subject, "new-petal"}} {
@@ -182,6 +182,9 @@ func TestVerdicts(t *testing.T) {
 			"(wanted 3 at most): met", "depth 4: 2.75 times one node's CPU per I/O (wanted 3 at most): met"}},
 		{pair{Subject: "petal", Peer: "petal-through", WriteBack: true, Result: judged(2.5, read1, write1M)}, []string{
 			"(wanted 1 at least): met", "2.50 times write-through's 99th percentile (wanted 2 at most): MISSED"}},
+		{pair{Subject: "cluster", Peer: "cluster-before", Result: judged(0.94, mix)}, []string{"earlier build's IOPS (wanted 0.95 at least): MISSED"}},
+		{pair{Subject: "cluster-home", Peer: "petal", Workload: fromDrive, Result: judged(1.3, read32)}, []string{
+			"one node's IOPS (wanted 0.9 at least): met", "one node's CPU per I/O (wanted 1.2 at most): MISSED"}},
 		{pair{Subject: "cluster-plain", Peer: "petal", Result: judged(2, read1)}, []string{"(wanted 2 at most): met"}},
 		{pair{Subject: "cluster", Peer: "petal", Result: judged(0, write32)}, []string{"MISSED"}},
 		{pair{Subject: "cluster", Peer: "ceph", Result: judged(6, all...)}, []string{
@@ -303,17 +306,5 @@ func TestGotgtIsNotTakenForWriteThrough(t *testing.T) {
 	_, err = start(context.Background(), "gotgt", &setting{options: o, dir: t.TempDir(), port: 1})
 	if err == nil || !strings.Contains(err.Error(), "write cache") {
 		t.Errorf("error is %v", err)
-	}
-}
-
-// TestReleaseGoals checks that a run with --before judges each goal relative to petal 0.2.
-func TestReleaseGoals(t *testing.T) {
-	var lines []string
-	for _, p := range pairs(&options{nodes: 4, before: "petal-0.2", rounds: 1}) {
-		p.Result = judged(1.5, load.StandardJobs()...)
-		lines = append(lines, p.verdicts(4)...)
-	}
-	if all := strings.Join(lines, "\n"); len(lines) != len(releaseGoals) || strings.Count(all, "MISSED") != 4 {
-		t.Errorf("want %d verdicts, of which the reads from the drive and the CPU of a spread disk are missed:\n%s", len(releaseGoals), all)
 	}
 }

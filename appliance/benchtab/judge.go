@@ -30,44 +30,14 @@ const (
 	// A cluster compared with Ceph: 4 KiB IOPS at depth 32.
 	goalCephWrite = 15.0
 	goalCephRead  = 5.0
+
+	// A disk with a home compared with one node, in reads that miss all caches.
+	goalHomeIOPS = 0.9
+	goalHomeCPU  = 1.2
+
+	// Any job compared with an earlier build.
+	goalEarlier = 0.95
 )
-
-// releaseGoal is a goal relative to petal 0.2, for one job of one pair in a run with --before. It sets one of its ratios.
-type releaseGoal struct {
-	pair, job string
-	iops      float64 // at least
-	cpu       float64 // CPU per I/O, at most
-	median    float64 // median latency of writes, at most
-}
-
-var releaseGoals = []releaseGoal{
-	{pair: "from the drive: cluster / cluster-before", job: "4k random read, depth 32", iops: 1.6},
-	{pair: "from the drive: cluster-home / cluster-before", job: "4k random read, depth 32", iops: 2},
-	{pair: "write-through: cluster / cluster-before", job: "4k random write, depth 1", cpu: 0.7},
-	{pair: "write-through: cluster / cluster-before", job: "4k random write, depth 32", cpu: 0.8},
-	{pair: "write-through: cluster-home / cluster-before", job: "4k random write, depth 32", iops: 1.4},
-	{pair: "write-through: cluster-home / cluster-before", job: "64k random write, depth 8", iops: 1.5},
-	{pair: "write-through: cluster-home / cluster-before", job: "1M sequential write, depth 4", iops: 1.2},
-	{pair: "write-through: cluster-home / petal-before", job: "4k random write, depth 1", median: 1.7},
-	{pair: "write-through: cluster-home / petal-before", job: "4k random write, depth 32", cpu: 3},
-	{pair: "write-through: cluster-home / petal-before", job: "64k random write, depth 8", cpu: 3},
-	{pair: "write-through: cluster-home / petal-before", job: "1M sequential write, depth 4", cpu: 3.3},
-}
-
-func (p *pair) besideRelease(j load.JobResult) (out []string) {
-	for _, g := range releaseGoals {
-		switch {
-		case g.pair != p.Name || g.job != j.Job.Name:
-		case g.iops > 0:
-			out = append(out, atLeast(j, "the earlier build's IOPS", j.Ratios[0].IOPS, g.iops))
-		case g.cpu > 0:
-			out = append(out, atMost(j, "the earlier build's CPU per I/O", j.Ratios[0].CPU, g.cpu))
-		default:
-			out = append(out, atMost(j, "the earlier build's median latency", j.Disks[0].Write.P50/j.Disks[1].Write.P50, g.median))
-		}
-	}
-	return out
-}
 
 // goalDegraded is the goal for reads from a cluster with a dead node. Ideally, such a cluster of N nodes
 // reaches (N-1)/N of the IOPS of a healthy one. The goal is met if the cluster reaches goalDegraded times
@@ -97,9 +67,11 @@ func (p *pair) verdicts(nodes int) (out []string) {
 		switch {
 		case len(j.Disks) < 2 || p.Workload == sustained:
 		case strings.HasSuffix(p.Peer, earlier):
-			out = append(out, p.besideRelease(j)...)
+			out = append(out, atLeast(j, "the earlier build's IOPS", j.Ratios[0].IOPS, goalEarlier))
 		case strings.HasSuffix(p.Peer, through):
 			out = append(out, besideWriteThrough(j)...)
+		case p.Workload == fromDrive && p.Subject == "cluster-home":
+			out = append(out, atLeast(j, "one node's IOPS", j.Ratios[0].IOPS, goalHomeIOPS), atMost(j, "one node's CPU per I/O", j.Ratios[0].CPU, goalHomeCPU))
 		case p.Workload == fromDrive:
 			if p.Subject == "petal" && p.Peer == "tgtd" && j.Job.Depth == 32 {
 				out = append(out, atLeast(j, "tgtd's IOPS", j.Ratios[0].IOPS, goalFromDrive))

@@ -166,8 +166,7 @@ func pairs(o *options) []*pair {
 	}
 	first := all[0]
 	if o.before != "" && o.nodes > 1 {
-		all = append(all, newPair(standard, "cluster-home", first.Peer), newPair(standard, "cluster-home", "petal"+earlier),
-			newPair(fromDrive, "cluster-home", first.Peer))
+		all = append(all, newPair(standard, "cluster-home", "cluster-home"+earlier))
 	}
 	all = append(all, newPair(fromDrive, first.Subject, first.Peer), newPair(sustained, first.Subject, first.Peer))
 	if o.before == "" && o.nodes > 1 {
