@@ -236,8 +236,8 @@ func (s *copyState) answers(c *Coordinator) bool {
 	return s.outstanding.Load() == 0 || c.clock.Now()-time.Duration(s.answered.Load()) < promptTime
 }
 
-// usual returns the usual copy of a link for this node's reads, or 0. Hard disks have none, because their time is scarcer than
-// the processor's. Parity disks have none at other nodes, because the place of the shard matters more.
+// usual returns the usual copy of a link for this node's reads, or 0. Mirrors on hard disks have none, because the drives' time is scarcer
+// than the processor's. Parity disks have none at other nodes, because the place of the shard matters more.
 func (c *Coordinator) usual(all *routes, r *route) placement.NodeID {
 	switch g := all.gmap; {
 	case all.stream != nil:
