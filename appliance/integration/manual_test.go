@@ -160,6 +160,8 @@ func newReaderAt(t *testing.T, d *demo) *reader {
 	return r
 }
 
+const accessToken = "ACCESS-TOKEN" // no page has this placeholder; see reader.do
+
 var (
 	shellBlock = regexp.MustCompile("(?ms)^```sh\n(.*?)^```$")
 	// place matches the comment that selects the machines for the following lines: "# on petal-2, likewise on
@@ -168,9 +170,10 @@ var (
 	everyNode = []string{"petal-1", "petal-2", "petal-3"}
 	// learned lists the placeholders that are replaced with the output of an earlier command.
 	learned = map[string]*regexp.Regexp{
-		"TOKEN":  regexp.MustCompile(`(?m)^ *(petal-[\w-]{40,})$`),
-		"SECRET": regexp.MustCompile(`(?m)^([A-Za-z0-9+/]{12})$`),
-		"WWID":   regexp.MustCompile(`wwn-0x([0-9a-f]{32})`),
+		accessToken: regexp.MustCompile(`(?m)^ *(petal-access-[\w-]+)$`),
+		"TOKEN":     regexp.MustCompile(`(?m)^ *(petal-[\w-]{40,})$`),
+		"SECRET":    regexp.MustCompile(`(?m)^([A-Za-z0-9+/]{12})$`),
+		"WWID":      regexp.MustCompile(`wwn-0x([0-9a-f]{32})`),
 	}
 )
 
@@ -219,7 +222,8 @@ func (r *reader) follow(text string) int {
 // report.
 func (r *reader) do(name, lines string) {
 	r.t.Helper()
-	pairs := []string{"ACCESS_TOKEN", "ACCESS_TOKEN"}                         // part of a variable's name, and no placeholder
+	// In this variable, TOKEN stands for an access token. The nodes that join have printed other tokens since.
+	pairs := []string{"ACCESS_TOKEN=TOKEN", "ACCESS_TOKEN=" + r.words[accessToken]}
 	for _, word := range slices.Backward(slices.Sorted(maps.Keys(r.words))) { // a word precedes its own beginning
 		pairs = append(pairs, word, r.words[word])
 	}

@@ -9,7 +9,7 @@ client_deb=$(ls "$PWD"/bin/petal-client_*.deb) client_rpm=$(ls "$PWD"/bin/petal-
 export DEBIAN_FRONTEND=noninteractive PETAL_ADMIN=/run/petal/admin.sock
 log=$trial/log
 step() { echo "== $*" >&2; }
-fail() { echo "FAILED: $*" >&2; tail -n 200 "$log" >&2; exit 1; }
+fail() { echo "FAILED: $*" >&2; tail -n 500 "$log" >&2; exit 1; }
 trap 'fail "line $LINENO"' ERR
 apt() { apt-get -qy --no-install-recommends -o Dpkg::Options::=--force-confdef "$@" >"$log" 2>&1; }
 # kept: data that must survive every package operation
