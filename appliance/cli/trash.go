@@ -80,8 +80,8 @@ var trashRestoreCommand = spec{
 	description: `ENTRY is a name from "petal disk trash list", such as data~3. The name of the disk is enough if
 the trash has only one entry of that disk.
 
-A deleted disk returns with its identity and its snapshots. It is in no schedule, replication
-or backup plan, and is exported only with --host.
+A deleted disk returns with its identity and its snapshots. Its policies protect it again, but
+it is in no other schedule, replication or backup plan. It is exported only with --host.
 
 The contents before a rollback or a shrink return as a snapshot of the disk, to which you
 can then roll back. The present contents of the disk do not change. With --as, they return
