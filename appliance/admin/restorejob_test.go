@@ -3,6 +3,7 @@ package admin
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +15,8 @@ import (
 	"petal/appliance/stream"
 	"petal/appliance/telemetry"
 	"petal/appliance/transfer"
+	"petal/cluster/job"
+	"petal/cluster/meta"
 	"petal/cluster/meta/plans"
 )
 
@@ -54,10 +57,20 @@ func (r *restoreRig) runJob() { r.t.Cleanup(r.node.Jobs().Add(r.api.RestoreJob()
 
 func (r *restoreRig) await(name string, ok func(*plans.Restore) bool) *plans.Restore {
 	r.t.Helper()
-	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-		if x := r.node.State().RestoreOf(name); ok(x) {
+	changed, limit := make(chan struct{}, 1), time.After(time.Minute)
+	r.node.Watch(func(*meta.State) {
+		if len(changed) == 0 {
+			changed <- struct{}{}
+		}
+	})
+	for {
+		x := r.node.State().RestoreOf(name)
+		if ok(x) {
 			return x
-		} else if time.Since(start) > time.Minute {
+		}
+		select {
+		case <-changed:
+		case <-limit:
 			r.t.Fatalf("the restore is still %+v", x)
 		}
 	}
@@ -69,7 +82,7 @@ func (r *restoreRig) awaitOutcome(name string) *plans.Restore {
 }
 
 // TestRestoreWithoutShare checks that a bare mount point does not pass for a store without backups, and that restores which fail
-// leave room for a later one.
+// leave room for a later one, also when that fails too.
 func TestRestoreWithoutShare(t *testing.T) {
 	r, ctx, names := newRestoreRig(t), t.Context(), []string{"n1", "n2", "n3", "n4", "n5"}
 	for _, name := range names {
@@ -84,11 +97,29 @@ func TestRestoreWithoutShare(t *testing.T) {
 			t.Errorf("list %d: %v", i, err)
 		}
 	}
-	r.runJob()
-	for _, name := range names {
-		if x := r.awaitOutcome(name); x.Phase != plans.RestoreActive || !strings.Contains(x.Error, "is not a backup store") {
-			t.Errorf("%s: %+v", name, x.RestoreStatus)
+	fail := func(names ...string) {
+		j := r.api.RestoreJob()
+		all := j.Items
+		j.Items = func() []job.Item {
+			return slices.DeleteFunc(all(), func(x job.Item) bool { return !slices.Contains(names, x.Subject) })
 		}
+		defer r.node.Jobs().Add(j)()
+		for _, name := range names {
+			if x := r.awaitOutcome(name); x.Phase != plans.RestoreActive || !strings.Contains(x.Error, "is not a backup store") {
+				t.Errorf("%s: %+v", name, x.RestoreStatus)
+			}
+		}
+	}
+	fail(names...)
+	x := r.node.State().RestoreOf("n1")
+	r.must(nil, r.node.Submit(ctx, x.Note(plans.RestoreStatus{Node: x.Node}))) // without an error, its next attempt does not pause
+	fail("n1")
+	var next []string
+	for _, item := range r.api.RestoreJob().Items() {
+		next = append(next, item.Subject)
+	}
+	if slices.Sort(next); !slices.Equal(next, names[1:]) {
+		t.Errorf("after n1 has failed again, the job retries %v", next)
 	}
 }
 

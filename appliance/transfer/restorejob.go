@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"petal/appliance/api"
@@ -45,11 +47,14 @@ type Restorer struct {
 	log     *slog.Logger
 	service RestoreService
 	keys    *lentKeys
+
+	mu     sync.Mutex
+	failed map[string]time.Time // by name: when an attempt at a restore has last failed on this node
 }
 
 // NewRestorer returns the Restorer of a node. Call it once.
 func NewRestorer(node *cluster.Node, log *slog.Logger, service RestoreService) *Restorer {
-	return &Restorer{node, log, service, newLentKeys(node)}
+	return &Restorer{node: node, log: log, service: service, keys: newLentKeys(node), failed: map[string]time.Time{}}
 }
 
 // Job returns the job, which every node must run, because it also makes the node forget keys.
@@ -89,6 +94,21 @@ func isBeingRestored(s *meta.State, store string, disk meta.ID) bool {
 	return slices.ContainsFunc(s.Restores(), func(x *plans.Restore) bool { return x.Store == store && x.SourceID == id && x.Unfinished() })
 }
 
+// inTurn returns the restores, oldest first. Those that are failing come last, in the order of their last failures, so that each gets
+// its next attempt.
+func (r *Restorer) inTurn(s *meta.State) []*plans.Restore {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.failed, func(name string, _ time.Time) bool { return s.RestoreOf(name) == nil })
+	failed := func(x *plans.Restore) time.Time {
+		if x.Error == "" {
+			return time.Time{}
+		}
+		return r.failed[x.Name]
+	}
+	return slices.SortedStableFunc(slices.Values(s.Restores()), func(a, b *plans.Restore) int { return failed(a).Compare(failed(b)) })
+}
+
 func (r *Restorer) items() (items []job.Item) {
 	r.keys.tend()
 	type queue struct {
@@ -96,7 +116,7 @@ func (r *Restorer) items() (items []job.Item) {
 		failing bool // restores that keep failing must not block the others
 	}
 	s, workers, running := r.node.State(), r.node.Workers(), map[queue]int{}
-	for _, x := range s.Restores() {
+	for _, x := range r.inTurn(s) {
 		if RestoringNode(x, workers) != r.node.Self() || !x.WantsKey() && x.Phase != plans.RestoreCancelling {
 			continue
 		}
@@ -163,6 +183,9 @@ func (a *restoring) attempt(work func(*restoring) error) error {
 		return err
 	}
 	a.log.Warn("an attempt to restore a disk has failed", "disk", x.Name, "backup", x.From(), "store", x.Store, "error", err)
+	a.mu.Lock()
+	a.failed[x.Name] = time.Now()
+	a.mu.Unlock()
 	if damage, ok := errors.AsType[*backup.Damage](err); ok {
 		if err := checkAgain(a.t.Context(), a.node, x.Store, damage.Backup); err != nil {
 			return err
