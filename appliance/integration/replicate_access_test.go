@@ -204,6 +204,15 @@ func TestReplicationSetAgain(t *testing.T) {
 	to.stop()
 	from.wants(t, 0, "", "replicate", "delete", "data")
 	set("1", "the shorter retention waits")
+	to.start(t)
+	from.wants(t, 0, "", "replicate", "now", "data", "--no-wait")
+	eventually(t, healLimit, "a snapshot is replicated", func() bool {
+		all, err := from.client().Replications(t.Context())
+		return err == nil && all[0].Snapshot != ""
+	})
+	if list, err := to.client().Snapshots(t.Context(), "data"); len(list) != 3 {
+		t.Errorf("after its return, the replica has %d snapshots: %v", len(list), err)
+	}
 }
 
 // TestReplicationLimit checks that a limit slows a transfer, and stays until it is removed.
