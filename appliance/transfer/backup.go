@@ -58,13 +58,34 @@ func BackupJobs(node *cluster.Node, log *slog.Logger) []job.Job {
 	b := &backuper{node: node, log: log}
 	query.DeclinedBackups.Answer(node.Queries(), b.own.declined)
 	return []job.Job{
-		{Name: BackupJob, Items: b.writeItems, Active: b.active, Every: time.Second, Pause: 5 * time.Second, MaxPause: 10 * time.Minute,
-			ReportAfter: job.Never}, // the plan records its failures
-		{Name: "backup-retention", Items: b.pruneItems, Active: b.active, Owns: b.owns,
+		{Name: BackupJob, Items: whileIdle(node.State, b.writeItems), Active: b.active,
+			Every: time.Second, Pause: 5 * time.Second, MaxPause: 10 * time.Minute, ReportAfter: job.Never}, // the plan records its failures
+		{Name: "backup-retention", Items: whileIdle(node.State, b.pruneItems), Active: b.active, Owns: b.owns,
 			Every: time.Second, Pause: time.Minute, MaxPause: time.Hour, ReportAfter: time.Minute},
 		{Name: "backup-expiry", Items: b.expiryItems, Every: 2 * time.Second, Pause: time.Minute, MaxPause: time.Hour, ReportAfter: time.Minute},
 		b.proofJob(),
-		{Name: "backup-locks", Items: b.lockItems, Every: time.Second, Pause: time.Minute, MaxPause: 10 * time.Minute, ReportAfter: time.Minute},
+		{Name: "backup-locks", Items: whileIdle(node.State, b.lockItems),
+			Every: time.Second, Pause: time.Minute, MaxPause: 10 * time.Minute, ReportAfter: time.Minute},
+	}
+}
+
+// idleTime is the time for each item during which whileIdle repeats a list.
+const idleTime = 5 * time.Millisecond
+
+// whileIdle returns a function for Job.Items that repeats a list without work while the state stays the same, because it is
+// expensive to list thousands of plans every second. Work that needs no change of the state then begins some seconds later.
+func whileIdle(state func() *meta.State, list func() []job.Item) func() []job.Item {
+	var items []job.Item
+	var of *meta.State
+	var until time.Time
+	return func() []job.Item {
+		if s := state(); s != of || !time.Now().Before(until) {
+			items, of, until = list(), s, time.Time{}
+			if !slices.ContainsFunc(items, func(x job.Item) bool { return !x.Idle }) {
+				until = time.Now().Add(time.Duration(len(items)) * idleTime)
+			}
+		}
+		return items
 	}
 }
 

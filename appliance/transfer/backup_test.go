@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"petal/appliance/api"
@@ -129,4 +131,26 @@ func TestSendAfterSwap(t *testing.T) {
 		t.Errorf("the stream is of %s", h)
 	}
 	must(io.Copy(io.Discard, r))
+}
+
+// TestWhileIdle checks that only a list without work is repeated, until the state changes or its time has passed.
+func TestWhileIdle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, items, lists := new(meta.State), slices.Repeat([]job.Item{{Idle: true}}, 2000), 0
+		list := whileIdle(func() *meta.State { return s }, func() []job.Item { lists++; return slices.Clone(items) })
+		want := func(when string, n int) {
+			t.Helper()
+			if lists = 0; len(list())+len(list()) != 2*len(items) || lists != n {
+				t.Errorf("%s, two calls have made %d lists instead of %d", when, lists, n)
+			}
+		}
+		want("at first", 1)
+		s = new(meta.State)
+		want("in a new state", 1)
+		items[7].Idle = false
+		<-time.After(9 * time.Second)
+		want("after 9 s", 0)
+		<-time.After(time.Second)
+		want("with work", 2)
+	})
 }
