@@ -50,7 +50,7 @@ type Bookmark struct {
 
 // Finding is a damaged backup. It remains until the backup is deleted, or a later check finds it intact.
 type Finding struct {
-	ID              string // of the backup, possibly after unreadablePrefix or vanishedPrefix
+	ID              string // of the backup, possibly after unreadablePrefix or vanishedPrefix; see also missingPrefix
 	Chain, Sequence uint64 // Chain is 0 if the manifest is unreadable
 	Text            string // names the backup, and those that build on it
 	Found           time.Time
@@ -79,7 +79,8 @@ type Proven struct {
 }
 
 // Prove checks a slice of a disk's backups, and advances p: first the new backups, and then those of the pass, if that is due.
-// It needs no private key, changes nothing in the store, and may run at the same time as Write and Prune.
+// It needs no private key, changes nothing in the store, and may run at the same time as Write and Prune. Without
+// Policy.Keep, it cannot tell whether a backup on which no other builds has expired or is missing.
 //
 // Damage is no error, but is added to p.Findings. An error means that the store has failed, and p is then valid up to that point.
 // The result is nil if the store could not even be listed.
@@ -89,13 +90,16 @@ func (w *Writer) Prove(ctx context.Context, diskID string, p *Proof, o ProofOpti
 	if err := r.listManifests(ctx); err != nil {
 		return nil, err
 	}
-	r.noteManifests()
+	missing, err := r.findMissing(ctx)
+	if err != nil {
+		return nil, err
+	}
+	r.noteManifests(missing)
 	if len(r.catalog.Backups) == 0 {
 		*p = Proof{Resume: w.now().Add(PassInterval), Findings: p.Findings}
 		return &Proven{Current: true}, nil
 	}
-	err := r.checkNew(ctx)
-	if err == nil {
+	if err = r.checkNew(ctx); err == nil {
 		err = r.checkOld(ctx)
 	}
 	if err == errEnough {

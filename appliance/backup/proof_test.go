@@ -5,6 +5,8 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -318,6 +320,41 @@ func TestProofOfVanishedBackups(t *testing.T) {
 			}
 			r.clock = r.clock.Add(PassInterval / 2)
 		}
+	}
+}
+
+// TestProofOfEarlierChain deletes the newest manifests of the first chain, or all. That is damage unless Prune may have done it.
+func TestProofOfEarlierChain(t *testing.T) {
+	for _, left := range []int{1, 0} {
+		r, p := onDirectory(t), new(Proof)
+		all := r.twoChains()
+		r.prove(p)
+		last := r.files(all[2].manifestKey())[0]
+		data := must(r.Store.get(t.Context(), last, ""))
+		for _, b := range all[left:3] {
+			r.replace(r.files(b.manifestKey())[0], nil)
+		}
+		want := func(p Proof, findings int) {
+			t.Helper()
+			if result, _ := r.prove(&p); len(p.Findings) != findings || result.Sound.ID != all[5].ID {
+				t.Fatalf("with %d backups left, backup %d is sound, and the findings are %+v", left, result.Sound.Sequence, p.Findings)
+			}
+		}
+		r.prove(p)
+		want(*p, 1)
+		if !strings.Contains(p.Findings[0].Text, "before "+all[3].String()) {
+			t.Errorf("the finding is %+v", p.Findings[0])
+		}
+		r.ok(r.Store.put(t.Context(), last.key, hash(data), data, time.Time{}))
+		if r.prove(p); slices.ContainsFunc(p.Findings, func(f Finding) bool { return strings.HasPrefix(f.ID, missingPrefix) }) {
+			t.Errorf("after the return of the manifest, the findings are %+v", p.Findings)
+		}
+		r.replace(r.files(last.key)[0], nil)
+		expired := r.clock.Add(-r.Policy.Keep)
+		for _, v := range r.files(all[2].directory()) {
+			r.ok(os.Chtimes(filepath.Join(r.config.URL, v.key), expired, expired))
+		}
+		want(*p, 0)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"petal/appliance/api"
 	"petal/cluster/phrase"
@@ -16,6 +17,7 @@ import (
 const (
 	unreadablePrefix = "unreadable/" // the store does not deliver the manifest; a Writer then passes over it
 	vanishedPrefix   = "vanished/"   // the store no longer lists the manifest; the finding remains for PassInterval
+	missingPrefix    = "missing/"    // the store has data of an earlier backup, but not its manifest; a sequence number follows
 )
 
 // nameOfManifest returns the ID and the sequence number in the key of a manifest.
@@ -62,9 +64,44 @@ func (r *prover) listManifests(ctx context.Context) (err error) {
 	return err
 }
 
-// noteManifests drops the findings of backups that have been deleted. It adds one for all invalid manifests, because anybody with
-// the credentials can add those, and one if the newest backup has vanished.
-func (r *prover) noteManifests() {
+// findMissing returns a finding for each gap in the sequence numbers whose last backup has lost its manifest before its time. No later
+// backup need build on that one, so only its data shows that it has existed. Prune also deletes manifests before their data, but
+// only when they have expired.
+func (r *prover) findMissing(ctx context.Context) (missing []Finding, _ error) {
+	const clockSlack = time.Hour // between the store and the node
+	unexpired := func(t time.Time) bool { return r.Policy.Keep > 0 && r.now().Sub(t) < r.Policy.Keep-clockSlack }
+	listed := map[uint64]bool{0: true}
+	for key := range r.catalog.Ignored { // these have their own findings
+		_, sequence := nameOfManifest(key)
+		listed[sequence] = true
+	}
+	for _, b := range r.catalog.Backups {
+		listed[b.Sequence] = true
+		before := Backup{Origin: b.Origin, DiskID: b.DiskID, Sequence: b.Sequence - 1}
+		if listed[before.Sequence] || b.Broken || !unexpired(b.Written) {
+			continue
+		}
+		var stored time.Time
+		err := r.Store.scan(ctx, before.prefixIn(dataTree), func(v version) error {
+			if v.size >= 0 && v.stored.After(stored) {
+				stored = v.stored
+			}
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+		if unexpired(stored) {
+			missing = append(missing, Finding{ID: fmt.Sprint(missingPrefix, before.Sequence), Sequence: before.Sequence,
+				Text: fmt.Sprintf("the backup before %s has not expired, but its manifest has disappeared, and earlier ones may have too", b)})
+		}
+	}
+	return missing, nil
+}
+
+// noteManifests drops the findings of backups that have been deleted. It adds the result of findMissing, one finding for all invalid
+// manifests, because anybody with the credentials can add those, and one if the newest backup has vanished.
+func (r *prover) noteManifests(missing []Finding) {
 	listed := func(id string) bool { _, ok := r.catalog.byID[id]; return ok }
 	var invalid Finding
 	others := 0
@@ -81,8 +118,12 @@ func (r *prover) noteManifests() {
 		if id, vanished := strings.CutPrefix(f.ID, vanishedPrefix); vanished {
 			return listed(id) || r.now().Sub(f.Found).Abs() >= PassInterval
 		}
-		return !listed(f.ID) && f.ID != invalid.ID && !r.unreadable[f.ID]
+		return !listed(f.ID) && f.ID != invalid.ID && !r.unreadable[f.ID] &&
+			!slices.ContainsFunc(missing, func(x Finding) bool { return x.ID == f.ID })
 	})
+	for _, f := range missing {
+		r.add(f)
+	}
 	if invalid.ID != "" {
 		r.add(invalid)
 	}

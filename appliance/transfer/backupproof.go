@@ -41,7 +41,7 @@ type prover struct {
 func (b *backuper) proofJob() job.Job {
 	p := &prover{backuper: b, started: time.Now(), searched: map[string]time.Time{}}
 	// The backups report a store that is away, so this job reports only what lasts.
-	return job.Job{Name: "backup-verify", Items: p.items, Active: b.active, Owns: b.owns,
+	return job.Job{Name: "backup-verify", Items: whileIdle(b.node.State, p.items), Active: b.active, Owns: b.owns,
 		Every: 2 * time.Second, Pause: 10 * time.Second, MaxPause: 10 * time.Minute, ReportAfter: 30 * time.Minute}
 }
 
@@ -192,7 +192,7 @@ func (p *prover) prove(ctx context.Context, progress func(bytes, done, total uin
 		return err
 	}
 	defer opened.Close()
-	w := &backup.Writer{Store: opened, Secret: secrets.Signing}
+	w := &backup.Writer{Store: opened, Secret: secrets.Signing, Policy: backup.Policy{Keep: x.KeepFor}}
 	o := backup.ProofOptions{Quick: !to.Verify, Read: func(bytes, done, total uint64) bool {
 		if !to.Verify {
 			bytes = 0 // nothing was downloaded

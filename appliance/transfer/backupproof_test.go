@@ -84,6 +84,15 @@ func TestLastSoundChainStays(t *testing.T) {
 	prove()
 	want("4", false)
 
+	// The check knows the plan's retention, and so tells a lost manifest from an expired one.
+	plan.KeepFor = 30 * 24 * time.Hour
+	ok(node.Submit(ctx, plan.Command()))
+	write(disk, 5, false)
+	ok(os.Remove(must(filepath.Glob(store.URL + "/manifests/*/*/0000000004-*"))[0]))
+	if prove(); len(node.State().ProofOf("s", disk).Damage) != 1 {
+		t.Errorf("after the loss of an earlier chain, the record is %+v", node.State().ProofOf("s", disk))
+	}
+
 	write(meta.ID{9}, 4, true)
 	invented := filepath.Join(store.URL, "manifests", store.Origin, meta.UUID(meta.ID{10}))
 	ok(os.Mkdir(invented, 0o700))
