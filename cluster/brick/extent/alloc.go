@@ -244,33 +244,41 @@ func (a *Allocator) markFree(extent uint64, backed bool) {
 	a.rows.update(d, extent)
 }
 
-// punch returns the space of extents to the file system, with one call for each contiguous range. It holds
-// growMu, because grow could allocate the same range.
+// punch returns the space of extents to the file system, with one call for each contiguous range.
 func (a *Allocator) punch(extents []uint64) error {
-	a.growMu.Lock()
-	defer a.growMu.Unlock()
 	slices.Sort(extents)
 	for len(extents) > 0 {
 		n := 1
 		for n < len(extents) && extents[n] == extents[0]+uint64(n) && extents[n]%PerFile != 0 {
 			n++
 		}
-		index := int(extents[0] / PerFile)
-		f, err := a.Files.Get(index, vfs.Direct)
-		if err == nil {
-			err = f.Punch(int64(extents[0]%PerFile)*Size, int64(n)*Size)
-			a.Files.Put(f)
+		if err := a.punchRange(extents[:n]); err != nil {
+			return err
 		}
-		keep := errors.Is(err, errors.ErrUnsupported) || vfs.Full(err)
-		if err != nil && !keep {
-			return fmt.Errorf("brick: punch %s: %w", FileName(index), err)
-		}
-		a.mu.Lock()
-		for _, e := range extents[:n] {
-			a.markFree(e, keep)
-		}
-		a.mu.Unlock()
 		extents = extents[n:]
+	}
+	return nil
+}
+
+// punchRange punches contiguous extents of one file. It holds growMu, because grow could allocate the same range. The mutex
+// is released between ranges, because a host's write may be waiting for grow.
+func (a *Allocator) punchRange(extents []uint64) error {
+	a.growMu.Lock()
+	defer a.growMu.Unlock()
+	index := int(extents[0] / PerFile)
+	f, err := a.Files.Get(index, vfs.Direct)
+	if err == nil {
+		err = f.Punch(int64(extents[0]%PerFile)*Size, int64(len(extents))*Size)
+		a.Files.Put(f)
+	}
+	keep := errors.Is(err, errors.ErrUnsupported) || vfs.Full(err)
+	if err != nil && !keep {
+		return fmt.Errorf("brick: punch %s: %w", FileName(index), err)
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, e := range extents {
+		a.markFree(e, keep)
 	}
 	return nil
 }
