@@ -58,8 +58,9 @@ type destager struct {
 	chosen  map[placement.Key]bool // the chunks that are in the batch
 
 	unmarking map[memberKey]unmarking
-	moves     []*pendingRecord // the moves that chooseChunks has found
-	done      []*pendingRecord // the records of the batch
+	unlisting map[placement.Key][]byte // for each epoch that is being dropped, the key at which unlistEpoch continues
+	moves     []*pendingRecord         // the moves that chooseChunks has found
+	done      []*pendingRecord         // the records of the batch
 
 	starved starvation
 	waits   journalWaits

@@ -3,6 +3,7 @@ package brick
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -94,7 +95,11 @@ func (b *Brick) DropEpoch(f placement.Family, epoch placement.Epoch, done func(e
 // A piece is defined as a range of chunks rather than a number of entries, because a crash may restore entries
 // that were deleted before the piece was chosen. Replaying the piece's record must erase those entries too.
 func (b *Brick) dropChunks(from placement.Key, last placement.Chunk, done func(error)) {
-	b.appendControl(header{Type: typeDropEpoch, Key: from, Target: uint64(last)}, func(_ *placement.Key, err error) {
+	b.appendControl(header{Type: typeDropEpoch, Key: from, Target: uint64(last)}, func(again *placement.Key, err error) {
+		if again != nil {
+			b.dropChunks(from, last, done)
+			return
+		}
 		if err != nil || last == pmap.MaxChunk {
 			done(err)
 			return
@@ -140,24 +145,55 @@ func (b *Brick) scanEpoch(from placement.Key, last placement.Chunk, f func(place
 
 // destageDropEpoch erases one piece of an epoch from the map. The epoch's records that are still in the
 // pending index are destaged normally, but leave no data because the epoch is known to be dropped.
-func (b *Brick) destageDropEpoch(p *pendingRecord) error {
+// The result is not nil if the piece must be repeated.
+func (b *Brick) destageDropEpoch(p *pendingRecord) (again *placement.Key, err error) {
 	x := b.erase(p)
 	defer x.batch.Close()
 	var e pmap.Entry
-	err := b.scanEpoch(p.key, placement.Chunk(p.extent), func(k placement.Key) error {
+	err = b.scanEpoch(p.key, placement.Chunk(p.extent), func(k placement.Key) error {
 		if err := b.pmap.Lookup(k, &e); err != nil {
 			return err
 		}
 		x.entry(k, &e)
 		return errors.Join(x.batch.Delete(pmap.AppendKey(nil, k), nil), listEntry(x.batch, k, true, false))
 	})
-	if err == nil && p.extent == pmap.MaxChunk {
-		err = x.stale(p.key)
+	if err == nil {
+		err = b.unlistEpoch(x, p)
 	}
-	if err != nil {
-		return err
+	if err == errStop {
+		return new(p.key), x.apply()
+	} else if err != nil {
+		return nil, err
 	}
-	return x.apply()
+	return nil, x.apply()
+}
+
+// staleFactor is how many keys of the stale index a piece of an epoch visits in place of one entry. Most are only skipped.
+const staleFactor = 16
+
+// unlistEpoch erases an epoch from the stale index. That takes a scan of the family's part of the index, which has a key for each chunk
+// while a new member is filled. The first piece of a drop is therefore repeated until the scan is complete, and returns errStop until then.
+//
+// The position of the scan is lost in a crash. A last piece that is replayed does the whole scan, because the drop may have been reported.
+func (b *Brick) unlistEpoch(x *erasure, p *pendingRecord) error {
+	d, replayed := &b.destager, p.onDestaged == nil
+	switch {
+	case replayed && p.extent == pmap.MaxChunk:
+		x.left = math.MaxInt
+		return x.stale(p.key)
+	case replayed || p.key.Chunk != 0:
+		return nil
+	}
+	x.left, x.next = staleFactor*pieceEntries, d.unlisting[p.key]
+	delete(d.unlisting, p.key)
+	err := x.stale(p.key)
+	if err == errStop {
+		if d.unlisting == nil {
+			d.unlisting = map[placement.Key][]byte{}
+		}
+		d.unlisting[p.key] = x.next
+	}
+	return err
 }
 
 // scanEpochs calls f, in order, for each chunk in [from, last] that belongs to the buckets and that the map has in any of

@@ -26,7 +26,8 @@ type erasure struct {
 	slots   []extent.Slot
 	seen    map[uint64]bool // the extents in rest
 	done    []*pendingRecord
-	n       int                     // number of keys of a family that are erased
+	left    int                     // how many more keys of a family the piece may visit
+	next    []byte                  // the key of the stale index at which stale begins, and at which it has stopped
 	freed   map[placement.Key]int64 // freed blocks, keyed by epochOf
 	marks   map[memberKey]int64
 	missing map[LinkID]int64
@@ -34,7 +35,7 @@ type erasure struct {
 
 func (b *Brick) erase(control *pendingRecord) *erasure {
 	return &erasure{
-		b: b, batch: b.pmap.DB.NewBatch(), done: []*pendingRecord{control},
+		b: b, batch: b.pmap.DB.NewBatch(), done: []*pendingRecord{control}, left: pieceEntries,
 		seen: map[uint64]bool{}, freed: map[placement.Key]int64{}, marks: map[memberKey]int64{}, missing: map[LinkID]int64{},
 	}
 }
@@ -43,7 +44,7 @@ func (b *Brick) erase(control *pendingRecord) *erasure {
 func (x *erasure) entries(f placement.Family) error {
 	lo, hi := pmap.FamilyBounds(f)
 	stop := x.b.pmap.Scan(lo, hi, func(k placement.Key, e *pmap.Entry) error {
-		if x.n++; x.n > pieceEntries {
+		if x.left--; x.left < 0 {
 			hi = pmap.AppendKey(nil, k)
 			return errStop
 		}
@@ -76,8 +77,8 @@ func (x *erasure) extent(e uint64) {
 	}
 }
 
-// stale erases the entries of the stale index that belong to an epoch, or to a family if the epoch is 0. If those of a family
-// do not fit into the piece, it erases the first ones and returns errStop.
+// stale erases the entries of the stale index that belong to an epoch, or to a family if the epoch is 0. It visits those of
+// the whole family in either case. If they do not fit into the piece, it returns errStop after the first ones.
 func (x *erasure) stale(of placement.Key) error {
 	if err := x.staleUnder(keyMissing, missingKeySize, of); err != nil {
 		return err
@@ -88,7 +89,7 @@ func (x *erasure) stale(of placement.Key) error {
 // staleUnder is like stale for one part of the index, whose keys have the given size. It seeks to the family in the list of each bucket.
 func (x *erasure) staleUnder(prefix byte, size int, of placement.Key) error {
 	return x.b.pmap.Iterate([]byte{prefix}, []byte{prefix + 1}, func(it *pebble.Iterator) error {
-		for ok := it.First(); ok; {
+		for ok := it.SeekGE(x.resume([]byte{prefix})); ok; {
 			if len(it.Key()) != size {
 				return defect.Corrupt("map", "has a malformed stale index key %x", it.Key())
 			}
@@ -102,13 +103,22 @@ func (x *erasure) staleUnder(prefix byte, size int, of placement.Key) error {
 	})
 }
 
+// resume returns the later of a key and x.next.
+func (x *erasure) resume(k []byte) []byte {
+	if bytes.Compare(k, x.next) < 0 {
+		return x.next
+	}
+	return k
+}
+
 // staleIn is like stale for the keys of one family in the list of one bucket. These keys begin with lo.
 func (x *erasure) staleIn(it *pebble.Iterator, lo []byte, epoch placement.Epoch) (stop error) {
 	hi, found := keyAfter(lo), false
-	for ok := it.SeekGE(lo); ok && bytes.HasPrefix(it.Key(), lo); ok = it.Next() {
+	for ok := it.SeekGE(x.resume(lo)); ok && bytes.HasPrefix(it.Key(), lo); ok = it.Next() {
 		k := it.Key()
-		if x.n++; epoch == 0 && x.n > pieceEntries {
-			hi, stop = slices.Clone(k), errStop
+		if x.left--; x.left < 0 {
+			x.next = slices.Clone(k)
+			hi, stop = x.next, errStop
 			break
 		}
 		v, err := it.ValueAndErr()

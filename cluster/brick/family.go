@@ -147,7 +147,7 @@ func (b *Brick) destageControl(p *pendingRecord) (err error) {
 		rest, err = b.destageDiscard(p, p.key)
 		b.discards.end(p)
 	case typeDropEpoch:
-		err = b.destageDropEpoch(p)
+		rest, err = b.destageDropEpoch(p)
 	default:
 		rest, err = b.destageDrop(p)
 		b.discards.end(p)

@@ -123,6 +123,34 @@ func TestDropInPieces(t *testing.T) {
 	g.must(g.compareLists())
 }
 
+// TestEpochIsUnlistedInPieces drops an epoch of a family that has many marks and missing blocks. No batch may visit all of them, and
+// a crash must not bring back those of the epoch once the drop has been reported.
+func TestEpochIsUnlistedInPieces(t *testing.T) {
+	const chunks, piece = 1200, 10
+	withPieces(t, piece)
+	g, link := newHollowRig(t, 1, 1), LinkID{GMap: 1}
+	for c := range placement.Chunk(chunks) {
+		marks := []Mark{{Bucket: placement.Bucket(c % 5), Key: placement.Key{Family: 1, Node: 1 + placement.Epoch(c%3), Chunk: c}, Mask: 1}}
+		g.AddMarks(link, 2, marks, 1, g.must)
+		g.AddMissing(link, marks[0].Bucket, marks, placement.Stamp{}, g.must)
+	}
+	g.destage(1000)
+	over := false
+	g.DropEpoch(1, 2, func(err error) { g.must(err); over = true })
+	most := g.destage(3)
+	g.must(g.StepFlushMap()) // so that only the later pieces are replayed
+	if most = max(most, g.destage(1000)); !over || most > 2*staleFactor*piece {
+		t.Errorf("the drop has ended: %t; its longest batch took %d steps", over, most)
+	}
+	for _, when := range []string{"before", "after"} {
+		if marks, missing := g.MarkCount(link, 1), g.MissingCount(link); marks != chunks*2/3 || missing != chunks*2/3 {
+			t.Errorf("%s a crash, %d marked chunks and %d missing blocks are left; only those of the other epochs should be", when, marks, missing)
+		}
+		g.crash()
+		g.destage(1000)
+	}
+}
+
 // TestMarksAreDroppedInPieces drops 2,000 marks, among which some of a later version must stay.
 func TestMarksAreDroppedInPieces(t *testing.T) {
 	const piece = 100
