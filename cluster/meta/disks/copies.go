@@ -345,6 +345,8 @@ func (s *Catalog) CheckSwitchable(d, to *Disk, exported bool) error {
 	switch {
 	case to.ID == d.ID:
 		return change.Refuse(change.ErrInvalid, DiskThing(d.Name), "it cannot replace itself", "name a copy of the disk as the replacement")
+	case s.CopyOf(to.ID) != nil: // the switch deletes the second disk, and a copy must never outlive its source
+		return beingCopied(DiskThing(to.Name), s.CopyOf(to.ID))
 	case d.Replica:
 		return change.Refuse(change.ErrInUse, DiskThing(d.Name), "it is a replica, so petal cannot convert it",
 			"in the cluster that sends it, start a new replica with `petal replicate set ... --as NEW-NAME` and --scheme or --class; "+

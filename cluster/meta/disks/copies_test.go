@@ -141,6 +141,14 @@ func TestNoTakeOverInSwitch(t *testing.T) {
 	With(t, s, meta.Command(&metapb.ReleaseHold{Cut: id[:]}), begin)
 }
 
+// TestCopyKeepsItsSource tries the two commands that would delete the source of a copy. Every step of a copy relies on its source.
+func TestCopyKeepsItsSource(t *testing.T) {
+	s := With(t, ClusterOf(t, 3), DiskOf("data", 1, "mirror"), DiskOf("source", 2, "mirror"), CopyOf("new", 3, "source", "mirror"))
+	Refused(t, s, DeleteCmd("source"), change.ErrInUse, "being copied")
+	become := CutOf(s, "data", 4, &metapb.CutDisk{Become: s.Disk("source").ID[:]})
+	Refused(t, With(t, s, become[0]), become[1], change.ErrInUse, "being copied")
+}
+
 // TestCopyThatLostData checks that an intact disk does not switch to a copy that has lost data.
 func TestCopyThatLostData(t *testing.T) {
 	s := Clone(replacing(t, "stripe"))
