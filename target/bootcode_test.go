@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"petal/target/iscsi"
 )
 
 // TestBootCode checks that long and queued commands lose no time if their host ignores pings, as iPXE and UEFI do.
@@ -20,6 +22,17 @@ func TestBootCode(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestGPXE checks that a host with the ISID of gPXE gets no ping while it works, because that would fail its command.
+func TestGPXE(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newPathHostWith(t, true, iscsi.ISID{0x40, 0, 10019 >> 8, 10019 & 0xff})
+		longWork["UNMAP"](h)
+		if h.wantGood(); h.ignored.Load() > 0 {
+			t.Errorf("the host has received %d pings", h.ignored.Load())
+		}
+	})
 }
 
 // TestNotBootCode checks that a host still needs proof if its path fails before it has received the first ping, or if it

@@ -299,7 +299,7 @@ func (x *connection) entry(r *login.Result) *entry {
 		e.device = t.Device
 	}
 	window := s.cfg.ProofWindow
-	if r.Discovery {
+	if r.Discovery || isPXE(r.ISID) {
 		window = nil // a discovery session must not be pinged
 	}
 	e.session = session.New(session.Config{
@@ -312,6 +312,10 @@ func (x *connection) entry(r *login.Result) *entry {
 	})
 	return e
 }
+
+// isPXE reports whether an ISID has the enterprise number of gPXE and iPXE, 10019. Neither answers a ping, and gPXE and early
+// iPXE fail the command during which one arrives. An operating system that takes over from them logs in with its own ISID.
+func isPXE(isid iscsi.ISID) bool { return [4]byte(isid[:]) == [4]byte{0x40, 0x00, 0x27, 0x23} }
 
 // prepare sets the session's observer and attaches the session to its device.
 func (x *connection) prepare(e *entry, r *login.Result, o SessionObserver) {

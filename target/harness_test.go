@@ -1,6 +1,7 @@
 package target
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"os"
@@ -105,6 +106,7 @@ type initiator struct {
 	out   iscsi.Writer
 	cmdSN uint32
 	itt   uint32
+	isid  iscsi.ISID // replaces the usual ISID, except for its last byte
 }
 
 // dial connects to a portal.
@@ -143,7 +145,9 @@ func (i *initiator) sendLogin(isid byte, keys ...string) *iscsi.BHS {
 	l.SetTransit(true)
 	l.SetCSG(iscsi.StageOperational)
 	l.SetNSG(iscsi.StageFullFeature)
-	l.SetISID(iscsi.ISID{0x80, 0, 0, 0, 0, isid})
+	id := cmp.Or(i.isid, iscsi.ISID{0x80})
+	id[5] = isid
+	l.SetISID(id)
 	l.SetCmdSN(1)
 	i.cmdSN = 1
 	i.send(&h, iscsi.AppendText(nil, text))

@@ -88,16 +88,20 @@ type pathHost struct {
 	statuses chan scsi.Status
 
 	expStatSN atomic.Uint32
+	ignored   atomic.Int64 // pings
 }
 
 // newPathHost returns a host that is logged in to a server whose sessions have memory for only one command at a time.
-func newPathHost(t *testing.T, deaf bool) *pathHost {
+func newPathHost(t *testing.T, deaf bool) *pathHost { return newPathHostWith(t, deaf, iscsi.ISID{}) }
+
+func newPathHostWith(t *testing.T, deaf bool, isid iscsi.ISID) *pathHost {
 	b, p := newServer(t, Config{Budget: 512, NopInterval: 5 * time.Second, ProofWindow: func() time.Duration { return proofWindow }}), newPipes()
 	h := &pathHost{b: b, disk: &watchedDisk{MemoryDisk: b.disk}, sending: make(chan []byte, 1000), statuses: make(chan scsi.Status, 1000)}
 	h.deaf.Store(deaf)
 	b.useUnit(h.disk)
 	b.server.Serve(p, Portal{TPGT: 1})
 	h.initiator = p.dial(t)
+	h.isid = isid
 	h.wantLogin(1, iscsi.LoginSuccess, "ImmediateData", "Yes", "FirstBurstLength", "262144", "MaxBurstLength", "262144")
 	go h.receive()
 	go func() {
@@ -126,7 +130,9 @@ func (h *pathHost) receive() {
 		case pdu.Opcode() == iscsi.OpSCSIResponse:
 			h.expStatSN.Store(uint32(pdu.SCSIResponse().StatSN()) + 1)
 			h.statuses <- scsi.Status(pdu.SCSIResponse().Status())
-		case pdu.Opcode() == iscsi.OpNOPIn && pdu.NOPIn().TTT() != iscsi.ReservedTag && !h.deaf.Load():
+		case pdu.Opcode() == iscsi.OpNOPIn && h.deaf.Load():
+			h.ignored.Add(1)
+		case pdu.Opcode() == iscsi.OpNOPIn && pdu.NOPIn().TTT() != iscsi.ReservedTag:
 			var answer iscsi.BHS
 			answer.Reset(iscsi.OpNOPOut)
 			answer.SetImmediate(true)
