@@ -78,7 +78,7 @@ func (a status) facts(s *meta.State, c api.Cluster, own cluster.Status) health.F
 		Superseded: a.node.Superseded(), Removed: a.node.Removed(), NotServed: a.exports.Problems(),
 		Certificate: a.process.Certificate().Check(now), KeysExposed: own.KeysExposed,
 		Sessions: health.SessionRoom{Count: a.server.SessionCount(), Max: target.MaxSessions, Files: own.FilesForSessions},
-		Memory:   a.memory(own),
+		Memory:   a.memory(own), Waiting: !a.node.Started(),
 	}
 	f.ReloadRefused, f.ConfigIgnored = a.process.ConfigProblems()
 	for _, node := range s.Nodes() {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
@@ -74,6 +75,24 @@ func TestPlannedAbsenceIsNoFailure(t *testing.T) {
 		expect(agree(maintain("n1", false)), first, false, "this node waits for n2 and n3")
 		expect(agree(), well, false, "petal node maintenance all off")
 		expect(agree(maintain("n3", true)), well, true, "--replace n3")
+	})
+}
+
+// TestFirstNodeAfterPowerFailure checks that a node advises no recovery while the others may still be booting.
+func TestFirstNodeAfterPowerFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := agreeing(t)(start(1), join("n2"), start(2), join("n3"), start(3))
+		s = s.ApplyConf(s.Term(), s.Index()+1, layout.Conf{Voters: []placement.NodeID{1, 2, 3}}, nil)
+		for _, c := range []struct {
+			waiting bool
+			up      time.Duration
+			want    string
+		}{{true, time.Minute, "wait for the other nodes"}, {true, 5 * time.Minute, "cluster recover"}, {false, time.Minute, "cluster recover"}} {
+			f := Facts{Self: 1, Silent: []placement.NodeID{2, 3}, Waiting: c.waiting, Started: time.Now().Add(-c.up), Now: time.Now(), Replace: 5 * time.Minute}
+			if text := fmt.Sprint(Problems(s, f)); !strings.Contains(text, c.want) || strings.Contains(text, "--accept-loss") != (c.want == "cluster recover") {
+				t.Errorf("%+v: %s", c, text)
+			}
+		}
 	})
 }
 

@@ -24,6 +24,7 @@ type Facts struct {
 	Now     time.Time
 	Started time.Time     // when the node's process started
 	Replace time.Duration // how long a voter may be down before another node gets its vote
+	Waiting bool          // the process has never served, because the cluster has not recorded its start
 
 	Cluster  api.Cluster
 	Resync   []api.Resync

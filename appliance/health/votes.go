@@ -132,6 +132,9 @@ func (c *checker) quorumFixes() (fixes []api.Fix) {
 	if len(voters) > len(c.s.Conf().Voters)/2 { // a majority is reachable, so an election is about to restore the quorum
 		return fixes
 	}
+	if c.Waiting && c.Now.Sub(c.Started).Abs() < c.Replace { // a recovery would give up nodes that only take longer to boot
+		return append(fixes, fix("after a power failure, wait for the other nodes; if they can never start again, see no-quorum in troubleshooting.md", ""))
+	}
 	command := "petal cluster recover --accept-loss"
 	if len(left) > 1 {
 		command += " --keep-nodes " + strings.Join(left[1:], ",")
@@ -139,8 +142,8 @@ func (c *checker) quorumFixes() (fixes []api.Fix) {
 	if replaceable && len(lost) > 0 { // their drives may have survived
 		command += " --replace " + strings.Join(lost, ",")
 	}
-	return append(fixes, api.Fix{Description: "if the nodes that do not answer are permanently lost, recover the cluster on " + left[0] +
-		" (without --accept-loss, the command first shows what would be lost)",
+	return append(fixes, api.Fix{Description: "if the nodes that do not answer are permanently lost, and not merely off, recover the cluster on " +
+		left[0] + " (without --accept-loss, the command first shows what would be lost)",
 		Command: "systemctl stop petal; " + command + "; systemctl start petal", Node: left[0], LosesData: true})
 }
 
