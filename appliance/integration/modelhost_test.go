@@ -302,18 +302,22 @@ func (m *modelRun) pickCopy(least, most int, suitable func(from, to *shadowDisk)
 func anyDisks(_, _ *shadowDisk) bool { return true }
 
 // offload performs a copy. The sessions of two disks with different homes may be at different nodes, and the copy is
-// then refused. Like a host, offload writes the data itself in that case.
+// then refused. It is also refused if the node has lost its lease, and the source's session has not reconnected yet. Like a host,
+// offload writes the data itself in these cases.
 func (m *modelRun) offload(c *modelCopy, command func(*modelCopy) error) {
 	m.t.Helper()
 	data := bytes.Clone(c.from.data[c.fromOffset : c.fromOffset+c.length])
 	m.change(c.to, c.toOffset, data, func(ctx context.Context) error {
-		err := command(c)
-		code := senseOf(err).Code
-		if c.from != c.to && (c.from.homed || c.to.homed) && (code == scsi.CodeTokenUnusable || code == scsi.CodeCopyTargetNotReachable) {
-			m.logf("    is refused, and the host writes the data")
-			return c.destination.Write(ctx, c.to.lba(c.toOffset), data)
+		before, err := m.interruptions.Load(), command(c)
+		if code := senseOf(err).Code; c.from == c.to || code != scsi.CodeTokenUnusable && code != scsi.CodeCopyTargetNotReachable {
+			return err
 		}
-		return err
+		c.source.Command(ctx, initiator.TestUnitReady(), nil, nil) // any answer comes after the event of a reconnection
+		if !c.from.homed && !c.to.homed && m.interruptions.Load() == before {
+			return err
+		}
+		m.logf("    is refused, and the host writes the data")
+		return c.destination.Write(ctx, c.to.lba(c.toOffset), data)
 	})
 }
 
