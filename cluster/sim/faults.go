@@ -353,6 +353,8 @@ func (n *nemesis) heal() {
 			m.kill("for its disk has failed it")
 		case m.alive() && len(m.more) > 0 && (!m.up() || !m.servesAll()): // a brick that could not be opened needs a restart
 			m.kill("for all its bricks are well again")
+		case n.rots(m) && m.up() && !m.servesAll(): // a brick whose last writes were unreadable at the start asks for a restart
+			m.kill("for its drive can be read again")
 		case m.id == n.victim && n.has(RotJournal): // a restart exposes corruption in the journal
 			m.kill("to come back from its journal")
 		}
