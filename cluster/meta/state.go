@@ -52,7 +52,9 @@ func (s *State) edit(cmd *metapb.Command) edit {
 	n := *s
 	n.Layout = s.CloneLayout()
 	n.sessions = table.CloneMap(s.sessions)
-	return edit{&n, change.Begin(cmd, &n.History, &n.Layout)}
+	c := change.Begin(cmd, &n.History, &n.Layout)
+	c.Flaps = n.flaps
+	return edit{&n, c}
 }
 
 func (n edit) logins() logins.Edit { return logins.Edit{Accounts: &n.Accounts, Change: n.Change} }

@@ -68,6 +68,9 @@ func (s *State) Unreliability(id placement.NodeID) *Trouble {
 // Unreliable reports whether a node has a grey failure, whether or not it is set aside.
 func (s *State) Unreliable(id placement.NodeID) bool { return s.Unreliability(id) != nil }
 
+// flaps is change.Change.Flaps.
+func (s *State) flaps(id placement.NodeID) bool { return s.Unreliable(id) && !s.SetAside(id) }
+
 // SetAside reports whether a node is set aside. Such a node keeps its lease for a few seconds, and is then down.
 func (s *State) SetAside(id placement.NodeID) bool {
 	t := s.Unreliability(id)
@@ -113,6 +116,9 @@ func (n edit) setTrouble(c *metapb.Trouble) error {
 	case c.Over:
 		n.troubles.Remove(key)
 		n.Log(change.EventCode(c.Kind+".ended"), old.About, "%s", x.Text)
+		if v := n.Node(old.About.Node); c.Kind == UnreliableTrouble && v != nil && !v.Down.IsZero() && !n.LoggedDown(v.ID) { // its last outage was omitted
+			n.Log(change.NodeDown, change.AboutNode(v.ID), "node %s does not answer", n.NameOf(v.ID))
+		}
 	case old != nil:
 		x.Since = old.Since
 		n.troubles.Set(key, x)

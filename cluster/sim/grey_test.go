@@ -258,6 +258,18 @@ func TestNeededNodeStays(t *testing.T) {
 			stays(c, c.machines[2], "no other node offers target "+name)
 		})
 	})
+	t.Run("new disk with one copy", func(t *testing.T) {
+		withGrey(t, Config{}, func(c *greyCluster) {
+			leader, followers := c.roles()
+			lossyLink(0.06)(c.Sim, followers[0], forever)
+			c.awaitVerdict(followers[0], 30*time.Second, "is set aside")
+			c.wait(10 * time.Second)
+			c.propose(leader, meta.Command(&metapb.CreateDisk{Id: []byte{15: 2}, Name: "new", Size: 1 << 20, BlockSize: 512, Scheme: "stripe", Links: 16}))
+			if !c.until(5*time.Second, func() bool { return followers[0].proc.volume() != nil }) {
+				t.Fatalf("a part of the new disk is on a node that does not serve:\n%s", c.events())
+			}
+		})
+	})
 	t.Run("needed later", func(t *testing.T) {
 		withGrey(t, Config{}, func(c *greyCluster) {
 			_, followers := c.roles()
@@ -270,6 +282,25 @@ func TestNeededNodeStays(t *testing.T) {
 				t.Fatalf("the cluster does not use its last two nodes:\n%s", c.events())
 			}
 		})
+	})
+}
+
+// TestFlappingNodeLeavesRoomInTheLog checks that a needed node which keeps pausing soon causes no more events, and that its death does.
+func TestFlappingNodeLeavesRoomInTheLog(t *testing.T) {
+	withGrey(t, Config{Scheme: placement.Stripe}, func(c *greyCluster) {
+		_, followers := c.roles()
+		sick := followers[0]
+		repeated(stopped, 3*time.Second, 4*time.Second)(c.Sim, sick, c.e.now+time.Minute)
+		c.awaitVerdict(sick, 25*time.Second, "is unreliable")
+		c.wait(10 * time.Second)
+		before := c.events()
+		if c.wait(20 * time.Second); c.events() != before {
+			t.Fatalf("there are new events:\n%s", strings.TrimPrefix(c.events(), before))
+		}
+		sick.powerOff("")
+		if !c.until(time.Minute, func() bool { return strings.Contains(strings.TrimPrefix(c.events(), before), "does not answer") }) {
+			t.Fatalf("no event reports that the node is down:\n%s", c.events())
+		}
 	})
 }
 

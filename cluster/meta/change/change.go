@@ -8,6 +8,7 @@ import (
 
 	"petal/cluster/meta/internal/conv"
 	"petal/cluster/meta/metapb"
+	"petal/placement"
 )
 
 // History is the cluster's event log. Its methods only read, and are safe for concurrent use.
@@ -20,6 +21,9 @@ type History struct {
 type Change struct {
 	UnixMs      int64 // the time of the proposal
 	KeepsCopies bool  // bricks keep the copies that the command takes out of their links
+
+	// Flaps reports whether a node is known to be unreliable, and stays in service. It may be nil.
+	Flaps func(placement.NodeID) bool
 
 	caller  string
 	history *History

@@ -145,10 +145,42 @@ func (n *Change) NewEvent(code EventCode, about About, format string, args ...an
 }
 
 // AddEvent gives e its number, time and caller, and adds it. If the log is full, the oldest event is dropped.
+// It omits the repeated outages of an unreliable node.
 func (n *Change) AddEvent(e Event) {
+	if n.floods(e) {
+		return
+	}
 	n.history.nextEvent++
 	e.Number, e.Time, e.Caller = n.history.nextEvent, n.Now(), n.caller
 	n.history.events = append(slices.Clone(n.history.events[max(0, len(n.history.events)-MaxEvents+1):]), &e)
+}
+
+// flapCodes are the events of a node that drops out and returns.
+var flapCodes = []EventCode{NodeDown, NodeUp, "lease.regained", "link.excluded", "link.catching-up", "link.caught-up"}
+
+// flapsLogged is how many events with each of flapCodes an unreliable node may cause within onceIn.
+const flapsLogged = 3
+
+// floods reports whether e is one too many of a node that keeps dropping out. Such a node would send an alert every few seconds,
+// and push all other events out of the log. Its return is logged if its outage was.
+func (n *Change) floods(e Event) bool {
+	switch {
+	case !slices.Contains(flapCodes, e.Code) || n.Flaps == nil || !n.Flaps(e.Node):
+		return false
+	case e.Code == NodeUp:
+		return !n.LoggedDown(e.Node)
+	}
+	return n.CountEvents(onceIn, func(old *Event) bool { return old.Code == e.Code && old.Node == e.Node }) >= flapsLogged
+}
+
+// LoggedDown reports whether the log has a NodeDown of a node, and no later NodeUp.
+func (n *Change) LoggedDown(node placement.NodeID) bool {
+	for _, e := range slices.Backward(n.history.events) {
+		if e.Node == node && (e.Code == NodeDown || e.Code == NodeUp) {
+			return e.Code == NodeDown
+		}
+	}
+	return false
 }
 
 // Repeats reports whether e has the text of the latest event of its kind about its node.
