@@ -6,12 +6,10 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 
 	"petal/appliance/api"
@@ -161,20 +159,8 @@ func TestBrickFails(t *testing.T) {
 	if o := d.petal("bench", d.url, "--new", "--state", state, "--time", "500ms", "--quiet"); o.status != 0 {
 		t.Fatalf("bench: status %d\n%s%s", o.status, o.stdout, o.stderr)
 	}
-	args := []string{"-f", "-qq", "-o", "/dev/null", "-p", strconv.Itoa(d.pid()),
-		"-e", "trace=pwrite64,pwritev,pwritev2,fdatasync", "-e", "inject=pwrite64,pwritev,pwritev2,fdatasync:error=EIO"}
-	journal, _ := filepath.Glob(filepath.Join(dir, "n1", "brick", "journal", "*.seg"))
-	for _, file := range journal { // only the brick's journal: a node that cannot write the cluster state serves nothing
-		args = append(args, "-P", file)
-	}
-	tracer := exec.Command("strace", args...)
-	tracer.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := tracer.Start(); err != nil {
-		t.Fatal(err)
-	}
-	detach := func() { tracer.Process.Signal(syscall.SIGTERM); tracer.Wait() }
-	defer detach()
-	eventually(t, healLimit, "strace has attached", func() bool { return traced(d.pid()) })
+	// Only the brick's journal fails, because a node that cannot write the cluster state serves nothing.
+	detach := inject(t, d.pid(), writeCalls, "error=EIO", journalFiles(filepath.Join(dir, "n1", "brick"))...)
 	_, _, ended := d.startBench("--state", state, "--time", "2s", "--reconnect", "0s")
 	eventually(t, healLimit, "status says that the brick has failed", func() bool {
 		st := d.status()

@@ -3,11 +3,9 @@ package integration
 import (
 	"context"
 	"fmt"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 
 	"petal/appliance/api"
@@ -52,19 +50,7 @@ func withoutAsyncIO(t *testing.T) { t.Setenv("PETAL_ASYNC_IO", "off") }
 // breaks makes all further writes to a brick's journal fail, as if its drive had been pulled. See withoutAsyncIO.
 func (n *node) breaks(t *testing.T, path string) {
 	t.Helper()
-	pid := n.status(t).PID
-	args := []string{"-f", "-qq", "-o", "/dev/null", "-p", strconv.Itoa(pid),
-		"-e", "trace=pwrite64,pwritev,pwritev2,fdatasync", "-e", "inject=pwrite64,pwritev,pwritev2,fdatasync:error=EIO"}
-	journal, _ := filepath.Glob(filepath.Join(path, "journal", "*.seg"))
-	for _, file := range journal {
-		args = append(args, "-P", file)
-	}
-	tracer := exec.Command("strace", args...)
-	tracer.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := tracer.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer func() { tracer.Process.Signal(syscall.SIGTERM); tracer.Wait() }()
+	defer inject(t, n.status(t).PID, writeCalls, "error=EIO", journalFiles(path)...)()
 	eventually(t, healLimit, "the brick has failed", func() bool {
 		for _, b := range n.status(t).Bricks {
 			if b.Path == path {

@@ -129,16 +129,16 @@ func (n *wiredNode) drop(match string) (heal func()) {
 }
 
 // alternate runs a shell loop that begins and ends a fault, and returns the function that ends the loop and the fault.
-func (n *wiredNode) alternate(begin string, length float64, end string, rest float64) (heal func()) {
-	loop := command(n.t, "sh", "-c", fmt.Sprintf("while :; do %s; sleep %v; %s; sleep %v; done", begin, length, end, rest))
+func alternate(t testing.TB, begin string, length float64, end string, rest float64) (heal func()) {
+	loop := command(t, "sh", "-c", fmt.Sprintf("while :; do %s; sleep %v; %s; sleep %v; done", begin, length, end, rest))
 	loop.SysProcAttr.Setpgid = true
 	if err := loop.Start(); err != nil {
-		n.t.Fatal(err)
+		t.Fatal(err)
 	}
 	return func() {
 		syscall.Kill(-loop.Process.Pid, syscall.SIGKILL)
 		loop.Wait()
-		must(n.t, runLimit, "sh", "-ec", end)
+		must(t, runLimit, "sh", "-ec", end)
 	}
 }
 
@@ -185,10 +185,10 @@ func TestGreyFailures(t *testing.T) {
 		{"loss", "of the packets", func(n *wiredNode) func() { return n.drop("numgen random mod 100 < 15") }},
 		{"MTU", "bytes of data do not", func(n *wiredNode) func() { return n.drop("meta length > 1400") }},
 		{"flaps", "again and again", func(n *wiredNode) func() {
-			return n.alternate("ip link set "+n.port+" down", 3, "ip link set "+n.port+" up", 6)
+			return alternate(n.t, "ip link set "+n.port+" down", 3, "ip link set "+n.port+" up", 6)
 		}},
 		{"pauses", "keeps pausing", func(n *wiredNode) func() {
-			return n.alternate(fmt.Sprint("kill -STOP ", n.pid), 1.2, fmt.Sprint("kill -CONT ", n.pid), 0.1)
+			return alternate(n.t, fmt.Sprint("kill -STOP ", n.pid), 1.2, fmt.Sprint("kill -CONT ", n.pid), 0.1)
 		}},
 	}
 	for i, row := range rows[:testenv.Scale(1, len(rows))] {

@@ -4,11 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"os/exec"
 	"slices"
-	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -21,18 +18,7 @@ import (
 // delays the journal of the node's brick, but not that of its cluster state. The returned function removes the delay.
 func (d *demo) slowDown(node int, by time.Duration) (well func()) {
 	d.t.Helper()
-	testenv.Need(d.t, testenv.Strace)
-	args := []string{"-f", "-qq", "-o", "/dev/null", "-p", strconv.Itoa(d.pidOf(node)), "-e", "trace=io_submit",
-		"-e", fmt.Sprintf("inject=io_submit:delay_exit=%d", by.Microseconds())}
-	tracer := exec.Command("strace", args...)
-	tracer.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := tracer.Start(); err != nil {
-		d.t.Fatal(err)
-	}
-	well = func() { tracer.Process.Signal(syscall.SIGTERM); tracer.Wait() }
-	d.t.Cleanup(well)
-	eventually(d.t, healLimit, "strace has attached", func() bool { return traced(d.pidOf(node)) })
-	return well
+	return inject(d.t, d.pidOf(node), "io_submit", fmt.Sprint("delay_exit=", by.Microseconds()))
 }
 
 // TestSlowDisk slows the drive of one of four nodes so that each mirrored write to it takes seconds. The brick must

@@ -85,7 +85,7 @@ func stopped(d *demo, node int) {
 }
 
 var (
-	soakSeed  = flag.Uint64("seed", 0, "of TestKills, TestModel and TestOperator: selects the faults and their nodes")
+	soakSeed  = flag.Uint64("seed", 0, "of TestKills, TestModel, TestOperator and TestPostgres: selects the faults and their nodes")
 	soakKills = flag.Int("kills", 12, "TestKills in full: the least number of kills")
 	soakRoles = flag.String("roles", "spread,home,partner", "TestKills in full: what the failing node is to the disk under load")
 	soakOnly  = flag.String("only", "", "TestKills in full: only mishaps with it in their names")

@@ -38,6 +38,7 @@ const (
 	Petal01        Tool = "Petal01"
 	Petal02        Tool = "Petal02"
 	Petal03        Tool = "Petal03"
+	PostgreSQL     Tool = "PostgreSQL" // like Guest, with PostgreSQL 15
 	PowerShell     Tool = "PowerShell"
 	Prometheus     Tool = "Prometheus" // the directory with prometheus and promtool
 	QEMU           Tool = "QEMU"
@@ -79,6 +80,7 @@ var Sources = map[Tool]Source{
 	Petal01:        {Script: "./released.sh 46ce3d5", Long: true},
 	Petal02:        {Script: "./released.sh 430552f", Long: true},
 	Petal03:        {Script: "./released.sh bb2eeb9c"},
+	PostgreSQL:     {Script: "MORE='postgresql-15 dash' ./guest.sh", Long: true},
 	PowerShell:     {Script: "./conda.sh pwsh powershell=7.6.6"},
 	Prometheus:     {Script: "./prometheus.sh"},
 	QEMU:           {Debian: "qemu-utils qemu-block-extra", Check: "ls /usr/lib*/{,*/}qemu/block-iscsi.so | grep -q . && command -v qemu-img"},
