@@ -14,7 +14,6 @@ import (
 	"petal/appliance/apierr"
 	"petal/cluster"
 	"petal/cluster/meta"
-	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
@@ -124,8 +123,7 @@ func (a hosts) gifts(ctx context.Context, s *meta.State, cmd *metapb.ChangeHost,
 		if who.Narrow() && !a.api.Scope(who).Includes(server.Target, target) {
 			return nil, server.NeedsWideToken(fmt.Sprintf("exporting disk %s through a target that has disks of others", name), who)
 		}
-		out = append(out, &metapb.ChangeHost_Gift{Disk: name, Target: target,
-			RequireChap: slices.Contains(c.RequireCHAP, name) && s.Supports(change.RequiredCHAP)})
+		out = append(out, &metapb.ChangeHost_Gift{Disk: name, Target: target, RequireChap: slices.Contains(c.RequireCHAP, name)})
 	}
 	for _, x := range held {
 		if name := s.DiskByID(x.Disk).Name; cmd.NewSecret && !slices.Contains(cmd.Take, name) && x.Target.Account(cmd.Name).Enabled() {

@@ -10,6 +10,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
 	"petal/placement"
 )
@@ -35,6 +36,10 @@ func (a hosts) checkHost(ctx context.Context, host string, otherRules bool, name
 		return apierr.From(err)
 	}
 	s := a.node.State()
+	if err := s.CheckSupported(change.RequiredCHAP); err != nil {
+		return &api.Error{Kind: api.Invalid, Message: "a disk cannot be made for a host in one step: " + err.Error(),
+			Advice: "until then, name no host and do not export the disk; " + adviceGive("DISK")}
+	}
 	h, err := findHost(s, host)
 	if err != nil {
 		return err

@@ -86,7 +86,12 @@ func upgradeAll(t *testing.T, from testenv.Tool, end func(*demo, int), leaderFir
 		d.halfUpgradedParity(order[0])
 		if from == testenv.Petal02 {
 			d.refusesRelease4(order[0], order[3])
+			continue
 		}
+		// The older nodes would give the disk to the host even without CHAP.
+		d.want(order[0], "", "host", "add", "early", "--system", "linux", "--initiator", host+"-early")
+		d.refuses(order[0], 5, []string{"needs petal 0.4 on all nodes"}, "disk", "create", "for-early", "--size", "1MiB", "--host", "early")
+		d.want(order[0], "", "disk", "create", "for-early", "--size", "1MiB", "--no-export") // the refused request has made no disk
 	}
 	for range map[testenv.Tool]int{testenv.Petal01: 2, testenv.Petal02: 1}[from] { // one more round for each release that is skipped
 		var names string
