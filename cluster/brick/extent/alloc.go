@@ -50,7 +50,8 @@ type Allocator struct {
 	rows           rowTable
 	dirtyFiles     []*dataFile // files with changes that are not in the map's inventory yet
 
-	usedUnknown atomic.Bool // the map has not been read yet, so it is unknown which extents are used
+	punching    atomic.Int32 // calls of punch that are running
+	usedUnknown atomic.Bool  // the map has not been read yet, so it is unknown which extents are used
 	deferred    deferredScan
 }
 
@@ -246,6 +247,8 @@ func (a *Allocator) markFree(extent uint64, backed bool) {
 
 // punch returns the space of extents to the file system, with one call for each contiguous range.
 func (a *Allocator) punch(extents []uint64) error {
+	a.punching.Add(1)
+	defer a.punching.Add(-1)
 	slices.Sort(extents)
 	for len(extents) > 0 {
 		n := 1

@@ -184,8 +184,8 @@ func (a *Allocator) punchUnusedIn(d *dataFile, f vfs.File, stop <-chan struct{})
 }
 
 // grow allocates space for up to Step extents, unless the slack is already at least "want". It returns
-// false if the brick's limit is reached or the file system is full. If the argument "polite" is false, it
-// ignores the limit and the file system's reserve.
+// false if the brick's limit is reached or the file system is full, unless punch is about to make room; the caller then
+// tries again. If the argument "polite" is false, it ignores the limit and the file system's reserve.
 func (a *Allocator) grow(want int64, polite bool) (bool, error) {
 	if a.usedUnknown.Load() {
 		return false, nil
@@ -218,7 +218,7 @@ func (a *Allocator) grow(want int64, polite bool) (bool, error) {
 		}
 		a.setGrowStep(max(n/2, 1), n == 1)
 	}
-	return false, nil
+	return a.punching.Load() > 0, nil
 }
 
 // setGrowStep sets the size of the next request, and whether the file system refused even one extent.

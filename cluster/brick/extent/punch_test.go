@@ -35,7 +35,13 @@ func (f punchingFile) Punch(off, n int64) error {
 }
 
 // TestReserveBetweenPunches checks that a write which needs new space does not wait until all scattered extents of a deletion are punched.
+// On a full brick it must wait for those that it needs, and not fail.
 func TestReserveBetweenPunches(t *testing.T) {
+	t.Run("with room", func(t *testing.T) { reserveBetweenPunches(t, false) })
+	t.Run("full", func(t *testing.T) { reserveBetweenPunches(t, true) })
+}
+
+func reserveBetweenPunches(t *testing.T, full bool) {
 	const holes = 2000
 	a, fsys := new(Allocator), &punchingFS{FS: vfs.NewMemory(16 << 30), before: func() {}}
 	if err := errors.Join(fsys.MkdirAll("data"), a.Open(Options{FS: fsys, Files: NewFileBudget(16)}), a.BackReserved(false), a.BackSlack(2*holes)); err != nil {
@@ -48,6 +54,9 @@ func TestReserveBetweenPunches(t *testing.T) {
 			scattered = append(scattered, x)
 		}
 	}
+	if full {
+		a.limit = a.used
+	}
 	var (
 		write    sync.WaitGroup
 		reserved atomic.Bool
@@ -58,7 +67,7 @@ func TestReserveBetweenPunches(t *testing.T) {
 			return
 		}
 		if waited++; waited == 1 {
-			write.Go(func() { reserved.Store(a.Reserve(1) == nil) })
+			write.Go(func() { reserved.Store(a.Reserve(20) == nil) })
 		}
 		<-time.After(5 * time.Millisecond) // a seek of a hard disk
 	}
