@@ -64,16 +64,45 @@ func (d *modelled) usage(epoch placement.Epoch, families ...placement.Family) (s
 	return sum
 }
 
-// TestFoundDiskKeepsItsShards checks that no shard is erased because it is outside the inferred placement.
+// heldShard is a shard on one node.
+type heldShard struct {
+	node placement.NodeID
+	key  placement.Key
+}
+
+// heldShards lists the disk's shards on all nodes.
+func (d *modelled) heldShards() (all []heldShard) {
+	for _, s := range d.nodes {
+		for _, f := range []placement.Family{d.family.DataShards(), d.family.ParityShards()} {
+			list, err := s.storage.Load().bricks[0].List(f, func(c placement.Chunk) placement.Chunk { return c }, placement.Key{}, 1000)
+			d.must(err)
+			for _, x := range list {
+				if x.Valid == placement.Full {
+					all = append(all, heldShard{s.id, x.Key})
+				}
+			}
+		}
+	}
+	return all
+}
+
+// TestFoundDiskKeepsItsShards checks that no shard is erased because it is outside the inferred placement, or because the inferred
+// head of its link lacks the seals. It follows each shard, because rebuilds add others, which would hide a loss in the total.
 func TestFoundDiskKeepsItsShards(t *testing.T) {
 	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
+		var held []heldShard
 		forgottenDisk(t, 5, "parity:2+1", func(d *modelled) {
 			d.propose(&metapb.Freeze{Family: uint32(d.family)})
 			d.takes(0, 16*3*placement.ChunkSize)
 			d.drain("n5", true)
 			d.until("the node is empty", func(s *meta.State) bool { return len(s.PartsOf(5)) == 0 })
-		}, func(d *modelled) int { return d.usage(0, d.family.DataShards(), d.family.ParityShards()) })
+		}, func(d *modelled) int {
+			if held == nil {
+				held = d.heldShards()
+			}
+			return len(slices.DeleteFunc(d.heldShards(), func(x heldShard) bool { return !slices.Contains(held, x) })) * placement.ChunkSize
+		})
 	})
 }
 
