@@ -178,8 +178,8 @@ func TestNewDiskInTakenTarget(t *testing.T) {
 	r, ctx := newRestoreRig(t), t.Context()
 	r.must(r.api.CreateDisk(ctx, api.NewDisk{Name: "other", Size: 1 << 20}))
 	r.must(r.api.CreateDisk(ctx, api.NewDisk{Name: "new", Size: 1 << 20, Target: r.defaultTarget("other")}))
-	_, err := r.api.ChangeHost(ctx, "a", api.HostChange{AddDisks: []string{"new"}, RequireCHAP: []string{"new"}})
-	if given := r.node.State().LUNsOfHost("a"); !api.IsKind(err, api.InUse) || len(given) > 0 {
+	_, err := r.api.ChangeHost(ctx, "a", api.HostChange{AddDisks: []string{"new"}, RequireCHAP: []string{"new"}, Force: true})
+	if given := r.node.State().LUNsOfHost("a"); len(given) > 0 || err == nil || !strings.Contains(err.Error(), "without CHAP") {
 		t.Errorf("the host has %v; the error is %v", given, err)
 	}
 }
