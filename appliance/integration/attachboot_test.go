@@ -1,7 +1,6 @@
 package integration
 
 import (
-	"fmt"
 	"testing"
 )
 
@@ -43,8 +42,7 @@ echo '/dev/disk/petal/data /srv/data ext4 _netdev,x-systemd.device-timeout=5min 
 systemctl daemon-reload
 systemctl start srv-data.mount
 echo 'not synced' >/srv/data/file`)
-	fmt.Fprintln(m.input, "systemctl reboot")
-	m.started(t)
+	m.restart(t)
 	m.step(t, "after a reboot", `systemctl start remote-fs.target
 grep 'not synced' /srv/data/file
 test ! -e /dev/disk/petal/once

@@ -63,11 +63,6 @@ func (m *encryptedGuest) step(name, script string) {
 	m.guest.step(m.t, name, fmt.Sprintf("pattern=%s chap=%s recovery=%s\n%s%s", m.pattern, m.chap, m.recovery, encryptionTools, script))
 }
 
-func (m *encryptedGuest) reboot() {
-	fmt.Fprintln(m.input, "systemctl reboot")
-	m.started(m.t)
-}
-
 // exposes checks which secrets are on the raw drives. Each is given by its name and that of its drive.
 func (m *encryptedGuest) exposes(want ...string) {
 	m.t.Helper()
@@ -116,14 +111,14 @@ fill`)
 	m.step("the node restarts", "systemctl restart petal; intact")
 	m.exposes()
 
-	m.reboot()
+	m.restart(m.t)
 	m.step("the node returns after a reboot", `systemctl is-active petal
 intact
 journalctl -b -1 -o cat >/run/before
 fails grep 'Failed unmounting' /run/before
 printf '[Service]\nRestart=no\n' >/etc/systemd/system/petal.service.d/once.conf # a slow guest may never reach the limit of restarts
 systemctl mask tangd.socket`)
-	m.reboot()
+	m.restart(m.t)
 	m.step("the machine boots without the key, and the node returns with it", `fails systemctl is-active petal
 systemctl status petal-unlock | grep 'key is not available from tang='
 await 'systemctl is-failed petal'

@@ -29,6 +29,7 @@ type guest struct {
 	shell
 	cmd     *exec.Cmd
 	address net.IP // at which other guests reach it
+	again   func() // boots the kernel with the same arguments
 }
 
 // shell is a shell that accepts commands for the duration of a test.
@@ -213,6 +214,7 @@ func startGuest(t testing.TB, root string, number int, options ...string) *guest
 func (g *guest) boot(t testing.TB, root string, log io.Writer, args ...string) {
 	t.Helper()
 	dir := t.TempDir()
+	g.again = func() { g.boot(t, root, log, args...) }
 	g.cmd = exec.Command(filepath.Join(root, "usr/bin/linux.uml"), append([]string{"uml_dir=" + dir + "/", "con=null"}, args...)...)
 	g.cmd.Env = []string{"HOME=" + dir, "TMPDIR=" + memoryDir(dir)}
 	if shim := filepath.Join(filepath.Dir(root), "xstate.so"); unix.Access(shim, unix.R_OK) == nil { // see tools/test/guest-xstate.c
@@ -235,7 +237,9 @@ func (g *guest) boot(t testing.TB, root string, log io.Writer, args ...string) {
 	if err := hasten(g.cmd.Process.Pid); err != nil {
 		t.Log("the guest will be slow: ", err)
 	}
-	g.started(t)
+	if out, err := g.await("started", bootLimit); err != nil {
+		t.Fatalf("the guest does not start: %v\n%s", err, out)
+	}
 }
 
 // guestsPinned begins at random, so that the guests of several tests spread over the processors.
@@ -264,12 +268,16 @@ func hasten(pid int) error {
 	return unix.SchedSetaffinity(pid, &one)
 }
 
-// started waits for the shell of a kernel that boots.
-func (g *guest) started(t testing.TB) {
+// restart shuts a guest with systemd down, and boots it as a new process. On a reboot, the kernel would execute itself
+// again, which does not always succeed.
+func (g *guest) restart(t testing.TB) {
 	t.Helper()
-	if out, err := g.await("started", bootLimit); err != nil {
-		t.Fatalf("the guest does not start: %v\n%s", err, out)
+	fmt.Fprintln(g.input, "systemctl poweroff")
+	if out, err := g.await("=never=", bootLimit); err != io.EOF {
+		t.Fatalf("the guest does not power off: %v\n%s", err, out)
 	}
+	g.kill()
+	g.again()
 }
 
 // startMultipath starts multipathd with the settings that petal ships, on a host that combines all disks with several paths.

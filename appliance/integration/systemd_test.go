@@ -1,7 +1,6 @@
 package integration
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -165,8 +164,7 @@ for disk in disk1 disk2; do
 done
 load --check
 `
-	fmt.Fprintln(m.input, "systemctl reboot")
-	m.started(t)
+	m.restart(t)
 	m.step(t, "restart of the machine", booted+`journalctl -b -1 -o cat >before
 grep msg=stopped before
 fails grep 'Failed unmounting' before`)
