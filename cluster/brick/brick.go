@@ -192,9 +192,8 @@ type Brick struct {
 
 	usageMu sync.Mutex
 	usage   usage // space used in extents, according to the map
-	// dropped holds the families and epochs that were dropped since Open, keyed by epochOf. Their records are
-	// never entered in the map.
-	dropped          map[placement.Key]bool
+	// dropped holds the families and epochs that were dropped since Open. Their records are never entered in the map.
+	dropped          droppedSet
 	missingBlocks    map[LinkID]int64    // number of missing blocks in the map
 	markedChunks     map[memberKey]int64 // number of chunks with marks in the map
 	dirtyCounts      map[countKey]int64  // changed counts that are not in the map's inventory yet

@@ -105,7 +105,12 @@ func (x *discardCall) journalNext() {
 		x.b.appendControl(h, func(rest *placement.Key, err error) { x.pieceDone(from.Family, rest, err) })
 	}
 	if n == 0 {
-		x.b.appendControl(header{Type: typeDiscard, Link: x.link, Buckets: x.set}, func(_ *placement.Key, err error) { x.done(err) })
+		x.b.appendControl(header{Type: typeDiscard, Link: x.link, Buckets: x.set}, func(_ *placement.Key, err error) {
+			if err == nil {
+				x.b.forgetProgress(x.link)
+			}
+			x.done(err)
+		})
 	}
 }
 
@@ -281,5 +286,25 @@ func (b *Brick) resetProgress(link LinkID) {
 		b.order.mu.Lock()
 		l.Progress, l.history = Progress{}, History{}
 		b.order.mu.Unlock()
+	}
+}
+
+// forgetProgress frees the table of a link that has no progress, which takes 32 KiB. The destager calls it at the end of a Discard,
+// when the map has no progress of the link, and all its earlier records are destaged.
+func (b *Brick) forgetProgress(link LinkID) {
+	all, o, x := b.progress.buckets(link), &b.order, &b.progress
+	o.mu.Lock()
+	used := slices.ContainsFunc(all, func(l *bucketProgress) bool { return !l.blank() })
+	if !used {
+		o.dirty = slices.DeleteFunc(o.dirty, func(l *bucketProgress) bool {
+			l.dirty = l.link != link
+			return !l.dirty
+		})
+	}
+	o.mu.Unlock()
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if !used && !slices.ContainsFunc(all, func(l *bucketProgress) bool { return len(l.staleRecords) > 0 }) {
+		delete(x.links, link)
 	}
 }

@@ -66,7 +66,7 @@ func (b *Brick) newControlRecord(h *header) *pendingRecord {
 	p := &pendingRecord{typ: h.Type, key: h.Key, extent: h.Target, created: b.now(), excluded: h.Excluded, buckets: h.Buckets}
 	if h.Type == typeDrop || h.Type == typeDropEpoch {
 		b.usageMu.Lock()
-		b.dropped[epochOf(h.Key)] = true
+		b.dropped.add(h.Key)
 		b.usageMu.Unlock()
 		b.coverage.forget(epochOf(h.Key))
 	} else {
@@ -131,7 +131,7 @@ func (b *Brick) dropPiece(f placement.Family) {
 func (b *Brick) isDropped(k placement.Key) bool {
 	b.usageMu.Lock()
 	defer b.usageMu.Unlock()
-	return len(b.dropped) > 0 && (b.dropped[placement.Key{Family: k.Family}] || b.dropped[epochOf(k)])
+	return b.dropped.has(k)
 }
 
 // epochOf returns the key that represents all chunks of k's epoch, or the whole family if k's epoch is 0.

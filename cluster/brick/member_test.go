@@ -313,6 +313,9 @@ func TestDiscard(t *testing.T) {
 	if !over {
 		t.Fatal("discard does not complete")
 	}
+	if n := len(g.b.progress.links) + len(g.b.order.dirty) + len(g.b.missingBlocks) + len(g.b.markedChunks); n > 0 {
+		t.Errorf("%d entries for the link are left in memory", n)
+	}
 	check("at once")
 	g.crashAndReopen(t) // nothing was flushed, so everything is replayed
 	for range 5 {

@@ -1,6 +1,7 @@
 package brick
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"slices"
@@ -30,6 +31,11 @@ type bucketProgress struct {
 
 	staleRecords []*pendingRecord // pending records with marks or missing blocks; under progressTable.mu
 	mayMiss      int              // number of those that may leave blocks missing
+}
+
+// blank reports whether the bucket is like one that has never been used. order.mu is held.
+func (l *bucketProgress) blank() bool {
+	return l.Progress == Progress{} && l.history.From == 0 && len(l.history.Ends) == 0
 }
 
 // progressTable finds the progress of a bucket.
@@ -304,9 +310,13 @@ func (b *Brick) saveProgress(batch *pebble.Batch, applied journal.LSN) error {
 
 // loadProgress reads the progress of all buckets from the map, at open.
 func (b *Brick) loadProgress() error {
+	blank := new(bucketProgress).value()
 	return b.pmap.ScanRaw([]byte{keyProgress}, []byte{keyProgress + 1}, func(k, v []byte) error {
 		if len(k) != progressKeySize || binary.BigEndian.Uint16(k[9:]) >= placement.Buckets {
 			return defect.Corrupt("map", "has a malformed progress key %x", k)
+		}
+		if bytes.Equal(v, blank) { // a discard has left it, and the link may be gone
+			return nil
 		}
 		link := parseLink(k)
 		l := b.progress.get(link, placement.Bucket(binary.BigEndian.Uint16(k[9:])))

@@ -99,8 +99,7 @@ type LostRange struct{ From, To journal.LSN }
 func Open(o Options) (*Brick, *Recovery, error) {
 	o.setDefaults()
 	began := time.Now()
-	b := &Brick{o: o, stop: make(chan struct{}), badBlockLog: rate.Sometimes{First: 10, Interval: time.Second},
-		usage: usage{}, dropped: map[placement.Key]bool{}}
+	b := &Brick{o: o, stop: make(chan struct{}), badBlockLog: rate.Sometimes{First: 10, Interval: time.Second}, usage: usage{}}
 	if o.Manual { // the interval follows the real clock, so a simulation would not log the same lines twice
 		b.badBlockLog.Interval = 0
 	}

@@ -408,11 +408,15 @@ func (b *Brick) addCounts(lacking map[LinkID]int64, stale map[memberKey]int64) {
 	defer b.usageMu.Unlock()
 	for l, n := range lacking {
 		b.missingBlocks[l] += n
-		b.dirtyCounts[missingCount(l)] = b.missingBlocks[l]
+		if b.dirtyCounts[missingCount(l)] = b.missingBlocks[l]; b.missingBlocks[l] == 0 {
+			delete(b.missingBlocks, l)
+		}
 	}
 	for s, n := range stale {
 		b.markedChunks[s] += n
-		b.dirtyCounts[marksCount(s)] = b.markedChunks[s]
+		if b.dirtyCounts[marksCount(s)] = b.markedChunks[s]; b.markedChunks[s] == 0 {
+			delete(b.markedChunks, s)
+		}
 	}
 }
 
