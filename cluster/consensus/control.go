@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"encoding/binary"
+	"maps"
 	"slices"
 	"time"
 
@@ -56,6 +57,10 @@ func (g *Group) tickLeader() {
 		}
 	}
 	l.complaints = slices.DeleteFunc(l.complaints, func(c control.Complaint) bool { return now-c.At > g.cfg.Times.Complain*3/2 })
+	if present, next := g.view.GMapCounts(); next-present != l.gmapsGone {
+		l.gmapsGone = next - present
+		maps.DeleteFunc(l.since, func(id placement.LinkID, _ versionSeen) bool { return g.view.GMap(id.GMap) == nil })
+	}
 	if l.busy || g.view.Term() != l.term {
 		return // the controller's last command, or an earlier leader's, has not been applied yet
 	}

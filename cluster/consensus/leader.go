@@ -35,6 +35,7 @@ type leadership struct {
 	blocked    map[placement.NodeID]uint64 // incremented whenever a block of the node begins or ends
 	complaints []control.Complaint
 	since      map[placement.LinkID]versionSeen
+	gmapsGone  uint32                           // changes when a placement is deleted, whose links must then leave since
 	processes  map[placement.NodeID]versionSeen // the incarnation of each node, and when this leader first saw it
 	controller control.Controller
 	judge      *grey.Judge
