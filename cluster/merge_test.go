@@ -3,6 +3,7 @@ package cluster
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -12,10 +13,12 @@ import (
 	"time"
 
 	"petal/cluster/brick"
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/snapshot"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
@@ -119,6 +122,34 @@ func TestMergeOnFullBricks(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestManySmallMerges checks that the merges of one family do not each wait for the interval of the job, and that the job is shown as
+// active until the last one has ended.
+func TestManySmallMerges(t *testing.T) { virtual(t, manySmallMerges) }
+
+func manySmallMerges(t *testing.T) {
+	const count = 30
+	d := newModelled(t, 1, "stripe", placement.ChunkSize, 0)
+	var names []string
+	for i := range count {
+		names = append(names, fmt.Sprint("s", i))
+		d.write(0, placement.ChunkSize)
+		d.snapshot(names[i])
+	}
+	d.deleteSnapshots(names[:count-1]...)
+	epochs := func() int { return d.nodes[0].State().Family(d.family).EpochCount() }
+	d.merged(epochs()-1, 1<<20)
+	began := time.Now()
+	for ; epochs() > 3; <-time.After(7 * time.Millisecond) {
+		if !slices.ContainsFunc(d.nodes[0].Jobs().Status(), func(j job.Status) bool { return j.Name == snapshot.MergeJob && len(j.Items) > 0 }) {
+			t.Fatalf("the job is not active, but the family has %d epochs", epochs())
+		}
+	}
+	if took := time.Since(began); took > count*250*time.Millisecond {
+		t.Errorf("%d merges took %v", count, took)
+	}
+	d.holds("data", d.want)
 }
 
 // TestMergeOfScatteredBlocks merges chunks that have few blocks in each epoch on a full brick. An extent for each

@@ -49,6 +49,7 @@ type entry struct {
 	added       time.Duration
 	removed     bool
 	active      bool // this node runs the job
+	waking      bool // a call of WakeAfter is waiting
 	items       []*item
 	finished    uint64        // successful attempts since the job last had no work
 	busySince   time.Duration // when the job last had no work
@@ -140,6 +141,23 @@ func (r *Runner) Wake(name string) {
 	for _, e := range r.jobs {
 		if e.Name == name {
 			r.after(0, func() { r.refresh(e) })
+		}
+	}
+}
+
+// WakeAfter is like Wake, but waits first. It does nothing while an earlier call for the job is waiting.
+func (r *Runner) WakeAfter(name string, d time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, e := range r.jobs {
+		if e.Name == name && !e.waking {
+			e.waking = true
+			r.after(d, func() {
+				r.mu.Lock()
+				e.waking = false
+				r.mu.Unlock()
+				r.refresh(e)
+			})
 		}
 	}
 }
@@ -238,9 +256,10 @@ func (r *Runner) update(e *entry, listed []Item) {
 	}
 }
 
-// pending reports whether the item is running, is waiting for its turn, is paused, or will be tried again after a failure.
+// pending reports whether the item is running, is waiting for its turn, is paused, will be tried again after a failure, or
+// holds up further work.
 func (it *item) pending() bool {
-	return it.cancel != nil || it.queued || it.err != nil || it.PausedUntil != ""
+	return it.cancel != nil || it.queued || it.err != nil || it.PausedUntil != "" || it.Backlog > 0 && !it.Idle
 }
 
 // backlog returns the amount of work that the job has (see Item.Backlog). The caller holds mu.

@@ -40,6 +40,8 @@ const (
 	// catchUpPause is the delay before a move is retried, after a head has refused it because its brick has
 	// too many moves to destage.
 	catchUpPause = 50 * time.Millisecond
+	// checkpointPoll is the delay before a merge that hurries asks for its checkpoint again.
+	checkpointPoll = 50 * time.Millisecond
 )
 
 // mergeItems lists this node's share of the merges that are due (see disks.Merge). They run one at a time. If two nodes run
@@ -199,6 +201,9 @@ func (m *Manager) endMerge(t *job.Task, x disks.Merge) error {
 	if err != nil {
 		return err
 	}
+	if !reached && m.hurries(x) {
+		return nil
+	}
 	// A member that has left during the last moves needs the child too, because it may have the only good copy of a block.
 	if s := m.c.State(); !reached || s.MergesPaused(s.Family(x.Family)) || !s.MergeMayComplete(x, m.c.Wall()) {
 		t.Postpone(m.c.Times.Current().Renewal)
@@ -214,6 +219,18 @@ func (m *Manager) endMerge(t *job.Task, x disks.Merge) error {
 	}
 	m.c.Jobs.Wake(MergeJob) // the family may have another merge
 	return nil
+}
+
+// hurries reports whether a merge that waits for its checkpoint holds up others of its family, and if so has the job listed again
+// soon. Otherwise a family could complete only one merge in each interval of the job, and thousands of clones with schedules delete
+// snapshots faster than that. A drive that needs longer than a lease is not asked so often.
+func (m *Manager) hurries(x disks.Merge) bool {
+	f, lease := m.c.State().Family(x.Family), m.c.Times.Current().Lease
+	if f == nil || f.UnnamedCount() < 2 || m.c.Clock.Now()-m.ending[x].began > lease {
+		return false
+	}
+	m.c.Jobs.WakeAfter(MergeJob, checkpointPoll)
+	return true
 }
 
 // reportLoss records an event if the merge has given up blocks that were not known to be lost.
