@@ -26,6 +26,10 @@ const (
 	otherInitiator = "other"
 )
 
+// seriesIdle is how long a series stays without commands. Hosts come and go, and disks move between them, so the series of every
+// pair that has ever met would add up, and former hosts would use up maxInitiators.
+const seriesIdle = 24 * time.Hour
+
 // operation is a class of commands.
 type operation int
 
@@ -66,7 +70,7 @@ type Metrics struct {
 	load  loadMeter
 
 	mu         sync.Mutex
-	initiators map[string]struct{}               // label values so far
+	initiators map[string]struct{}               // label values in use, and those released since the last call of expire
 	disks      map[string]map[string]*lunMetrics // by disk and initiator
 	forgotten  []*lunMetrics                     // removed from disks, but their last commands are not in the history yet
 }
@@ -89,10 +93,8 @@ func (m *Metrics) Handler(source Source) http.Handler {
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
 }
 
-// label returns the initiator's name, or otherInitiator if there are too many.
+// label returns the initiator's name, or otherInitiator if there are too many. The caller holds mu.
 func (m *Metrics) label(initiator string) string {
-	m.mu.Lock()
-	defer m.mu.Unlock()
 	if _, known := m.initiators[initiator]; !known && len(m.initiators) >= maxInitiators {
 		return otherInitiator
 	}
@@ -102,7 +104,7 @@ func (m *Metrics) label(initiator string) string {
 
 // Session returns the observer of one session.
 func (m *Metrics) Session(targetName, initiator string) target.SessionObserver {
-	return &sessionMetrics{m: m, target: targetName, initiator: m.label(initiator), luns: map[uint64]*lunMetrics{}}
+	return &sessionMetrics{m: m, target: targetName, initiator: initiator, luns: map[uint64]*lunMetrics{}}
 }
 
 // sessionMetrics caches the series of one session, so that counting a command needs no lookup by name and no
@@ -120,14 +122,14 @@ func (s *sessionMetrics) Command(lun uint64, opcode byte, in, out int, status by
 		clear(s.luns)
 	}
 	l := s.luns[lun]
-	if l == nil {
+	if l == nil || l.expired.Load() {
 		l = s.resolve(lun)
 	}
 	l.ops[operationOf(opcode)].count(d, in+out, status != 0)
 }
 
 // Closed does nothing. The session's series are kept, because to Prometheus a counter that vanishes looks
-// like a reset. Forget removes them when their disk is deleted.
+// like a reset. Forget and expire remove them.
 func (s *sessionMetrics) Closed() {}
 
 func (s *sessionMetrics) resolve(lun uint64) *lunMetrics {
@@ -165,6 +167,7 @@ func (m *Metrics) series(disk, initiator string) *lunMetrics {
 	} else {
 		disk = noDisk
 	}
+	initiator = m.label(initiator)
 	if m.disks[disk] == nil {
 		m.disks[disk] = map[string]*lunMetrics{}
 	}
@@ -192,6 +195,24 @@ func (m *Metrics) Forget(gone []*disks.Disk) {
 	for _, d := range gone {
 		m.forgotten = slices.AppendSeq(m.forgotten, maps.Values(m.disks[d.Name]))
 		delete(m.disks, d.Name)
+	}
+}
+
+// expire removes the series that have had no commands for seriesIdle, and releases the labels that no series has any more.
+func (m *Metrics) expire(now time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	clear(m.initiators)
+	for _, byInitiator := range m.disks {
+		for initiator, l := range byInitiator {
+			if l.idle(now) >= seriesIdle {
+				l.expired.Store(true)
+				m.forgotten = append(m.forgotten, l)
+				delete(byInitiator, initiator)
+			} else if initiator != otherInitiator {
+				m.initiators[initiator] = struct{}{}
+			}
+		}
 	}
 }
 
@@ -240,6 +261,22 @@ type lunMetrics struct {
 	ops             [operations]opCounters
 	sampled         tally  // the counts at the last sample; owned by the loadMeter
 	recorded        totals // the counts that are in the history; owned by addLoad
+
+	expired atomic.Bool // the series has been removed, so a session must look it up again
+	micros  uint64      // the sum of all latencies at the last call of idle
+	changed time.Time   // when idle last found that sum changed
+}
+
+// idle returns for how long its calls have found no new commands. The caller holds Metrics.mu.
+func (l *lunMetrics) idle(now time.Time) time.Duration {
+	var micros uint64
+	for op := range l.ops {
+		micros += l.ops[op].micros.Load()
+	}
+	if micros != l.micros || l.changed.IsZero() {
+		l.micros, l.changed = micros, now
+	}
+	return now.Sub(l.changed)
 }
 
 func (l *lunMetrics) tally() (t tally) {

@@ -53,6 +53,7 @@ func (m *Monitor) sample(minAge time.Duration) {
 	m.growth.sample(bricks, now)
 	values := spaceOf(m.Node.State().AllDisks(), bricks, func(d *disks.Disk) uint64 { return m.Node.Stored(d.Family, 0) })
 	m.Metrics.addLoad(values)
+	m.Metrics.expire(now)
 	r.store.Add(now, now.Sub(r.sampled), values)
 	r.sampled = now
 }
