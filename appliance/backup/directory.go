@@ -235,3 +235,11 @@ func (d directory) remove(ctx context.Context, v version) error {
 		return nil
 	})
 }
+
+// removeIfEmpty removes a directory of manifests, which remove leaves behind because it synchronizes it.
+func (d directory) removeIfEmpty(ctx context.Context, dir string) error {
+	return d.change(ctx, func(root *os.Root, _ func()) error {
+		root.Remove(dir) // this fails for a directory that is missing or not empty
+		return nil
+	})
+}

@@ -42,6 +42,9 @@ func (w *Writer) Forget(ctx context.Context, diskID string) (total Pruned, _ err
 			return total, err
 		}
 	}
+	if d, ok := w.Store.backend.(directory); ok {
+		return total, d.removeIfEmpty(ctx, manifestsTree+OriginOf(w.Secret)+"/"+diskID)
+	}
 	return total, nil
 }
 

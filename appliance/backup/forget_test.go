@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"path/filepath"
 	"testing"
 	"time"
 )
@@ -23,6 +24,11 @@ func TestForget(t *testing.T) {
 		r.ExpireFrom = nil
 		if gone := must(r.Forget(r.Context(), diskID)); gone.Backups != 2 || len(r.files(dataTree))+len(r.files(manifestsTree)) > 0 {
 			r.Errorf("%+v, and files are left", gone)
+		}
+		if d, ok := r.Store.backend.(directory); ok {
+			if left := must(filepath.Glob(filepath.Join(string(d), "*", "*", diskID))); len(left) > 0 {
+				r.Errorf("these directories are left: %q", left)
+			}
 		}
 	})
 }
