@@ -45,11 +45,13 @@ func (d *demo) inParallel(n int, f func(i int) error) time.Duration {
 	return (d.processorTime() - before) / time.Duration(n)
 }
 
-// processorTime returns the CPU time that all nodes have used so far.
+// processorTime returns the CPU time that the running nodes have used so far.
 func (d *demo) processorTime() (sum time.Duration) {
 	for node := 1; d.logOf(node) != ""; node++ {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", d.pidOf(node)))
-		if err != nil {
+		if os.IsNotExist(err) {
+			continue
+		} else if err != nil {
 			d.t.Fatal(err)
 		}
 		for _, field := range bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])[11:13] { // utime, stime
