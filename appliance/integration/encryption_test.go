@@ -130,7 +130,7 @@ systemctl unmask tangd.socket
 systemctl start tangd.socket
 intact`)
 	m.step("a locked brick is missing, and not blank", `systemctl stop petal
-snapshot lock
+lock
 systemctl start petal
 await 'grep brick-locked <(petal status --json)'
 [ -z "$(ls -A /var/lib/petal/disk1)" ]
