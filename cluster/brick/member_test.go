@@ -327,6 +327,9 @@ func TestDiscard(t *testing.T) {
 		t.Fatal(err)
 	}
 	g.crashAndReopen(t)
+	if len(g.b.progress.links) > 0 { // this precedes check, whose call of Marks creates the table
+		t.Error("Open has created a table for the blank progress that the replay has left in the map")
+	}
 	check("after a flush")
 }
 
