@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"errors"
+	"maps"
 	"strings"
 	"testing"
 	"time"
@@ -91,6 +92,35 @@ func TestRejoinNeedsALease(t *testing.T) {
 	ver = w.state().Link(l).Ver
 	if _, err := w.propose(other, rejoined(l, ver, 1)); err != nil {
 		t.Errorf("with one: %v", err)
+	}
+}
+
+// TestLeaderForgetsDeletedLinks checks that the leader drops the times of a deleted placement's links, and keeps those of the
+// others, because the controller would begin its waits for them again.
+func TestLeaderForgetsDeletedLinks(t *testing.T) {
+	w := clusterWorld(t, 18, 3)
+	w.must(1, diskOf("kept", 1, "mirror"))
+	s := w.must(1, diskOf("gone", 2, "stripe"))
+	family, g := s.Family(s.Disk("gone").Family), w.hosts[w.leader()].group
+	w.run(time.Second)
+	want := map[placement.LinkID]versionSeen{}
+	g.enter(func() {
+		for _, id := range s.Links() {
+			if g.stableSince(id); id.GMap != family.GMap {
+				want[id] = g.leader.since[id]
+			}
+		}
+	})
+	w.must(1, meta.Command(&metapb.DeleteDisk{Name: "gone"}))
+	for holder := range uint32(3) {
+		s = w.must(1, meta.Command(&metapb.FamilyFreed{Family: uint32(family.ID), Holder: holder + 1}))
+	}
+	if s.GMap(family.GMap) != nil {
+		t.Fatal("the placement has not been deleted")
+	}
+	w.run(time.Second)
+	if !maps.Equal(g.leader.since, want) {
+		t.Errorf("the leader has the times of %d links, want the unchanged times of %d", len(g.leader.since), len(want))
 	}
 }
 
