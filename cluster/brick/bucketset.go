@@ -16,8 +16,8 @@ func (s *BucketSet) Has(b placement.Bucket) bool { return s[b/8]>>(b%8)&1 != 0 }
 // Add adds a bucket to the set.
 func (s *BucketSet) Add(b placement.Bucket) { s[b/8] |= 1 << (b % 8) }
 
-// next returns the family's first chunk at or after from whose bucket is in the set, or NoChunk.
-func (s *BucketSet) next(f placement.Family, from placement.Chunk) placement.Chunk {
+// Next returns the family's first chunk at or after from whose bucket is in the set, or NoChunk.
+func (s *BucketSet) Next(f placement.Family, from placement.Chunk) placement.Chunk {
 	first := placement.BucketOf(f, from)
 	for i := placement.Bucket(0); i < placement.Buckets; {
 		b := (first + i) % placement.Buckets

@@ -142,12 +142,12 @@ func (b *Brick) scanBuckets(from placement.Key, set *BucketSet, do func(*pebble.
 	f := from.Family
 	lo, hi := pmap.FamilyBounds(f)
 	return b.pmap.Iterate(lo, hi, func(it *pebble.Iterator) error {
-		for ok := it.SeekGE(binary.BigEndian.AppendUint64(lo[:5:5], uint64(set.next(f, from.Chunk)))); ok; {
+		for ok := it.SeekGE(binary.BigEndian.AppendUint64(lo[:5:5], uint64(set.Next(f, from.Chunk)))); ok; {
 			k, err := pmap.ParseKey(it.Key())
 			if err != nil {
 				return err
 			}
-			at := set.next(f, k.Chunk)
+			at := set.Next(f, k.Chunk)
 			if at > pmap.MaxChunk {
 				break
 			} else if at != k.Chunk {

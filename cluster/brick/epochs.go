@@ -207,7 +207,7 @@ func (b *Brick) scanEpochs(family placement.Family, buckets *BucketSet, epochs [
 	arrive := func(i int, ok bool) error { // advances a list to the next chunk in the buckets
 		for ; ok; ok = lists[i].SeekGE(key(i, at[i])) {
 			k, err := pmap.ParseEpochKey(lists[i].Key())
-			if at[i] = buckets.next(family, k.Chunk); err != nil || at[i] == k.Chunk {
+			if at[i] = buckets.Next(family, k.Chunk); err != nil || at[i] == k.Chunk {
 				return err
 			}
 		}

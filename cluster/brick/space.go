@@ -154,7 +154,7 @@ func (b *Brick) scanFamily(family placement.Family, buckets *BucketSet, from, la
 			if err != nil {
 				return err
 			}
-			if next = buckets.next(family, max(next, k.Chunk)); k.Chunk < next {
+			if next = buckets.Next(family, max(next, k.Chunk)); k.Chunk < next {
 				ok = it.SeekGE(at(next))
 				continue
 			}

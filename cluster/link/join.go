@@ -119,16 +119,37 @@ func (m *Machine) sendSyncPoint(n placement.Bucket, b *bucket) {
 	if !b.held || b.sending || b.first != 0 {
 		return
 	}
-	j := &m.join
 	b.sending = true
-	sp := Effect{Kind: EffectSendSyncPoint, Member: j.member, Bucket: n, Ver: m.cfg.Ver, Session: j.session, Stamp: b.committed}
-	if m.cfg.Blank.Has(j.member) && !m.broken(FaultTrustBlank) {
+	m.emit(m.syncPoint(m.join.member, m.join.session, Entry{Bucket: n, Stamp: b.joinStamp}, b))
+}
+
+// SyncPointsFor returns the effects of kind EffectSendSyncPoint that the parts of a member's Rejoin would cause if no further record
+// were committed. It changes nothing.
+func (m *Machine) SyncPointsFor(member placement.Member, rejoin []Msg) (points []Effect) {
+	reported := map[placement.Bucket]placement.Stamp{}
+	for _, part := range rejoin {
+		for _, e := range part.List {
+			reported[e.Bucket] = e.Stamp
+		}
+	}
+	m.each(func(n placement.Bucket, b *bucket) {
+		if b.everWritten() {
+			points = append(points, m.syncPoint(member, rejoin[0].Session, Entry{Bucket: n, Stamp: reported[n]}, b))
+		}
+	})
+	return points
+}
+
+// syncPoint returns the sync point of a bucket for a member that has reported its last record there.
+func (m *Machine) syncPoint(member placement.Member, session uint64, reported Entry, b *bucket) Effect {
+	sp := Effect{Kind: EffectSendSyncPoint, Member: member, Bucket: reported.Bucket, Ver: m.cfg.Ver, Session: session, Stamp: b.committed}
+	if m.cfg.Blank.Has(member) && !m.broken(FaultTrustBlank) {
 		sp.Blank = true
 	} else {
-		common, has, known := m.common(b)
-		sp.Prev, sp.Common, sp.Till, sp.All = b.joinStamp, common, has, !known
+		common, has, known := m.common(member, reported.Stamp, b)
+		sp.Prev, sp.Common, sp.Till, sp.All = reported.Stamp, common, has, !known
 	}
-	m.emit(sp)
+	return sp
 }
 
 // common returns the last record of a bucket that both the joiner and the head have. That is the lower of two
@@ -142,18 +163,17 @@ func (m *Machine) sendSyncPoint(n placement.Bucket, b *bucket) {
 //
 // After a restart, the head can determine "has" only for buckets that it has not written since the joiner's
 // last record. For the other buckets, the result "known" is false.
-func (m *Machine) common(b *bucket) (common, has placement.Stamp, known bool) {
-	x := m.join.member
+func (m *Machine) common(x placement.Member, reported placement.Stamp, b *bucket) (common, has placement.Stamp, known bool) {
 	switch {
 	case m.knownAbsent.Has(x) && !b.unmarked.Has(x):
 		has = b.have[x]
-	case !b.joinStamp.Before(b.committed):
+	case !reported.Before(b.committed):
 		has = b.committed
 	default:
 		return placement.Stamp{}, placement.Stamp{}, false
 	}
-	if b.joinStamp.Before(has) {
-		return b.joinStamp, has, true
+	if reported.Before(has) {
+		return reported, has, true
 	}
 	return has, has, true
 }

@@ -367,7 +367,7 @@ func (l *linkMember) setConfig(v *linkView, index uint64) {
 		l.ver, l.verSince = v.config.Ver, l.s.now()
 		l.avail = [placement.MaxSlots]space{}
 		l.dropFetches()
-		l.earlyMarks, l.early.parked = [placement.MaxSlots]*earlyMarks{}, nil
+		l.earlyMarks, l.early.parked, l.early.hiding = [placement.MaxSlots]*earlyMarks{}, nil, nil
 		l.backfill.resetBackoff()
 	}
 	l.linkView, l.filling = *v, v.filling

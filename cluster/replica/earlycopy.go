@@ -19,6 +19,8 @@ type earlyCopy struct {
 	// parked holds the marks of chunks that have a record in doubt here, until the sync point decides that record. The brick could not
 	// destage such a mark, and so could not trim its journal for as long as the head is listing.
 	parked map[placement.Bucket][]brick.Mark
+
+	hiding *hiding // nil unless the head has asked for it
 }
 
 // copiesEarly reports whether this member copies blocks although it is blank. The mutex is held.
@@ -68,19 +70,26 @@ func (l *linkMember) receiveEarlyMarks(from placement.Member, m *wire.Message) {
 
 // parkMark adds a mark to earlyCopy.parked if it must wait, and reports whether it has done so. The mutex is held.
 func (l *linkMember) parkMark(m brick.Mark) bool {
-	if !l.store.Conflict(m.Key.Family, []placement.Epoch{m.Key.Node}, m.Key.Chunk, placement.Full) {
+	if !l.inDoubt(m.Key, placement.Full) {
 		return false
 	}
-	if l.early.parked == nil {
-		l.early.parked = map[placement.Bucket][]brick.Mark{}
-	}
-	l.early.parked[m.Bucket] = mergeMarks(append(l.early.parked[m.Bucket], m))
+	l.early.park(m)
 	return true
 }
 
+func (x *earlyCopy) park(m brick.Mark) {
+	if x.parked == nil {
+		x.parked = map[placement.Bucket][]brick.Mark{}
+	}
+	x.parked[m.Bucket] = mergeMarks(append(x.parked[m.Bucket], m))
+}
+
+// hasRoom reports whether this member's brick can take more marks. The mutex is not held.
+func (l *linkMember) hasRoom() bool { return l.store.Stats().PendingMissing < pendingMarksMax }
+
 // answerRoom tells the head if this member's brick can take more marks. The question shows that the link is large, so copying begins.
 func (l *linkMember) answerRoom(from placement.Member, m *wire.Message) {
-	room := l.store.Stats().PendingMissing < pendingMarksMax
+	room := l.hasRoom()
 	l.lock()
 	defer l.unlockAndRun()
 	if !l.acceptsHandover(from, m) || l.startsOver() {

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"cmp"
+	"iter"
 	"maps"
 	"math"
 	"slices"
@@ -16,9 +17,9 @@ import (
 )
 
 // earlyMarks sends a member the lists of blocks to copy before it rejoins (R9). That is done for a blank member, which must copy
-// every bucket in full, and if any member out of sync has marks for more than a page of chunks. The marks of other members are
-// handed over in the same way. Such lists can take minutes. If they were part of the sync points, writes would be blocked for
-// that long. So the head sends the lists first, and delays the member's Rejoin until they are sent:
+// every bucket in full, for one that must copy some (see wholeBuckets), and if any member out of sync has marks for more than a page
+// of chunks. The marks of other members are handed over in the same way. Such lists can take minutes, and as part of the sync points
+// they would block writes. So the head sends the lists first, and delays the member's Rejoin until they are sent:
 //
 //	head              notes the last record of each bucket
 //	head   -> member  the link's chunks or the member's marks, page by page, in one pass; each page also has the
@@ -36,13 +37,17 @@ type earlyMarks struct {
 	member placement.Member
 	ver    uint64
 	blank  bool
+	whole  []link.Effect // rejoinRequest.unknown of the first request
 
 	// These are guarded by the member's mutex.
-	rejoin          []link.Msg // the parts of the Rejoin
-	complete        bool       // the lists are sent, and the link is not in the queue
-	asked, answered uint64     // numbers of the last question for room, and of the last answer
+	rejoin          rejoinRequest // the latest one
+	complete        bool          // the lists are sent, and the link is not in the queue
+	asked, answered uint64        // numbers of the last question for room, and of the last answer
+	hidden          uint64        // the pass for which the member has hidden its own chunks
 
 	// Only the queue uses these while complete is false.
+	pass   uint64                               // numbers the passes of this node
+	toHide *allChunks                           // what the member must hide by itself, or nil
 	upTo   map[placement.Bucket]placement.Stamp // for each bucket, the last record that catchUp has seen; nil if the pass must begin
 	lists  []earlyList                          // the member's own comes first
 	listed int                                  // the number of lists whose source has ended
@@ -88,32 +93,56 @@ const (
 // earlyPage is the number of chunks in a page. Tests change it.
 var earlyPage = 1 << 13
 
-// holdRejoin reports whether a member's Rejoin must wait until its lists are sent. The mutex is held.
-func (l *linkMember) holdRejoin(from placement.Member, msg *link.Msg) bool {
-	c, x := l.m.Config(), l.earlyMarks[from]
-	switch {
-	case msg.Kind != link.MsgRejoin || msg.Ver != l.ver || l.closed:
-		return false
-	case !msg.First:
-		if x == nil || x.complete || x.rejoin[0].Session != msg.Session || len(x.rejoin) == placement.Buckets {
-			return false
-		}
-	case l.m.State() != link.Open || !l.m.Head() || c.InSync.Has(from) || l.m.Joining() || !l.listsEarly(from):
-		return false
-	default:
-		if x == nil {
-			x = &earlyMarks{l: l, member: from, ver: l.ver, blank: c.Blank.Has(from), complete: true}
-			l.earlyMarks[from] = x
-		}
-		if x.rejoin = nil; x.complete { // a further attempt needs only the records since the last page
-			x.complete, x.last = false, false
-			l.afterUnlock = append(l.afterUnlock, func() { l.s.earlyMarks.add(x) })
-		}
+// receiveRejoin collects the parts of a member's Rejoin, and then passes them on unless they must wait. The mutex is held.
+func (l *linkMember) receiveRejoin(from placement.Member, part link.Msg) {
+	parts := l.rejoins[from]
+	if part.First {
+		parts = nil
+	} else if len(parts) == 0 || len(parts) > placement.Buckets/link.ListMax || parts[0].Ver != part.Ver || parts[0].Session != part.Session {
+		return
 	}
-	part := *msg
-	part.List = slices.Clone(msg.List)
-	x.rejoin = append(x.rejoin, part)
+	part.List = slices.Clone(part.List)
+	if parts = append(parts, part); !part.Last {
+		l.rejoins[from] = parts
+		return
+	}
+	if l.rejoins[from] = nil; !l.holdRejoin(from, parts) {
+		l.passRejoin(from, parts)
+	}
+}
+
+// passRejoin passes a Rejoin to the state machine. The mutex is held.
+func (l *linkMember) passRejoin(from placement.Member, parts []link.Msg) {
+	for i := range parts {
+		l.step(&link.Event{Kind: link.EventMessage, Member: from, Msg: &parts[i]})
+	}
+}
+
+// holdRejoin reports whether a member's Rejoin must wait until its lists are sent. The mutex is held.
+func (l *linkMember) holdRejoin(from placement.Member, parts []link.Msg) bool {
+	c, x := l.m.Config(), l.earlyMarks[from]
+	if parts[0].Ver != l.ver || l.closed || l.m.State() != link.Open || !l.m.Head() || c.InSync.Has(from) || l.m.Joining() {
+		return false
+	}
+	r := l.newRejoinRequest(from, parts)
+	if x == nil && len(r.unknown) == 0 && !l.listsEarly(from) {
+		return false
+	}
+	if x == nil || slices.ContainsFunc(r.unknown, x.omits) {
+		x = &earlyMarks{l: l, member: from, ver: l.ver, blank: c.Blank.Has(from), whole: r.unknown, complete: true}
+		l.earlyMarks[from] = x
+	}
+	if x.rejoin = r; x.complete { // a further attempt needs only the records since the last page
+		x.complete, x.last = false, false
+		l.afterUnlock = append(l.afterUnlock, func() { l.s.earlyMarks.add(x) })
+	}
 	return true
+}
+
+// omits reports whether the bucket of a sync point is not among those that are listed in full.
+func (x *earlyMarks) omits(e link.Effect) bool {
+	_, found := slices.BinarySearchFunc(x.whole, e, func(a, b link.Effect) int { return cmp.Compare(a.Bucket, b.Bucket) })
+	return !found
 }
 
 // listsEarly reports whether a member out of sync gets early marks. The mutex is held.
@@ -137,6 +166,7 @@ type earlyMarksQueue struct {
 	waiting []*earlyMarks // if not empty, the method next is running or scheduled
 
 	caughtUpAt time.Duration // used only by next
+	passes     uint64        // likewise
 }
 
 func (q *earlyMarksQueue) add(x *earlyMarks) {
@@ -181,11 +211,11 @@ func (x *earlyMarks) sendNext() (pause time.Duration, over bool) {
 		return 0, true
 	case len(x.parts) > 0:
 		return x.sendPart()
+	case x.last && x.toHide != nil && x.hidden != x.pass:
+		return x.askHidden()
 	case x.last && x.upTo != nil && len(x.recent) == 0: // a link that has waited may have caught up again
 		x.complete = true
-		for i := range x.rejoin {
-			l.step(&link.Event{Kind: link.EventMessage, Member: x.member, Msg: &x.rejoin[i]})
-		}
+		l.passRejoin(x.member, x.rejoin.parts)
 		return 0, true
 	case x.answered < x.asked:
 		return x.askRoom()
@@ -293,27 +323,42 @@ func mergeMarks(marks []brick.Mark) (merged []brick.Mark) {
 	return merged
 }
 
-// addParts sorts the marks of a member by bucket, and adds them to the page.
+// addParts adds the marks of a member to the page.
 func (x *earlyMarks) addParts(of placement.Member, marks []brick.Mark, recent bool) {
+	for part := range byBucket(marks) {
+		x.parts = append(x.parts, earlyPart{of, part, recent})
+	}
+}
+
+// byBucket sorts marks by bucket, and yields them in parts that have one bucket and at most marksMax marks.
+func byBucket(marks []brick.Mark) iter.Seq[[]brick.Mark] {
 	slices.SortStableFunc(marks, func(a, b brick.Mark) int { return cmp.Compare(a.Bucket, b.Bucket) })
-	for len(marks) > 0 {
-		k := 1
-		for k < min(len(marks), marksMax) && marks[k].Bucket == marks[0].Bucket {
-			k++
+	return func(yield func([]brick.Mark) bool) {
+		for len(marks) > 0 {
+			k := 1
+			for k < min(len(marks), marksMax) && marks[k].Bucket == marks[0].Bucket {
+				k++
+			}
+			if !yield(marks[:k]) {
+				return
+			}
+			marks = marks[k:]
 		}
-		x.parts, marks = append(x.parts, earlyPart{of, marks[:k], recent}), marks[k:]
 	}
 }
 
 // beginPass starts the pass over the link. For a blank member it returns an empty mark for each bucket that was ever written. The member
 // must get a message for such a bucket even if it is empty now, or it would keep the blocks that it received in an earlier attempt.
 func (x *earlyMarks) beginPass(others placement.Members) (marks []brick.Mark, err error) {
-	l := x.l
+	l, all := x.l, &allChunks{l: x.l}
+	l.s.earlyMarks.passes++
+	x.pass, x.toHide = l.s.earlyMarks.passes, nil
 	x.upTo, x.lists, x.listed, x.recent, x.begun = map[placement.Bucket]placement.Stamp{}, nil, 0, nil, brick.BucketSet{}
 	for b, mine := placement.Bucket(0), l.s.bucketsOf(l.id); b < placement.Buckets; b++ {
 		if !mine(b) {
 			continue
 		}
+		all.buckets.Add(b)
 		if x.upTo[b] = l.store.history.newest(l.id.GMap, b); x.blank && len(l.store.History(l.id, b).Ends) > 0 {
 			marks = append(marks, brick.Mark{Bucket: b})
 		}
@@ -323,11 +368,12 @@ func (x *earlyMarks) beginPass(others placement.Members) (marks []brick.Mark, er
 	}
 	own := marksOf(x.member)
 	if x.blank {
-		families, err := l.store.Families(nil)
-		if err != nil {
+		own.markSource = all
+	} else if len(x.whole) > 0 {
+		if x.toHide, err = l.chunksToHide(x.whole); err != nil {
 			return nil, err
 		}
-		own.markSource = &allChunks{l: l, families: slices.DeleteFunc(families, func(f placement.Family) bool { return !l.s.belongs(f, l.id) })}
+		own.markSource = &wholeBuckets{markSource: own.markSource, chunks: x.toHide}
 	}
 	for x.lists = append(x.lists, own); others != 0; others = others.Without(others.First()) {
 		x.lists = append(x.lists, marksOf(others.First()))

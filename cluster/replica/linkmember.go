@@ -70,6 +70,7 @@ type linkMember struct {
 	syncPointMarks []brick.Mark  // marks of the message being handled
 	resendAsked    time.Duration // time of the last askResend
 	resyncBound    resyncBound
+	rejoins        [placement.MaxSlots][]link.Msg  // the parts of each member's Rejoin, until the last one arrives
 	earlyMarks     [placement.MaxSlots]*earlyMarks // the lists being sent to each member out of sync under this version, or nil
 	early          earlyCopy                       // lists being received
 	rejoinProbe    rejoinProbe

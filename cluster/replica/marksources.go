@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"errors"
 	"slices"
 
 	"petal/cluster/brick"
@@ -17,26 +16,35 @@ type markSource interface {
 	withheld(placement.Bucket) []brick.Mark
 }
 
-// allChunks lists all chunks of a link, for a blank member.
+// allChunks lists all chunks that a link has in some buckets. A chunk that must not be marked gets an empty mask.
 type allChunks struct {
-	l        *linkMember
+	l       *linkMember
+	buckets brick.BucketSet
+	spared  []brick.Mark // the chunks that are left to appendSpared, sorted by key
+	hides   bool         // the list is for this member itself, so chunks that are missing here need no mark
+
+	begun    bool
 	families []placement.Family // those that the pass has not finished
 	after    placement.Key      // the position of the pass in the first of them
 }
 
 func (x *allChunks) next(marks []brick.Mark) (_ []brick.Mark, more bool, _ error) {
-	for left := earlyPage; left > 0 && len(x.families) > 0; {
-		g := x.l.s.view.Load().gmaps[x.l.id.GMap]
-		if g == nil {
-			return nil, false, errors.New("the link no longer exists")
+	if !x.begun {
+		families, err := x.l.store.Families(nil)
+		if err != nil {
+			return nil, false, err
 		}
-		list, err := x.l.store.List(x.families[0], g.Chunks(x.families[0], x.l.id.Position), x.after, left)
+		x.begun, x.families = true, slices.DeleteFunc(families, func(f placement.Family) bool { return !x.l.s.belongs(f, x.l.id) })
+	}
+	for left := earlyPage; left > 0 && len(x.families) > 0; {
+		f := x.families[0]
+		list, err := x.l.store.List(f, func(c placement.Chunk) placement.Chunk { return x.buckets.Next(f, c) }, x.after, left)
 		if err != nil {
 			return nil, false, err
 		}
 		for i := range list {
 			x.after = list[i].Key
-			marks = append(marks, brick.Mark{Key: x.after, Bucket: placement.BucketOf(x.after.Family, x.after.Chunk), Mask: placement.Full})
+			marks = append(marks, brick.Mark{Key: x.after, Bucket: placement.BucketOf(f, x.after.Chunk), Mask: x.maskOf(&list[i])})
 		}
 		if left -= len(list); left > 0 {
 			x.families, x.after = x.families[1:], placement.Key{}
@@ -45,7 +53,29 @@ func (x *allChunks) next(marks []brick.Mark) (_ []brick.Mark, more bool, _ error
 	return marks, len(x.families) > 0, nil
 }
 
+func (x *allChunks) maskOf(c *brick.Listed) placement.Mask {
+	if x.spares(c.Key) || x.hides && c.Missing == placement.Full {
+		return 0
+	}
+	return placement.Full
+}
+
+func (x *allChunks) spares(k placement.Key) bool {
+	_, found := slices.BinarySearchFunc(x.spared, k, func(m brick.Mark, k placement.Key) int { return placement.CompareKeys(m.Key, k) })
+	return found
+}
+
 func (*allChunks) withheld(placement.Bucket) []brick.Mark { return nil }
+
+// marksIn returns a copy of the marks that belong to a bucket.
+func marksIn(b placement.Bucket, marks []brick.Mark) []brick.Mark {
+	return slices.DeleteFunc(slices.Clone(marks), func(m brick.Mark) bool { return m.Bucket != b })
+}
+
+// inDoubt reports whether a record that is not committed here changes some of the given blocks.
+func (l *linkMember) inDoubt(k placement.Key, blocks placement.Mask) bool {
+	return l.store.Conflict(k.Family, []placement.Epoch{k.Node}, k.Chunk, blocks)
+}
 
 // missedWrites lists the marks of a member out of sync (R8). It withholds two kinds of marks, which might hide the only good copy
 // of a block: those of a write that is not committed yet, and those of a missed move, which the head verifies before the sync point.
@@ -71,8 +101,7 @@ func (x *missedWrites) next(marks []brick.Mark) (_ []brick.Mark, more bool, err 
 		}
 		for _, m := range list {
 			moved := func(v missedMove) bool { return v.key.Family == m.Key.Family && v.key.Chunk == m.Key.Chunk }
-			inDoubt := x.l.store.Conflict(m.Key.Family, []placement.Epoch{m.Key.Node}, m.Key.Chunk, m.Mask)
-			if x.after = m.Key; inDoubt || notesMove(m) || slices.ContainsFunc(x.moves, moved) {
+			if x.after = m.Key; x.l.inDoubt(m.Key, m.Mask) || notesMove(m) || slices.ContainsFunc(x.moves, moved) {
 				x.held = append(x.held, m)
 			} else {
 				marks, left = append(marks, m), left-1
@@ -85,6 +114,4 @@ func (x *missedWrites) next(marks []brick.Mark) (_ []brick.Mark, more bool, err 
 	return marks, len(x.buckets) > 0, nil
 }
 
-func (x *missedWrites) withheld(b placement.Bucket) []brick.Mark {
-	return slices.DeleteFunc(slices.Clone(x.held), func(m brick.Mark) bool { return m.Bucket != b })
-}
+func (x *missedWrites) withheld(b placement.Bucket) []brick.Mark { return marksIn(b, x.held) }

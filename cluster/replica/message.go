@@ -38,6 +38,8 @@ const (
 	codeEarlyMarks = codeMarks | codeKeep      // to a member out of sync, before its sync points
 	codeAskRoom    = codeMarks | codeAsk       // asks that member whether it can take more marks; Index numbers the question
 	codeHasRoom    = codeMarks | codeCommitted // the answer, with the same Index; a member that has no room is silent
+	codeAskHidden  = codeKeep | codeAsk        // see wholeBuckets; Index numbers the pass, and the body has a BucketSet and the spared marks
+	codeHidden     = codeKeep | codeCommitted  // the answer, with the same Index
 
 	// codeWhole is set in the first part of a SyncPoint. The receiver must treat all its blocks of the bucket
 	// as missing, except those that were sent with codeKeep.

@@ -175,6 +175,12 @@ func (l *linkMember) toMachine(from placement.Member, m *wire.Message) {
 		case codeHasRoom:
 			l.receiveRoom(from, m)
 			return
+		case codeAskHidden:
+			l.answerHidden(from, m)
+			return
+		case codeHidden:
+			l.receiveHidden(from, m)
+			return
 		}
 	}
 	var msg link.Msg
@@ -186,7 +192,11 @@ func (l *linkMember) toMachine(from placement.Member, m *wire.Message) {
 			return
 		}
 	}
-	if l.parse(m, &msg) && !l.holdRejoin(from, &msg) {
+	switch {
+	case !l.parse(m, &msg):
+	case msg.Kind == link.MsgRejoin:
+		l.receiveRejoin(from, msg)
+	default:
 		l.trace = m.Trace
 		l.step(&link.Event{Kind: link.EventMessage, Member: from, Msg: &msg})
 		l.trace.At = placement.Brick{}

@@ -58,19 +58,17 @@ func (l *linkMember) discardTail(tail []link.Record) {
 // member has, because the marks may then be incomplete. The bucket has no records in flight and admits none
 // until the state machine receives EventSyncPointSent.
 func (l *linkMember) sendSyncPoint(e link.Effect) {
-	var marks []brick.Mark
-	known := !e.All
 	l.joinSession = e.Session
-	if till, ok := l.lastUnmarked(&e); e.All && ok {
-		known, e.Till = true, till
+	how, early := scopeMarked, l.earlyMarks[e.Member]
+	marks, known := l.unmarkedBlocks(&e)
+	if !known && early != nil && early.rejoin.parts[0].Session == e.Session {
+		marks, known = early.rejoin.unmarked[e.Bucket]
 	}
-	if known && e.Prev.Before(e.Till) {
-		known = l.store.history.since(l.id.GMap, e.Bucket, e.Prev, e.Till, func(p *committedRecord) {
-			marks = append(marks, brick.Mark{Key: p.key, Bucket: p.bucket, Mask: p.mask})
-		})
+	blank, rest := l.m.Config().Blank.Has(e.Member), early.unsent(&e)
+	var spared []brick.Mark
+	if !known && rest != nil && early.toHide != nil && early.toHide.buckets.Has(e.Bucket) {
+		spared, known = marksIn(e.Bucket, early.toHide.spared), true
 	}
-	how := scopeMarked
-	blank, rest := l.m.Config().Blank.Has(e.Member), l.earlyMarks[e.Member].unsent(&e)
 	switch {
 	case rest != nil && (blank || known):
 		marks, how = append(marks, rest[e.Member]...), scopeRecent
@@ -83,8 +81,22 @@ func (l *linkMember) sendSyncPoint(e link.Effect) {
 	// them for a tail after a crash. It would then discard them if the rejoining member, which lacks them, had
 	// meanwhile become the head.
 	l.storeSyncStamp(&e, func() {
-		l.worker.add(func() { l.verifyMissedMoves(&e, func() { l.finishSyncPoint(&e, marks, how, rest) }) })
+		l.worker.add(func() { l.verifyMissedMoves(&e, func() { l.finishSyncPoint(&e, marks, spared, how, rest) }) })
 	})
+}
+
+// unmarkedBlocks returns the blocks of a sync point's bucket that the member lacks, but that its marks may omit. The mutex is held.
+func (l *linkMember) unmarkedBlocks(e *link.Effect) (marks []brick.Mark, known bool) {
+	till, known := l.lastUnmarked(e)
+	if !e.All {
+		till, known = e.Till, true
+	}
+	if known && e.Prev.Before(till) {
+		known = l.store.history.since(l.id.GMap, e.Bucket, e.Prev, till, func(p *committedRecord) {
+			marks = append(marks, brick.Mark{Key: p.key, Bucket: p.bucket, Mask: p.mask})
+		})
+	}
+	return marks, known
 }
 
 // stillJoining reports whether the attempt to rejoin that needs a sync point has not ended.
@@ -105,13 +117,13 @@ const (
 )
 
 // finishSyncPoint collects the remaining marks of a sync point and sends it. The worker calls it.
-func (l *linkMember) finishSyncPoint(e *link.Effect, marks []brick.Mark, how copyScope, rest unsent) {
+func (l *linkMember) finishSyncPoint(e *link.Effect, marks, spared []brick.Mark, how copyScope, rest unsent) {
 	if !l.stillJoining(e) {
 		return
 	}
 	var keep []brick.Mark
-	var err error
-	if how != scopeRecent {
+	marks, err := l.appendSpared(marks, spared)
+	if err == nil && how != scopeRecent {
 		marks, err = l.marksAfter(placement.Key{}, e.Member, e.Bucket, marks)
 	}
 	if marks = slices.DeleteFunc(marks, notesMove); err == nil && how > scopeMarked {
@@ -201,19 +213,36 @@ func (l *linkMember) allBlocks(bucket placement.Bucket, missing bool, marks []br
 // ownBlocks returns all blocks of the bucket's chunks on this brick, except those in keep. A member that
 // copies a whole bucket marks these blocks as missing, in addition to the blocks in the head's list. The
 // head's list alone is not enough, because it may omit a chunk that was zeroed and has left no trace on the
-// head.
+// head. The mutex is not held.
 func (l *linkMember) ownBlocks(bucket placement.Bucket, keep []brick.Mark) (marks []brick.Mark, err error) {
 	kept := map[placement.Key]placement.Mask{}
 	for _, m := range keep {
 		kept[m.Key] |= m.Mask
 	}
-	all, _, err := l.allBlocks(bucket, true, nil)
+	l.lock()
+	tail := marksIn(bucket, l.tailChunks())
+	l.unlockAndRun()
+	all, _, err := l.allBlocks(bucket, true, tail)
 	for _, m := range all {
 		if m.Mask &^= kept[m.Key]; m.Mask != 0 {
 			marks = append(marks, m)
 		}
 	}
 	return marks, err
+}
+
+// tailChunks returns all blocks of the chunks that have records in doubt here. A sync point may commit such a record, but the brick
+// does not list its chunk before that. The mutex is held.
+func (l *linkMember) tailChunks() (marks []brick.Mark) {
+	for _, t := range l.tasks {
+		if t != nil {
+			marks = append(marks, changedBy(t.rec)...)
+		}
+	}
+	for i := range marks {
+		marks[i].Mask = placement.Full
+	}
+	return marks
 }
 
 // belongs reports whether a family uses the link's gmap.
@@ -310,6 +339,7 @@ func (l *linkMember) receiveSyncPoint(from placement.Member, m *wire.Message) {
 func (l *linkMember) storeSyncPoint(e *link.Effect) {
 	l.addMissing(e.Bucket, append(l.syncPointMarks, l.early.parked[e.Bucket]...))
 	delete(l.early.parked, e.Bucket)
+	l.early.hiding = nil // it is complete, or the head has given it up
 }
 
 // addMissing records that blocks of a bucket are missing here. The mutex is held.
