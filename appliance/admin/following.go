@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -150,10 +151,13 @@ func isCalm(s *meta.State) bool {
 
 // moveOneHome starts the first move that is due and possible. If there is none, it returns the first obstacle.
 func (a diskService) moveOneHome(ctx context.Context) (obstacle error) {
-	sessions, err := a.monitor.AllSessions(ctx)
+	sessions, omitted := a.monitor.ClusterSessions(ctx)
 	s := a.node.State()
-	if err != nil || !isCalm(s) {
-		return err
+	if !isCalm(s) {
+		return nil
+	}
+	if len(omitted) > 0 { // a disk may have another host there
+		return errors.New(omitted[0])
 	}
 	states := health.NewDisks(s, true)
 	for _, m := range dueMoves(s, sessions, time.Now()) {
@@ -163,7 +167,8 @@ func (a diskService) moveOneHome(ctx context.Context) (obstacle error) {
 		asking, cancel := context.WithTimeout(ctx, copyingTimeout)
 		space := cluster.ClassSpace(asking, a.node, s.PlacementOf(m.disk.Family).Classes.Copies)
 		cancel()
-		if err = a.checkRoomToFollow(ctx, s, m, space); err == nil && a.node.State().DiskByID(m.disk.ID) == m.disk {
+		err := a.checkRoomToFollow(ctx, s, m, space)
+		if err == nil && a.node.State().DiskByID(m.disk.ID) == m.disk {
 			if err = a.rewrite(ctx, m.disk, api.DiskChange{Home: new(s.NameOf(m.to))}, []string{moveLabel}); err == nil {
 				return nil
 			}
@@ -182,7 +187,7 @@ type homeMove struct {
 // dueMoves returns the following disks whose hosts have settled on a node that is not their home.
 //
 // A disk without a home does not wait, because it is usually new and nearly empty. A clone always waits, because a move ends the sharing
-// with its origin. A disk that has clones stays; it is usually a template, which a host may keep attached without using it.
+// with its origin.
 func dueMoves(s *meta.State, sessions []api.NodeSession, now time.Time) (due []homeMove) {
 	machines, byTarget := machinesOf(s), map[string][]api.NodeSession{}
 	for _, x := range sessions {
@@ -202,13 +207,20 @@ func dueMoves(s *meta.State, sessions []api.NodeSession, now time.Time) (due []h
 			}
 		}
 		for node := range from {
-			if len(from) == 1 && settled && node != 0 && node != g.Home && s.HomeUnfitness(s.Node(node), g.Classes.Copies) == 0 &&
-				!slices.ContainsFunc(s.Snapshots(d.ID), func(x *disks.Snapshot) bool { return len(clonesOf(s, x)) > 0 }) {
+			if len(from) == 1 && settled && node != 0 && node != g.Home && s.HomeUnfitness(s.Node(node), g.Classes.Copies) == 0 && !staysPut(s, d) {
 				due = append(due, homeMove{d, node})
 			}
 		}
 	}
 	return due
+}
+
+// staysPut reports whether a disk has snapshots that keep it from following its host. A disk with clones is usually a template, which a host
+// may keep attached without using it. And after a move, the disk could not be rolled back to a snapshot that a conversion leaves behind.
+func staysPut(s *meta.State, d *disks.Disk) bool {
+	return slices.ContainsFunc(s.Snapshots(d.ID), func(x *disks.Snapshot) bool {
+		return len(clonesOf(s, x)) > 0 || x.Family == d.Family && !x.Internal() && !x.Convertible()
+	})
 }
 
 // machinesOf maps the IP addresses of the nodes to their numbers. An address that several nodes share maps to 0.

@@ -33,6 +33,10 @@ func TestDueMoves(t *testing.T) {
 		c.Id, c.Target, c.Labels = []byte{15: number}, "iqn.2026-11.petal:"+c.Name, labels
 		s = metatest.With(t, s, meta.Command(c))
 	}
+	add(metatest.DiskAt("damaged", 0, "mirror", 1).GetCreateDisk(), followLabel)
+	s = metatest.Clone(metatest.MustCut(t, s, "damaged", &metapb.CutDisk{Snapshot: "lost"}, 2))
+	metatest.EditDisks(s).MarkLost(true, s.Links()...)
+	s = metatest.With(t, s, meta.Command(&metapb.UpdateDisk{Name: "damaged", ClearLoss: true}))
 	for name, home := range map[string]placement.NodeID{"new": 0, "homed": 1, "template": 0} {
 		add(metatest.DiskAt(name, 0, "mirror", home).GetCreateDisk(), followLabel)
 	}

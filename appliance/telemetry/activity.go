@@ -173,14 +173,23 @@ func busiestFirst(m tallies) []api.NamedLoad {
 }
 
 func (m *Monitor) AllSessions(ctx context.Context) ([]api.NodeSession, error) {
+	sessions, omitted := m.ClusterSessions(ctx)
+	for _, text := range omitted {
+		api.Warn(ctx, text)
+	}
+	return sessions, nil
+}
+
+// ClusterSessions returns the sessions of all nodes, and a sentence for each node whose sessions are not all among them.
+func (m *Monitor) ClusterSessions(ctx context.Context) (out []api.NodeSession, omitted []string) {
 	reports, silent := askAll(ctx, m, askSessions, m.ownSessions, parseSessions)
-	out := []api.NodeSession{}
+	out = []api.NodeSession{}
 	for node, r := range reports {
 		for _, s := range r.list {
 			out = append(out, api.NodeSession{Node: node, Session: s})
 		}
 		if r.count > len(r.list) {
-			api.Warn(ctx, fmt.Sprintf("%s has %d more sessions, which are not listed here: `petal host session list` on that node shows all",
+			omitted = append(omitted, fmt.Sprintf("%s has %d more sessions, which are not listed here: `petal host session list` on that node shows all",
 				node, r.count-len(r.list)))
 		}
 	}
@@ -188,9 +197,9 @@ func (m *Monitor) AllSessions(ctx context.Context) ([]api.NodeSession, error) {
 		return cmp.Or(cmp.Compare(x.Target, y.Target), cmp.Compare(x.Initiator, y.Initiator), cmp.Compare(x.Node, y.Node), cmp.Compare(x.TSIH, y.TSIH))
 	})
 	for _, node := range silent {
-		api.Warn(ctx, node+" did not answer, so the sessions there are not listed")
+		omitted = append(omitted, node+" did not answer, so the sessions there are not listed")
 	}
-	return out, nil
+	return out, omitted
 }
 
 func (m *Monitor) Sessions(context.Context) ([]api.Session, error) {
