@@ -124,6 +124,10 @@ func (l *linkMember) holdRejoin(from placement.Member, parts []link.Msg) bool {
 	if parts[0].Ver != l.ver || l.closed || l.m.State() != link.Open || !l.m.Head() || c.InSync.Has(from) || l.m.Joining() {
 		return false
 	}
+	if x != nil && !x.complete && slices.EqualFunc(parts, x.rejoin.parts, func(a, b link.Msg) bool { return slices.Equal(a.List, b.List) }) {
+		x.rejoin.parts = parts // what was known about the waiting request still holds
+		return true
+	}
 	r := l.newRejoinRequest(from, parts)
 	if x == nil && len(r.unknown) == 0 && !l.listsEarly(from) {
 		return false
@@ -139,10 +143,10 @@ func (l *linkMember) holdRejoin(from placement.Member, parts []link.Msg) bool {
 	return true
 }
 
-// omits reports whether the bucket of a sync point is not among those that are listed in full.
+// omits reports whether the bucket of a sync point is not among those that are listed in full. The mutex is held.
 func (x *earlyMarks) omits(e link.Effect) bool {
 	_, found := slices.BinarySearchFunc(x.whole, e, func(a, b link.Effect) int { return cmp.Compare(a.Bucket, b.Bucket) })
-	return !found
+	return !found || x.complete && !x.toHide.buckets.Has(e.Bucket)
 }
 
 // listsEarly reports whether a member out of sync gets early marks. The mutex is held.

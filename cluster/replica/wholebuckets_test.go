@@ -140,9 +140,36 @@ func TestKnownBucketStaysKnown(t *testing.T) {
 	w.nodes[1].start()
 	w.until("the head lists", 10*time.Second, func() bool { return d.lists > 0 })
 	w.ok(w.write(head, c, 0, pattern(40, bs)))
+	lists := head.s.member(link10).earlyMarks[1]
+	w.nodes[1].s.member(link10).postEvent(link.Event{Kind: link.EventRepaired}) // the member repeats its request
+	if w.run(50 * time.Millisecond); head.s.member(link10).earlyMarks[1] != lists {
+		t.Error("the lists have started over")
+	}
 	w.verify()
 	if w.want(w.nodes[1], c, 0, pattern(40, bs)); d.held > 0 {
 		t.Errorf("%d listings have held writes", d.held)
+	}
+}
+
+// fillingLister is a slowLister that at first misses too many chunks to spare them.
+type fillingLister struct{ slowLister }
+
+func (d *fillingLister) MissingInBucket(id placement.LinkID, from brick.Mark, dst []brick.Mark) ([]brick.Mark, error) {
+	if d.held == 0 && cap(dst) == marksMax {
+		return dst[:marksMax], nil
+	}
+	return d.spy.MissingInBucket(id, from, dst)
+}
+
+// TestBucketIsListedOnceTheHeadIsComplete checks that the next attempt reconsiders a bucket that the pages had to omit.
+func TestBucketIsListedOnceTheHeadIsComplete(t *testing.T) {
+	w := newForgotten(t, change.PacedMarks)
+	head := w.nodes[0].s.stores[0]
+	d := &fillingLister{slowLister{lister{spy: head.Store.(spy)}}}
+	head.Store = d
+	w.nodes[1].start()
+	if w.verify(); d.held != 1 {
+		t.Errorf("%d listings have held writes, want only that of the first attempt", d.held)
 	}
 }
 
