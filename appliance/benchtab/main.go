@@ -204,10 +204,11 @@ func run(ctx context.Context, args []string) error {
 		return fmt.Errorf("no pair has %q in its name and a job with %q in its name", o.only, o.jobs)
 	}
 	var failed error
-	for _, p := range list {
+	for i, p := range list {
 		if err := p.run(ctx, o); err != nil {
-			if ctx.Err() != nil {
-				return err
+			if ctx.Err() != nil { // the finished pairs are still printed
+				list, failed = list[:i], err
+				break
 			}
 			// Continue with the other pairs; the exit code reports the failure.
 			p.Left = err.Error()
