@@ -111,6 +111,9 @@ func (x *connection) login() (*login.Result, login.Output) {
 			x.refuse(m, out)
 			return nil, out
 		}
+		if first && x.redirectBeforeCHAP(m.Peer(), out) {
+			return nil, out
+		}
 		if err := x.send(out); err != nil {
 			return nil, out
 		}

@@ -35,8 +35,8 @@ import (
 // therefore completes only when no command of the previous session can take effect any more: either the node
 // that had the session confirms this, or Moving.Patience has passed.
 //
-// All these steps happen only after the host has authenticated. samehost.go handles hosts that change their
-// ISID.
+// All these steps happen only after the host has authenticated, except in redirectBeforeCHAP. samehost.go handles hosts
+// that change their ISID.
 
 // Moving configures how a server moves sessions to its peers and accepts theirs.
 type Moving struct {
@@ -236,7 +236,7 @@ func (s *Server) tryRoute(e *entry) (portal string, err error) {
 		}
 		// If the host never arrived at the node of an earlier redirection, it probably cannot reach that
 		// node. Keep it here instead of redirecting it again and again.
-		mayMove = came && othersCame
+		mayMove = came && othersCame && s.moves.canFollow(e)
 	}
 	// A redirection has to wait until the commands that this node has abandoned can no longer take effect. A
 	// stopping node accepts that wait. Any other node keeps the session instead.
@@ -407,21 +407,25 @@ func (s *Server) isUp(node uint32) bool {
 // redirectOrDrop ends a login whose session does not start on this node. If the parameter "why" is nil, it
 // redirects the host to the given portal. Otherwise it sends no response.
 func (x *connection) redirectOrDrop(e *entry, last login.Output, portal string, why error) {
-	log := x.server.log.With("initiator", e.initiator, "target", e.target, "peer", e.info.Remote)
 	if why == nil {
-		l := last.Header.LoginResponse()
-		l.SetTransit(false)
-		l.SetNSG(0)
-		l.SetTSIH(0)
-		l.SetStatus(iscsi.LoginMovedTemporarily)
-		last.Data = iscsi.AppendPair(nil, "TargetAddress", portal)
-		x.send(last)
-		x.server.lostHosts.returned(e.target, e.initiator)
-		log.Info("login sent to another node", "to", portal)
+		x.redirect(e, last, portal)
 		why = errMoved
 	} else {
-		log.Debug("login not answered", "why", why)
+		x.server.log.Debug("login not answered", "initiator", e.initiator, "target", e.target, "peer", e.info.Remote, "why", why)
 	}
 	e.session.Close(why)
 	e.session.Serve() // returns immediately, and wakes any goroutine that waits for this session
+}
+
+// redirect sends the host to a portal, in place of the given response.
+func (x *connection) redirect(e *entry, out login.Output, portal string) {
+	l := out.Header.LoginResponse()
+	l.SetTransit(false)
+	l.SetNSG(0)
+	l.SetTSIH(0)
+	l.SetStatus(iscsi.LoginMovedTemporarily)
+	out.Data = iscsi.AppendPair(nil, "TargetAddress", portal)
+	x.send(out)
+	x.server.lostHosts.returned(e.target, e.initiator)
+	x.server.log.Info("login sent to another node", "initiator", e.initiator, "target", e.target, "peer", x.conn.RemoteAddr().String(), "to", portal)
 }

@@ -3,7 +3,10 @@ package target
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"time"
+
+	"petal/target/login"
 )
 
 // RFC 7143 requires an initiator to keep its ISID when it logs in again, so that the target can end the old
@@ -100,4 +103,35 @@ func (m *moves) hostReturned(e *entry) {
 			return
 		}
 	}
+}
+
+// canFollow reports whether a host can follow a redirection of the login e. After CHAP, libiscsi cannot: it would continue its login at the
+// other node instead of starting over. A host that has kept its ISID is not libiscsi.
+func (m *moves) canFollow(e *entry) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return !e.isLibiscsi() || e.info.User == "" || m.due[e.nexus] != nil
+}
+
+// redirectBeforeCHAP redirects the first request of a login that could not follow later, and reports whether it has done so. Anybody can
+// send such a request, so it must come from the name and address of an authenticated session that has just been asked to log in again.
+// The other node then authenticates the host.
+func (x *connection) redirectBeforeCHAP(initiator string, response login.Output) bool {
+	s, n := x.server, login.Nexus{Initiator: initiator, ISID: x.loginAuth.isid, Target: x.auth.target}
+	e := &entry{nexus: x.auth.nexus(n), initiator: initiator, target: n.Target, source: x.auth.source, portal: x.portal, auth: x.auth}
+	if !e.isLibiscsi() || x.loginAuth.guest != nil {
+		return false
+	}
+	due := s.moves.expectedBack()
+	same := func(old *entry) bool { return old.nexus == e.nexus }
+	replaces := func(old *entry) bool { return old.host() == e.host() && old.info.User != "" }
+	if !slices.ContainsFunc(due, replaces) || slices.ContainsFunc(due, same) || len(s.sessions.of(e.pair(), same)) > 0 {
+		return false
+	}
+	portal, _ := s.tryRoute(e) // after an error the login continues, and route tries again
+	if portal != "" {
+		x.redirect(e, response, portal)
+		s.moves.hostReturned(e) // only now, because a stopping server then closes the connection
+	}
+	return portal != ""
 }

@@ -180,18 +180,7 @@ func TestQEMUStartsAfterRestart(t *testing.T) {
 	d.awaitHealthy()
 	d.well("disk", "create", "data", "--size", "16MiB", "--home", "n2")
 	url := d.urlOf("data", 1)
-	at, err := initiator.ParseURL(url)
-	if err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, healLimit, "n1 redirects logins, which it does not do soon after its start", func() bool {
-		s, err := initiator.Dial(t.Context(), at, initiator.Options{})
-		if err != nil {
-			return false
-		}
-		defer s.Close()
-		return d.nodeOf(initiator.DefaultName, 2) != 0
-	})
+	d.awaitRedirection(url, 2)
 	qemu := command(t, "qemu-io", "-f", "raw", url)
 	input, _ := qemu.StdinPipe()
 	output, _ := qemu.StdoutPipe()
@@ -211,4 +200,21 @@ func TestQEMUStartsAfterRestart(t *testing.T) {
 		return err == nil && st.Portals[0].State == "listening"
 	})
 	must(t, runLimit, "qemu-io", "-f", "raw", "-c", "read -P 7 0 4k", url)
+}
+
+// awaitRedirection waits until a login is redirected to the home of its disk.
+func (d *demo) awaitRedirection(url string, home int) {
+	t := d.t
+	at, err := initiator.ParseURL(url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, healLimit, "the node redirects logins, which it does not do soon after its start", func() bool {
+		s, err := initiator.Dial(t.Context(), at, initiator.Options{})
+		if err != nil {
+			return false
+		}
+		defer s.Close()
+		return d.nodeOf(initiator.DefaultName, home) != 0
+	})
 }

@@ -3,6 +3,7 @@ package integration
 import (
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -229,17 +230,7 @@ func TestQEMUCannotReachTheOtherNodes(t *testing.T) {
 		return strings.Count(fmt.Sprint(portals), closed) == 2
 	})
 
-	var out syncBuffer
-	qemu := command(t, "qemu-io", "-f", "raw", d.urlAt(1))
-	qemu.Stdout, qemu.Stderr = &out, &out
-	commands, err := qemu.StdinPipe()
-	if err == nil {
-		err = qemu.Start()
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { qemu.Process.Kill(); qemu.Wait() })
+	commands, out := startQEMU(t, d.urlAt(1))
 	sent := func() int { return strings.Count(d.logOf(1), "login sent to another node") }
 	fmt.Fprintln(commands, "write -P 7 0 4k")
 	eventually(t, healLimit, "QEMU writes", func() bool { return strings.Contains(out.String(), "wrote 4096/4096") })
@@ -248,6 +239,58 @@ func TestQEMUCannotReachTheOtherNodes(t *testing.T) {
 	fmt.Fprintln(commands, "read -P 7 0 4k")
 	eventually(t, healLimit, "QEMU reads", func() bool { return sent() > 2 || strings.Contains(out.String(), "read 4096/4096") })
 	if sent() > 1 || strings.Contains(out.String(), "verification failed") {
-		t.Errorf("QEMU was sent away %d times:\n%s", sent(), &out)
+		t.Errorf("QEMU was sent away %d times:\n%s", sent(), out)
+	}
+}
+
+// startQEMU runs qemu-io until the test ends.
+func startQEMU(t *testing.T, url string) (commands io.Writer, out *syncBuffer) {
+	out = new(syncBuffer)
+	qemu := command(t, "qemu-io", "-f", "raw", url)
+	qemu.Stdout, qemu.Stderr = out, out
+	commands, err := qemu.StdinPipe()
+	if err == nil {
+		err = qemu.Start()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { qemu.Process.Kill(); qemu.Wait() })
+	return commands, out
+}
+
+// TestQEMUWithCHAP checks that QEMU starts at a node that would redirect other hosts, and that it moves when its node steps back or stops.
+func TestQEMUWithCHAP(t *testing.T) {
+	testenv.Need(t, testenv.QEMU)
+	const target, qemu, secret = "iqn.2026-11.petal:data", "iqn.2008-11.org.linux-kvm", "a-secret-of-hosts"
+	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB", "--scale", "3")
+	d.awaitHealthy()
+	d.well("disk", "create", "data", "--size", "16MiB", "--home", "n2")
+	url := d.urlOf("data", 1)
+	d.awaitRedirection(url, 2)
+	file := filepath.Join(t.TempDir(), "secret")
+	if err := os.WriteFile(file, []byte(secret), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	d.well("target", "chap", target, "--user", "host", "--secret-file", file)
+	url = strings.Replace(url, "//", "//host%"+secret+"@", 1)
+	must(t, runLimit, "qemu-io", "-f", "raw", "-c", "write -P 7 0 4k", url)
+
+	for _, leave := range []func(){func() { d.well("node", "maintenance", "n1", "on") }, func() { stopped(d, 1) }} {
+		commands, out := startQEMU(t, url)
+		read := func(n int) {
+			fmt.Fprintln(commands, "read -P 7 0 4k")
+			eventually(t, healLimit, "QEMU reads", func() bool { return strings.Count(out.String(), "read 4096/4096") == n })
+		}
+		if read(1); d.nodeOf(qemu, 1) == 0 {
+			t.Fatal("a login was redirected before anybody had authenticated")
+		}
+		leave()
+		eventually(t, healLimit, "QEMU is at another node", func() bool { return d.nodeOf(qemu, 2, 3) != 0 })
+		if read(2); strings.Contains(out.String(), "verification failed") {
+			t.Error(out)
+		}
+		fmt.Fprintln(commands, "quit")
+		eventually(t, healLimit, "QEMU has left", func() bool { return d.nodeOf(qemu, 2, 3) == 0 })
 	}
 }
