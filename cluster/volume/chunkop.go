@@ -54,6 +54,7 @@ type chunkOp struct {
 	second        bool             // this op is the second of a hedge
 	mayFetch      bool             // for a read: the head may fetch blocks that it lacks from other members
 	sent          time.Duration    // start of a read's last attempt; 0 if not measured
+	counted       *copyState       // the node whose outstanding reads include this attempt, or nil
 	found         int64            // for a read: the length of the queue at the start of its last attempt
 	timedFrom     time.Duration    // for a timed op: start of its last attempt at another node
 	transit       time.Duration    // for a timed op: the time that its successful attempt has spent on the network
@@ -108,7 +109,7 @@ func (p *chunkOp) free() {
 	p.Buf, p.v, p.owner, p.next, p.prev = nil, nil, nil, nil, nil
 	p.Again, p.Lazy, p.IfLost, p.Local, p.Age, p.Ahead = false, false, false, false, 0, 0
 	p.held, p.inDoubt, p.wasInDoubt, p.cancelling, p.relocated, p.orphan, p.atReplica = false, false, false, false, false, false, false
-	p.place, p.cancelErr, p.padding = unlisted, nil, 0
+	p.place, p.cancelErr, p.padding, p.counted = unlisted, nil, 0, nil
 	p.hedge, p.second, p.mayFetch, p.streamFrom, p.Timed, p.transit = nil, false, false, 0, false, 0
 	p.node, p.hint, p.avoid, p.began, p.tries, p.due, p.sent = 0, 0, 0, 0, 0, 0, 0
 	chunkOpPool.Put(p)

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/replica"
 	"petal/cluster/volume/volumetest"
 	"petal/cluster/wire"
 	"petal/placement"
@@ -144,5 +145,20 @@ func TestOrphanAges(t *testing.T) {
 	}
 	if age := sent - began; age < b.c.times.Current().Command+b.c.times.Current().Admission-b.c.times.Current().Command/ageTicks*2 {
 		t.Errorf("the second was sent %v after the first", age)
+	}
+}
+
+// TestAttemptEndsOnce checks that a lapse does not count the end of a read that is waiting for its next attempt. The node's queue would
+// become negative, and its estimate would divide by zero.
+func TestAttemptEndsOnce(t *testing.T) {
+	c := &Coordinator{self: 1}
+	c.copies.grow([]placement.NodeID{1})
+	p := &chunkOp{v: &Volume{volumeCore: &volumeCore{c: c}}, node: 1}
+	p.Kind = replica.Read
+	c.copies.begin(p)
+	c.copies.end(p, c, false) // the attempt is refused
+	c.copies.end(p, c, false) // the lease lapses
+	if n := c.copies.of(1).length(); n != 0 {
+		t.Errorf("the queue has the length %d", n)
 	}
 }

@@ -142,7 +142,7 @@ func (t *copyTable) begin(p *chunkOp) {
 		return
 	}
 	if s := t.of(p.node); s != nil {
-		p.found = s.length()
+		p.counted, p.found = s, s.length()
 		s.outstanding.Add(1)
 	}
 	if p.node != p.v.c.self && !p.Job { // the wait of a job says nothing about the node, and is no reason for a hedge
@@ -151,13 +151,11 @@ func (t *copyTable) begin(p *chunkOp) {
 }
 
 func (t *copyTable) end(p *chunkOp, c *Coordinator, ok bool) {
-	if p.writes() || p.cancelling {
+	s := p.counted
+	if s == nil { // for example, the op is waiting for its next attempt
 		return
 	}
-	s := t.of(p.node)
-	if s == nil {
-		return
-	}
+	p.counted = nil
 	s.outstanding.Add(-1)
 	if p.node == c.self {
 		s.queue.Store(p.Load.Queue)
