@@ -31,14 +31,24 @@ func manyDisks(t *testing.T) {
 	before := n.State()
 	create("another")
 	s := n.State()
-	made := testing.AllocsPerRun(10, func() { // one allocation for each volume that is notified
+	made := ownAllocations(func() { // one allocation for each volume that is notified
 		n.coord.Apply(before)
 		n.coord.Apply(s)
 	})
 	if made > count/5 { // the comparison also reports a few unchanged disks
 		t.Errorf("adding or deleting one disk takes %v allocations", made)
 	}
-	if made = testing.AllocsPerRun(10, func() { n.applyState(s) }); made > count/2 {
+	if made = ownAllocations(func() { n.applyState(s) }); made > count/2 {
 		t.Errorf("an unchanged state with %d disks takes %v allocations", count, made)
 	}
+}
+
+// ownAllocations returns the allocations of a call of f. It takes the lowest of several counts, because a count includes other goroutines,
+// such as the one that stores the cluster state on a brick.
+func ownAllocations(f func()) float64 {
+	least := testing.AllocsPerRun(1, f)
+	for range 9 {
+		least = min(least, testing.AllocsPerRun(1, f))
+	}
+	return least
 }
