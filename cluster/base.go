@@ -64,7 +64,7 @@ func (b *base) Self() placement.NodeID { return b.self }
 
 // Propose commits a command and returns the resulting state. On return, all parts of this node have applied
 // that state. Without a majority, Propose fails within Times.Lease, but the command may still take effect
-// later.
+// later. If ctx names a requester, it waits for a slow majority for up to consensus.Patience.
 func (b *base) Propose(ctx context.Context, cmd *metapb.Command) (*meta.State, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -110,9 +110,14 @@ func (b *base) retry(why error, step func()) {
 }
 
 // Sync waits until State includes every command that was committed through any node before the call. Without
-// a majority the error is change.ErrNoQuorum.
+// a majority the error is change.ErrNoQuorum. It waits as long as Propose does.
 func (b *base) Sync(ctx context.Context) error {
-	return await(ctx, b.SyncAsync)
+	for lastTry := b.env.Clock.Now() + consensus.Patience - b.times.Current().Lease; ; {
+		err := await(ctx, b.SyncAsync)
+		if !errors.Is(err, change.ErrNoQuorum) || change.CallerOf(ctx) == "" || !b.group.Status().Quorum || b.env.Clock.Now() > lastTry {
+			return err
+		}
+	}
 }
 
 // SyncAsync is like Sync, but returns immediately and passes the result to done.

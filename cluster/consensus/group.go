@@ -210,7 +210,7 @@ func (g *Group) Watch(f func(*meta.State)) {
 // command's events name the requester in ctx (see change.WithCaller).
 //
 // A *change.Error means that the command was refused and changed nothing. The exception is change.ErrNoQuorum,
-// which is returned after at most Times.Lease: the command may still take effect.
+// which is returned after at most Times.Lease, or Patience if the command has a requester: it may still take effect.
 func (g *Group) Propose(ctx context.Context, cmd *metapb.Command) (*meta.State, error) {
 	if caller := change.CallerOf(ctx); caller != "" {
 		cmd.Caller = caller

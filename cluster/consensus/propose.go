@@ -30,10 +30,16 @@ type proposal struct {
 	cmd      *metapb.Command
 	done     func(*meta.State, error)
 	deadline time.Duration
+	patience time.Duration    // the later deadline that applies while there is a leader; 0 for none
 	resend   time.Duration    // when to resend it, unless the leader changes earlier
 	leader   placement.NodeID // the leader that it was last sent to
 	term     uint64
 }
+
+// Patience is how long a user's request waits for a cluster that has a leader but is slow, for example because its system drives
+// stall. A node can repeat its own commands after a timeout, but a user would first have to find out whether the command took effect.
+// It does not follow the time scale, because it must be shorter than the timeouts of the API's clients.
+const Patience = 8 * time.Second
 
 // ProposeAsync is like Propose, but passes the result to done, which runs once as a callback of the group.
 func (g *Group) ProposeAsync(cmd *metapb.Command, done func(*meta.State, error)) {
@@ -43,8 +49,12 @@ func (g *Group) ProposeAsync(cmd *metapb.Command, done func(*meta.State, error))
 }
 
 func (g *Group) propose(cmd *metapb.Command, done func(*meta.State, error)) {
-	if cmd.Caller != "" && !g.view.Supports(change.Callers) {
-		cmd.Caller = ""
+	var patience time.Duration
+	if cmd.Caller != "" {
+		patience = g.now() + Patience
+		if !g.view.Supports(change.Callers) {
+			cmd.Caller = ""
+		}
 	}
 	g.view.AskToKeep(cmd)
 	if err := g.proposable(cmd); err != nil {
@@ -55,19 +65,23 @@ func (g *Group) propose(cmd *metapb.Command, done func(*meta.State, error)) {
 		cmd.UnixMs = g.unixMs()
 	}
 	g.proposals.next++
-	p := &proposal{number: g.proposals.next, cmd: cmd, done: done, deadline: g.now() + g.answerTimeout()}
+	p := &proposal{number: g.proposals.next, cmd: cmd, done: done, deadline: g.now() + g.answerTimeout(), patience: patience}
 	g.proposals.waiting = append(g.proposals.waiting, p)
 	g.trySend(p)
 }
 
 // answerTimeout returns how long a caller waits for a majority. It is slightly shorter than Times.Lease, so
-// that the caller has its answer within that time. If there has been no leader for longer than an election
-// takes, the wait is only half as long.
+// that the caller has its answer within that time. If the cluster is leaderless, the wait is only half as long.
 func (g *Group) answerTimeout() time.Duration {
-	if g.leaderID() == 0 && g.now()-g.election.led >= 2*g.cfg.Times.Election {
+	if g.leaderless() {
 		return g.cfg.Times.Lease / 2
 	}
 	return g.cfg.Times.Lease - 2*g.cfg.Times.Tick
+}
+
+// leaderless reports whether this node has known no leader for longer than an election takes.
+func (g *Group) leaderless() bool {
+	return g.leaderID() == 0 && g.now()-g.election.led >= 2*g.cfg.Times.Election
 }
 
 // proposeEvent proposes an event. If the proposal fails, the event appears only in this node's log.
@@ -202,7 +216,7 @@ func (g *Group) tickProposals() {
 	now, lead, term := g.now(), g.leaderID(), g.rn.BasicStatus().HardState.GetTerm()
 	for _, p := range slices.Clone(g.proposals.waiting) {
 		switch {
-		case now >= p.deadline:
+		case now >= p.deadline && (now >= p.patience || g.leaderless()):
 			g.answer(p.number, nil, g.noQuorum())
 		case lead != 0 && (p.leader != lead || p.term != term || now >= p.resend):
 			g.trySend(p)

@@ -105,7 +105,7 @@ func (c *cut) begin(s *meta.State, disks []CutDisk) {
 			c.done(nil, err)
 			return
 		}
-		c.m.c.Propose(meta.Command(hold), func(s *meta.State, err error) {
+		c.m.c.Propose(meta.CommandBy(c.caller, hold), func(s *meta.State, err error) {
 			if err != nil {
 				c.done(nil, err)
 				return
