@@ -48,7 +48,7 @@ func TestWitness(t *testing.T) {
 	if st := status("a"); !strings.Contains(strings.Join(st.Problems, " "), "no witness") {
 		t.Errorf("two nodes without a third vote: %q", st.Problems)
 	}
-	serve(slices.Concat([]string{"witness", "--token", token}, flags(3, "c"))...)
+	killWitness := serve(slices.Concat([]string{"witness", "--token", token}, flags(3, "c"))...)
 	eventually(t, healLimit, "three vote", func() bool { return len(status("a").Cluster.Voters) == 3 && len(status("a").Problems) == 0 })
 	l := startLoad(t, fmt.Sprintf("iscsi://127.0.0.2:%d/iqn.2026-11.petal:data/0", port), "--size", "8MiB")
 	kill()
@@ -59,4 +59,11 @@ func TestWitness(t *testing.T) {
 	l.flows()
 	l.await(4)
 	l.finish()
+
+	// An incomplete list of sessions stops the moves of homes, so a witness must not make it incomplete.
+	killWitness()
+	o := run(t, runLimit, binary, "host", "session", "list", "--all", "--admin", filepath.Join(dir, "b", "admin.sock"))
+	if !strings.Contains(o.stderr, "a did not answer") || strings.Contains(o.stderr, "c did not answer") {
+		t.Errorf("the warnings about the sessions of a dead node and a dead witness: %s", o.stderr)
+	}
 }

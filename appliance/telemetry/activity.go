@@ -196,8 +196,10 @@ func (m *Monitor) ClusterSessions(ctx context.Context) (out []api.NodeSession, o
 	slices.SortFunc(out, func(x, y api.NodeSession) int {
 		return cmp.Or(cmp.Compare(x.Target, y.Target), cmp.Compare(x.Initiator, y.Initiator), cmp.Compare(x.Node, y.Node), cmp.Compare(x.TSIH, y.TSIH))
 	})
-	for _, node := range silent {
-		omitted = append(omitted, node+" did not answer, so the sessions there are not listed")
+	for _, node := range m.Node.State().DataNodes() { // a witness has no sessions
+		if slices.Contains(silent, node.Name) {
+			omitted = append(omitted, node.Name+" did not answer, so the sessions there are not listed")
+		}
 	}
 	return out, omitted
 }
