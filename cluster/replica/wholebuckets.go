@@ -54,6 +54,15 @@ type wholeBuckets struct {
 	chunks *allChunks
 }
 
+func (x *wholeBuckets) next(dst []brick.Mark) (marks []brick.Mark, more bool, err error) {
+	if x.marked {
+		return x.chunks.next(dst)
+	}
+	marks, more, err = x.markSource.next(dst)
+	x.marked = !more
+	return marks, true, err
+}
+
 // chunksToHide returns the list of the buckets of some sync points. It omits a bucket that has too many chunks to spare, or in which the
 // member cannot rejoin yet. It may wait for the drive.
 func (l *linkMember) chunksToHide(points []link.Effect) (*allChunks, error) {
@@ -97,15 +106,6 @@ func (l *linkMember) appendSpared(marks, spared []brick.Mark) ([]brick.Mark, err
 		}
 	}
 	return marks, nil
-}
-
-func (x *wholeBuckets) next(dst []brick.Mark) (marks []brick.Mark, more bool, err error) {
-	if x.marked {
-		return x.chunks.next(dst)
-	}
-	marks, more, err = x.markSource.next(dst)
-	x.marked = !more
-	return marks, true, err
 }
 
 // askHidden is sendNext after the lists, until the member has hidden its own chunks. The mutex is held.
