@@ -139,6 +139,13 @@ func (rs *redirections) comeBack(id nexus) (redirection, bool) {
 	return *n, true
 }
 
+// mayHave reports whether a nexus may have a session on another node.
+func (rs *redirections) mayHave(id nexus) bool {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	return rs.all[id] != nil || rs.all[nexus{}] != nil
+}
+
 // drop deletes the redirection of a nexus if the ticket matches.
 func (rs *redirections) drop(id nexus, ticket uint64) {
 	rs.mu.Lock()

@@ -45,6 +45,7 @@ type entry struct {
 	info      SessionInfo
 	begun     atomic.Bool   // set when this node starts to serve the session; before that, the login may still be redirected
 	gone      chan struct{} // closed when the entry has left the registry
+	vouched   int           // see moves.vouchFor; guarded by moves.mu
 
 	// The context "replaced" is cancelled when a login of the same host with another ISID has replaced this
 	// session.

@@ -3,7 +3,6 @@ package target
 import (
 	"context"
 	"net/netip"
-	"slices"
 	"time"
 
 	"petal/target/login"
@@ -122,16 +121,34 @@ func (x *connection) redirectBeforeCHAP(initiator string, response login.Output)
 	if !e.isLibiscsi() || x.loginAuth.guest != nil {
 		return false
 	}
-	due := s.moves.expectedBack()
 	same := func(old *entry) bool { return old.nexus == e.nexus }
-	replaces := func(old *entry) bool { return old.host() == e.host() && old.info.User != "" }
-	if !slices.ContainsFunc(due, replaces) || slices.ContainsFunc(due, same) || len(s.sessions.of(e.pair(), same)) > 0 {
-		return false
+	if len(s.sessions.of(e.pair(), same)) > 0 || s.moves.redirections.mayHave(e.nexus) || !s.moves.vouchFor(e) {
+		return false // only an authenticated login may end a session
 	}
-	portal, _ := s.tryRoute(e) // after an error the login continues, and route tries again
+	portal, _ := s.tryRoute(e) // after an error the login continues here
 	if portal != "" {
 		x.redirect(e, response, portal)
 		s.moves.hostReturned(e) // only now, because a stopping server then closes the connection
 	}
 	return portal != ""
+}
+
+// maxVouched is the number of unauthenticated logins that may be routed in the name of one session. A host needs more than one if
+// its first attempts come too early.
+const maxVouched = 8
+
+// vouchFor reports whether the login e may replace an authenticated session that is expected back under another ISID, and counts it.
+func (m *moves) vouchFor(e *entry) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.due[e.nexus] != nil {
+		return false
+	}
+	for _, old := range m.due {
+		if old.host() == e.host() && old.info.User != "" && old.vouched < maxVouched {
+			old.vouched++
+			return true
+		}
+	}
+	return false
 }

@@ -2,9 +2,13 @@ package target
 
 import (
 	"context"
+	"crypto/md5"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"net"
+	"slices"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -142,5 +146,82 @@ func TestFirstLoginOfLibiscsiIsHeld(t *testing.T) {
 				t.Errorf("the login has delayed the server's stop by %v", time.Since(began))
 			}
 		})
+	}
+}
+
+// negotiate sends a request of the security stage with the given keys and values. It returns the status and the text of the answer.
+func (i *initiator) negotiate(isid byte, last bool, keys ...string) (iscsi.LoginStatus, []iscsi.Pair) {
+	i.t.Helper()
+	var h iscsi.BHS
+	h.Reset(iscsi.OpLoginRequest)
+	h.SetImmediate(true)
+	l := h.LoginRequest()
+	l.SetISID(iscsi.ISID{0x80, 5: isid})
+	l.SetCmdSN(1)
+	if i.cmdSN = 1; last {
+		l.SetTransit(true)
+		l.SetNSG(iscsi.StageFullFeature)
+	}
+	var text []byte
+	for pair := range slices.Chunk(keys, 2) {
+		text = iscsi.AppendPair(text, pair[0], pair[1])
+	}
+	i.send(&h, text)
+	status := i.next().LoginResponse().Status()
+	text, _ = i.in.Data()
+	pairs, _ := iscsi.ParseText(text)
+	return status, pairs
+}
+
+// offerCHAP sends the first request of a login with CHAP to a node, and reports whether it was redirected.
+func (c *nodes) offerCHAP(isid byte, n uint32) (i *initiator, redirected bool) {
+	i = dial(c.t, c.at[n].address)
+	status, _ := i.negotiate(isid, false, "InitiatorName", testInitiator, "TargetName", testTarget, "AuthMethod", "CHAP")
+	return i, status == iscsi.LoginMovedTemporarily
+}
+
+// servedWithCHAP logs in at a node, which must serve the session.
+func (c *nodes) servedWithCHAP(isid byte, n uint32, account CHAP) *initiator {
+	c.t.Helper()
+	i, _ := c.offerCHAP(isid, n)
+	_, pairs := i.negotiate(isid, false, "CHAP_A", "5")
+	idText, _ := iscsi.Lookup(pairs, "CHAP_I")
+	challengeText, _ := iscsi.Lookup(pairs, "CHAP_C")
+	id, _ := strconv.Atoi(idText)
+	challenge, _ := hex.DecodeString(challengeText[len("0x"):])
+	sum := md5.Sum(slices.Concat([]byte{byte(id)}, []byte(account.Secret), challenge))
+	if status, _ := i.negotiate(isid, true, "CHAP_N", account.User, "CHAP_R", "0x"+hex.EncodeToString(sum[:])); status != iscsi.LoginSuccess {
+		c.t.Fatal("login:", status)
+	}
+	i.ready()
+	return i
+}
+
+// TestRedirectionBeforeCHAP checks what a program without the secret can do while a host with its name and address is expected back.
+// It cannot end a guest, and it causes only a few redirections.
+func TestRedirectionBeforeCHAP(t *testing.T) {
+	c, account := newNodes(t, 2, forever), CHAP{User: "me", Secret: "secret of mine"}
+	for _, b := range c.at {
+		b.set(Target{CHAP: account})
+	}
+	origin := c.at[1].server
+	origin.moves.setMode(steppingBack) // StepBack would also end the session, after some time
+	c.servedWithCHAP(1, 1, account)
+	if _, redirected := c.offerCHAP(2, 1); redirected {
+		t.Fatal("a login was redirected before any host was asked to move")
+	}
+	origin.moves.expectBack(origin.sessions.all(func(*entry) bool { return true })[0])
+	for isid := byte(2); isid < 2+maxVouched; isid++ {
+		if _, redirected := c.offerCHAP(isid, 1); !redirected {
+			t.Fatalf("the login with ISID %d was not redirected", isid)
+		}
+		guest := c.servedWithCHAP(isid, 2, account)
+		if _, redirected := c.offerCHAP(isid, 1); redirected {
+			t.Fatal("an unauthenticated login has replaced a guest")
+		}
+		guest.wantAlive()
+	}
+	if _, redirected := c.offerCHAP(99, 1); redirected {
+		t.Errorf("one session has allowed more than %d redirections", maxVouched)
 	}
 }
