@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"encoding/binary"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -127,7 +128,7 @@ func (g *Group) proposeForController(cmd *metapb.Command) {
 				g.leader.busy = false
 			}
 			if err != nil {
-				g.cfg.Log.Info("the cluster refused an automatic change that this node proposed", "command", cmd.String(), "error", err)
+				g.cfg.Log.Info("the cluster refused an automatic change that this node proposed", "command", fmt.Sprintf("%.500s", cmd), "error", err)
 				return // the next tick tries again
 			}
 			g.tickLeader()
