@@ -110,9 +110,10 @@ func (b *base) retry(why error, step func()) {
 }
 
 // Sync waits until State includes every command that was committed through any node before the call. Without
-// a majority the error is change.ErrNoQuorum. It waits as long as Propose does.
+// a majority the error is change.ErrNoQuorum. If ctx names a requester, it retries within consensus.Patience.
 func (b *base) Sync(ctx context.Context) error {
-	for lastTry := b.env.Clock.Now() + consensus.Patience - b.times.Current().Lease; ; {
+	lastTry := b.env.Clock.Now() + consensus.Patience - 2*b.times.Current().Lease // an attempt may wait for that of another caller
+	for {
 		err := await(ctx, b.SyncAsync)
 		if !errors.Is(err, change.ErrNoQuorum) || change.CallerOf(ctx) == "" || !b.group.Status().Quorum || b.env.Clock.Now() > lastTry {
 			return err

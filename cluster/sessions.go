@@ -50,7 +50,7 @@ func (x *Sessions) Serve(count func() map[string]int, logins func(target string)
 }
 
 // Count asks all nodes how many sessions they have. Each answer describes some moment after the call. Count
-// takes at most 4 Times.Lease. Without a majority the error is change.ErrNoQuorum, because the list of nodes
+// takes at most 2 Times.Lease longer than Sync. Without a majority the error is change.ErrNoQuorum, because the list of nodes
 // may be out of date.
 func (x *Sessions) Count(ctx context.Context) (SessionCount, error) {
 	at, silent, err := askTargets(ctx, x, &query.Sessions, query.None{}, func(own *localSessions) map[string]int { return own.count() })
