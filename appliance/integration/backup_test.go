@@ -184,7 +184,7 @@ func TestBackup(t *testing.T) {
 // node must complete the backup of the same snapshots, and must not send a completed part again.
 func TestBackupSenderKilled(t *testing.T) {
 	testenv.Long(t)
-	const files = 6 // an object, an index and a manifest for each disk
+	const files = 8 // an object, a range list, an index and a manifest for each disk
 	server := s3test.StartSeaweed(t, testenv.Need(t, testenv.Weed))
 	d, v := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "1MiB"), newVault(t, server)
 	d.awaitVoters(3)
@@ -206,7 +206,8 @@ func TestBackupSenderKilled(t *testing.T) {
 		var puts atomic.Int64
 		reached, killed := make(chan struct{}), make(chan struct{})
 		server.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
-			if r.Method != http.MethodPut || puts.Add(1) != victim {
+			ofBackup := strings.Contains(r.URL.Path, "/data/") || strings.Contains(r.URL.Path, "/manifests/") // not the cluster's settings
+			if r.Method != http.MethodPut || !ofBackup || puts.Add(1) != victim {
 				next.ServeHTTP(w, r)
 				return
 			}
@@ -236,8 +237,8 @@ func TestBackupSenderKilled(t *testing.T) {
 				t.Fatalf("step %d: the backup of %s differs from the disk, or is not incremental: %+v", step, name, x)
 			}
 		}
-		// The lost request is repeated, and so is an object whose index was not stored.
-		if repeated, most := puts.Load()-files, []int64{1, 1, 2, 0, 1, 0}[step%6]; repeated > most {
+		// The lost request is repeated, and so are an object and a range list whose index was not stored. Those two are sent at the same time.
+		if repeated, most := puts.Load()-files, []int64{2, 2, 2, 2, 3, 0, 1, 0}[step%files]; repeated > most {
 			t.Errorf("step %d: %d files were sent twice, want at most %d", step, repeated, most)
 		}
 		d.play("start", 1)

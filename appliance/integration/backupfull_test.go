@@ -40,10 +40,9 @@ func TestFullBackupStore(t *testing.T) {
 	}
 	n.wants(t, 0, "", "backup", "now", "data", "--full", "--no-wait")
 	awaitPlan("the store is full", func() bool { return strings.Contains(plan.Error, "is full") })
+	// The first chain may not be deleted until the second has been read back.
+	awaitPlan("the hint has a command", func() bool { return strings.Contains(plan.Hint, "`petal ") })
 	before, command := plan.Snapshot, regexp.MustCompile("`petal (.*)`").FindStringSubmatch(plan.Hint)
-	if command == nil {
-		t.Fatalf("the hint is %q", plan.Hint)
-	}
 	n.wants(t, 0, "", strings.Fields(command[1])...)
 	awaitPlan("the backup succeeds", func() bool { return plan.Error == "" && plan.Snapshot != before })
 	if string(v.image("data")) != string(data) {
