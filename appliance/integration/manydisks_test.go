@@ -169,7 +169,7 @@ func TestManyDisks(t *testing.T) {
 	before := d.processorTime()
 	time.Sleep(idle)
 	share := float64(d.processorTime()-before) / float64(idle) / 3
-	if t.Logf("an idle node takes %.1f %% of a processor", 100*share); share > 0.03 {
+	if t.Logf("an idle node takes %.1f %% of a processor", 100*share); share > 0.1 || share > 0.03 && testenv.Soaking() {
 		t.Error("that is not idle")
 	}
 

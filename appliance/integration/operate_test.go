@@ -448,9 +448,9 @@ func TestThreeCopies(t *testing.T) {
 	if o := d.at(1, "disk", "create", "three", "--size", "64MiB", "--scheme", "mirror"); o.status != 0 {
 		t.Fatalf("status %d\n%s", o.status, o.stderr)
 	}
-	if o := d.at(1, "node", "throttle", "1MiB"); o.status != 0 {
-		t.Fatalf("status %d\n%s", o.status, o.stderr)
-	}
+	// At this rate the data lasts until the copy has recorded some progress, however little the load writes.
+	d.well("bench", d.urlOf("three", 1), "--fill", "--size", "24MiB", "--read", "100", "--time", "100ms", "--quiet")
+	d.well("node", "throttle", "1MiB")
 	d.becomes("three", "mirror3", func() {
 		eventually(t, healLimit, "some is copied", func() bool {
 			disks, err := d.clientOf(3).Disks(context.Background())
