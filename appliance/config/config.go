@@ -255,7 +255,8 @@ func syntaxError(name, text string, err error) Error {
 	var parse toml.ParseError
 	if errors.As(err, &parse) {
 		// The decoder's line number is one too high if the error is at a newline, so count the lines here.
-		e.Line, e.Problem = 1+strings.Count(text[:min(parse.Position.Start, len(text))], "\n"), parse.Message
+		at := min(max(parse.Position.Start, 0), len(text)) // it is -1 if the text begins with a control character
+		e.Line, e.Problem = 1+strings.Count(text[:at], "\n"), parse.Message
 		if e.Problem == "" {
 			e.Problem = err.Error()
 		}

@@ -260,6 +260,7 @@ func asTOML(v any) any {
 
 func FuzzParse(f *testing.F) {
 	f.Add(Example)
+	f.Add("\x19!")
 	files, _ := filepath.Glob("testdata/bad/*.toml")
 	for _, file := range files {
 		text, _ := os.ReadFile(file)
