@@ -47,9 +47,9 @@ type memMachine struct {
 	rng        *rand.Rand
 	tell       atomic.Pointer[func(kind vfs.Kind, bytes int)] // see spy
 	unreadable atomic.Bool
-	encrypted  atomic.Bool                   // the drives of the further bricks are encrypted
-	ahead      atomic.Int64                  // error of the wall clock, in nanoseconds
-	logResumed atomic.Pointer[chan struct{}] // see stallLog
+	encrypted  atomic.Bool  // the drives of the further bricks are encrypted
+	ahead      atomic.Int64 // error of the wall clock, in nanoseconds
+	dirStall   stall        // see stallLog
 	mu         sync.Mutex
 }
 
@@ -96,7 +96,7 @@ func (c *memCluster) addMachine(scale float64, edit func(i int, o *Options)) {
 			Bricks: []BrickOptions{{Path: "/brick", Journal: 16 << 20, Capacity: 256 << 20}},
 			brick:  func(o *brick.Options) { o.SegmentBytes, o.DestageAge = 1<<20, 20*time.Millisecond },
 		}}
-	m.dir.OnOp(m.awaitLog)
+	m.dir.OnOp(m.dirStall.wait)
 	edit(i, &m.opt)
 	tune := m.opt.brick
 	m.opt.brick = func(o *brick.Options) {

@@ -8,22 +8,10 @@ import (
 
 	"petal/cluster/consensus"
 	"petal/cluster/meta/change"
-	"petal/journal/vfs"
 )
 
 // stallLog makes the system drive of a node complete no write for the given virtual time.
-func (s *memMachine) stallLog(d time.Duration) {
-	resumed := make(chan struct{})
-	s.logResumed.Store(&resumed)
-	time.AfterFunc(d, func() { close(resumed) })
-}
-
-// awaitLog holds an operation of the system drive until its stall has ended.
-func (s *memMachine) awaitLog(vfs.Op) {
-	if resumed := s.logResumed.Load(); resumed != nil {
-		<-*resumed
-	}
-}
+func (s *memMachine) stallLog(d time.Duration) { time.AfterFunc(d, s.dirStall.begin()) }
 
 // TestRequestsOutlastSlowLogs stalls the system drives for longer than a lease. The requests of a user must wait for them, within a limit.
 // Those of the node itself must not, because hosts may be waiting for their results.
