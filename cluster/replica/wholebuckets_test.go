@@ -193,15 +193,41 @@ func TestHidingIsInterrupted(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newForgotten(t, change.PacedMarks)
-			w.nodes[1].start()
-			w.until("a page is hidden", 10*time.Second, func() bool {
-				l := w.nodes[1].s.member(link10)
-				return l != nil && l.early.hiding != nil && l.early.hiding.listed > 0 && !l.early.hiding.done
-			})
+			w.hideOnePage()
 			disturb(w)
 			w.verify()
 		})
 	}
+}
+
+// TestHeadIsLostDuringHiding forces a member into service that has hidden a part of a bucket. Its hidden blocks must fail
+// instead of reading as zeros, and it must still have the bucket in which it has missed nothing.
+func TestHeadIsLostDuringHiding(t *testing.T) {
+	w := newForgotten(t, change.PacedMarks)
+	late := w.nodes[1]
+	w.hideOnePage()
+	w.nodes[0].stop(true)
+	w.exclude(w.nodes[0].id)
+	c := &w.link(link10).config
+	c.InSync, c.Blank, c.Head, c.Ver = placement.Members(0).With(1), placement.Members(0).With(0), 1, c.Ver+1
+	w.apply()
+	w.run(time.Second)
+	w.want(late, w.chunkOf(0, 1), 0, pattern(9, bs))
+	for i, chunk := range w.chunks[:7] { // the head had listed these
+		x := w.read(late, chunk, 0, bs)
+		if w.done(x); x.Status != wire.Medium {
+			t.Errorf("a read of chunk %d, which was never copied, ends with %v", i, x.Status)
+		}
+	}
+}
+
+// hideOnePage starts the member, and runs until it has hidden the first page of its chunks.
+func (w *forgotten) hideOnePage() {
+	w.nodes[1].start()
+	w.until("a page is hidden", 10*time.Second, func() bool {
+		l := w.nodes[1].s.member(link10)
+		return l != nil && l.early.hiding != nil && l.early.hiding.listed > 0 && !l.early.hiding.done
+	})
 }
 
 // TestRejoinInParts checks that a head judges a Rejoin by all its parts. A bucket whose position it ignored would be copied in full.
