@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -19,9 +18,7 @@ import (
 	"petal/appliance/telemetry"
 	"petal/appliance/transfer"
 	"petal/cluster"
-	"petal/cluster/job"
 	"petal/cluster/meta"
-	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
 	"petal/cluster/phrase"
 	"petal/cluster/query"
@@ -128,10 +125,10 @@ func New(c Config) *Service {
 		parity{k}, policies{k}, receivers{k}, replications{k}, schedules{k}, scrubs{k}, sessions{k, c.Monitor, c.Monitor}, shares{k}, snapshots{k},
 		status{k}, targets{k}, tokens{k}, transfers{k}, trash{k}, users{k}, k.notifier, restores{}}
 	k.api.restores = newRestores(k)
-	k.receiver = &transfer.Receiver{Node: c.Node, Log: c.Log, Publish: k.publish, Cut: k.cutDisks,
+	k.receiver = &transfer.Receiver{Node: c.Node, Log: c.Log, Publish: k.publish, Cut: k.cutDisks, RollBack: k.rollBack,
 		WithSnapshot: k.withSnapshot, Layout: k.layout, Home: resolveHome, DeleteDisk: k.api.DeleteDisk,
 		CheckUnused: func(ctx context.Context, d *disks.Disk) (bool, error) {
-			return k.checkDiskUnused(ctx, d, harmOfRemoval)
+			return k.checkDiskUnused(ctx, d, harmOfRollback)
 		}}
 	query.DriveSpeeds.Answer(c.Node.Queries(), k.watch.answerSpeeds)
 	query.Jobs.Answer(c.Node.Queries(), status{k}.answerJobs)
@@ -195,31 +192,6 @@ func nodeList(s *meta.State, ids []placement.NodeID) string {
 		names = append(names, s.NameOf(id))
 	}
 	return phrase.And(names)
-}
-
-// cutTimeout limits how long cutDisks retries. A cut fails temporarily if nodes are too slow, or if another
-// cut of the same disk is in progress.
-const cutTimeout = 5 * time.Second
-
-// cutDisks takes snapshots or rolls disks back in one atomic step. The result is durable and published on
-// return.
-func (a *core) cutDisks(ctx context.Context, disks []cluster.CutDisk, labels []string) (*meta.State, error) {
-	for _, x := range disks {
-		ctx = meta.BindNames(ctx, a.node.State().Disk(x.Disk))
-	}
-	for end := time.Now().Add(cutTimeout); ; {
-		state, err := a.node.Snapshots().Take(ctx, disks, labels)
-		// Do not retry after ErrNoQuorum. The cut may have taken effect anyway, and a rollback must not
-		// happen twice.
-		if !job.Temporary(err) || errors.Is(err, change.ErrNoQuorum) || time.Now().After(end) {
-			return state, a.publish(ctx, err)
-		}
-		select {
-		case <-time.After(cutTimeout / 100):
-		case <-ctx.Done():
-			return nil, apierr.From(ctx.Err())
-		}
-	}
 }
 
 func (a *core) hasQuorum() bool { return a.node.RaftStatus().Quorum }

@@ -72,7 +72,7 @@ const (
 // the argument "harm" describes the consequences of --force.
 //
 // The check does not block logins. An initiator that logs in afterwards is affected as if --force had been
-// given.
+// given, so it gets I/O errors. Where it would get other data instead, rollBack repeats the check.
 //
 // The result cutOff reports that a host has lost its session without logging out. Such a host may return and
 // resend its pending writes.

@@ -223,24 +223,12 @@ func (a snapshots) RollBack(ctx context.Context, disk string, r api.Rollback) (a
 	if err := a.cancelMove(ctx, d); err != nil {
 		return api.Disk{}, err
 	}
-	if _, err := a.cutDisks(ctx, []cluster.CutDisk{{Disk: disk, Snapshot: r.KeepAs, BackTo: r.Snapshot}}, nil); err != nil {
+	if err := a.rollBack(ctx, d, cluster.CutDisk{Disk: disk, Snapshot: r.KeepAs, BackTo: r.Snapshot}, r.Force); err != nil {
 		return api.Disk{}, err
 	}
 	a.log.Info("disk rolled back", "disk", disk, "snapshot", r.Snapshot, "kept as", r.KeepAs, "force", r.Force)
 	a.api.trash.warnTrashed(ctx, state, d.ID)
-	if !r.Force {
-		a.warnOfLoginMeanwhile(ctx, d)
-	}
 	return a.api.diskNamed(ctx, disk)
-}
-
-// warnOfLoginMeanwhile warns if a disk that was unused before its rollback may have a host now. Nothing keeps hosts out
-// between the check and the cut, and in a slow cluster that lasts for seconds.
-func (a snapshots) warnOfLoginMeanwhile(ctx context.Context, d *disks.Disk) {
-	if _, err := a.checkDiskUnused(ctx, d, harmOfRollback); err != nil {
-		api.Warn(ctx, fmt.Sprintf("a host may have logged in during the rollback, and read the former contents of disk %s; "+
-			"if `petal host session list --all` shows one, log it out and repeat the rollback", d.Name))
-	}
 }
 
 // The purposes of temporary snapshots. A snapshot's name begins with its purpose.

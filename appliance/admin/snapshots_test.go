@@ -70,24 +70,3 @@ func TestDescribeAmongMany(t *testing.T) {
 		}
 	}
 }
-
-// TestLoginDuringRollback lets a host log in after the rollback has found the disk unused.
-func TestLoginDuringRollback(t *testing.T) {
-	a, ctx, must := loneService(t), t.Context(), succeeds(t)
-	c := remoteClient(t, a, api.NewAccess{Name: "boss", Role: api.Admin})
-	const target = "iqn.2026-11.petal:data"
-	must(a.node.CreateDisk(ctx, cluster.DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 512, Target: target}))
-	must(a.node.Snapshots().Take(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: "one"}}, nil))
-	for logins := range 2 {
-		sessions, warned := 0, false
-		a.node.Sessions.Serve(func() map[string]int {
-			defer func() { sessions = logins }()
-			return map[string]int{target: sessions}
-		}, func(string) []string { return nil })
-		c.OnWarning = func(text string) { warned = warned || strings.Contains(text, "during the rollback") }
-		must(c.RollBack(ctx, "data", api.Rollback{Snapshot: "one"}))
-		if warned != (logins > 0) {
-			t.Errorf("%d logins during the rollback; warned: %t", logins, warned)
-		}
-	}
-}

@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"regexp"
 	"strings"
+	"time"
 
 	"petal/appliance/api"
 	"petal/appliance/apierr"
@@ -31,6 +32,8 @@ type Receiver struct {
 	Publish func(ctx context.Context, result error) error
 	// Cut takes snapshots or rolls disks back in one atomic step, and publishes the change.
 	Cut func(ctx context.Context, disks []cluster.CutDisk, labels []string) (*meta.State, error)
+	// RollBack is Cut for the rollback of one disk. Without force, it fails if a host has logged in to the disk.
+	RollBack func(ctx context.Context, d *disks.Disk, cut cluster.CutDisk, force bool) error
 	// WithSnapshot calls use with a temporary snapshot of a disk.
 	WithSnapshot func(ctx context.Context, disk, purpose string, use func(snapshot string) error) error
 	// CheckUnused fails if a host is logged in to the disk.
@@ -266,19 +269,11 @@ func (in *receiving) createdFromPart(state *meta.State, d *disks.Disk) bool {
 
 // checkUnchanged refuses a disk that has changed since the base snapshot, or that hosts are using.
 func (in *receiving) checkUnchanged(ctx context.Context, d *disks.Disk) error {
-	c, err := openContents(in.Node, in.name, api.Contents{Since: in.base.Name})
+	written, err := in.writtenSinceBase(ctx, "")
 	if err != nil {
 		return err
 	}
-	changed := d.Size != in.base.Size
-	for _, err := range c.changed(ctx, 0) {
-		if err != nil {
-			return apierr.From(err)
-		}
-		changed = true
-		break
-	}
-	if changed {
+	if written || d.Size != in.base.Size {
 		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q has changed since %s, on which the stream is based", in.name, in.base.Name),
 			Advice: fmt.Sprintf("`petal snapshot rollback %s@%s` discards the changes", in.name, in.base.Name)}
 	}
@@ -287,6 +282,40 @@ func (in *receiving) checkUnchanged(ctx context.Context, d *disks.Disk) error {
 	}
 	_, err = in.CheckUnused(ctx, d)
 	return err
+}
+
+// writtenSinceBase reports whether a snapshot of the disk has writes that the base lacks. An empty name selects the disk itself.
+func (in *receiving) writtenSinceBase(ctx context.Context, snapshot string) (bool, error) {
+	c, err := openContents(in.Node, in.name, api.Contents{Snapshot: snapshot, Since: in.base.Name})
+	if err != nil {
+		return false, err
+	}
+	for _, err := range c.changed(ctx, 0) {
+		return err == nil, apierr.From(err)
+	}
+	return false, nil
+}
+
+// adopt rolls the disk forward to a snapshot of the part. A host may have written since checkUnchanged, and a search for writes can outlast
+// a hold. An exported disk therefore keeps its former contents in a snapshot, which stays if it has such writes.
+func (in *receiving) adopt(ctx context.Context, d *disks.Disk, snapshot string) error {
+	next := cluster.CutDisk{Disk: in.name, BackTo: snapshot, TakenFrom: in.part}
+	if in.ask.Replica {
+		next.Replica = cluster.NextOfReplica
+	}
+	if s := in.Node.State(); in.base != nil && len(s.Exports(d.ID)) > 0 {
+		next.Snapshot = s.UnusedSnapshotName("before-receive-"+time.Now().UTC().Format("20060102-150405"), d.ID)
+	}
+	if err := in.RollBack(ctx, d, next, in.ask.Force || d.Replica); err != nil || next.Snapshot == "" {
+		return err
+	}
+	if written, err := in.writtenSinceBase(ctx, next.Snapshot); written || err != nil {
+		in.Log.Warn("a snapshot keeps the contents that a stream has replaced", "disk", in.name, "snapshot", next.Snapshot, "written", written, "error", err)
+		api.Warn(ctx, fmt.Sprintf("a host may have written to disk %s just before the stream replaced its contents; snapshot %s keeps those writes",
+			in.name, next.Snapshot))
+		return nil
+	}
+	return apierr.From(in.Node.Snapshots().Delete(ctx, in.name, next.Snapshot))
 }
 
 // finish gives the requested disk the contents of the part, and deletes the part.
@@ -325,11 +354,7 @@ func (in *receiving) finish(ctx context.Context) error {
 				return err
 			}
 		}
-		next := cluster.CutDisk{Disk: in.name, BackTo: snapshot, TakenFrom: in.part}
-		if in.ask.Replica {
-			next.Replica = cluster.NextOfReplica
-		}
-		if _, err := in.Cut(ctx, []cluster.CutDisk{next}, nil); err != nil {
+		if err := in.adopt(ctx, d, snapshot); err != nil {
 			return err
 		}
 	}

@@ -43,6 +43,13 @@ type CutDisk struct {
 //
 // The result is durable on return. If the nodes take too long, the error is job.Temporary and nothing has changed.
 func (m *Manager) Take(ctx context.Context, disks []CutDisk, labels []string) (*meta.State, error) {
+	return m.TakeIf(ctx, disks, labels, nil)
+}
+
+// TakeIf is Take with a condition. If check is not nil, reads wait too, and TakeIf calls check in another goroutine once no new
+// command can reach the disks. An error of check cancels the cut and is returned. The time that check takes counts towards
+// the limit of the hold, Times.Admission.
+func (m *Manager) TakeIf(ctx context.Context, disks []CutDisk, labels []string, check func() error) (*meta.State, error) {
 	s := m.c.State()
 	if err := s.CheckNames(ctx); err != nil {
 		return nil, err
@@ -51,7 +58,7 @@ func (m *Manager) Take(ctx context.Context, disks []CutDisk, labels []string) (*
 		return nil, change.Refuse(change.ErrNotYet, "node "+s.NameOf(m.c.Self), "it is set aside, and serves no disks", "run the command on another node")
 	}
 	return job.Wait(ctx, func(done func(*meta.State, error)) {
-		(&cut{m: m, caller: change.CallerOf(ctx), cmd: &metapb.Cut{Labels: labels}, done: done}).begin(s, disks)
+		(&cut{m: m, caller: change.CallerOf(ctx), cmd: &metapb.Cut{Labels: labels}, check: check, done: done}).begin(s, disks)
 	})
 }
 
@@ -73,13 +80,14 @@ func (m *Manager) Delete(ctx context.Context, disk, name string) error {
 
 // cut is a cut in progress. It has these steps:
 //
-//	probe the members -> hold writes -> wait for the writes in flight (settle) -> propose the cut (commit)
+//	probe the members -> hold writes -> wait for the writes in flight (settle) -> check -> propose the cut (commit)
 //
 // With cmd.HoldOn, reads are held too, and the hold continues after the cut.
 type cut struct {
 	m      *Manager
 	caller string // who requested the cut, for the event log; see change.WithCaller
 	cmd    *metapb.Cut
+	check  func() error // see TakeIf; usually nil
 	done   func(*meta.State, error)
 
 	disks    []meta.ID
@@ -90,7 +98,7 @@ type cut struct {
 func (c *cut) begin(s *meta.State, disks []CutDisk) {
 	id := c.m.c.NewID()
 	c.cmd.Cut = id[:]
-	hold := &metapb.Hold{Cut: id[:], Reads: c.cmd.HoldOn}
+	hold := &metapb.Hold{Cut: id[:], Reads: c.cmd.HoldOn || c.check != nil}
 	for _, x := range disks {
 		encoded, err := x.encode(s)
 		if err != nil {
@@ -173,12 +181,19 @@ func (c *cut) probe(s *meta.State, done func(error)) {
 
 // settle waits until all writes that were admitted before the hold are committed, and then commits the cut.
 func (c *cut) settle(s *meta.State) {
-	c.awaitBarriers(s, c.byGMap(s), func(err error) {
+	decide := func(err error) {
 		if err != nil {
 			c.abort(err)
 			return
 		}
 		c.commit()
+	}
+	c.awaitBarriers(s, c.byGMap(s), func(err error) {
+		if err == nil && c.check != nil {
+			go func() { decide(c.check()) }()
+			return
+		}
+		decide(err)
 	})
 }
 

@@ -1,0 +1,165 @@
+package admin
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"petal/appliance/api"
+	"petal/appliance/export"
+	"petal/cluster"
+	"petal/cluster/job"
+	"petal/cluster/meta/disks"
+)
+
+const copyTarget = "iqn.2026-11.petal:copy"
+
+// exportedCopy is a node with the exported disk "copy", which has received the snapshot "one" of another disk. The first block of that
+// snapshot is filled with 1, and that of the next one with 2.
+type exportedCopy struct {
+	*core
+	t         *testing.T
+	client    *api.Client
+	increment bytes.Buffer // the stream of the next snapshot
+	warnings  string
+}
+
+func newExportedCopy(t *testing.T) *exportedCopy {
+	x, ctx, must := &exportedCopy{core: loneService(t), t: t}, t.Context(), succeeds(t)
+	x.client = remoteClient(t, x.core, api.NewAccess{Name: "boss", Role: api.Admin})
+	must(x.node.CreateDisk(ctx, cluster.DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 512}))
+	for i, name := range []string{"one", "two"} {
+		x.write("data", byte(i+1))
+		must(x.cutDisks(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: name}}, nil))
+	}
+	var full bytes.Buffer
+	must(nil, x.api.Send(ctx, "data", api.Contents{Snapshot: "one"}, &full))
+	must(nil, x.api.Send(ctx, "data", api.Contents{Snapshot: "two", Since: "one"}, &x.increment))
+	must(x.client.Receive(ctx, "copy", api.Receive{Export: true, Target: copyTarget}, &full))
+	x.client.OnWarning = func(text string) { x.warnings += text + "\n" }
+	x.sessions(func() map[string]int { return nil })
+	return x
+}
+
+func (x *exportedCopy) disk() *disks.Disk { return x.node.State().Disk("copy") }
+
+func (x *exportedCopy) sessions(count func() map[string]int) {
+	x.node.Sessions.Serve(count, func(string) []string { return nil })
+}
+
+// write fills the first block of a disk. Any goroutine may call it.
+func (x *exportedCopy) write(disk string, fill byte) {
+	v, err := x.node.Volume(x.node.State().Disk(disk).ID)
+	if err == nil {
+		_, err = job.Wait(x.t.Context(), func(done func(any, error)) {
+			vec, loan, err := v.Reserve(0, 4096)
+			if err != nil {
+				done(nil, err)
+				return
+			}
+			copy(vec[0], bytes.Repeat([]byte{fill}, 4096))
+			v.Write(loan, true, func(err error) { done(nil, err) })
+		})
+	}
+	if err != nil {
+		x.t.Error(err)
+	}
+}
+
+// want checks the first byte of the disk "copy".
+func (x *exportedCopy) want(fill byte) {
+	x.t.Helper()
+	v, err := x.node.Volume(x.disk().ID)
+	succeeds(x.t)(nil, err)
+	got, err := job.Wait(x.t.Context(), func(done func(byte, error)) {
+		v.Read(0, 4096, func(vec [][]byte, loan any, err error) {
+			var first byte
+			if err == nil {
+				first = vec[0][0]
+				v.Release(loan)
+			}
+			done(first, err)
+		})
+	})
+	if got != fill || err != nil {
+		x.t.Errorf("the disk has %d, want %d (error: %v)", got, fill, err)
+	}
+}
+
+func (x *exportedCopy) receive() (api.Disk, error) {
+	return x.client.Receive(x.t.Context(), "copy", api.Receive{}, bytes.NewReader(x.increment.Bytes()))
+}
+
+func (x *exportedCopy) rollBackTo(snapshot string) (api.Disk, error) {
+	return x.client.RollBack(x.t.Context(), "copy", api.Rollback{Snapshot: snapshot})
+}
+
+// refusesLateLogin runs an operation while a host logs in at the last moment at which it can read the disk.
+func (x *exportedCopy) refusesLateLogin(operation func() (api.Disk, error)) {
+	x.t.Helper()
+	holds := 0
+	x.sessions(func() map[string]int {
+		if x.disk().ReadsHeld {
+			holds++
+			return map[string]int{copyTarget: 1}
+		}
+		return nil
+	})
+	_, err := operation()
+	if refusal, ok := errors.AsType[*api.Error](err); !ok || refusal.Code != api.HasSessions || holds != 1 || x.disk().Held {
+		x.t.Errorf("the error is %v after %d holds; the disk is still held: %t", err, holds, x.disk().Held)
+	}
+	x.sessions(func() map[string]int { return nil })
+}
+
+func TestLoginDuringRollback(t *testing.T) {
+	x := newExportedCopy(t)
+	x.write("copy", 7)
+	x.refusesLateLogin(func() (api.Disk, error) { return x.rollBackTo("one") })
+	x.want(7)
+	succeeds(t)(x.rollBackTo("one"))
+	x.want(1)
+}
+
+func TestRollbackWarnsOfLostHost(t *testing.T) {
+	x := newExportedCopy(t)
+	for lost := range 2 {
+		x.sessions(func() map[string]int { return map[string]int{export.LostHostsPrefix + copyTarget: lost} })
+		if succeeds(t)(x.rollBackTo("one")); strings.Contains(x.warnings, "without logging out") != (lost > 0) {
+			t.Errorf("with %d lost hosts, the warnings are %q", lost, x.warnings)
+		}
+	}
+}
+
+func TestLoginDuringReceive(t *testing.T) {
+	x := newExportedCopy(t)
+	x.refusesLateLogin(x.receive)
+	x.want(1)
+	succeeds(t)(x.receive())
+	x.want(2)
+	if n := len(x.node.State().Snapshots(x.disk().ID)); n != 2 || strings.Contains(x.warnings, "written") {
+		t.Errorf("the disk has %d snapshots, and the warnings are %q", n, x.warnings)
+	}
+}
+
+// TestWriteDuringReceive lets a host write and log out after the last search for changes.
+func TestWriteDuringReceive(t *testing.T) {
+	x, counts := newExportedCopy(t), 0
+	x.sessions(func() map[string]int {
+		if counts++; counts == 2 { // the first count precedes the stream
+			x.write("copy", 7)
+		}
+		return nil
+	})
+	succeeds(t)(x.receive())
+	x.want(2)
+	all := x.node.State().Snapshots(x.disk().ID)
+	kept := slices.IndexFunc(all, func(s *disks.Snapshot) bool { return strings.Contains(x.warnings, "snapshot "+s.Name+" keeps") })
+	if kept < 0 {
+		t.Fatalf("no warning names a snapshot with the write: %q", x.warnings)
+	}
+	succeeds(t)(x.rollBackTo(all[kept].Name))
+	x.want(7)
+}
