@@ -54,6 +54,8 @@ type conn struct {
 	closed [2]bool
 	ways   [2]way // from side 0, from side 1
 	fate   uint64 // counts the timeouts that were scheduled; only the latest one can close the connection
+
+	overfull bool // a queue has overflowed, so both sides are about to close
 }
 
 // way is one direction of a connection.
@@ -64,7 +66,7 @@ type way struct {
 
 const (
 	widthMax    = 4
-	queueBytes  = 8 << 20
+	queueBytes  = 128 << 20 // for all classes together; package peer allows this much for one
 	dialEvery   = 20 * time.Millisecond
 	noticeLeast = 150 * time.Millisecond // minimum timeout of a silent connection; noticeMost is the maximum
 	noticeMost  = 2200 * time.Millisecond
@@ -305,7 +307,12 @@ func (p *endpoint) Send(to placement.NodeID, m *wire.Message) bool {
 		return false
 	}
 	side := c.side(p)
-	if !c.up[side] || c.closed[side] || p.queued[to] > queueBytes {
+	if !c.up[side] || c.closed[side] || c.overfull {
+		return false
+	}
+	if p.queued[to] > queueBytes { // as in package peer, a connection that drops a message ends
+		c.overfull = true
+		p.n.teardown(c, 0, time.Millisecond)
 		return false
 	}
 	frame, sent := p.encode(to, m), p.n.e.now
