@@ -241,14 +241,10 @@ func describeLink(s *meta.State, v linkView, disks []string) api.Link {
 	l := s.LinkInfo(v.id)
 	out := api.Link{
 		ID: v.id.String(), Version: l.Ver, State: assess([]linkView{v}).state(), Disks: disks, Percent: Percent(v.buckets),
+		Head:    s.NameOf(l.Nodes[l.Head]),
 		Nodes:   v.names(func(memberView) bool { return true }),
 		InSync:  append([]string{}, v.names(func(m memberView) bool { return m.inSync })...),
 		Filling: v.names(func(m memberView) bool { return m.filling }),
-	}
-	for i, m := range v.members {
-		if placement.Member(i) == l.Head {
-			out.Head = m.name
-		}
 	}
 	for _, p := range v.shards.places {
 		out.Shards = append(out.Shards, api.ShardPlace{Node: p.name, To: p.to, Lacks: p.filling, Away: !p.up()})

@@ -9,6 +9,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/control"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/metatest"
 )
 
 // TestDrainAndReplacement checks the reports about a drain that lacks nodes and about copies that move.
@@ -46,5 +47,18 @@ func drainAndReplacement(t *testing.T) {
 	}
 	if len(control.Moves(s, replaced(s, s.Node(2)))) <= len(control.Moves(s, time.Now())) {
 		t.Error("5 minutes later its copies are not to be made")
+	}
+}
+
+// TestHeadAfterEmptySlot checks that a link names its head when a member before it has left.
+func TestHeadAfterEmptySlot(t *testing.T) {
+	agree := agreeing(t)
+	s := agree(start(1), join("n2"), start(2), join("n3"), start(3), create("d", 1, "mirror3"))
+	s = metatest.With(t, agree(exclude(s, 2), meta.Command(&metapb.Reconfigure{Down: []uint32{2}})),
+		meta.Command(&metapb.AcceptLoss{Bricks: []*metapb.LinkMember{{Node: 2}}, Over: []uint32{2}}))
+	for _, l := range Links(s) {
+		if len(l.Nodes) != 2 || l.Head != l.Nodes[0] { // exclude chooses the first member
+			t.Errorf("link %s has the nodes %q and the head %q", l.ID, l.Nodes, l.Head)
+		}
 	}
 }
