@@ -409,7 +409,8 @@ func (in *inspector) inspectStates(d *demo) {
 	if in.thorough {
 		alarmed = append(alarmed, "doctor")
 		in.part("findings", func() {
-			in.choose("Status") // in the open menu
+			in.press(tabKey) // an open menu follows its button, whereas tabTo counts in the order of the document
+			in.choose("Status")
 			in.choose("Doctor")
 			in.send("Run the checks", "Run the checks", "n1, n2, n3")
 			in.inspect("findings")
