@@ -198,6 +198,9 @@ func (l *brickList) status(s *storage) (out []BrickStatus) {
 				journal, capacity := b.JournalFill()
 				stats := b.Stats()
 				x.Number, x.Failed, x.ChecksumErrors, x.WaitsForSpace = b.number, l.outOfService(b), stats.BadBlocks, stats.WaitsForSpace
+				if node := l.State().Node(l.self); x.Failed == nil && node != nil && node.Absent(b.number) {
+					x.Failed = ErrOpening // the cluster has yet to apply Confirm, and may refuse it
+				}
 				x.ReadErrors = stats.ReadErrors
 				x.Used, x.Available, x.Total = b.Space()
 				x.StateCopyStale, x.Slow, x.Encrypted = b.StateCopyStale(), b.probe.speed.isSlow(), c.env.isEncrypted()

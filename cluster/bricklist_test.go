@@ -38,6 +38,39 @@ func (c *memCluster) used(i int, brick uint32) {
 	})
 }
 
+// TestUnconfirmedBrick checks that an open brick is not reported as in service before the cluster has accepted it.
+func TestUnconfirmedBrick(t *testing.T) { virtual(t, unconfirmedBrick) }
+
+func unconfirmedBrick(t *testing.T) {
+	c, d := newMemCluster(t, 3, 1), newMemDisk()
+	s, drive, noQuorum := c.nodes[0], vfs.NewFault(d.disk, nil, 0), make(chan struct{})
+	registered := func(state *meta.State) bool { return len(state.Node(s.id).AllBricks()) == 2 }
+	drive.OnOp = func(vfs.Op) error {
+		if registered(s.State()) {
+			<-noQuorum
+		}
+		return nil
+	}
+	s.AddBricksIn(append(s.opt.Bricks, BrickOptions{Path: "/second", Journal: 16 << 20, Capacity: 256 << 20}),
+		func(o *BrickOptions) BrickEnv { return BrickEnv{FS: drive, MapFS: d.maps, Path: o.Path} })
+	eventually(t, s.Node, registered)
+	c.kill(1)
+	c.kill(2)
+	close(noQuorum)
+	for len(s.storage.Load().bricks) < 2 {
+		<-time.After(time.Millisecond)
+	}
+	if err := s.Status().Bricks[1].Failed; err != ErrOpening {
+		t.Errorf("without a quorum, the brick's error is %v", err)
+	}
+	c.open(1)
+	c.start(2)
+	c.used(0, 1)
+	if err := s.Status().Bricks[1].Failed; err != nil {
+		t.Errorf("with a quorum, the brick's error is %v", err)
+	}
+}
+
 // TestBrickComesAndGoes checks that a running node can add a brick, which new disks then use, and remove it.
 // A restart does not open the removed brick, and the next brick gets a new number.
 func TestBrickComesAndGoes(t *testing.T) { virtual(t, brickComesAndGoes) }
