@@ -279,32 +279,47 @@ func (a *Allocator) growRun(n int64) (got int64, err error) {
 		d := a.files[i]
 		from, end := d.hole(0, n)
 		a.mu.Unlock()
-		if from == end {
-			continue
+		if from < end {
+			return a.back(d, span{from, end})
 		}
-		if err := a.allocate(d, from, end); vfs.Full(err) {
-			return 0, nil
-		} else if err != nil {
-			return 0, fmt.Errorf("brick: allocate in %s: %w", FileName(d.index), err)
-		}
-		return a.markBacked(d, from, end), nil
 	}
 	return 0, nil
 }
 
-// allocate asks the file system for the space of a range of extents. If the file system is full, the extents
-// that were unbacked stay unbacked.
-func (a *Allocator) allocate(d *dataFile, from, end int) error {
+// span is the range [from, end) of the extents in a data file.
+type span struct{ from, end int }
+
+// back asks the file system for the space of some extents, and returns how many have become free. If the file system is full, it
+// returns 0 without an error, and the extents that were unbacked stay unbacked. The caller holds growMu.
+func (a *Allocator) back(d *dataFile, spans ...span) (got int64, err error) {
+	if err := a.allocate(d, spans); vfs.Full(err) {
+		return 0, nil
+	} else if err != nil {
+		return 0, fmt.Errorf("brick: allocate in %s: %w", FileName(d.index), err)
+	}
+	for _, s := range spans {
+		got += a.markBacked(d, s.from, s.end)
+	}
+	return got, nil
+}
+
+// allocate makes the requests of back. The spans, which are in ascending order, share one sync, because each sync costs a hard disk a seek.
+func (a *Allocator) allocate(d *dataFile, spans []span) error {
 	f, err := a.Files.Get(d.index, vfs.Direct)
 	if err != nil {
 		return err
 	}
 	defer a.Files.Put(f)
-	if err = f.Allocate(int64(from)*Size, int64(end-from)*Size, false); err == nil {
+	for _, s := range spans {
+		if err = f.Allocate(int64(s.from)*Size, int64(s.end-s.from)*Size, false); err != nil {
+			break
+		}
+	}
+	if err == nil {
 		err = f.Sync()
 	}
-	if vfs.Full(err) { // a part of the range may have been allocated
-		return cmp.Or(a.punchUnbacked(d, f, from, end), err)
+	if vfs.Full(err) { // a part of the space may have been allocated
+		return cmp.Or(a.punchUnbacked(d, f, spans[0].from, spans[len(spans)-1].end), err)
 	}
 	return err
 }

@@ -2,11 +2,9 @@ package extent
 
 import (
 	"bytes"
-	"fmt"
 	"math/bits"
 	"slices"
 
-	"petal/journal/vfs"
 	"petal/placement"
 )
 
@@ -229,14 +227,14 @@ func (a *Allocator) backGroups() (got int64, err error) {
 	for i := 0; got < Step; {
 		a.mu.Lock()
 		files, mayAdd := a.files, int64(len(a.files)-2)*PerFile < 2*(a.used+a.free)
-		from, end := 0, 0
+		var spans []span
 		for ; i < len(files); i++ {
-			if from, end = files[i].unbackedGroups(int(Step - got)); from < end {
+			if spans = files[i].unbackedGroups(int(Step - got)); len(spans) > 0 {
 				break
 			}
 		}
 		a.mu.Unlock()
-		if from == end {
+		if len(spans) == 0 {
 			if !mayAdd {
 				break
 			}
@@ -245,25 +243,27 @@ func (a *Allocator) backGroups() (got int64, err error) {
 			}
 			continue
 		}
-		if err := a.allocate(files[i], from, end); vfs.Full(err) {
-			break
-		} else if err != nil {
-			return got, fmt.Errorf("brick: allocate in %s: %w", FileName(i), err)
+		n, err := a.back(files[i], spans...)
+		if n == 0 {
+			return got, err
 		}
-		got += a.markBacked(files[i], from, end)
+		got += n
 		a.repay()
 	}
 	return got, nil
 }
 
-// unbackedGroups returns the file's first range of whole groups that have no space allocated, with at most n extents.
-func (d *dataFile) unbackedGroups(n int) (from, end int) {
-	unbacked := func(i int) bool { return groupBits(&d.backed, uint64(i))|groupBits(&d.used, uint64(i)) == 0 }
-	for from < PerFile && !unbacked(from) {
-		from += groupExtents
+// unbackedGroups returns the file's first ranges of whole groups that have no space allocated, with at most n extents in all.
+func (d *dataFile) unbackedGroups(n int) (spans []span) {
+	for at := 0; at < PerFile && n > 0; at += groupExtents {
+		if groupBits(&d.backed, uint64(at))|groupBits(&d.used, uint64(at)) != 0 {
+			continue
+		}
+		if len(spans) == 0 || spans[len(spans)-1].end < at {
+			spans = append(spans, span{from: at})
+		}
+		spans[len(spans)-1].end = at + groupExtents
+		n -= groupExtents
 	}
-	for end = from; end < min(from+n, PerFile) && unbacked(end); {
-		end += groupExtents
-	}
-	return from, end
+	return spans
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"slices"
+	"syscall"
 	"testing"
 
 	"petal/journal/vfs"
@@ -123,6 +124,37 @@ func TestRowsSurviveOverwrites(t *testing.T) {
 		if r.overwrite(true); r.broken() != 0 {
 			t.Fatalf("pass %d: %d MiB are not in a row", pass, r.broken())
 		}
+	}
+}
+
+// TestScatteredGroupsShareOneSync backs groups that lie between used ones, first on a file system that fills up halfway.
+func TestScatteredGroupsShareOneSync(t *testing.T) {
+	a, fsys := new(Allocator), vfs.NewFault(vfs.NewMemory(1<<30), nil, 0)
+	if err := errors.Join(fsys.MkdirAll("data"), a.Open(Options{FS: fsys, Files: NewFileBudget(16)})); err != nil {
+		t.Fatal(err)
+	}
+	if made, err := a.addFile(); !made {
+		t.Fatal(err)
+	}
+	for x := uint64(0); x < PerFile; x += 2 * groupExtents {
+		a.markUsed(x)
+	}
+	count := map[vfs.Kind]int{}
+	fsys.OnOp = func(op vfs.Op) error {
+		if count[op.Kind]++; op.Kind == vfs.OpAllocate && count[op.Kind] == 10 {
+			return syscall.ENOSPC
+		}
+		return nil
+	}
+	before, _, _ := fsys.Free()
+	for _, want := range []int64{0, Step} {
+		got, err := a.backGroups()
+		if now, _, _ := fsys.Free(); got != want || err != nil || int64(before-now) != want*Size {
+			t.Errorf("%d extents were backed with %d bytes, want %d extents (error: %v)", got, before-now, want, err)
+		}
+	}
+	if err := a.checkRows(); err != nil || count[vfs.OpSync] != 1 {
+		t.Errorf("%d syncs, want 1 (error: %v)", count[vfs.OpSync], err)
 	}
 }
 
