@@ -2,6 +2,7 @@ package admin
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -144,12 +145,15 @@ func TestLoginDuringReceive(t *testing.T) {
 	}
 }
 
-// TestWriteDuringReceive lets a host write and log out after the last search for changes.
+// TestWriteDuringReceive lets a host write and log out after the last search for changes. The disk is then unmapped too.
 func TestWriteDuringReceive(t *testing.T) {
 	x, counts := newExportedCopy(t), 0
 	x.sessions(func() map[string]int {
 		if counts++; counts == 2 { // the first count precedes the stream
 			x.write("copy", 7)
+			if err := x.node.Targets.UnmapLUN(t.Context(), copyTarget, 0, false); err != nil {
+				t.Error(err)
+			}
 		}
 		return nil
 	})
@@ -162,4 +166,19 @@ func TestWriteDuringReceive(t *testing.T) {
 	}
 	succeeds(t)(x.rollBackTo(all[kept].Name))
 	x.want(7)
+}
+
+// TestReceiveInterruptedAfterItsCut checks that the next attempt deletes the snapshot of the former contents.
+func TestReceiveInterruptedAfterItsCut(t *testing.T) {
+	x := newExportedCopy(t)
+	x.receiver.RollBack = func(ctx context.Context, d *disks.Disk, cut cluster.CutDisk, force bool) error {
+		return errors.Join(x.rollBack(ctx, d, cut, force), errors.New("interrupted"))
+	}
+	for attempt, want := range []int{3, 2} {
+		_, err := x.receive()
+		if n := len(x.node.State().Snapshots(x.disk().ID)); n != want || (err != nil) != (attempt == 0) {
+			t.Errorf("attempt %d leaves %d snapshots, want %d (error: %v)", attempt, n, want, err)
+		}
+	}
+	x.want(2)
 }

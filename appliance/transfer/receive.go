@@ -10,7 +10,6 @@ import (
 	"log/slog"
 	"regexp"
 	"strings"
-	"time"
 
 	"petal/appliance/api"
 	"petal/appliance/apierr"
@@ -269,7 +268,7 @@ func (in *receiving) createdFromPart(state *meta.State, d *disks.Disk) bool {
 
 // checkUnchanged refuses a disk that has changed since the base snapshot, or that hosts are using.
 func (in *receiving) checkUnchanged(ctx context.Context, d *disks.Disk) error {
-	written, err := in.writtenSinceBase(ctx, "")
+	written, err := in.writtenSince(ctx, in.base, "")
 	if err != nil {
 		return err
 	}
@@ -284,9 +283,9 @@ func (in *receiving) checkUnchanged(ctx context.Context, d *disks.Disk) error {
 	return err
 }
 
-// writtenSinceBase reports whether a snapshot of the disk has writes that the base lacks. An empty name selects the disk itself.
-func (in *receiving) writtenSinceBase(ctx context.Context, snapshot string) (bool, error) {
-	c, err := openContents(in.Node, in.name, api.Contents{Snapshot: snapshot, Since: in.base.Name})
+// writtenSince reports whether a snapshot of the disk has writes that the base lacks. An empty name selects the disk itself.
+func (in *receiving) writtenSince(ctx context.Context, base *disks.Snapshot, snapshot string) (bool, error) {
+	c, err := openContents(in.Node, in.name, api.Contents{Snapshot: snapshot, Since: base.Name})
 	if err != nil {
 		return false, err
 	}
@@ -296,26 +295,39 @@ func (in *receiving) writtenSinceBase(ctx context.Context, snapshot string) (boo
 	return false, nil
 }
 
-// adopt rolls the disk forward to a snapshot of the part. A host may have written since checkUnchanged, and a search for writes can outlast
-// a hold. An exported disk therefore keeps its former contents in a snapshot, which stays if it has such writes.
+// adopt rolls the disk forward to a snapshot of the part. A host may have written since checkUnchanged, even if the disk is no longer
+// exported, and a search for writes can outlast a hold. The disk therefore keeps its former contents in a snapshot.
 func (in *receiving) adopt(ctx context.Context, d *disks.Disk, snapshot string) error {
 	next := cluster.CutDisk{Disk: in.name, BackTo: snapshot, TakenFrom: in.part}
 	if in.ask.Replica {
 		next.Replica = cluster.NextOfReplica
+	} else if in.base != nil && (!disks.IsRestoring(in.name) || len(in.Node.State().Exports(d.ID)) > 0) { // a restore has its disk to itself
+		next.Snapshot = in.formerName()
 	}
-	if s := in.Node.State(); in.base != nil && len(s.Exports(d.ID)) > 0 {
-		next.Snapshot = s.UnusedSnapshotName("before-receive-"+time.Now().UTC().Format("20060102-150405"), d.ID)
-	}
-	if err := in.RollBack(ctx, d, next, in.ask.Force || d.Replica); err != nil || next.Snapshot == "" {
-		return err
-	}
-	if written, err := in.writtenSinceBase(ctx, next.Snapshot); written || err != nil {
-		in.Log.Warn("a snapshot keeps the contents that a stream has replaced", "disk", in.name, "snapshot", next.Snapshot, "written", written, "error", err)
-		api.Warn(ctx, fmt.Sprintf("a host may have written to disk %s just before the stream replaced its contents; snapshot %s keeps those writes",
-			in.name, next.Snapshot))
+	return in.RollBack(ctx, d, next, in.ask.Force || d.Replica)
+}
+
+// formerName names the snapshot that keeps the disk's former contents. Each attempt to receive the stream uses the same name.
+func (in *receiving) formerName() string {
+	return "before-receive-" + strings.TrimPrefix(in.part, PartsOf(in.name))
+}
+
+// dropFormer deletes the snapshot of the disk's former contents, unless it may have writes that the base lacks.
+func (in *receiving) dropFormer(ctx context.Context, d *disks.Disk) (err error) {
+	state, name, written := in.Node.State(), in.formerName(), true
+	if state.Snapshot(d.ID, name) == nil {
 		return nil
 	}
-	return apierr.From(in.Node.Snapshots().Delete(ctx, in.name, next.Snapshot))
+	if base := in.findBase(state, d); base != nil {
+		written, err = in.writtenSince(ctx, base, name)
+	}
+	if !written && err == nil {
+		return apierr.From(in.Node.Snapshots().Delete(ctx, in.name, name))
+	}
+	in.Log.Warn("a snapshot keeps the contents that a stream has replaced", "disk", in.name, "snapshot", name, "written", written, "error", err)
+	api.Warn(ctx, fmt.Sprintf("a host may have written to disk %s just before the stream replaced its contents; snapshot %s keeps those writes",
+		in.name, name))
+	return ctx.Err() // an interrupted attempt leaves the part, so that the next one searches again
 }
 
 // finish gives the requested disk the contents of the part, and deletes the part.
@@ -357,6 +369,9 @@ func (in *receiving) finish(ctx context.Context) error {
 		if err := in.adopt(ctx, d, snapshot); err != nil {
 			return err
 		}
+	}
+	if err := in.dropFormer(ctx, d); err != nil {
+		return err
 	}
 	if in.base == nil { // the disk exists, so the parts of other full streams are useless
 		if err := in.DropParts(ctx, in.name, in.part); err != nil {
