@@ -65,7 +65,7 @@ func (a *core) rollBack(ctx context.Context, d *disks.Disk, cut cluster.CutDisk,
 	}
 	if cutOff { // this is no reason to refuse, because a rollback often follows the crash of a host
 		api.Warn(ctx, fmt.Sprintf("a host has left disk %s without logging out; if it still has the disk mounted, "+
-			"restart it before it reconnects, or it will damage the file system", d.Name))
+			"it will damage the file system when it reconnects; restart that host or remove its access, and then repeat the rollback", d.Name))
 	}
 	return nil
 }

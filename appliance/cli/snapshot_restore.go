@@ -88,8 +88,8 @@ func runSnapshotRollback(c *call) error {
 		} else if trash, err := node.Trash(c.ctx()); err == nil && trash.Keep > 0 {
 			what = "is kept in the trash for " + formatSeconds(trash.Keep)
 		}
-		if !c.confirm(fmt.Sprintf("Disk %s will be restored to its state of %s ago. Data written since then %s. Type yes to continue: ",
-			disk, age(s.Created), what)) {
+		if !c.confirm(fmt.Sprintf("Disk %s will be restored to its state of %s ago. Data written since then %s.\n"+
+			"No host may have the disk mounted, not even one that has lost its connection. Type yes to continue: ", disk, age(s.Created), what)) {
 			return config.WithHint(errors.New("petal snapshot rollback: nothing was changed"), "--yes skips the question")
 		}
 	}

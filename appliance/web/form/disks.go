@@ -207,7 +207,8 @@ var snapshotRows = []row{
 	{name: "roll-back", route: "POST /v1/disks/{name}/rollback", label: "Roll back", title: "Roll back to {snapshot}", primary: true,
 		command: "petal snapshot rollback {snapshot}", confirm: "{.disk}",
 		about: "{.disk} returns to its contents at {.created}, with a size of {.size}.\nAll snapshots are kept, including later ones. " +
-			"Data that is not in any snapshot is {fate}, unless you enter a name below to save the present contents as a new snapshot.",
+			"Data that is not in any snapshot is {fate}, unless you enter a name below to save the present contents as a new snapshot.\n" +
+			"No host may have the disk mounted, not even one that has lost its connection.",
 		fields: []field{{key: "keep_as", label: "Name for a snapshot of the present contents",
 			help: "If empty, the present contents are {fate}."}, forceField},
 		done: "Disk {.disk} was rolled back to {.name}."},
