@@ -166,6 +166,12 @@ func TestWriteDuringReceive(t *testing.T) {
 	}
 	succeeds(t)(x.rollBackTo(all[kept].Name))
 	x.want(7)
+
+	succeeds(t)(x.rollBackTo("one"))
+	succeeds(t)(nil, x.node.Snapshots().Delete(t.Context(), "copy", "two"))
+	if _, err := x.receive(); err == nil || !strings.Contains(err.Error(), all[kept].Name+" keeps writes") {
+		t.Errorf("receiving the stream again: %v", err)
+	}
 }
 
 // TestReceiveInterruptedAfterItsCut checks that the next attempt deletes the snapshot of the former contents.

@@ -249,6 +249,10 @@ func (in *receiving) checkDisk(ctx context.Context) error {
 	if d.Replica { // skip the check for changes: hosts cannot write to a replica, and its contents are kept in a snapshot
 		return in.checkReplica()
 	}
+	if former := in.formerName(); state.Snapshot(d.ID, former) != nil {
+		return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("snapshot %s@%s keeps writes that this stream has replaced once before", in.name, former),
+			Advice: "save them with `petal disk copy` if you need them, and then delete that snapshot"}
+	}
 	return in.checkUnchanged(ctx, d)
 }
 
@@ -322,12 +326,18 @@ func (in *receiving) dropFormer(ctx context.Context, d *disks.Disk) (err error) 
 		written, err = in.writtenSince(ctx, base, name)
 	}
 	if !written && err == nil {
-		return apierr.From(in.Node.Snapshots().Delete(ctx, in.name, name))
+		err = in.Node.Snapshots().Delete(ctx, in.name, name)
 	}
-	in.Log.Warn("a snapshot keeps the contents that a stream has replaced", "disk", in.name, "snapshot", name, "written", written, "error", err)
+	if in.Node.State().Snapshot(d.ID, name) == nil { // a concurrent attempt may have deleted it first
+		return nil
+	}
+	if !written {
+		return apierr.From(err) // the part stays, so that the next attempt gets here again
+	}
+	in.Log.Warn("a snapshot keeps the contents that a stream has replaced", "disk", in.name, "snapshot", name)
 	api.Warn(ctx, fmt.Sprintf("a host may have written to disk %s just before the stream replaced its contents; snapshot %s keeps those writes",
 		in.name, name))
-	return ctx.Err() // an interrupted attempt leaves the part, so that the next one searches again
+	return nil
 }
 
 // finish gives the requested disk the contents of the part, and deletes the part.
