@@ -127,6 +127,9 @@ func (t *rowTable) choose(files []*dataFile, k placement.Key, ahead int) uint64 
 	x := t.find(files, class, n)
 	if n > 1 {
 		t.open = append(t.open, openRow{key: k, first: x, held: uint16(1<<n-2) << (x % groupExtents)})
+		// A write that is not aligned begins and ends with a short row. If its end filled an older gap, it would cost two more
+		// seeks, and leave this gap to do the same to the next write.
+		t.cursor[class-n] = x
 	}
 	return x
 }

@@ -127,6 +127,24 @@ func TestRowsSurviveOverwrites(t *testing.T) {
 	}
 }
 
+// TestUnalignedWritesFillTheirOwnGaps writes runs of 2 MiB in rows of 14, 16 and 2 chunks, as a rebuild does, after another write has left a gap.
+func TestUnalignedWritesFillTheirOwnGaps(t *testing.T) {
+	r, next := newRegion(t, AmpleBytes/2), placement.Chunk(0)
+	row := func(n int) (first uint64) {
+		for i := range n {
+			r.write(next, n-1-i)
+			next++
+		}
+		return r.extents[next-placement.Chunk(n)]
+	}
+	row(14)
+	for range 3 {
+		if first, _, last := row(14), row(16), row(2); last != first+14 {
+			t.Errorf("a write that begins at extent %d ends at %d", first, last)
+		}
+	}
+}
+
 // TestScatteredGroupsShareOneSync backs groups that lie between used ones, first on a file system that fills up halfway.
 func TestScatteredGroupsShareOneSync(t *testing.T) {
 	a, fsys := new(Allocator), vfs.NewFault(vfs.NewMemory(1<<30), nil, 0)
