@@ -89,13 +89,14 @@ type missedWrites struct {
 }
 
 func (x *missedWrites) next(marks []brick.Mark) (_ []brick.Mark, more bool, err error) {
+	page := make([]brick.Mark, earlyPage) // shared by the buckets, most of which have no marks
 	for left := earlyPage; left > 0 && len(x.buckets) > 0; {
 		if x.after == (placement.Key{}) {
 			if x.moves, err = x.l.missedMoves(x.member, x.buckets[0]); err != nil {
 				return nil, false, err
 			}
 		}
-		list, err := x.l.store.Marks(x.l.id, x.member, x.buckets[0], x.after, make([]brick.Mark, 0, left))
+		list, err := x.l.store.Marks(x.l.id, x.member, x.buckets[0], x.after, page[:0:left])
 		if err != nil {
 			return nil, false, err
 		}
