@@ -123,6 +123,7 @@ var foundBy = map[string]string{
 	"collected-while-filling":    "TestHeadMissesSeals",
 	"moved-while-filling":        "TestHeadMissesSeals",
 	"moved-despite-read-errors":  "TestShardsWaitForDrives",
+	"moved-shards-stay":          "TestEachStep",
 	"moved-without-shards":       "TestMoveWaitsForPuts",
 	"lost-while-a-place-is-away": "TestTooManyPlacesAway",
 }
