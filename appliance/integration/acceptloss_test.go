@@ -50,7 +50,7 @@ func (d *demo) awaitLoss(what string, ok func(lossReport) bool) (r lossReport) {
 // striped disk. It follows the advice of the status, under a verified load, until the node is removed and the cluster is healthy.
 func TestAcceptLoss(t *testing.T) {
 	const size, every = 8 << 20, 1 << 20
-	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--scale", "0.5", "--unsupervised")
+	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--unsupervised")
 	d.well("disk", "create", "data", "--size", "8MiB", "--scheme", "mirror", "--open")
 	d.well("disk", "create", "single", "--size", "8MiB", "--scheme", "stripe", "--open")
 	data := d.diskNamed(1, "data")
