@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"petal/cluster/meta"
@@ -191,23 +192,41 @@ func (n *Node) SnapshotVolume(x *disks.Snapshot) (*volume.Volume, error) {
 // stands for the whole family. The estimate uses only this node's bricks; see also StoredAnywhere.
 func (n *Node) Stored(f placement.Family, at placement.Epoch) uint64 { return n.coord.Stored(f, at) }
 
+// trimsAtOnce limits the disks that resumeTrims works on concurrently. Each repeats its request until its links have opened, and thousands
+// of them would take the processor from the start.
+const trimsAtOnce = 16
+
 // resumeTrims frees any data beyond the end of each disk. Such data remains if a crash has interrupted the
 // shrinking of a disk.
 func (n *Node) resumeTrims() {
 	s := n.State()
+	var own []*disks.Disk
 	for _, d := range s.Disks() {
-		if s.Holders(s.Family(d.Family).GMap)[0] != n.self {
-			continue // only the first of the nodes that hold the disk trims it
+		if s.Holders(s.Family(d.Family).GMap)[0] == n.self { // only the first of the nodes that hold the disk trims it
+			own = append(own, d)
 		}
+	}
+	for part := range slices.Chunk(own, 1+len(own)/trimsAtOnce) {
+		n.trimInTurn(part)
+	}
+}
+
+// trimInTurn trims one disk after the other, in the background. It skips those that have been deleted, and all once the node has closed.
+func (n *Node) trimInTurn(list []*disks.Disk) {
+	for i, d := range list {
 		v, err := n.Volume(d.ID)
 		if err != nil {
 			continue
 		}
 		v.TrimBeyondEnd(func(err error) {
 			if err != nil {
-				n.opt.Log.Info("a disk was shrunk, but the space beyond its new end could not be freed", "disk", d.Name, "error", err)
+				n.opt.Log.Info("a disk could not be searched for space that a shrink has left; the next start tries again", "disk", d.Name, "error", err)
+			}
+			if rest := list[i+1:]; len(rest) > 0 {
+				n.env.Clock.AfterFunc(0, func() { n.trimInTurn(rest) })
 			}
 		})
+		return
 	}
 }
 
