@@ -66,9 +66,9 @@ func (x *wholeBuckets) next(dst []brick.Mark) (marks []brick.Mark, more bool, er
 // chunksToHide returns the list of the buckets of some sync points. It omits a bucket that has too many chunks to spare, or in which the
 // member cannot rejoin yet. It may wait for the drive.
 func (l *linkMember) chunksToHide(points []link.Effect) (*allChunks, error) {
-	chunks := &allChunks{l: l}
+	chunks, buffer := &allChunks{l: l}, make([]brick.Mark, 0, marksMax)
 	for _, e := range points {
-		needed, err := l.neededFrom(e.Member, e.Bucket)
+		needed, err := l.neededFrom(e.Member, e.Bucket, buffer)
 		if err != nil {
 			return nil, err
 		}
@@ -82,11 +82,11 @@ func (l *linkMember) chunksToHide(points []link.Effect) (*allChunks, error) {
 }
 
 // neededFrom returns the chunks of a bucket of which a member may have the only good copy: those with blocks that are missing here, and
-// those of its missed moves. A list of marksMax or more may be incomplete.
-func (l *linkMember) neededFrom(member placement.Member, b placement.Bucket) (chunks []brick.Mark, err error) {
+// those of its missed moves. A list of marksMax or more may be incomplete. The list is appended to dst, which has room for marksMax.
+func (l *linkMember) neededFrom(member placement.Member, b placement.Bucket, dst []brick.Mark) (chunks []brick.Mark, err error) {
 	moves, err := l.missedMoves(member, b)
 	if err == nil {
-		chunks, err = l.store.MissingInBucket(l.id, brick.Mark{Bucket: b}, make([]brick.Mark, 0, marksMax))
+		chunks, err = l.store.MissingInBucket(l.id, brick.Mark{Bucket: b}, dst)
 	}
 	for _, x := range moves {
 		chunks = append(chunks, changedBy(&brick.Record{Key: x.key, Child: x.child, Bucket: b, Mask: x.mask})...)
