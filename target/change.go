@@ -71,7 +71,7 @@ func (s *Server) leavePortals(closed []*portal) {
 	defer cancel()
 	for _, e := range s.sessions.all(func(e *entry) bool { return slices.Contains(closed, e.portal) }) {
 		s.busy.Go(func() {
-			e.session.Drain(ctx, drainGrace)
+			e.drain(ctx)
 			e.session.Close(errPortalRemoved)
 		})
 	}

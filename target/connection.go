@@ -245,8 +245,14 @@ func (x *connection) run(e *entry, r *login.Result, last login.Output, attached 
 	x.conn.SetDeadline(time.Time{})
 	log := s.log.With("initiator", r.Initiator, "target", r.Target, "tsih", r.TSIH, "peer", e.info.Remote)
 	log.Info("session started", "portal", e.info.Portal, "headerDigest", r.Params.HeaderDigest, "dataDigest", r.Params.DataDigest)
-	s.lostHosts.returned(r.Target, r.Initiator)
+	s.lostHosts.remove(e)
+	s.expectedHosts.remove(e)
 	err := e.session.Serve()
+	if !r.Discovery && (err != nil || e.drained.Load()) {
+		s.expectedHosts.add(e)
+	} else {
+		s.expectedHosts.remove(e)
+	}
 	if e.session.InDoubt() {
 		s.markInDoubt()
 	}
@@ -255,12 +261,12 @@ func (x *connection) run(e *entry, r *login.Result, last login.Output, attached 
 	}
 	if err != nil {
 		if !r.Discovery && !errors.Is(err, errRecalled) {
-			s.lostHosts.lost(r.Target, r.Initiator)
+			s.lostHosts.add(e)
 		}
 		log.Info("session ended", "why", err)
 		return
 	}
-	s.lostHosts.returned(r.Target, r.Initiator)
+	s.lostHosts.remove(e)
 	log.Info("session ended", "why", "logout")
 }
 

@@ -88,7 +88,7 @@ func checkHomeGuests(ctx context.Context, s *Server) (asked int) {
 		// While abandoned commands may still take effect, the host's next login would have to wait for them.
 		if _, local := s.homeOf(e.target, e.initiator); (multipath || !local) && s.state == serving && time.Now().After(s.moves.settledAt()) {
 			s.log.Info("asking a redirected host to log in again at its own portal", "initiator", e.initiator, "target", e.target, "multipath", multipath)
-			s.busy.Go(func() { e.session.Drain(context.Background(), drainGrace) })
+			s.busy.Go(func() { e.drain(context.Background()) })
 			asked++
 		}
 		s.mu.RUnlock()

@@ -150,7 +150,7 @@ func (s *Server) requestMoves() {
 		s.busy.Go(func() {
 			if e.guest != nil && s.isUp(e.guest.origin) || e.guest == nil && len(s.destinations(e)) > 0 {
 				s.moves.expectBack(e)
-				e.session.Drain(context.Background(), drainGrace)
+				e.drain(context.Background())
 				time.AfterFunc(s.cfg.Moving.timeout(), func() { s.moves.expectNoMore(e) })
 			}
 		})
@@ -426,6 +426,6 @@ func (x *connection) redirect(e *entry, out login.Output, portal string) {
 	l.SetStatus(iscsi.LoginMovedTemporarily)
 	out.Data = iscsi.AppendPair(nil, "TargetAddress", portal)
 	x.send(out)
-	x.server.lostHosts.returned(e.target, e.initiator)
+	x.server.lostHosts.remove(e)
 	x.server.log.Info("login sent to another node", "initiator", e.initiator, "target", e.target, "peer", x.conn.RemoteAddr().String(), "to", portal)
 }

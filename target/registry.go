@@ -44,6 +44,7 @@ type entry struct {
 	session   *session.Session
 	info      SessionInfo
 	begun     atomic.Bool   // set when this node starts to serve the session; before that, the login may still be redirected
+	drained   atomic.Bool   // the server has asked the host to log out
 	gone      chan struct{} // closed when the entry has left the registry
 	vouched   int           // see moves.vouchFor; guarded by moves.mu
 

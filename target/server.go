@@ -123,7 +123,8 @@ type Server struct {
 	halfOpen      halfOpen
 	refusals      refusals
 	attempts      attempts
-	lostHosts     lostHosts
+	lostHosts     absentHosts
+	expectedHosts absentHosts
 	rivalries     rivalries
 	moves         moves
 	shared        *session.Shared
@@ -290,7 +291,7 @@ func (s *Server) Drain(ctx context.Context) error {
 		s.moves.expectBack(e)
 		moved.Go(func() { s.awaitMove(ctx, e) })
 		ended.Go(func() {
-			e.session.Drain(ctx, drainGrace)
+			e.drain(ctx)
 			<-e.gone
 		})
 	}

@@ -102,6 +102,7 @@ func (s *Server) RemoveTarget(name string) {
 		<-e.gone
 	}
 	s.lostHosts.forget(n)
+	s.expectedHosts.forget(n)
 }
 
 // SetDiscovery sets the credentials that discovery sessions require.

@@ -47,15 +47,18 @@ func (a *core) cutDisksIf(ctx context.Context, disks []cluster.CutDisk, labels [
 }
 
 // rollBack performs a cut that replaces the contents of disk d. Without force, it fails if a host is logged in. It checks that while reads
-// and writes wait, so a host that logs in later never sees the former contents. The caller must have refused a disk that was already in use,
-// or its hosts would wait needlessly.
+// and writes wait, so a host that logs in later never sees the former contents. The caller must have called checkAbandoned,
+// or the hosts of a disk that was already in use would wait needlessly.
 func (a *core) rollBack(ctx context.Context, d *disks.Disk, cut cluster.CutDisk, force bool) error {
 	var check func() error
-	cutOff := false
+	var absent absentHosts
 	if !force {
 		check = func() (err error) {
 			if len(a.node.State().Exports(d.ID)) > 0 { // otherwise a silent node need not delay the cut
-				cutOff, err = a.checkDiskUnused(ctx, d, harmOfRollback)
+				absent, err = a.checkDiskUnused(ctx, d, harmOfRollback)
+			}
+			if err == nil && absent.expected {
+				return errReconnecting(d)
 			}
 			return err
 		}
@@ -63,9 +66,9 @@ func (a *core) rollBack(ctx context.Context, d *disks.Disk, cut cluster.CutDisk,
 	if _, err := a.cutDisksIf(ctx, []cluster.CutDisk{cut}, nil, check); err != nil {
 		return err
 	}
-	if cutOff { // this is no reason to refuse, because a rollback often follows the crash of a host
+	if absent.lost { // this is no reason to refuse, because a rollback often follows the crash of a host
 		api.Warn(ctx, fmt.Sprintf("a host has left disk %s without logging out; if it still has the disk mounted, "+
-			"it will damage the file system when it reconnects; restart that host or remove its access, and then repeat the rollback", d.Name))
+			"it will damage the file system when it reconnects; restart that host or remove its access, and then roll back to %[1]s@%s", d.Name, cut.BackTo))
 	}
 	return nil
 }

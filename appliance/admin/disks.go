@@ -306,10 +306,11 @@ func (a diskService) DeleteDisk(ctx context.Context, name string, o api.DeleteDi
 	}
 	inUse := o.Force
 	if !o.Force {
-		var err error
-		if inUse, err = a.checkDiskUnused(ctx, d, harmOfRemoval); err != nil {
+		absent, err := a.checkDiskUnused(ctx, d, harmOfRemoval)
+		if err != nil {
 			return err
 		}
+		inUse = absent.lost
 	}
 	if err := a.cancelMove(ctx, d); err != nil {
 		return err

@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"petal/appliance/api"
@@ -97,14 +99,14 @@ func (x *exportedCopy) rollBackTo(snapshot string) (api.Disk, error) {
 	return x.client.RollBack(x.t.Context(), "copy", api.Rollback{Snapshot: snapshot})
 }
 
-// refusesLateLogin runs an operation while a host logs in at the last moment at which it can read the disk.
-func (x *exportedCopy) refusesLateLogin(operation func() (api.Disk, error)) {
+// refusesLate runs an operation while a host appears in the count of sessions at the last moment at which it can read the disk.
+func (x *exportedCopy) refusesLate(operation func() (api.Disk, error), count map[string]int) {
 	x.t.Helper()
 	holds := 0
 	x.sessions(func() map[string]int {
 		if x.disk().ReadsHeld {
 			holds++
-			return map[string]int{copyTarget: 1}
+			return count
 		}
 		return nil
 	})
@@ -118,7 +120,7 @@ func (x *exportedCopy) refusesLateLogin(operation func() (api.Disk, error)) {
 func TestLoginDuringRollback(t *testing.T) {
 	x := newExportedCopy(t)
 	x.write("copy", 7)
-	x.refusesLateLogin(func() (api.Disk, error) { return x.rollBackTo("one") })
+	x.refusesLate(func() (api.Disk, error) { return x.rollBackTo("one") }, map[string]int{copyTarget: 1})
 	x.want(7)
 	succeeds(t)(x.rollBackTo("one"))
 	x.want(1)
@@ -127,16 +129,40 @@ func TestLoginDuringRollback(t *testing.T) {
 func TestRollbackWarnsOfLostHost(t *testing.T) {
 	x := newExportedCopy(t)
 	for lost := range 2 {
-		x.sessions(func() map[string]int { return map[string]int{export.LostHostsPrefix + copyTarget: lost} })
+		x.sessions(func() map[string]int { return map[string]int{export.Lost.Key(copyTarget): lost} })
 		if succeeds(t)(x.rollBackTo("one")); strings.Contains(x.warnings, "without logging out") != (lost > 0) {
 			t.Errorf("with %d lost hosts, the warnings are %q", lost, x.warnings)
 		}
 	}
 }
 
+// TestReconnectingHost checks that a disk keeps its contents if a host is away for a moment, and not if it stays away.
+func TestReconnectingHost(t *testing.T) {
+	x := newExportedCopy(t)
+	expected := map[string]int{export.Lost.Key(copyTarget): 1, export.Expected.Key(copyTarget): 1}
+	back, gone := map[string]int{copyTarget: 1}, map[string]int{export.Lost.Key(copyTarget): 1}
+	for i, operation := range []func() (api.Disk, error){x.receive, func() (api.Disk, error) { return x.rollBackTo("one") }} {
+		run := func(counts ...map[string]int) string { // the last count stays
+			asked := 0
+			x.sessions(func() map[string]int { asked++; return counts[min(asked, len(counts))-1] })
+			_, err := operation()
+			return fmt.Sprint(err)
+		}
+		if got := run(expected, expected, expected, back); !strings.Contains(got, "in use by 1 session") {
+			t.Errorf("operation %d beside a host that returns: %s", i, got)
+		}
+		x.refusesLate(operation, expected)
+		x.want(byte(1 + i))
+		if got := run(expected, gone); got != "<nil>" || !strings.Contains(x.warnings, "roll back to copy@"+[]string{"two", "one"}[i]) {
+			t.Errorf("operation %d beside a host that stays away: %s, with the warnings %q", i, got, x.warnings)
+		}
+		x.want(byte(2 - i))
+	}
+}
+
 func TestLoginDuringReceive(t *testing.T) {
 	x := newExportedCopy(t)
-	x.refusesLateLogin(x.receive)
+	x.refusesLate(x.receive, map[string]int{copyTarget: 1})
 	x.want(1)
 	succeeds(t)(x.receive())
 	x.want(2)
@@ -174,17 +200,39 @@ func TestWriteDuringReceive(t *testing.T) {
 	}
 }
 
-// TestReceiveInterruptedAfterItsCut checks that the next attempt deletes the snapshot of the former contents.
+// TestReceiveInterruptedAfterItsCut checks that the next attempt deletes the snapshot of the former contents, even if the part is gone.
 func TestReceiveInterruptedAfterItsCut(t *testing.T) {
-	x := newExportedCopy(t)
-	x.receiver.RollBack = func(ctx context.Context, d *disks.Disk, cut cluster.CutDisk, force bool) error {
-		return errors.Join(x.rollBack(ctx, d, cut, force), errors.New("interrupted"))
-	}
-	for attempt, want := range []int{3, 2} {
-		_, err := x.receive()
-		if n := len(x.node.State().Snapshots(x.disk().ID)); n != want || (err != nil) != (attempt == 0) {
-			t.Errorf("attempt %d leaves %d snapshots, want %d (error: %v)", attempt, n, want, err)
+	for _, dropPart := range []bool{false, true} {
+		x := newExportedCopy(t)
+		x.receiver.RollBack = func(ctx context.Context, d *disks.Disk, cut cluster.CutDisk, force bool) error {
+			return errors.Join(x.rollBack(ctx, d, cut, force), errors.New("interrupted"))
 		}
+		for attempt, want := range []int{3, 2} {
+			_, err := x.receive()
+			if n := len(x.node.State().Snapshots(x.disk().ID)); n != want || (err != nil) != (attempt == 0) {
+				t.Errorf("attempt %d leaves %d snapshots, want %d (error: %v)", attempt, n, want, err)
+			}
+			if dropPart {
+				succeeds(t)(nil, x.receiver.DropParts(t.Context(), "copy", ""))
+			}
+		}
+		x.want(2)
 	}
-	x.want(2)
+}
+
+// TestSnapshotReplacedDuringRollback checks that a rollback does not use a snapshot that has taken the requested one's name.
+func TestSnapshotReplacedDuringRollback(t *testing.T) {
+	x := newExportedCopy(t)
+	x.sessions(sync.OnceValue(func() map[string]int {
+		deleted := x.node.Snapshots().Delete(t.Context(), "copy", "one")
+		if _, err := x.cutDisks(t.Context(), []cluster.CutDisk{{Disk: "copy", Snapshot: "one"}}, nil); deleted != nil || err != nil {
+			t.Error(deleted, err)
+		}
+		x.write("copy", 7)
+		return nil
+	}))
+	if _, err := x.rollBackTo("one"); !api.IsKind(err, api.InUse) {
+		t.Errorf("the error is %v", err)
+	}
+	x.want(7)
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"petal/appliance/api"
 	"petal/appliance/apierr"
@@ -66,6 +67,12 @@ const (
 	harmOfRollback = "a host that has it mounted then damages its file system"
 )
 
+// absentHosts describes the hosts that have no session, but may return and resend their pending writes.
+type absentHosts struct {
+	lost     bool // one has not logged out
+	expected bool // one has lost its session, or was asked to reconnect, within export.ReconnectWithin
+}
+
 // checkUnused returns an error if initiators are logged in to certain targets, at any node. The last argument
 // is a function that selects those targets. checkUnused calls it after the nodes have answered, with the
 // cluster state of that moment. For the text of the error, the argument "thing" names the disk or target, and
@@ -73,26 +80,50 @@ const (
 //
 // The check does not block logins. An initiator that logs in afterwards is affected as if --force had been
 // given, so it gets I/O errors. Where it would get other data instead, rollBack repeats the check.
-//
-// The result cutOff reports that a host has lost its session without logging out. Such a host may return and
-// resend its pending writes.
-func (a *core) checkUnused(ctx context.Context, thing, harm string, targets func(*meta.State) []string) (cutOff bool, err error) {
+func (a *core) checkUnused(ctx context.Context, thing, harm string, targets func(*meta.State) []string) (absent absentHosts, err error) {
 	count, err := a.node.Sessions.Count(ctx)
 	if err != nil {
-		return false, apierr.From(err)
+		return absent, apierr.From(err)
 	}
 	s := a.node.State()
 	list := targets(s)
 	for _, at := range count.At {
-		cutOff = cutOff || slices.ContainsFunc(list, func(name string) bool { return at[export.LostHostsPrefix+name] > 0 })
+		for _, name := range list {
+			absent.lost = absent.lost || at[export.Lost.Key(name)] > 0
+			absent.expected = absent.expected || at[export.Expected.Key(name)] > 0
+		}
 	}
-	return cutOff, inUse(s.Nodes(), thing, harm, list, count)
+	return absent, inUse(s.Nodes(), thing, harm, list, count)
 }
 
-func (a *core) checkDiskUnused(ctx context.Context, d *disks.Disk, harm string) (cutOff bool, err error) {
+func (a *core) checkDiskUnused(ctx context.Context, d *disks.Disk, harm string) (absentHosts, error) {
 	return a.checkUnused(ctx, fmt.Sprintf("disk %q", d.Name), harm, func(s *meta.State) []string {
 		return exportingTargets(s, d.ID)
 	})
+}
+
+// checkAbandoned is checkDiskUnused before a rollback. It waits for a host that has just lost its connection, and fails if that host returns.
+func (a *core) checkAbandoned(ctx context.Context, d *disks.Disk) error {
+	for end := time.Now().Add(export.ReconnectWithin + time.Second); ; {
+		overdue := time.Now().After(end)
+		absent, err := a.checkDiskUnused(ctx, d, harmOfRollback)
+		switch {
+		case err != nil || !absent.expected:
+			return err
+		case overdue: // the host has come and gone between two checks
+			return errReconnecting(d)
+		}
+		select {
+		case <-time.After(export.ReconnectWithin / 60):
+		case <-ctx.Done():
+			return apierr.From(ctx.Err())
+		}
+	}
+}
+
+func errReconnecting(d *disks.Disk) error {
+	return &api.Error{Kind: api.InUse, Code: api.HasSessions, Message: fmt.Sprintf("disk %q: in use by a host that has just lost its connection", d.Name),
+		Advice: "unmount the disk and log the host out first, or use --force: " + harmOfRollback}
 }
 
 // inUse returns an error if the targets have sessions, or if a node has not answered.

@@ -208,6 +208,9 @@ func (a snapshots) RollBack(ctx context.Context, disk string, r api.Rollback) (a
 		return api.Disk{}, apierr.NoDisk(disk)
 	}
 	ctx = meta.BindNames(ctx, d)
+	if x := state.Snapshot(d.ID, r.Snapshot); x != nil { // another one may take its name during the wait for hosts
+		ctx = meta.BindSnapshot(ctx, d, x)
+	}
 	err := state.CheckCut(d, r.KeepAs, r.Snapshot)
 	if errors.Is(err, change.ErrInUse) && moveOf(state, d) != nil { // the move gives way, but only if nothing else refuses the rollback
 		err = state.CheckCut(d, r.KeepAs, "")
@@ -216,7 +219,7 @@ func (a snapshots) RollBack(ctx context.Context, disk string, r api.Rollback) (a
 		return api.Disk{}, apierr.From(err)
 	}
 	if !r.Force {
-		if _, err := a.checkDiskUnused(ctx, d, harmOfRollback); err != nil {
+		if err := a.checkAbandoned(ctx, d); err != nil {
 			return api.Disk{}, err
 		}
 	}

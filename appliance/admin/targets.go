@@ -109,10 +109,11 @@ func (a targets) DeleteTarget(ctx context.Context, name string, force bool) erro
 // skipped the check or because a host has lost its session without logging out.
 func (a targets) checkTargetUnused(ctx context.Context, name string, force bool) (t api.Target, inUse bool, err error) {
 	t, err = a.Target(ctx, name)
-	if inUse = force; err == nil && !force {
-		inUse, err = a.checkUnused(ctx, fmt.Sprintf("target %q", name), harmOfRemoval, func(*meta.State) []string { return []string{name} })
+	if err != nil || force {
+		return t, force, err
 	}
-	return t, inUse, err
+	absent, err := a.checkUnused(ctx, fmt.Sprintf("target %q", name), harmOfRemoval, func(*meta.State) []string { return []string{name} })
+	return t, absent.lost, err
 }
 
 func (a targets) MapDisk(ctx context.Context, name string, m api.Mapping) (api.Target, error) {

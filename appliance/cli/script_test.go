@@ -193,7 +193,7 @@ func openDisk(ts *testscript.TestScript, iqn string) (d *initiator.Disk, end fun
 	ts.Check(err)
 	d, err = initiator.OpenDisk(ctx, s)
 	ts.Check(err)
-	return d, s.Close
+	return d, func() { ts.Check(s.Logout(ctx)); s.Close() }
 }
 
 // cmdWWID reads the designators of page 83h. Each has 4 bytes of header, which contain type and

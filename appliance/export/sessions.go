@@ -2,33 +2,55 @@ package export
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
 	"petal/appliance/bounded"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/layout"
 	"petal/cluster/query"
 	"petal/placement"
 	"petal/target"
 )
 
-// LostHostsPrefix marks additional entries in the result of SessionCounts. The key of such an entry is the prefix
-// followed by a target's name. Its value is the number of hosts that have lost their session with that target
-// without logging out. No target name begins with this prefix, so older nodes ignore these entries.
-const LostHostsPrefix = "!"
+// Absence is a kind of additional entry in the result of SessionCounts, and the prefix of its keys. Such an entry counts hosts that have no
+// session with a target, but may still use it. No target name begins with these prefixes, so older nodes ignore the entries.
+type Absence string
+
+// These are the kinds of absence. Each begins with Lost.
+const (
+	Lost     Absence = "!"  // see target.Server.LostHosts
+	Expected Absence = "!!" // see target.Server.ExpectedHosts
+)
+
+// ReconnectWithin is how long a lost host is expected back. It covers an outage of some seconds, and the pause between a host's logins.
+const ReconnectWithin = 15 * time.Second
+
+// Key returns the key of a target's entry. Nodes exchange no key that is longer than a target's name, so the longest names may share one.
+func (a Absence) Key(target string) string {
+	return string(a) + target[:min(len(target), change.MaxTargetName-len(a))]
+}
+
+// addTo adds the entries for the hosts of each target to count, as far as they fit into a node's answer.
+func (a Absence) addTo(count, hosts map[string]int) {
+	for name, n := range hosts {
+		if len(count) < query.MaxSessionTargets {
+			count[a.Key(name)] += n
+		}
+	}
+}
 
 // SessionCounts counts this node's sessions by target. Discovery sessions have the empty name.
 func (e *Exporter) SessionCounts() map[string]int {
-	count := map[string]int{}
+	count, expected := map[string]int{}, e.server.ExpectedHosts(ReconnectWithin)
 	for _, s := range e.server.Sessions() {
 		count[s.Target]++
 	}
-	for name, hosts := range e.server.LostHosts() {
-		if len(count) < query.MaxSessionTargets {
-			count[LostHostsPrefix+name] = hosts
-		}
-	}
+	maps.Copy(expected, e.server.ExpectedHosts(ReconnectWithin)) // a host that has come or gone meanwhile is in one of the lists
+	Lost.addTo(count, e.server.LostHosts())
+	Expected.addTo(count, expected)
 	return count
 }
 

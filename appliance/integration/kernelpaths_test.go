@@ -2,6 +2,7 @@ package integration
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"petal/tools/testenv"
@@ -71,6 +72,25 @@ func TestKernelPaths(t *testing.T) {
 				umount /run/fs && echo $last files, $(wc -l </tmp/trims) trims`)
 		t.Logf("%s: %s", fs.name, out)
 	}
+}
+
+// TestRollbackDuringOutage asks for a rollback while a Linux host has the disk mounted, and has lost its network for five seconds.
+func TestRollbackDuringOutage(t *testing.T) {
+	testenv.Long(t)
+	root := needGuests(t)
+	d := startCluster(t, t.TempDir(), "--size", "64MiB")
+	d.awaitHealthy()
+	g := startGuest(t, root, 1)
+	g.must(t, "iscsiadm -m discovery -t sendtargets -p "+d.portal(2)+" && login demo "+d.portal(2)+" && mkfs.ext4 -q -F /dev/demo && mkdir -p /run/fs")
+	d.well("snapshot", "create", "demo", "--name", "empty")
+	g.must(t, `mount /dev/demo /run/fs && mkdir /run/fs/before{1..50} && sync && ip route add 127.0.0.2/32 via 10.77.1.200 || return
+		{ mkdir /run/fs/before50/during && sync; } & writing=$!`)
+	d.killSessions(2)
+	g.must(t, `{ sleep 5; ip route del 127.0.0.2/32; } & outage=$!`)
+	if o := d.petal("snapshot", "rollback", "demo@empty", "--yes"); !strings.Contains(o.stderr, "in use by 1 session") {
+		t.Errorf("the rollback is not refused: %+v", o)
+	}
+	g.must(t, `wait $outage && wait $writing && umount /run/fs && e2fsck -fn /dev/demo && mount /dev/demo /run/fs && ls -d /run/fs/before{1..50} /run/fs/*/during`)
 }
 
 // killSessions ends the sessions at one node.

@@ -171,7 +171,7 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 	for target, n := range c.Sessions() {
-		if !strings.HasPrefix(target, export.LostHostsPrefix) {
+		if !strings.HasPrefix(target, string(export.Lost)) {
 			gauge(descSessions, float64(n), target)
 		}
 	}

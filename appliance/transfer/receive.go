@@ -35,8 +35,8 @@ type Receiver struct {
 	RollBack func(ctx context.Context, d *disks.Disk, cut cluster.CutDisk, force bool) error
 	// WithSnapshot calls use with a temporary snapshot of a disk.
 	WithSnapshot func(ctx context.Context, disk, purpose string, use func(snapshot string) error) error
-	// CheckUnused fails if a host is logged in to the disk.
-	CheckUnused func(context.Context, *disks.Disk) (lostHosts bool, err error)
+	// CheckUnused fails if a host is logged in to the disk. It may wait for one that is reconnecting.
+	CheckUnused func(context.Context, *disks.Disk) error
 	// Layout returns the scheme and the classes of a new disk, given the requested ones. The placement is nil.
 	Layout func(ctx context.Context, from *placement.GMap, scheme, class, sealedClass string) (string, placement.Classes, error)
 	// Home returns the home that a request selects for the disk d, which is nil if the disk is new.
@@ -94,6 +94,9 @@ func (in *receiving) receive(ctx context.Context, s *stream.Reader) error {
 		return err
 	}
 	if in.alreadyReceived() && in.Node.State().Disk(in.part) == nil {
+		if in.disk != nil && !in.disk.Replica { // somebody may have deleted the part of an interrupted attempt
+			return in.dropFormer(ctx, in.disk)
+		}
 		return in.rollBackReplica(ctx)
 	}
 	if !in.h.LostSince().IsZero() && !in.Node.State().Supports(change.TravellingLoss) {
@@ -283,8 +286,7 @@ func (in *receiving) checkUnchanged(ctx context.Context, d *disks.Disk) error {
 	if in.ask.Force {
 		return nil
 	}
-	_, err = in.CheckUnused(ctx, d)
-	return err
+	return in.CheckUnused(ctx, d)
 }
 
 // writtenSince reports whether a snapshot of the disk has writes that the base lacks. An empty name selects the disk itself.
@@ -305,7 +307,7 @@ func (in *receiving) adopt(ctx context.Context, d *disks.Disk, snapshot string) 
 	next := cluster.CutDisk{Disk: in.name, BackTo: snapshot, TakenFrom: in.part}
 	if in.ask.Replica {
 		next.Replica = cluster.NextOfReplica
-	} else if in.base != nil && (!disks.IsRestoring(in.name) || len(in.Node.State().Exports(d.ID)) > 0) { // a restore has its disk to itself
+	} else if in.base != nil {
 		next.Snapshot = in.formerName()
 	}
 	return in.RollBack(ctx, d, next, in.ask.Force || d.Replica)
