@@ -18,23 +18,24 @@ import (
 	"petal/tools/testenv"
 )
 
-// mutant is the path of a build of this package's tests that contains every mutation. One build serves them all,
+// mutant is a build of a package's tests that contains every mutation. One build serves them all,
 // because compiling a bug takes longer than finding it.
-type mutant string
+type mutant struct{ program, dir string }
 
 // mutationVariable names the one mutation that a mutant enables.
 const mutationVariable = "PETAL_MUTATION"
 
 // command returns the command that runs the mutant with the named bug, or with none if the name is empty.
 func (m mutant) command(bug string, args ...string) *exec.Cmd {
-	cmd := exec.Command(string(m), args...)
+	cmd := exec.Command(m.program, args...)
+	cmd.Dir = m.dir
 	// With the level of make soak, each test would search for as long as TestMutations.
 	cmd.Env = append(os.Environ(), testenv.LevelVariable+"=", mutationVariable+"="+bug)
 	return cmd
 }
 
-// buildMutant compiles the mutant. It does not change the source tree.
-func buildMutant(t *testing.T) mutant {
+// buildMutant compiles the mutant of a package, given by its path below the module's root. It does not change the source tree.
+func buildMutant(t *testing.T, pkg string) mutant {
 	files, err := plant(mutations)
 	if err != nil {
 		t.Fatal(err)
@@ -54,12 +55,12 @@ func buildMutant(t *testing.T) mutant {
 	if err != nil {
 		t.Fatal(err)
 	}
-	program := filepath.Join(dir, "mutant.test")
-	build := exec.Command("go", "test", "-c", "-vet=off", "-overlay", write("overlay.json", overlay), "-o", program, ".")
+	m := mutant{filepath.Join(dir, "mutant.test"), filepath.Join("../..", pkg)}
+	build := exec.Command("go", "test", "-c", "-vet=off", "-overlay", write("overlay.json", overlay), "-o", m.program, m.dir)
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("the mutations do not compile: %v\n%s", err, out)
 	}
-	return mutant(program)
+	return m
 }
 
 // plant returns the source files that the bugs change or add, by their paths. A function with a bug begins with a

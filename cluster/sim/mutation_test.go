@@ -118,18 +118,43 @@ var mutations = []mutation{
 // jobFaults interrupt copies, merges and schedules.
 const jobFaults = Snapshots | Schedules | Kill | Pause | Reset | Isolate | CutData | LossyRaft
 
-// foundBy names the tests for the bugs that random seeds are unlikely to trigger.
+const simulator = "cluster/sim"
+
+// foundBy names the tests, as PACKAGE.TEST, for the bugs that random seeds are unlikely to trigger.
 var foundBy = map[string]string{
-	"collected-while-filling":    "TestHeadMissesSeals",
-	"moved-while-filling":        "TestHeadMissesSeals",
-	"moved-despite-read-errors":  "TestShardsWaitForDrives",
-	"moved-shards-stay":          "TestEachStep",
-	"moved-without-shards":       "TestMoveWaitsForPuts",
-	"lost-while-a-place-is-away": "TestTooManyPlacesAway",
+	"collected-while-filling":    "cluster/sim.TestHeadMissesSeals",
+	"moved-while-filling":        "cluster/sim.TestHeadMissesSeals",
+	"moved-despite-read-errors":  "cluster/sim.TestShardsWaitForDrives",
+	"moved-shards-stay":          "cluster/sim.TestEachStep",
+	"moved-without-shards":       "cluster/sim.TestMoveWaitsForPuts",
+	"lost-while-a-place-is-away": "cluster/sim.TestTooManyPlacesAway",
+	"sealed-though-a-put-failed": "cluster/sim.TestSealWaitsForPuts",
+
+	"any-ver":                         "cluster/link.TestOtherVersionsCountForNothing",
+	"drop-in-doubt":                   "cluster/link.TestTranscripts",
+	"head-wins":                       "cluster/replica.TestLostRecordsComeBack",
+	"moved-data-stays":                "cluster/replica.TestDroppedWhileDown",
+	"forgotten-with-the-journal":      "cluster/replica.TestResendAfterAllRestartedIsKnown",
+	"exclusion-before-the-lease-ends": "cluster/consensus.TestLeaseEndsBeforeExclusion",
+	"planned-in-any-class":            "cluster/meta/control.TestDataStaysInItsClass",
+	"unreadable-header-is-lost":       "journal.TestReadErrorAtOpenLosesNothing",
+	"unreadable-block-is-freed":       "cluster/brick.TestUnreadableBlocksStayInPlace",
+	"dropped-before-it-is-moved":      "cluster/brick.TestMoveModel",
+	"scrub-ignores-writes":            "cluster.TestScrubUnderWrites",
+	"scrub-leaves-parity-out":         "cluster.TestScrubOfShards",
+	"filled-despite-read-errors":      "cluster.TestPassingReadErrors",
+	"copied-despite-read-errors":      "cluster.TestPassingReadErrors",
+	"merged-despite-an-error":         "cluster.TestMergeWaitsForAGoodCopy",
+	"copied-while-read":               "cluster.TestReadsWaitForACut",
+	"reads-while-behind-a-cut":        "cluster.TestReadBehindACut",
 }
 
-// ruleFlags gives the simulator's flag for the bugs that need a certain workload.
-var ruleFlags = map[string]string{
+// workloads gives the simulator's flags for the bugs that need a certain workload, by their names or their rules.
+var workloads = map[string]string{
+	"failed-map-flush-counts":         "-faults=map-error,kill,power-cut",
+	"replaced-disk-counts":            "-faults=dead-disk,kill",
+	"watch-ignores-what-is-in-flight": "-parity -faults=slow-edge,slow-disk",
+
 	"Parity":     "-parity",
 	"Scrub":      "-parity",
 	"WriteBack":  "-writeback",
@@ -148,7 +173,7 @@ func TestMutationsApply(t *testing.T) {
 	}
 }
 
-// TestMutations checks the simulator: fresh seeds must find each bug within -mutationtime. It tries the bugs that
+// TestMutations checks that the simulator finds each bug within -mutationtime, or that its test in foundBy fails. It tries the bugs that
 // -mutations names. In make soak it tries all in a random order, and skips those for which no time is left.
 func TestMutations(t *testing.T) {
 	if *mutationFlag == "" {
@@ -161,38 +186,50 @@ func TestMutations(t *testing.T) {
 			t.Fatalf("only %d of %q are names of mutations", len(chosen), names)
 		}
 	}
-	program := buildMutant(t)
-	if out, err := program.command("", "-test.run=TestFreshSeeds").CombinedOutput(); err != nil {
-		t.Fatalf("the simulator fails without a bug: %v\n%s", err, out)
-	}
+	programs := map[string]mutant{simulator: buildMutant(t, simulator)}
+	programs[simulator].wantPass(t, "TestFreshSeeds")
 	for _, i := range rand.Perm(len(chosen)) {
+		late := testenv.Soaking() && time.Now().After(until)
+		pkg, test, named := strings.Cut(cmp.Or(foundBy[chosen[i].name], simulator), ".")
+		if _, built := programs[pkg]; !built && !late {
+			programs[pkg] = buildMutant(t, pkg)
+		}
 		t.Run(chosen[i].name, func(t *testing.T) {
-			if testenv.Soaking() && time.Now().After(until) {
+			switch {
+			case late:
 				t.Skip("SOAKTIME leaves no time for this mutation")
+			case named:
+				programs[pkg].wantPass(t, test)
+				chosen[i].find(t, programs[pkg], test)
+			default:
+				chosen[i].find(t, programs[pkg], "TestFreshSeeds", chosen[i].searchFlags()...)
 			}
-			chosen[i].find(t, program)
 		})
 	}
 }
 
-// find fails the test unless the simulator reports a failed seed while the bug is enabled.
-func (m *mutation) find(t *testing.T, program mutant) {
-	began, test := time.Now(), cmp.Or(foundBy[m.name], "TestFreshSeeds")
-	cmd := program.command(m.name, "-test.run="+test, "-simtime="+mutationTime.String())
-	if flag, ok := ruleFlags[m.rule]; ok {
-		cmd.Args = append(cmd.Args, flag)
+// searchFlags returns the simulator's flags for a search. Its seeds are fixed, so that it does not miss the bug by chance.
+func (m *mutation) searchFlags() []string {
+	return append(strings.Fields(cmp.Or(workloads[m.name], workloads[m.rule])), "-first=9100000", "-simtime="+mutationTime.String())
+}
+
+// wantPass checks that a test passes without a bug.
+func (m mutant) wantPass(t *testing.T, test string) {
+	if out, err := m.command("", "-test.run=^"+test+"$").CombinedOutput(); err != nil {
+		t.Fatalf("%s fails without a bug: %v\n%s", test, err, out)
 	}
+}
+
+// find checks that a test fails while the bug is enabled. A test that hangs has not found it.
+func (m *mutation) find(t *testing.T, program mutant, test string, flags ...string) {
+	cmd := program.command(m.name, append(flags, "-test.run=^"+test+"$", "-test.timeout="+(2**mutationTime).String())...)
 	out, err := cmd.CombinedOutput()
-	switch seed := strings.Index(string(out), "seed"); {
-	case err == nil:
-		t.Errorf("%s was not found in %v:\n%s", m.rule, *mutationTime, out)
-	case seed < 0 || !strings.Contains(string(out), "--- FAIL: "+test):
-		t.Errorf("%s: %v\n%s", m.rule, err, out)
-	default:
-		used := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
-		t.Logf("%s, found after %v, %v of CPU, %s: %.300s", m.rule, time.Since(began).Round(time.Second), used.Round(time.Second),
-			runsOf.Find(out), out[seed:])
+	_, failure, found := strings.Cut(string(out), "--- FAIL: "+test)
+	if !found {
+		t.Fatalf("%s: %s has not found the bug (error: %v):\n%.2000s", m.rule, test, err, out)
 	}
+	used := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+	t.Logf("%s, found by %s in %v of CPU time %s%.400s", m.rule, test, used.Round(time.Second), runsOf.Find(out), failure)
 }
 
 // runsOf finds the number of runs in the output of TestFreshSeeds.

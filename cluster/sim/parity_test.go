@@ -125,6 +125,26 @@ func TestMoveWaitsForPuts(t *testing.T) {
 	logRun(t, x.run(x.form, x.begin, x.write, x.settle, func() { x.moveWithout(wire.Put) }, x.end, x.audit))
 }
 
+// TestSealWaitsForPuts checks that the copies of a stripe stay while the holders take its label, but refuse its shards.
+func TestSealWaitsForPuts(t *testing.T) {
+	x := newScenario(t)
+	logRun(t, x.run(x.form, x.begin, func() {
+		see, refused := x.net.see, 0
+		x.net.see = func(to *machine, m *wire.Message) {
+			if m.Kind == wire.Put {
+				m.Status = wire.Damaged
+				refused++
+			}
+			see(to, m)
+		}
+		x.write()
+		x.e.run(x.e.now + 6*x.times.Lease)
+		if x.net.see = see; refused == 0 || len(x.upkeep.seals) > 0 {
+			x.failf("there are %d seals after %d refused shards", len(x.upkeep.seals), refused)
+		}
+	}, x.end, x.audit, x.judge))
+}
+
 // moveWithout drains a holder that is not a member of the link, while all messages of one kind are damaged
 // for a time.
 func (x *scenario) moveWithout(kind wire.Kind) {
