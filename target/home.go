@@ -65,12 +65,16 @@ func (s *Server) hasOtherPath(from uint32, q question) bool {
 	})) > 0
 }
 
+// scanTime is how long a new guest is left alone. Linux looks for a session's logical units only after its first login, so a logout during
+// that scan leaves the path without a device.
+const scanTime = 15 * time.Second
+
 // checkHomeGuests asks the hosts that were redirected to this home, and should not stay, to log in again. A guest
 // stays as long as its origin could not serve the login. The result is the number of sessions that it has begun to end.
-func checkHomeGuests(ctx context.Context, s *Server) (asked int) {
+func checkHomeGuests(ctx context.Context, s *Server, now time.Time) (asked int) {
 	peers := slices.DeleteFunc(s.peerNumbers(), func(node uint32) bool { return !s.isUp(node) })
 	silent := map[uint32]bool{}
-	for _, e := range s.sessions.all(func(e *entry) bool { return e.guest != nil && e.guest.Home && e.begun.Load() }) {
+	for _, e := range s.sessions.all(func(e *entry) bool { return e.guest != nil && e.guest.Home && e.begun.Load() && now.Sub(e.info.Since) >= scanTime }) {
 		q := question{Kind: askWelcome, Nexus: e.nexus.Nexus, Home: true, Origin: e.guest.origin}
 		peers = slices.DeleteFunc(peers, func(node uint32) bool { return silent[node] })
 		limit, cancel := context.WithTimeout(ctx, s.cfg.Moving.timeout()/asksPerTimeout)

@@ -20,9 +20,9 @@ func (c *nodes) setHome(home uint16) {
 	}
 }
 
-// check makes a node check its guests, and reports whether it has asked a host to log in again.
+// check makes a node check its guests after their scans, and reports whether it has asked a host to log in again.
 func (c *nodes) check(n uint32) bool {
-	return checkHomeGuests(context.Background(), c.at[n].server) > 0
+	return checkHomeGuests(context.Background(), c.at[n].server, time.Now().Add(scanTime)) > 0
 }
 
 // comeBack logs a guest out when it is asked to, and waits until its origin knows that.
@@ -61,8 +61,12 @@ func TestHomeLeavesAllPaths(t *testing.T) {
 	c := newNodes(t, 3, forever)
 	c.setHome(2)
 	c.sent(1, 2)
+	began := time.Now()
 	first := c.served(2, 1)
 	second := c.served(3, 3)
+	if checkHomeGuests(t.Context(), c.at[2].server, began.Add(10*time.Second)) > 0 {
+		t.Fatal("the first path is interrupted while the host may be scanning it")
+	}
 	if !c.check(2) {
 		t.Fatal("the first path stays at the home")
 	}

@@ -50,7 +50,7 @@ func (s *Server) reconcile(ctx context.Context, now time.Time) {
 	if err := rs.flush(); err != nil {
 		s.log.Debug("cannot remove finished moves from the saved list of moved sessions", "err", err)
 	}
-	checkHomeGuests(ctx, s)
+	checkHomeGuests(ctx, s, now)
 }
 
 // askAbout sends one question about a redirected session. If the host has logged in here again, it recalls
