@@ -223,7 +223,7 @@ func (n *Node) trimInTurn(list []*disks.Disk) {
 				n.opt.Log.Info("a disk could not be searched for space that a shrink has left; the next start tries again", "disk", d.Name, "error", err)
 			}
 			if rest := list[i+1:]; len(rest) > 0 {
-				n.env.Clock.AfterFunc(0, func() { n.trimInTurn(rest) })
+				n.later(func() { n.trimInTurn(rest) })
 			}
 		})
 		return

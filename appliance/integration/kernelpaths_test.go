@@ -90,7 +90,8 @@ func TestRollbackDuringOutage(t *testing.T) {
 	if o := d.petal("snapshot", "rollback", "demo@empty", "--yes"); !strings.Contains(o.stderr, "in use by 1 session") {
 		t.Errorf("the rollback is not refused: %+v", o)
 	}
-	g.must(t, `wait $outage && wait $writing && umount /run/fs && e2fsck -fn /dev/demo && mount /dev/demo /run/fs && ls -d /run/fs/before{1..50} /run/fs/*/during`)
+	g.must(t, `wait $outage && wait $writing && umount /run/fs && e2fsck -fn /dev/demo &&
+		mount /dev/demo /run/fs && ls -d /run/fs/before{1..50} /run/fs/*/during`)
 }
 
 // killSessions ends the sessions at one node.
