@@ -142,7 +142,7 @@ var foundBy = map[string]string{
 	"dropped-before-it-is-moved":      "cluster/brick.TestMoveModel",
 	"no-checksum-on-read":             "cluster/brick.TestFlippedBit",
 	"failed-destage-sync-counts":      "cluster/brick.TestFailedWriteIsPermanent",
-	"failed-destage-write-counts":     "cluster/brick.TestFailedWriteIsPermanent",
+	"failed-destage-write-counts":     "cluster/brick.TestOneWorkerFails",
 	"seal-number-reused":              "cluster.TestSealedSnapshots",
 	"scrub-ignores-writes":            "cluster.TestScrubUnderWrites",
 	"scrub-leaves-parity-out":         "cluster.TestScrubOfShards",
@@ -212,7 +212,7 @@ func TestMutations(t *testing.T) {
 	}
 }
 
-// searchFlags returns the simulator's flags for a search. Its seeds are fixed, so that it does not miss the bug by chance.
+// searchFlags returns the simulator's flags for a search. Its seeds are fixed, so that a miss can be repeated, also with more time.
 func (m *mutation) searchFlags() []string {
 	return append(strings.Fields(cmp.Or(workloads[m.name], workloads[m.rule])), "-first=9100000", "-simtime="+mutationTime.String())
 }
