@@ -3,7 +3,6 @@ package target
 import (
 	"context"
 	"maps"
-	"math"
 	"sync"
 	"time"
 )
@@ -13,15 +12,28 @@ import (
 type absentHosts struct {
 	mu    sync.Mutex
 	hosts map[absentHost]time.Time // when the session ended
+	swept time.Time                // when expire last went through the set
 }
 
-type absentHost struct{ target, initiator string }
+type absentHost struct {
+	target, initiator string
+	isid              [6]byte
+}
+
+// byName identifies the host of a session by its name alone, because it may return with another ISID.
+func (e *entry) byName() absentHost { return absentHost{target: e.target, initiator: e.initiator} }
+
+// byISID is like byName, but tells programs apart that share a name, as QEMU and qemu-img do.
+func (e *entry) byISID() absentHost { return absentHost{e.target, e.initiator, e.info.ISID} }
+
+// ReconnectWithin is how long a host is expected back. It covers an outage of some seconds, and the pause between a host's logins.
+const ReconnectWithin = 15 * time.Second
 
 // maxAbsentHosts limits the size of absentHosts. Beyond the limit, an arbitrary host is forgotten.
 const maxAbsentHosts = 4 * MaxSessions
 
 // add records that a session has ended now.
-func (c *absentHosts) add(e *entry) {
+func (c *absentHosts) add(who absentHost) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.hosts == nil {
@@ -33,14 +45,13 @@ func (c *absentHosts) add(e *entry) {
 			break
 		}
 	}
-	c.hosts[absentHost{e.target, e.initiator}] = time.Now()
+	c.hosts[who] = time.Now()
 }
 
-// remove drops the host of a session.
-func (c *absentHosts) remove(e *entry) {
+func (c *absentHosts) remove(who absentHost) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.hosts, absentHost{e.target, e.initiator})
+	delete(c.hosts, who)
 }
 
 // forget drops the hosts of a deleted target. The administrator who deleted it was warned that these hosts
@@ -51,15 +62,23 @@ func (c *absentHosts) forget(target string) {
 	maps.DeleteFunc(c.hosts, func(h absentHost, _ time.Time) bool { return h.target == target })
 }
 
-// count returns, for each target, the number of hosts that have been absent for less than period.
-func (c *absentHosts) count(period time.Duration) map[string]int {
+// expire drops the hosts that have been absent for ReconnectWithin. It goes through the set at most ten times a second.
+func (c *absentHosts) expire(now time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if now.Sub(c.swept) >= time.Second/10 {
+		maps.DeleteFunc(c.hosts, func(_ absentHost, ended time.Time) bool { return now.Sub(ended) >= ReconnectWithin })
+		c.swept = now
+	}
+}
+
+// count returns the number of hosts for each target.
+func (c *absentHosts) count() map[string]int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	count := map[string]int{}
-	for h, ended := range c.hosts {
-		if time.Since(ended) < period {
-			count[h.target]++
-		}
+	for h := range c.hosts {
+		count[h.target]++
 	}
 	return count
 }
@@ -72,10 +91,11 @@ func (e *entry) drain(ctx context.Context) {
 
 // LostHosts returns, for each target, the number of hosts whose last session on this server ended without a
 // logout. Targets without such hosts are omitted. The numbers are not kept across restarts.
-func (s *Server) LostHosts() map[string]int { return s.lostHosts.count(math.MaxInt64) }
+func (s *Server) LostHosts() map[string]int { return s.lostHosts.count() }
 
-// ExpectedHosts is like LostHosts, but counts only sessions that ended less than period ago. It includes the hosts that have logged out
+// ExpectedHosts is like LostHosts, but counts only sessions that ended within ReconnectWithin. It includes the hosts that have logged out
 // at the server's request, and those that it has since redirected to another node. It is safe for concurrent use.
-func (s *Server) ExpectedHosts(period time.Duration) map[string]int {
-	return s.expectedHosts.count(period)
+func (s *Server) ExpectedHosts() map[string]int {
+	s.expectedHosts.expire(time.Now())
+	return s.expectedHosts.count()
 }

@@ -245,13 +245,14 @@ func (x *connection) run(e *entry, r *login.Result, last login.Output, attached 
 	x.conn.SetDeadline(time.Time{})
 	log := s.log.With("initiator", r.Initiator, "target", r.Target, "tsih", r.TSIH, "peer", e.info.Remote)
 	log.Info("session started", "portal", e.info.Portal, "headerDigest", r.Params.HeaderDigest, "dataDigest", r.Params.DataDigest)
-	s.lostHosts.remove(e)
-	s.expectedHosts.remove(e)
+	s.lostHosts.remove(e.byName())
+	s.expectedHosts.remove(e.byISID())
 	err := e.session.Serve()
 	if !r.Discovery && (err != nil || e.drained.Load()) {
-		s.expectedHosts.add(e)
+		s.expectedHosts.expire(time.Now())
+		s.expectedHosts.add(e.byISID())
 	} else {
-		s.expectedHosts.remove(e)
+		s.expectedHosts.remove(e.byISID())
 	}
 	if e.session.InDoubt() {
 		s.markInDoubt()
@@ -261,12 +262,12 @@ func (x *connection) run(e *entry, r *login.Result, last login.Output, attached 
 	}
 	if err != nil {
 		if !r.Discovery && !errors.Is(err, errRecalled) {
-			s.lostHosts.add(e)
+			s.lostHosts.add(e.byName())
 		}
 		log.Info("session ended", "why", err)
 		return
 	}
-	s.lostHosts.remove(e)
+	s.lostHosts.remove(e.byName())
 	log.Info("session ended", "why", "logout")
 }
 

@@ -74,7 +74,9 @@ const scanTime = 15 * time.Second
 func checkHomeGuests(ctx context.Context, s *Server, now time.Time) (asked int) {
 	peers := slices.DeleteFunc(s.peerNumbers(), func(node uint32) bool { return !s.isUp(node) })
 	silent := map[uint32]bool{}
-	for _, e := range s.sessions.all(func(e *entry) bool { return e.guest != nil && e.guest.Home && e.begun.Load() && now.Sub(e.info.Since) >= scanTime }) {
+	for _, e := range s.sessions.all(func(e *entry) bool {
+		return e.guest != nil && e.guest.Home && e.begun.Load() && now.Sub(e.info.Since) >= scanTime
+	}) {
 		q := question{Kind: askWelcome, Nexus: e.nexus.Nexus, Home: true, Origin: e.guest.origin}
 		peers = slices.DeleteFunc(peers, func(node uint32) bool { return silent[node] })
 		limit, cancel := context.WithTimeout(ctx, s.cfg.Moving.timeout()/asksPerTimeout)

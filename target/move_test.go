@@ -237,8 +237,8 @@ func TestStepBack(t *testing.T) {
 		host.obey()
 		c.at[1].wantSessions(0)
 		c.sent(1, near)
-		if s := c.at[1].server; s.ExpectedHosts(time.Hour)[testTarget] != 1 || len(s.LostHosts()) > 0 {
-			t.Errorf("while the host moves, %v are expected and %v lost", s.ExpectedHosts(time.Hour), s.LostHosts())
+		if s := c.at[1].server; s.ExpectedHosts()[testTarget] != 1 || len(s.LostHosts()) > 0 {
+			t.Errorf("while the host moves, %v are expected and %v lost", s.ExpectedHosts(), s.LostHosts())
 		}
 		host = c.served(near, 1)
 

@@ -16,6 +16,7 @@ import (
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/layout"
 	"petal/cluster/phrase"
+	"petal/target"
 )
 
 // sessions lists and ends the sessions of initiators. It also offers the reports that the monitor gathers from all nodes.
@@ -70,7 +71,7 @@ const (
 // absentHosts describes the hosts that have no session, but may return and resend their pending writes.
 type absentHosts struct {
 	lost     bool // one has not logged out
-	expected bool // one has lost its session, or was asked to reconnect, within export.ReconnectWithin
+	expected bool // one has lost its session, or was asked to reconnect, within target.ReconnectWithin
 }
 
 // checkUnused returns an error if initiators are logged in to certain targets, at any node. The last argument
@@ -104,7 +105,7 @@ func (a *core) checkDiskUnused(ctx context.Context, d *disks.Disk, harm string) 
 
 // checkAbandoned is checkDiskUnused before a rollback. It waits for a host that has just lost its connection, and fails if that host returns.
 func (a *core) checkAbandoned(ctx context.Context, d *disks.Disk) error {
-	for end := time.Now().Add(export.ReconnectWithin + time.Second); ; {
+	for end := time.Now().Add(target.ReconnectWithin + time.Second); ; {
 		overdue := time.Now().After(end)
 		absent, err := a.checkDiskUnused(ctx, d, harmOfRollback)
 		switch {
@@ -114,7 +115,7 @@ func (a *core) checkAbandoned(ctx context.Context, d *disks.Disk) error {
 			return errReconnecting(d)
 		}
 		select {
-		case <-time.After(export.ReconnectWithin / 60):
+		case <-time.After(target.ReconnectWithin / 60):
 		case <-ctx.Done():
 			return apierr.From(ctx.Err())
 		}

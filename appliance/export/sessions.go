@@ -25,9 +25,6 @@ const (
 	Expected Absence = "!!" // see target.Server.ExpectedHosts
 )
 
-// ReconnectWithin is how long a lost host is expected back. It covers an outage of some seconds, and the pause between a host's logins.
-const ReconnectWithin = 15 * time.Second
-
 // Key returns the key of a target's entry. Nodes exchange no key that is longer than a target's name, so the longest names may share one.
 func (a Absence) Key(target string) string {
 	return string(a) + target[:min(len(target), change.MaxTargetName-len(a))]
@@ -44,13 +41,13 @@ func (a Absence) addTo(count, hosts map[string]int) {
 
 // SessionCounts counts this node's sessions by target. Discovery sessions have the empty name.
 func (e *Exporter) SessionCounts() map[string]int {
-	count, expected := map[string]int{}, e.server.ExpectedHosts(ReconnectWithin)
+	count, expected := map[string]int{}, e.server.ExpectedHosts()
 	for _, s := range e.server.Sessions() {
 		count[s.Target]++
 	}
-	maps.Copy(expected, e.server.ExpectedHosts(ReconnectWithin)) // a host that has come or gone meanwhile is in one of the lists
-	Lost.addTo(count, e.server.LostHosts())
+	maps.Copy(expected, e.server.ExpectedHosts()) // a host that has come or gone meanwhile is in one of the lists
 	Expected.addTo(count, expected)
+	Lost.addTo(count, e.server.LostHosts())
 	return count
 }
 

@@ -4,7 +4,6 @@ import (
 	"maps"
 	"strings"
 	"testing"
-	"time"
 
 	"petal/cluster"
 	"petal/cluster/meta/change"
@@ -28,8 +27,5 @@ func TestLostHostIsCounted(t *testing.T) {
 	want := map[string]int{("!" + name)[:len(name)]: 1, ("!!" + name)[:len(name)]: 1}
 	if got := e.SessionCounts(); !maps.Equal(got, want) {
 		t.Errorf("the counts are %v, want %v", got, want)
-	}
-	if got := e.server.ExpectedHosts(time.Nanosecond); len(got) > 0 {
-		t.Errorf("an older loss counts as recent: %v", got)
 	}
 }

@@ -86,6 +86,7 @@ func TestRollbackDuringOutage(t *testing.T) {
 	g.must(t, `mount /dev/demo /run/fs && mkdir /run/fs/before{1..50} && sync && ip route add 127.0.0.2/32 via 10.77.1.200 || return
 		{ mkdir /run/fs/before50/during && sync; } & writing=$!`)
 	d.killSessions(2)
+	eventually(t, healLimit, "the session has ended", func() bool { return d.nodeOf(g.name, 2) == 0 })
 	g.must(t, `{ sleep 5; ip route del 127.0.0.2/32; } & outage=$!`)
 	if o := d.petal("snapshot", "rollback", "demo@empty", "--yes"); !strings.Contains(o.stderr, "in use by 1 session") {
 		t.Errorf("the rollback is not refused: %+v", o)
