@@ -425,7 +425,7 @@ func (x *connection) redirect(e *entry, out login.Output, portal string) {
 	l.SetTSIH(0)
 	l.SetStatus(iscsi.LoginMovedTemporarily)
 	out.Data = iscsi.AppendPair(nil, "TargetAddress", portal)
-	x.send(out)
 	x.server.lostHosts.remove(e.byName())
+	x.send(out)
 	x.server.log.Info("login sent to another node", "initiator", e.initiator, "target", e.target, "peer", x.conn.RemoteAddr().String(), "to", portal)
 }
