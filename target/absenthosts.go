@@ -5,26 +5,23 @@ import (
 	"maps"
 	"sync"
 	"time"
+
+	"petal/target/login"
 )
 
 // absentHosts is a set of hosts that have no session with a target on this node, but may reconnect at any time and retry their queued
 // writes, even if the target's LUNs have changed. The zero value is an empty set.
 type absentHosts struct {
 	mu    sync.Mutex
-	hosts map[absentHost]time.Time // when the session ended
-	swept time.Time                // when expire last went through the set
-}
-
-type absentHost struct {
-	target, initiator string
-	isid              [6]byte
+	hosts map[login.Nexus]time.Time // when the session ended
+	swept time.Time                 // when expire last went through the set
 }
 
 // byName identifies the host of a session by its name alone, because it may return with another ISID.
-func (e *entry) byName() absentHost { return absentHost{target: e.target, initiator: e.initiator} }
+func (e *entry) byName() login.Nexus { return login.Nexus{Initiator: e.initiator, Target: e.target} }
 
 // byISID is like byName, but tells programs apart that share a name, as QEMU and qemu-img do.
-func (e *entry) byISID() absentHost { return absentHost{e.target, e.initiator, e.info.ISID} }
+func (e *entry) byISID() login.Nexus { return e.nexus.Nexus }
 
 // ReconnectWithin is how long a host is expected back. It covers an outage of some seconds, and the pause between a host's logins.
 const ReconnectWithin = 15 * time.Second
@@ -33,11 +30,11 @@ const ReconnectWithin = 15 * time.Second
 const maxAbsentHosts = 4 * MaxSessions
 
 // add records that a session has ended now.
-func (c *absentHosts) add(who absentHost) {
+func (c *absentHosts) add(who login.Nexus) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.hosts == nil {
-		c.hosts = map[absentHost]time.Time{}
+		c.hosts = map[login.Nexus]time.Time{}
 	}
 	if len(c.hosts) >= maxAbsentHosts {
 		for h := range c.hosts {
@@ -48,7 +45,14 @@ func (c *absentHosts) add(who absentHost) {
 	c.hosts[who] = time.Now()
 }
 
-func (c *absentHosts) remove(who absentHost) {
+func (c *absentHosts) has(who login.Nexus) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, ok := c.hosts[who]
+	return ok
+}
+
+func (c *absentHosts) remove(who login.Nexus) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.hosts, who)
@@ -59,7 +63,7 @@ func (c *absentHosts) remove(who absentHost) {
 func (c *absentHosts) forget(target string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	maps.DeleteFunc(c.hosts, func(h absentHost, _ time.Time) bool { return h.target == target })
+	maps.DeleteFunc(c.hosts, func(h login.Nexus, _ time.Time) bool { return h.Target == target })
 }
 
 // expire drops the hosts that have been absent for ReconnectWithin. It goes through the set at most ten times a second.
@@ -67,7 +71,7 @@ func (c *absentHosts) expire(now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if now.Sub(c.swept) >= time.Second/10 {
-		maps.DeleteFunc(c.hosts, func(_ absentHost, ended time.Time) bool { return now.Sub(ended) >= ReconnectWithin })
+		maps.DeleteFunc(c.hosts, func(_ login.Nexus, ended time.Time) bool { return now.Sub(ended) >= ReconnectWithin })
 		c.swept = now
 	}
 }
@@ -78,7 +82,7 @@ func (c *absentHosts) count() map[string]int {
 	defer c.mu.Unlock()
 	count := map[string]int{}
 	for h := range c.hosts {
-		count[h.target]++
+		count[h.Target]++
 	}
 	return count
 }
@@ -94,8 +98,13 @@ func (e *entry) drain(ctx context.Context) {
 func (s *Server) LostHosts() map[string]int { return s.lostHosts.count() }
 
 // ExpectedHosts is like LostHosts, but counts only sessions that ended within ReconnectWithin. It includes the hosts that have logged out
-// at the server's request, and those that it has since redirected to another node. It is safe for concurrent use.
+// at the server's request, those that it has redirected when they returned, and a host whose login is held. It is safe for concurrent use.
 func (s *Server) ExpectedHosts() map[string]int {
+	held := s.sessions.all(func(e *entry) bool { return e.target != "" && !e.begun.Load() })
 	s.expectedHosts.expire(time.Now())
-	return s.expectedHosts.count()
+	count := s.expectedHosts.count()
+	for _, e := range held {
+		count[e.target] = max(count[e.target], 1) // it may be in the set too
+	}
+	return count
 }

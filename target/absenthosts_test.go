@@ -1,6 +1,7 @@
 package target
 
 import (
+	"sync"
 	"testing"
 	"time"
 
@@ -37,4 +38,34 @@ func TestExpectedHosts(t *testing.T) {
 	want(1, "a requested logout")
 	b.server.expectedHosts.expire(time.Now().Add(ReconnectWithin))
 	want(0, "the wait")
+}
+
+// TestReturningHostIsExpected follows a host that returns after a long outage, and is redirected.
+func TestReturningHostIsExpected(t *testing.T) {
+	c := newNodes(t, 2, forever)
+	origin := c.at[1].server
+	c.served(1, 1).conn.Close()
+	c.at[1].wantSessions(0)
+	origin.expectedHosts.forget(testTarget)
+	origin.StepBack(true)
+
+	held := make(chan int, 1)
+	c.change(func() { c.storing = sync.OnceFunc(func() { held <- origin.ExpectedHosts()[testTarget] }) })
+	c.sent(1, 2)
+	c.at[1].wantSessions(0)
+	if during, after := <-held, origin.ExpectedHosts()[testTarget]; during != 1 || after != 1 {
+		t.Errorf("%d hosts are expected during the login, and %d after the redirection", during, after)
+	}
+}
+
+func TestWithdrawnTargetKeepsItsHosts(t *testing.T) {
+	c := newNodes(t, 1, forever)
+	c.served(1, 1)
+	s := c.at[1].server
+	if s.WithdrawTarget(testTarget); s.LostHosts()[testTarget] != 1 {
+		t.Errorf("after the withdrawal, the lost hosts are %v", s.LostHosts())
+	}
+	if s.RemoveTarget(testTarget); len(s.LostHosts()) > 0 {
+		t.Errorf("after the removal, the lost hosts are %v", s.LostHosts())
+	}
 }

@@ -425,7 +425,10 @@ func (x *connection) redirect(e *entry, out login.Output, portal string) {
 	l.SetTSIH(0)
 	l.SetStatus(iscsi.LoginMovedTemporarily)
 	out.Data = iscsi.AppendPair(nil, "TargetAddress", portal)
-	x.server.lostHosts.remove(e.byName())
+	if s := x.server; s.lostHosts.has(e.byName()) || s.expectedHosts.has(e.byISID()) { // no node has its session until it arrives
+		s.expectedHosts.add(e.byISID())
+		s.lostHosts.remove(e.byName())
+	}
 	x.send(out)
 	x.server.log.Info("login sent to another node", "initiator", e.initiator, "target", e.target, "peer", x.conn.RemoteAddr().String(), "to", portal)
 }

@@ -22,6 +22,7 @@ type nodes struct {
 	at      map[uint32]*bench
 	stored  map[uint32][]byte
 	silent  uint32        // the node that does not answer
+	storing func()        // if set, it is called when a node stores its redirections
 	noSpace bool          // redirections can't be stored
 	asked   chan struct{} // gets a value for each question, if it has room
 }
@@ -50,6 +51,9 @@ func (c *nodes) start(n uint32) {
 		Ask: func(ctx context.Context, to uint32, q []byte) ([]byte, error) { return c.ask(ctx, n, to, q) },
 		Store: func(redirections []byte) (err error) {
 			c.change(func() {
+				if c.storing != nil {
+					c.storing()
+				}
 				if c.stored[n] = redirections; c.noSpace {
 					err = errors.New("no space")
 				}

@@ -91,6 +91,15 @@ func (s *Server) ChangeTarget(name string, t Target, setLUNs func()) error {
 // RemoveTarget stops serving a target and ends its sessions. It returns when
 // none of their commands can have an effect any more.
 func (s *Server) RemoveTarget(name string) {
+	s.WithdrawTarget(name)
+	if n, err := iscsi.NormalizeName(name); err == nil {
+		s.lostHosts.forget(n)
+		s.expectedHosts.forget(n)
+	}
+}
+
+// WithdrawTarget is like RemoveTarget, for a target that still exists. LostHosts and ExpectedHosts continue to count its hosts.
+func (s *Server) WithdrawTarget(name string) {
 	n, err := iscsi.NormalizeName(name)
 	if err != nil {
 		return
@@ -101,8 +110,6 @@ func (s *Server) RemoveTarget(name string) {
 	for _, e := range s.endSessions(func(e *entry) bool { return e.target == n }, errTargetRemoved) {
 		<-e.gone
 	}
-	s.lostHosts.forget(n)
-	s.expectedHosts.forget(n)
 }
 
 // SetDiscovery sets the credentials that discovery sessions require.

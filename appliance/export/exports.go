@@ -349,7 +349,7 @@ func (e *Exporter) applyTarget(t *exports.Target) {
 	if err != nil {
 		// This happens if a secret cannot be decrypted. It is safer to refuse all logins than to accept all.
 		e.problem(fmt.Sprintf("target %q", t.Name), exportError{why: err.Error(), target: t.Name})
-		e.server.RemoveTarget(t.Name)
+		e.server.WithdrawTarget(t.Name)
 		e.applyLUNs(x, t)
 	}
 }

@@ -41,13 +41,14 @@ func (a Absence) addTo(count, hosts map[string]int) {
 
 // SessionCounts counts this node's sessions by target. Discovery sessions have the empty name.
 func (e *Exporter) SessionCounts() map[string]int {
-	count, expected := map[string]int{}, e.server.ExpectedHosts()
+	count, lost, expected := map[string]int{}, e.server.LostHosts(), e.server.ExpectedHosts()
 	for _, s := range e.server.Sessions() {
 		count[s.Target]++
 	}
 	maps.Copy(expected, e.server.ExpectedHosts()) // a host that has come or gone meanwhile is in one of the lists
+	maps.Copy(lost, e.server.LostHosts())
 	Expected.addTo(count, expected)
-	Lost.addTo(count, e.server.LostHosts())
+	Lost.addTo(count, lost)
 	return count
 }
 
