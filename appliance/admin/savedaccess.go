@@ -79,10 +79,25 @@ func (a targets) restoreTarget(ctx context.Context, s *meta.State, x api.SavedTa
 	}
 	for _, l := range missing {
 		if err == nil {
-			_, err = a.node.Targets.MapLUN(ctx, x.Name, l.Disk, &l.Number, l.Initiators...)
+			err = a.restoreLUN(ctx, x.Name, l)
 		}
 	}
 	return a.commit(ctx, err, "target restored", "target", x.Name, "luns", len(missing))
+}
+
+// restoreLUN maps a disk at its saved number, unless the hosts of another disk may still write there.
+func (a targets) restoreLUN(ctx context.Context, target string, l api.LUN) error {
+	s := a.node.State()
+	if d := s.Disk(l.Disk); d != nil && s.Mistaken(d.ID, exports.Export{Target: target, LUN: l.Number}) {
+		how := fmt.Sprintf("`petal target map %s %s --lun %d`", target, l.Disk, l.Number)
+		if len(l.Initiators) > 0 {
+			how += " with --allow for " + phrase.And(l.Initiators)
+		}
+		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("LUN %d of %s belonged to another disk that hosts may still be using", l.Number, target),
+			Advice: "log those hosts out, run " + how + ", and repeat the restore"}
+	}
+	_, err := a.node.Targets.MapLUN(ctx, target, l.Disk, &l.Number, l.Initiators...)
+	return err
 }
 
 // checkWithin returns an error if a target admits a login that the saved rules refuse.

@@ -74,6 +74,8 @@ type absentHosts struct {
 	expected bool // one has lost its session, or was asked to reconnect, within target.ReconnectWithin
 }
 
+func (h absentHosts) mayReturn() bool { return h.lost || h.expected }
+
 // checkUnused returns an error if initiators are logged in to certain targets, at any node. The last argument
 // is a function that selects those targets. checkUnused calls it after the nodes have answered, with the
 // cluster state of that moment. For the text of the error, the argument "thing" names the disk or target, and

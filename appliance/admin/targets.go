@@ -106,14 +106,14 @@ func (a targets) DeleteTarget(ctx context.Context, name string, force bool) erro
 
 // checkTargetUnused returns the named target. Unless force is true, it fails if an initiator is logged in to
 // the target. The result inUse reports that hosts may still try to use the target, either because force has
-// skipped the check or because a host has lost its session without logging out.
+// skipped the check or because a host without a session may return.
 func (a targets) checkTargetUnused(ctx context.Context, name string, force bool) (t api.Target, inUse bool, err error) {
 	t, err = a.Target(ctx, name)
 	if err != nil || force {
 		return t, force, err
 	}
 	absent, err := a.checkUnused(ctx, fmt.Sprintf("target %q", name), harmOfRemoval, func(*meta.State) []string { return []string{name} })
-	return t, absent.lost, err
+	return t, absent.mayReturn(), err
 }
 
 func (a targets) MapDisk(ctx context.Context, name string, m api.Mapping) (api.Target, error) {

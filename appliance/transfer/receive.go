@@ -136,7 +136,8 @@ func isPartOf(d *disks.Disk, disk string) bool {
 func (r *Receiver) DropParts(ctx context.Context, disk, but string) error {
 	for _, d := range r.Node.State().Disks() {
 		if d.Name != but && isPartOf(d, disk) {
-			if err := r.Publish(ctx, r.Node.DeleteDisk(meta.BindNames(ctx, d), d.Name, false, true)); err != nil {
+			const inUse = true // somebody may have mapped it
+			if err := r.Publish(ctx, r.Node.DeleteDisk(meta.BindNames(ctx, d), d.Name, inUse, true)); err != nil {
 				return err
 			}
 		}
