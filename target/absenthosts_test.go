@@ -58,6 +58,14 @@ func TestReturningHostIsExpected(t *testing.T) {
 	}
 }
 
+// TestMovedHostIsExpected checks a host that the node does not recognize, as after a change of its ISID.
+func TestMovedHostIsExpected(t *testing.T) {
+	c, _ := sentAway(t, 2, forever)
+	if got := c.at[1].server.expectedHosts.count(); got[testTarget] != 1 {
+		t.Errorf("the expected hosts are %v", got)
+	}
+}
+
 func TestWithdrawnTargetKeepsItsHosts(t *testing.T) {
 	c := newNodes(t, 1, forever)
 	c.served(1, 1)

@@ -425,7 +425,8 @@ func (x *connection) redirect(e *entry, out login.Output, portal string) {
 	l.SetTSIH(0)
 	l.SetStatus(iscsi.LoginMovedTemporarily)
 	out.Data = iscsi.AppendPair(nil, "TargetAddress", portal)
-	if s := x.server; s.lostHosts.has(e.byName()) || s.expectedHosts.has(e.byISID()) { // no node has its session until it arrives
+	// No node has a session of the host until it arrives. Only a new host that is sent to its home can go uncounted: it has no queued writes.
+	if s := x.server; s.moves.currentMode() != accepting || s.lostHosts.has(e.byName()) || s.expectedHosts.has(e.byISID()) {
 		s.expectedHosts.add(e.byISID())
 		s.lostHosts.remove(e.byName())
 	}

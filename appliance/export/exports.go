@@ -91,7 +91,6 @@ type exportedTarget struct {
 	device *lun.Device
 	luns   map[uint16]meta.ID
 	target *exports.Target
-	served bool // the iSCSI server has the target
 }
 
 // Config holds what an Exporter needs.
@@ -345,7 +344,6 @@ func (e *Exporter) applyTarget(t *exports.Target) {
 	if err == nil {
 		err = e.server.ChangeTarget(t.Name, rights, func() { e.applyLUNs(x, t) })
 	}
-	x.served = err == nil
 	if err != nil {
 		// This happens if a secret cannot be decrypted. It is safer to refuse all logins than to accept all.
 		e.problem(fmt.Sprintf("target %q", t.Name), exportError{why: err.Error(), target: t.Name})
@@ -381,9 +379,7 @@ func (e *Exporter) removeTarget(name string) {
 	if x == nil {
 		return
 	}
-	if x.served {
-		e.server.RemoveTarget(name)
-	}
+	e.server.RemoveTarget(name)
 	for n := range x.luns {
 		x.device.RemoveUnit(n)
 	}
