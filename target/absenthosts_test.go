@@ -40,14 +40,14 @@ func TestExpectedHosts(t *testing.T) {
 	want(0, "the wait")
 }
 
-// TestReturningHostIsExpected follows a host that returns after a long outage, and is redirected.
+// TestReturningHostIsExpected follows a host that returns after a long outage, and is sent to its home.
 func TestReturningHostIsExpected(t *testing.T) {
 	c := newNodes(t, 2, forever)
 	origin := c.at[1].server
 	c.served(1, 1).conn.Close()
 	c.at[1].wantSessions(0)
 	origin.expectedHosts.forget(testTarget)
-	origin.StepBack(true)
+	c.setHome(2)
 
 	held := make(chan int, 1)
 	c.change(func() { c.storing = sync.OnceFunc(func() { held <- origin.ExpectedHosts()[testTarget] }) })
