@@ -377,17 +377,17 @@ func TestStrangers(t *testing.T) {
 	must(t, runLimit, "sh", "-c", `rm -r "$1" && mv "$1.own" "$1"`, "sh", tls(d, 3))
 	d.play("start", 3)
 	d.awaitHealthy()
-	// Start a copy of n3 on another machine. The newer process becomes the node, and the older one reports
-	// that it has been replaced.
-	twin := filepath.Join(t.TempDir(), "n3")
-	must(t, runLimit, "cp", "-a", "--sparse=always", filepath.Join(d.dir, "n3"), twin)
+	// Start a copy of n4 on another machine. The newer process becomes the node, and the older one reports
+	// that it has been replaced. With another node the result would depend on the leader, because only the last node dials all others.
+	twin := filepath.Join(t.TempDir(), "n4")
+	must(t, runLimit, "cp", "-a", "--sparse=always", filepath.Join(d.dir, "n4"), twin)
 	file := filepath.Join(twin, "petal.toml")
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	text = []byte(strings.NewReplacer(filepath.Join(d.dir, "n3"), twin, "127.0.0.3:", "127.0.0.7:", "127.0.1.3:",
-		"127.0.1.7:", "127.0.2.3:", "127.0.2.7:").Replace(string(text)))
+	text = []byte(strings.NewReplacer(filepath.Join(d.dir, "n4"), twin, "127.0.0.4:", "127.0.0.7:", "127.0.1.4:",
+		"127.0.1.7:", "127.0.2.4:", "127.0.2.7:").Replace(string(text)))
 	if err := os.WriteFile(file, text, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -398,7 +398,7 @@ func TestStrangers(t *testing.T) {
 	}
 	t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
 	eventually(t, healLimit, "the older one says why it serves nothing", func() bool {
-		o := d.at(3, "status")
+		o := d.at(4, "status")
 		return o.status == 1 && strings.Contains(o.stdout, "[node-duplicate]") && strings.Contains(o.stdout, "state    suspended")
 	})
 	eventually(t, healLimit, "the newer one serves", func() bool {

@@ -24,7 +24,9 @@ type peer struct {
 
 	distance atomic.Int64 // see Contact
 
-	// Start and end of the latest series of duplicateProcess refusals. Guarded by all.mu.
+	// taken is set when the peer keeps reporting a connection to another process of this node, and cleared when it is known to have none.
+	taken atomic.Bool
+	// Start and end of the latest series of duplicateProcess refusals, sent or received. Guarded by all.mu.
 	duplicateSince, duplicateLast time.Duration
 }
 
@@ -195,6 +197,7 @@ func (b *bundle) install(s session, c *conn) {
 		return
 	}
 	b.timer.Stop()
+	b.peer.taken.Store(false)
 	b.state, b.reason, b.since, b.release, b.announced = up, nil, b.opt().Clock.Now(), c.release, c.announced
 	conns := slices.Clone(b.conns)
 	b.alive = 2 * len(conns)

@@ -56,11 +56,30 @@ func (b *bundle) inquire(addr string) {
 	if !refused {
 		return
 	}
+	taken := why == duplicateProcess && b.peer.all.duplicatePersists(b.peer.id) // a connection to a dead process lasts for a while too
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.state == idle {
 		b.reason = why
+		if taken || why == wrongDirection {
+			b.peer.taken.Store(taken)
+		}
 	}
+}
+
+// yields reports whether this process must leave raft to another one that runs as the same node, as in a cloned virtual machine. Each
+// of the two can be connected to different peers, so together they could complete two majorities. The process with the latest
+// incarnation prevails. The other one stays silent even if the peer that has told it fails.
+func (p *Peers) yields() bool {
+	if p.incarnation.Load() != 0 {
+		return p.obsolete.Load()
+	}
+	for _, peer := range *p.table.Load() {
+		if peer.taken.Load() {
+			return true
+		}
+	}
+	return false
 }
 
 // refusedPeer is the error for a node whose connection was refused.
@@ -91,10 +110,10 @@ func (p *Peers) reportRefused(from net.Conn, err error) {
 			"stop it, or let it join again with an empty directory", t.node, host))
 	case t.why == oldIncarnation:
 		p.opt.Refused(fmt.Sprintf("a process that runs as node %d at %s was refused: a newer process runs as the same node; "+
-			"stop one of the two, and delete its node directory", t.node, host))
+			"stop one of the two, and delete its node directory when all disks are healthy", t.node, host))
 	case t.why == duplicateProcess && p.duplicatePersists(t.node):
 		p.opt.Refused(fmt.Sprintf("a second process at %s claims to be node %d, and was refused: "+
-			"stop one of the two processes, and delete its node directory", host, t.node))
+			"stop one of the two processes, and delete its node directory when all disks are healthy", host, t.node))
 	case t.why == otherVersion:
 		p.opt.Refused(fmt.Sprintf("node %d at %s was refused: it has no protocol version in common with this node; "+
 			"upgrade one release at a time", t.node, host))
@@ -135,8 +154,11 @@ func Alive(ctx context.Context, own *pki.Identity, node pki.Name, addr string) b
 // only to nodes that were definitely removed. Petal 0.1 also sends it while shutting down.
 const releaseCertainRefusal = 3
 
-// handleRefusal calls Options.Expelled if a peer states definitely that this node is not a member.
+// handleRefusal acts on the refusals that are final: a later process has replaced this one, or this node is not a member (Options.Expelled).
 func (p *Peers) handleRefusal(by placement.NodeID, class wire.Class, g *greeting) {
+	if g.Refusal == oldIncarnation {
+		p.obsolete.Store(true)
+	}
 	number, _, _ := strings.Cut(g.Release, " ")
 	release, err := strconv.Atoi(number)
 	if g.Refusal == unknownNode && class == wire.ClassRaft && err == nil && release >= releaseCertainRefusal && p.opt.Expelled != nil {

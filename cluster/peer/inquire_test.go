@@ -2,11 +2,13 @@ package peer
 
 import (
 	"net"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"petal/cluster/wire"
 	"petal/placement"
 )
 
@@ -97,6 +99,43 @@ func twinOfTheLowest(f *fleet) {
 	if n := r1.more() + r2.more(); n > 0 || !two.Status()[0].Data {
 		t.Errorf("the first one is disturbed: %v %v", r1.events, r2.events)
 	}
+}
+
+// TestOneTwinVotes starts a second process of node 2. It takes over the connections to node 1, while node 3 keeps those to the first process.
+func TestOneTwinVotes(t *testing.T) {
+	t.Run("the twin is starting", func(t *testing.T) { bubble(t, false, func(f *fleet) { oneTwinVotes(f, 0) }) })
+	t.Run("the twin has started", func(t *testing.T) { bubble(t, false, func(f *fleet) { oneTwinVotes(f, 21) }) })
+}
+
+func oneTwinVotes(f *fleet, incarnation uint64) {
+	t := f.t
+	start := func(id placement.NodeID) *Peers { return f.start(f.telling(id, 10*uint64(id), newRecorder(t), nil)) }
+	votes := func(p *Peers, to placement.NodeID) bool { return p.Send(to, &wire.Message{Kind: wire.Raft}) }
+	one, first, three := start(1), start(2), start(3)
+	members := slices.Clone(f.members)
+	for _, p := range []*Peers{one, first, three} {
+		p.SetPeers(members)
+	}
+	eventually(t, func() bool { return first.Connected(1, wire.ClassRequest) && votes(first, 3) })
+
+	opt := f.options(2, incarnation, newRecorder(t))
+	opt.Listeners, opt.Advertise = []net.Listener{f.pipes.listen("10.0.0.2:2")}, "10.0.0.2:2"
+	twin := f.start(opt)
+	twin.sessions.Add(1e6) // as if it had started a second later
+	twin.SetPeers(members)
+	started := incarnation != 0
+	eventually(t, func() bool {
+		return twin.Status()[0].Raft && twin.Status()[1].Superseded && first.Status()[0].Superseded == started
+	})
+	if !votes(twin, 1) {
+		t.Fatal("the twin yields after the first refusal, which a restarted node can get too")
+	}
+	eventually(t, (*twin.table.Load())[3].taken.Load)
+	if old, next := votes(first, 3), votes(twin, 1); old == started || next != started {
+		t.Fatalf("the first process takes part in raft: %t; its twin: %t", old, next)
+	}
+	first.Close()
+	eventually(t, func() bool { return votes(twin, 3) })
 }
 
 // TestMoved checks that a node whose address has changed announces it to the nodes that should dial it.

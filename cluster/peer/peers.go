@@ -25,6 +25,7 @@ type Peers struct {
 	// table is replaced, never modified: Send reads it without a lock.
 	table           atomic.Pointer[map[placement.NodeID]*peer]
 	incarnation     atomic.Uint64
+	obsolete        atomic.Bool   // a peer has seen a later incarnation of this node
 	started         chan struct{} // closed once there is an incarnation
 	sessions        atomic.Uint64
 	unauthenticated unauthenticatedConns
@@ -217,7 +218,7 @@ func (p *Peers) addrs(id placement.NodeID) []string {
 func (p *Peers) Send(to placement.NodeID, m *wire.Message) bool {
 	peer := (*p.table.Load())[to]
 	class := m.Kind.Class()
-	if peer == nil || class >= wire.Classes {
+	if peer == nil || class >= wire.Classes || m.Kind == wire.Raft && p.yields() {
 		return false
 	}
 	if err := m.Check(); err != nil {
