@@ -425,7 +425,7 @@ func (x *connection) redirect(e *entry, out login.Output, portal string) {
 	l.SetTSIH(0)
 	l.SetStatus(iscsi.LoginMovedTemporarily)
 	out.Data = iscsi.AppendPair(nil, "TargetAddress", portal)
-	// No node has a session of the host until it arrives. Only a new host that is sent to its home can go uncounted: it has no queued writes.
+	// No node has a session of the host until it arrives. An unknown host that is sent to its home is assumed to have no queued writes.
 	if s := x.server; s.moves.currentMode() != accepting || s.lostHosts.has(e.byName()) || s.expectedHosts.has(e.byISID()) {
 		s.expectedHosts.add(e.byISID())
 		s.lostHosts.remove(e.byName())
