@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"errors"
+	"fmt"
 	"slices"
 
 	"petal/cluster/meta"
@@ -9,6 +11,25 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/peer"
 )
+
+// ErrTwin means that a node does not start, because another process runs as the same node.
+var ErrTwin = errors.New("one of the two machines is a copy of the other")
+
+// refuseTwin returns ErrTwin if this node still runs at the address that s records for it, as when its machine has been copied. Two
+// processes of one node could each complete a majority. The check needs no third node, and costs nothing unless the address has changed.
+func refuseTwin(b *base, s *meta.State) error {
+	t, ok := b.net.(*tcp)
+	self := s.Node(b.self)
+	if !ok || self == nil {
+		return nil
+	}
+	for _, addr := range self.Addresses {
+		if !slices.Contains(b.opt.addresses(), addr) && peer.IsTwin(b.ctx, t.Peers, addr) {
+			return fmt.Errorf("node %s is already running at %s: %w", self.Name, addr, ErrTwin)
+		}
+	}
+	return nil
+}
 
 // claimAddresses adjusts the Start command of a node whose address has changed. The cluster state may still assign
 // the new address to another node. Usually that node has changed its address too, so the command asks to take the

@@ -210,6 +210,9 @@ func (n *Node) openGroup() (err error) {
 	if err != nil {
 		return fmt.Errorf("cluster state: %w", err)
 	}
+	if err := refuseTwin(&n.base, n.group.State()); err != nil { // the group neither receives messages nor has peers yet
+		return err
+	}
 	n.readyGroup.Store(n.group)
 	n.group.Watch(n.applyState)
 	n.applyState(n.group.State())

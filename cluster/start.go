@@ -50,6 +50,10 @@ func (n *Node) beginStart() {
 
 // start examines the bricks and requests an incarnation.
 func (n *Node) start(s *meta.State) {
+	if err := refuseTwin(&n.base, s); err != nil { // a copy may have taken over while this machine was off
+		n.fail(err)
+		return
+	}
 	cmd := &metapb.Start{Node: uint32(n.self), Release: s.ReleaseToAnnounce(n.self), Addresses: n.opt.addresses(), Portals: n.opt.Portals,
 		TimesPermille: scaleToRecord(&n.base, s)}
 	claimAddresses(&n.base, s, cmd)

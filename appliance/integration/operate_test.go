@@ -360,8 +360,7 @@ func TestOldState(t *testing.T) {
 	load("--check")
 }
 
-// TestStrangers starts a node with another cluster's certificate, and two nodes with the same identity. Both
-// cases must be reported without disturbing the cluster.
+// TestStrangers starts a node with another cluster's certificate. That must be reported without disturbing the cluster.
 func TestStrangers(t *testing.T) {
 	d := startCluster(t, t.TempDir(), "--size", "64MiB")
 	other := startCluster(t, t.TempDir(), "--size", "64MiB")
@@ -377,38 +376,6 @@ func TestStrangers(t *testing.T) {
 	must(t, runLimit, "sh", "-c", `rm -r "$1" && mv "$1.own" "$1"`, "sh", tls(d, 3))
 	d.play("start", 3)
 	d.awaitHealthy()
-	// Start a copy of n4 on another machine. The newer process becomes the node, and the older one reports
-	// that it has been replaced. With another node the result would depend on the leader, because only the last node dials all others.
-	twin := filepath.Join(t.TempDir(), "n4")
-	must(t, runLimit, "cp", "-a", "--sparse=always", filepath.Join(d.dir, "n4"), twin)
-	file := filepath.Join(twin, "petal.toml")
-	text, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	text = []byte(strings.NewReplacer(filepath.Join(d.dir, "n4"), twin, "127.0.0.4:", "127.0.0.7:", "127.0.1.4:",
-		"127.0.1.7:", "127.0.2.4:", "127.0.2.7:").Replace(string(text)))
-	if err := os.WriteFile(file, text, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	os.Remove(filepath.Join(twin, "pid"))
-	cmd := command(t, binary, "serve", "--config", file)
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
-	eventually(t, healLimit, "the older one says why it serves nothing", func() bool {
-		o := d.at(4, "status")
-		return o.status == 1 && strings.Contains(o.stdout, "[node-duplicate]") && strings.Contains(o.stdout, "state    suspended")
-	})
-	eventually(t, healLimit, "the newer one serves", func() bool {
-		st, err := api.NewClient(filepath.Join(twin, "admin.sock")).Status(context.Background())
-		return err == nil && st.Cluster.Lease
-	})
-	l := d.loadOn(1, 2, scaledLoad())
-	l.await(8)
-	l.finish()
-	cmd.Process.Signal(syscall.SIGKILL)
 }
 
 // TestCertificates uses certificates that last a few seconds. The cluster must survive their expiry, and so

@@ -56,6 +56,9 @@ func ExplainOpen(err error) error {
 	case errors.Is(err, cluster.ErrNoCluster):
 		return config.WithHint(err, "run `petal cluster init` to create a cluster, `petal node join --token TOKEN` to join one, "+
 			"or `petal node witness --token TOKEN` to join only as a voter; to run alone, remove [cluster] from petal.toml")
+	case errors.Is(err, cluster.ErrTwin): // systemd must not retry, because a start would succeed whenever the other machine pauses
+		return config.Errors{{File: "configuration", Problem: err.Error(), Advice: "run `systemctl disable petal` on this machine; " +
+			"to make it another node, wait until all disks are healthy, empty its petal directory and its own drives, and let it join"}}
 	case errors.Is(err, vfs.ErrLocked):
 		return config.WithHint(err, "another petal process uses this directory: stop it first (`systemctl stop petal`), or use other directories")
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):

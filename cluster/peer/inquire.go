@@ -72,7 +72,7 @@ func (b *bundle) inquire(addr string) {
 // incarnation prevails. The other one stays silent even if the peer that has told it fails.
 func (p *Peers) yields() bool {
 	if p.incarnation.Load() != 0 {
-		return p.obsolete.Load()
+		return p.obsoleteAt.Load() != 0
 	}
 	for _, peer := range *p.table.Load() {
 		if peer.taken.Load() {
@@ -156,8 +156,8 @@ const releaseCertainRefusal = 3
 
 // handleRefusal acts on the refusals that are final: a later process has replaced this one, or this node is not a member (Options.Expelled).
 func (p *Peers) handleRefusal(by placement.NodeID, class wire.Class, g *greeting) {
-	if g.Refusal == oldIncarnation {
-		p.obsolete.Store(true)
+	if g.Refusal == oldIncarnation && p.obsoleteAt.CompareAndSwap(0, uint32(by)) {
+		p.opt.Log.Error("a newer process runs as this node, so this one no longer votes; stop it", "peer", by)
 	}
 	number, _, _ := strings.Cut(g.Release, " ")
 	release, err := strconv.Atoi(number)

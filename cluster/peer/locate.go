@@ -68,15 +68,26 @@ func (p *Peers) recordFound(id placement.NodeID, addr string) {
 	peer.bundle[bundleRaft].skipPause()
 }
 
-// Identify returns the node of this cluster that answers at an address, or 0 if none does. It sends a Hello in
-// which the sending node names itself as the receiver. Every other node refuses such a Hello, and includes its
-// own ID in the refusal.
+// Identify returns the node of this cluster that answers at an address, or 0 if none does.
 func Identify(ctx context.Context, p *Peers, addr string) placement.NodeID {
+	return greetingAt(ctx, p, addr).From
+}
+
+// IsTwin reports whether another process answers as this node at an address. It waits at most Times.Lease. The address may lead
+// to this process too, so a twin is recognized by advertising another one. A machine that this one has replaced is no twin.
+func IsTwin(ctx context.Context, p *Peers, addr string) bool {
+	g := greetingAt(ctx, p, addr)
+	return g.From == p.opt.Self && g.Generation == p.opt.Generation && g.Addr != p.opt.Advertise
+}
+
+// greetingAt returns the greeting of the node of this cluster that answers at an address, or the zero value. It sends a Hello in
+// which the sending node names itself as the receiver. Every node refuses such a Hello, and describes itself in the refusal.
+func greetingAt(ctx context.Context, p *Peers, addr string) greeting {
 	ctx, cancel := context.WithTimeout(ctx, p.opt.handshake())
 	defer cancel()
 	raw, err := p.opt.Dial(ctx, addr)
 	if err != nil {
-		return 0
+		return greeting{}
 	}
 	defer raw.Close()
 	defer context.AfterFunc(ctx, func() { raw.Close() })()
@@ -86,11 +97,11 @@ func Identify(ctx context.Context, p *Peers, addr string) placement.NodeID {
 	}
 	hello := p.greeting(p.opt.Self, wire.ClassRaft)
 	if writeHandshake(c, hello.message(wire.Hello, p.opt.Clock.Now(), 0)) != nil {
-		return 0
+		return greeting{}
 	}
 	g, err := readHandshake(c, new(wire.Message), wire.Welcome)
 	if err != nil || g.Cluster != p.opt.Cluster {
-		return 0
+		return greeting{}
 	}
-	return g.From
+	return g
 }

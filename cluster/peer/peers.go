@@ -25,7 +25,7 @@ type Peers struct {
 	// table is replaced, never modified: Send reads it without a lock.
 	table           atomic.Pointer[map[placement.NodeID]*peer]
 	incarnation     atomic.Uint64
-	obsolete        atomic.Bool   // a peer has seen a later incarnation of this node
+	obsoleteAt      atomic.Uint32 // the first peer that has reported a later incarnation of this node, or 0
 	started         chan struct{} // closed once there is an incarnation
 	sessions        atomic.Uint64
 	unauthenticated unauthenticatedConns

@@ -53,7 +53,7 @@ func (p *Peers) Status() []Status {
 	var all []Status
 	for id, peer := range *p.table.Load() {
 		p.mu.Lock()
-		s := Status{Node: id, Name: p.members[id].Name}
+		s := Status{Node: id, Name: p.members[id].Name, Superseded: p.obsoleteAt.Load() == uint32(id)}
 		p.mu.Unlock()
 		peer.status(&s)
 		all = append(all, s)
