@@ -100,20 +100,26 @@ func askTargets[Q, A any](ctx context.Context, x *Sessions, q *query.Question[Q,
 	return at, silent, nil
 }
 
-// movedName names the file in which the target records the nodes to which it has redirected sessions.
-const movedName = "moved-sessions.json"
+// SessionFile names a file that the target keeps in the node's directory.
+type SessionFile string
 
-// maxMoved is the maximum size of that file, in bytes.
-const maxMoved = 16 << 20
+// These are the target's files.
+const (
+	MovedSessions SessionFile = "moved-sessions.json" // the nodes to which it has redirected sessions
+	AttachedHosts SessionFile = "attached-hosts.json" // the hosts that have not logged out
+)
 
-// StoreMoved durably replaces the target's record of moved sessions. Calls must not overlap.
-func (x *Sessions) StoreMoved(notes []byte) error {
-	return atomicfile.WriteFS(x.env.FS, movedName, notes)
+// maxSessionFile is the maximum size of a SessionFile, in bytes.
+const maxSessionFile = 16 << 20
+
+// Store durably replaces a file. Calls for the same file must not overlap.
+func (x *Sessions) Store(file SessionFile, notes []byte) error {
+	return atomicfile.WriteFS(x.env.FS, string(file), notes)
 }
 
-// Moved returns the record that StoreMoved last stored, or nil.
-func (x *Sessions) Moved() ([]byte, error) {
-	notes, err := readFile(x.env.FS, movedName, maxMoved)
+// Load returns what Store last stored, or nil.
+func (x *Sessions) Load(file SessionFile) ([]byte, error) {
+	notes, err := readFile(x.env.FS, string(file), maxSessionFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

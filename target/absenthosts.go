@@ -3,6 +3,7 @@ package target
 import (
 	"context"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -52,6 +53,12 @@ func (c *absentHosts) has(who login.Nexus) bool {
 	return ok
 }
 
+func (c *absentHosts) all() []login.Nexus {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Collect(maps.Keys(c.hosts))
+}
+
 func (c *absentHosts) remove(who login.Nexus) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -93,8 +100,16 @@ func (e *entry) drain(ctx context.Context) {
 	e.session.Drain(ctx, drainGrace)
 }
 
+// hostFound records that a host, given by its name, has logged in here or at another node.
+func hostFound(s *Server, host login.Nexus) {
+	s.lostHosts.remove(host)
+	s.expectedHosts.remove(host) // the HostRecord has no ISIDs
+	s.recorder.inherited.remove(host)
+	s.recorder.changed()
+}
+
 // LostHosts returns, for each target, the number of hosts whose last session on this server ended without a
-// logout. Targets without such hosts are omitted. The numbers are not kept across restarts.
+// logout of their own accord. Targets without such hosts are omitted. Config.Hosts keeps the numbers across restarts.
 func (s *Server) LostHosts() map[string]int { return s.lostHosts.count() }
 
 // ExpectedHosts is like LostHosts, but counts only sessions that ended within ReconnectWithin. It includes the hosts that have logged out

@@ -209,6 +209,7 @@ func (x *connection) session(r *login.Result, last login.Output) {
 	}
 	// On every return path, unregister the session so that its nexus can log in again.
 	defer s.depart(e)
+	defer s.recorder.changed()
 	defer s.sessions.remove(e)
 	portal, err := "", errAccessLost
 	if x.stillAllowed(e) { // check first, because route may end the host's session on another node
@@ -245,7 +246,7 @@ func (x *connection) run(e *entry, r *login.Result, last login.Output, attached 
 	x.conn.SetDeadline(time.Time{})
 	log := s.log.With("initiator", r.Initiator, "target", r.Target, "tsih", r.TSIH, "peer", e.info.Remote)
 	log.Info("session started", "portal", e.info.Portal, "headerDigest", r.Params.HeaderDigest, "dataDigest", r.Params.DataDigest)
-	s.lostHosts.remove(e.byName())
+	hostFound(s, e.byName())
 	s.expectedHosts.remove(e.byISID())
 	err := e.session.Serve()
 	if !r.Discovery && (err != nil || e.drained.Load()) {
@@ -267,7 +268,11 @@ func (x *connection) run(e *entry, r *login.Result, last login.Output, attached 
 		log.Info("session ended", "why", err)
 		return
 	}
-	s.lostHosts.remove(e.byName())
+	if !r.Discovery && e.drained.Load() && e.guest == nil { // a guest returns to its origin
+		s.lostHosts.add(e.byName())
+	} else {
+		s.lostHosts.remove(e.byName())
+	}
 	log.Info("session ended", "why", "logout")
 }
 

@@ -427,8 +427,8 @@ func (x *connection) redirect(e *entry, out login.Output, portal string) {
 	out.Data = iscsi.AppendPair(nil, "TargetAddress", portal)
 	// No node has a session of the host until it arrives. An unknown host that is sent to its home is assumed to have no queued writes.
 	if s := x.server; s.moves.currentMode() != accepting || s.lostHosts.has(e.byName()) || s.expectedHosts.has(e.byISID()) {
+		hostFound(s, e.byName())
 		s.expectedHosts.add(e.byISID())
-		s.lostHosts.remove(e.byName())
 	}
 	x.send(out)
 	x.server.log.Info("login sent to another node", "initiator", e.initiator, "target", e.target, "peer", x.conn.RemoteAddr().String(), "to", portal)

@@ -25,7 +25,7 @@ func (s *Server) reconcileLoop(ctx context.Context) {
 	}
 }
 
-// reconcile repeats unanswered recalls, deletes the records of finished moves, and checks the guests of this home.
+// reconcile repeats unanswered recalls, deletes the records of finished moves, checks the guests of this home, and looks for lost hosts.
 func (s *Server) reconcile(ctx context.Context, now time.Time) {
 	s.moves.mu.Lock()
 	maps.DeleteFunc(s.moves.guests, func(_ login.Nexus, g *guest) bool { return g.entry == nil && now.After(g.forget) })
@@ -51,6 +51,7 @@ func (s *Server) reconcile(ctx context.Context, now time.Time) {
 		s.log.Debug("cannot remove finished moves from the saved list of moved sessions", "err", err)
 	}
 	checkHomeGuests(ctx, s, now)
+	s.recorder.searchPeers(ctx)
 }
 
 // askAbout sends one question about a redirected session. If the host has logged in here again, it recalls

@@ -48,6 +48,8 @@ type Config struct {
 	Observe func(target, initiator string) SessionObserver
 	// Moving lets the server move sessions to other nodes before it stops.
 	Moving Moving
+	// Hosts lets the next server know the hosts that have not logged out from this one.
+	Hosts HostRecord
 	// Adopt lets sessions run on an event loop. The server calls it after each successful login. It returns the
 	// connection that replaces c, and the session's runners (see session.Config). To decline, it returns c and no
 	// runners. A replacement should implement iscsi.VectorReader and syscall.Conn. Adopt may be nil.
@@ -125,11 +127,12 @@ type Server struct {
 	attempts      attempts
 	lostHosts     absentHosts
 	expectedHosts absentHosts
+	recorder      hostRecorder
 	rivalries     rivalries
 	moves         moves
 	shared        *session.Shared
 	busy          sync.WaitGroup // counts accept loops and connections
-	stopReconcile context.CancelFunc
+	stopUpkeep    context.CancelFunc
 
 	noNetworks sync.Once // logs the first failure of networkOf
 
@@ -172,7 +175,9 @@ func New(cfg Config) *Server {
 			"logins will be slower until every node confirms that it has none of them", "err", err)
 	}
 	var ctx context.Context
-	if ctx, s.stopReconcile = context.WithCancel(context.Background()); cfg.Moving.Ask != nil {
+	ctx, s.stopUpkeep = context.WithCancel(context.Background())
+	s.recorder.open(ctx, s)
+	if cfg.Moving.Ask != nil {
 		s.busy.Go(func() { s.reconcileLoop(ctx) })
 	}
 	return s
@@ -314,11 +319,12 @@ func (s *Server) Close() {
 	s.stop(closed)
 	s.endSessions(func(*entry) bool { return true }, errServerClosed)
 	s.busy.Wait()
+	s.recorder.closed.Do(s.recorder.store)
 }
 
 // stop closes listeners and half-open connections.
 func (s *Server) stop(to state) {
-	s.stopReconcile()
+	s.stopUpkeep()
 	s.mu.Lock()
 	s.state = max(s.state, to)
 	portals := s.portals

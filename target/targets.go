@@ -95,6 +95,8 @@ func (s *Server) RemoveTarget(name string) {
 	if n, err := iscsi.NormalizeName(name); err == nil {
 		s.lostHosts.forget(n)
 		s.expectedHosts.forget(n)
+		s.recorder.inherited.forget(n)
+		s.recorder.changed()
 	}
 }
 

@@ -100,7 +100,7 @@ type Config struct {
 	Log     *slog.Logger
 	Loops   *loop.Group // runs the sessions; if it is nil, they use goroutines
 
-	// Target configures the iSCSI server. New sets its Log, Current, Moving, Refused, Adopt and ProofWindow.
+	// Target configures the iSCSI server. New sets its Log, Current, Moving, Hosts, Refused, Adopt and ProofWindow.
 	Target target.Config
 	// Forget is called with the disks that were deleted or renamed. It may be nil.
 	Forget func([]*disks.Disk)
@@ -116,6 +116,7 @@ func New(c Config) *Exporter {
 	e.names.Store(e.state)
 	c.Target.Log, c.Target.Current, c.Target.Moving = c.Log, e.upToDate, e.moving()
 	c.Target.Refused = func(r target.Refusal) { c.Node.Sessions.LoginRefused(r.Host, r.Text) }
+	c.Target.Hosts = hostRecord(c.Node)
 	c.Target.Adopt = adoptInto(c.Loops, c.Log)
 	c.Target.ProofWindow = e.proofWindow
 	e.server = target.New(c.Target)
@@ -266,7 +267,9 @@ func (e *Exporter) setLeased(leased bool) {
 	if e.leased == leased {
 		return
 	}
-	e.leased = leased
+	if e.leased = leased; leased {
+		e.forgetDeletedTargets()
+	}
 	groups, _ := nodePorts(e.node.State(), e.node.Self(), e.own, leased)
 	e.setGroups(groups)
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petal/appliance/bounded"
+	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/layout"
@@ -63,20 +64,38 @@ func (e *Exporter) loginsTo(name string) (out []string) {
 	return out
 }
 
-// storeTimeout limits the wait for the list of moved sessions. It is well below the 15 s for which Linux waits for a login.
+// storeTimeout limits the wait for a file of the target. It is well below the 15 s for which Linux waits for a login.
 const storeTimeout = 5 * time.Second
+
+// storeIn returns a function that replaces a file of the target.
+func storeIn(node *cluster.Node, file cluster.SessionFile) func([]byte) error {
+	return func(content []byte) error {
+		_, err := bounded.Call(context.Background(), "the node's directory", storeTimeout, func(func()) (struct{}, error) {
+			return struct{}{}, node.Sessions.Store(file, content)
+		})
+		return err
+	}
+}
+
+func hostRecord(node *cluster.Node) target.HostRecord {
+	return target.HostRecord{Store: storeIn(node, cluster.AttachedHosts), Load: func() ([]byte, error) { return node.Sessions.Load(cluster.AttachedHosts) }}
+}
+
+// forgetDeletedTargets drops the lost hosts of targets that were deleted while the node was down. The caller holds mu,
+// and the node has its lease, so that its state is not older than the host record.
+func (e *Exporter) forgetDeletedTargets() {
+	for name := range e.server.LostHosts() {
+		if e.targets[name] == nil && e.node.State().Target(name) == nil {
+			e.server.RemoveTarget(name)
+		}
+	}
+}
 
 // moving returns the configuration that lets this node's iSCSI server talk to the servers of the other nodes, so
 // that the servers can move sessions between them.
 func (e *Exporter) moving() target.Moving {
-	stored, err := e.node.Sessions.Moved()
-	store := func(list []byte) error { // after an error the session stays on this node
-		_, err := bounded.Call(context.Background(), "the node's directory", storeTimeout, func(func()) (struct{}, error) {
-			return struct{}{}, e.node.Sessions.StoreMoved(list)
-		})
-		return err
-	}
-	return target.Moving{Stored: stored, Unreadable: err, Store: store,
+	stored, err := e.node.Sessions.Load(cluster.MovedSessions)
+	return target.Moving{Stored: stored, Unreadable: err, Store: storeIn(e.node, cluster.MovedSessions),
 		PatienceFunc: func() time.Duration { return e.node.Times().Longest().HostTimeout() },
 		Ask: func(ctx context.Context, node uint32, question []byte) ([]byte, error) {
 			return query.Target.AskOne(ctx, e.node.Queries(), placement.NodeID(node), question)

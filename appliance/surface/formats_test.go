@@ -30,6 +30,7 @@ var jsonDocuments = map[string]string{
 	"cli version":         "version go",
 	"file disks":          "disk family block_size",
 	"file growth":         "t used",
+	"file hosts":          "initiators_by_target",
 	"file identity":       "cluster server expelled",
 	"file redirections":   "Nexus Source Sent",
 	"peer moved-session":  "Kind Nexus Arrived",

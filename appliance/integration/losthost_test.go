@@ -1,0 +1,44 @@
+package integration
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"petal/target/initiator"
+)
+
+// TestLostHostSurvivesRestart kills the node of a host, which stays away. The host would resend its writes to LUN 0,
+// so a new disk with the same name must get another one.
+func TestLostHostSurvivesRestart(t *testing.T) {
+	d := startCluster(t, t.TempDir(), "--size", "64MiB")
+	awaitRecord := func(disk string, has bool) {
+		eventually(t, healLimit, "n2 has updated its hosts of "+disk, func() bool {
+			text, _ := os.ReadFile(filepath.Join(d.dir, "n2", "attached-hosts.json"))
+			return strings.Contains(string(text), hostName(disk)) == has
+		})
+	}
+	for _, disk := range []string{"data", "forced"} {
+		d.well("disk", "create", disk, "--size", "64MiB")
+		awaitLogin(t, d.urlOf(disk, 2))
+		host, err := initiator.Dial(t.Context(), initiator.URL{Host: d.portal(2), Target: "iqn.2026-11.petal:" + disk}, initiator.Options{Name: hostName(disk)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(host.Close)
+		awaitRecord(disk, true)
+	}
+	d.play("kill", 2)
+	d.well("disk", "delete", "forced", "--force")
+	d.play("start", 2)
+	d.awaitHealthy()
+	d.well("disk", "delete", "data")
+	d.well("disk", "create", "data", "--size", "64MiB")
+	target, err := d.client().Target(t.Context(), "iqn.2026-11.petal:data")
+	if err != nil || len(target.LUNs) != 1 || target.LUNs[0].Number == 0 {
+		t.Errorf("the new disk is exported as %+v (%v)", target.LUNs, err)
+	}
+	awaitRecord("data", false)
+	awaitRecord("forced", false)
+}
