@@ -292,3 +292,15 @@ func TestDisksShowHostsAndOwnSpace(t *testing.T) {
 	s.expect(s.get("/ui/disks.csv"), 200, "name,health,scheme,wwid,exports,size,used,")
 	s.expect(s.get("/ui/space.csv?table=bricks"), 200, "brick,used,")
 }
+
+// TestStorePageIsCurrent deletes a disk just before the page of a store is opened, which is never refreshed.
+func TestStorePageIsCurrent(t *testing.T) {
+	s := newSite(t).as(api.Admin)
+	s.Lists.Stores, s.Lists.Backups = []api.BackupStore{{Name: "nas"}}, []api.StoredBackup{{Disk: "data"}}
+	for _, deleted := range []bool{false, true} {
+		if page := s.get("/ui/store?name=nas").Body.String(); strings.Contains(page, ">deleted<") != deleted {
+			t.Errorf("the disk is deleted: %t, but the page says:\n%s", deleted, page)
+		}
+		s.Lists.Disks = nil
+	}
+}

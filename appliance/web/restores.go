@@ -76,7 +76,7 @@ func storePage(v *view) page {
 		buttons = append(buttons, formButton("Change the store", "change-backup-store", "store", name))
 	}
 	b := backupList{store: store, disks: map[string]api.Disk{}, taken: map[string]bool{}}
-	for _, d := range read(v, &v.d.lists.disks) {
+	for _, d := range ask(v, v.client().Disks) { // not the cached list, because no refresh would correct it
 		b.disks[d.ID], b.taken[d.Name] = d, true
 	}
 	title, t := "Backups in store "+name, b.disksTable()
