@@ -57,6 +57,7 @@ func inWorld(t *testing.T, f func(*world)) {
 			n.start()
 		}
 		time.Sleep(time.Minute)
+		synctest.Wait()
 		f(w)
 	})
 }
@@ -89,6 +90,7 @@ func (w *world) log(count int, e api.Event) {
 func (w *world) after(d time.Duration, want string) {
 	w.t.Helper()
 	time.Sleep(d)
+	synctest.Wait() // a courier that is due at this instant must not run between the test's next steps
 	var got []string
 	w.do(func() {
 		for _, m := range w.got {
