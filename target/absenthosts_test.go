@@ -4,19 +4,11 @@ import (
 	"sync"
 	"testing"
 	"time"
-
-	"petal/target/iscsi"
 )
 
 // TestExpectedHosts checks after which ends of a session its host is expected back, and for how long.
 func TestExpectedHosts(t *testing.T) {
 	b := newBench(t, Config{})
-	login := func(isid byte) *initiator {
-		i := dial(t, b.address)
-		i.wantLogin(isid, iscsi.LoginSuccess)
-		i.ready()
-		return i
-	}
 	want := func(n int, after string) {
 		t.Helper()
 		b.wantSessions(0)
@@ -24,14 +16,14 @@ func TestExpectedHosts(t *testing.T) {
 			t.Errorf("after %s, %d hosts are expected, want %d", after, got, n)
 		}
 	}
-	login(1).conn.Close()
+	loggedIn(t, b, 1).conn.Close()
 	want(1, "the loss of a connection")
-	login(2).logout()
+	loggedIn(t, b, 2).logout()
 	want(1, "the logout of another program")
-	login(1).logout()
+	loggedIn(t, b, 1).logout()
 	want(0, "a logout")
 
-	host := login(1)
+	host := loggedIn(t, b, 1)
 	go b.server.sessions.all(func(*entry) bool { return true })[0].drain(t.Context())
 	host.next() // the request to log out
 	host.logout()

@@ -72,7 +72,7 @@ const scanTime = 15 * time.Second
 // checkHomeGuests asks the hosts that were redirected to this home, and should not stay, to log in again. A guest
 // stays as long as its origin could not serve the login. The result is the number of sessions that it has begun to end.
 func checkHomeGuests(ctx context.Context, s *Server, now time.Time) (asked int) {
-	peers := slices.DeleteFunc(s.peerNumbers(), func(node uint32) bool { return !s.isUp(node) })
+	peers := peersUp(s)
 	silent := map[uint32]bool{}
 	for _, e := range s.sessions.all(func(e *entry) bool {
 		return e.guest != nil && e.guest.Home && e.begun.Load() && now.Sub(e.info.Since) >= scanTime

@@ -80,7 +80,7 @@ const searchBatch = 16
 // searchPeers drops the inherited hosts that have a session at another node. That node will see their logout, and this one might not.
 func (r *hostRecorder) searchPeers(ctx context.Context) {
 	s, hosts := r.server, r.inherited.all()
-	peers := slices.DeleteFunc(s.peerNumbers(), func(node uint32) bool { return !s.isUp(node) })
+	peers := peersUp(s)
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Moving.timeout()/asksPerTimeout)
 	defer cancel()
 	for _, host := range hosts[:min(len(hosts), searchBatch)] {

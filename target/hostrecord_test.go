@@ -13,9 +13,9 @@ func loading(record []byte) Config {
 	return Config{Hosts: HostRecord{Load: func() ([]byte, error) { return record, nil }}}
 }
 
-func loggedIn(t *testing.T, b *bench) *initiator {
+func loggedIn(t *testing.T, b *bench, isid byte) *initiator {
 	i := dial(t, b.address)
-	i.wantLogin(1, iscsi.LoginSuccess)
+	i.wantLogin(isid, iscsi.LoginSuccess)
 	i.ready()
 	return i
 }
@@ -45,11 +45,11 @@ func TestHostRecord(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var record []byte
 			b := newBench(t, Config{Hosts: HostRecord{Store: func(r []byte) error { record = r; return nil }}})
-			c.end(b, loggedIn(t, b))
+			c.end(b, loggedIn(t, b, 1))
 			b.server.Close()
 			b = newBench(t, loading(record))
 			wantAbsent(t, b.server, c.absent)
-			loggedIn(t, b)
+			loggedIn(t, b, 1)
 			wantAbsent(t, b.server, 0)
 		})
 	}
@@ -66,14 +66,14 @@ func TestHostRecordAfterCrash(t *testing.T) {
 		records <- r
 		return nil
 	}}})
-	loggedIn(t, b)
+	loggedIn(t, b, 1)
 	cfg, other := loading(<-records), newBench(t, Config{})
 	cfg.Moving = Moving{Patience: forever, Ask: func(_ context.Context, _ uint32, q []byte) ([]byte, error) { return other.server.Answer(1, q), nil }}
 	next := newBench(t, cfg).server
 	next.SetPeers([]Peer{{Node: 2}})
 	next.reconcile(t.Context(), time.Now())
 	wantAbsent(t, next, 1)
-	loggedIn(t, other)
+	loggedIn(t, other, 1)
 	next.reconcile(t.Context(), time.Now())
 	wantAbsent(t, next, 0)
 }

@@ -86,3 +86,8 @@ func (s *Server) peerNumbers() (nodes []uint32) {
 	}
 	return nodes
 }
+
+// peersUp is like peerNumbers, but omits the nodes that are down.
+func peersUp(s *Server) []uint32 {
+	return slices.DeleteFunc(s.peerNumbers(), func(node uint32) bool { return !s.isUp(node) })
+}
