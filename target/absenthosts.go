@@ -13,9 +13,10 @@ import (
 // absentHosts is a set of hosts that have no session with a target on this node, but may reconnect at any time and retry their queued
 // writes, even if the target's LUNs have changed. The zero value is an empty set.
 type absentHosts struct {
-	mu    sync.Mutex
-	hosts map[login.Nexus]time.Time // when the session ended
-	swept time.Time                 // when expire last went through the set
+	mu     sync.Mutex
+	hosts  map[login.Nexus]time.Time // when the session or the latest pause ended
+	swept  time.Time                 // when expire last went through the set
+	paused bool                      // no host can reconnect, so none expires
 }
 
 // byName identifies the host of a session by its name alone, because it may return with another ISID.
@@ -77,9 +78,29 @@ func (c *absentHosts) forget(target string) {
 func (c *absentHosts) expire(now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if now.Sub(c.swept) >= time.Second/10 {
+	if !c.paused && now.Sub(c.swept) >= time.Second/10 {
 		maps.DeleteFunc(c.hosts, func(_ login.Nexus, ended time.Time) bool { return now.Sub(ended) >= ReconnectWithin })
 		c.swept = now
+	}
+}
+
+// pause keeps the hosts that have not yet expired, and those that are added later, until resume is called.
+func (c *absentHosts) pause() {
+	c.expire(time.Now())
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.paused = true
+}
+
+// resume ends a pause, if there is one, and gives each host the whole of ReconnectWithin again.
+func (c *absentHosts) resume() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.paused {
+		c.paused = false
+		for h := range c.hosts {
+			c.hosts[h] = time.Now()
+		}
 	}
 }
 
@@ -113,7 +134,8 @@ func hostFound(s *Server, host login.Nexus) {
 func (s *Server) LostHosts() map[string]int { return s.lostHosts.count() }
 
 // ExpectedHosts is like LostHosts, but counts only sessions that ended within ReconnectWithin. It includes the hosts that have logged out
-// at the server's request, those that it has redirected when they returned, and a host whose login is held. It is safe for concurrent use.
+// at the server's request, those that it has redirected when they returned, and a host whose login is held.
+// After New or Suspend, that time begins again when a portal opens. ExpectedHosts is safe for concurrent use.
 func (s *Server) ExpectedHosts() map[string]int {
 	held := s.sessions.all(func(e *entry) bool { return e.target != "" && !e.begun.Load() })
 	s.expectedHosts.expire(time.Now())

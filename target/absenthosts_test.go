@@ -32,6 +32,35 @@ func TestExpectedHosts(t *testing.T) {
 	want(0, "the wait")
 }
 
+// TestClosedPortalsKeepHostsExpected lets a long time pass in which a host cannot reconnect, as during the loss of the quorum or a slow start.
+func TestClosedPortalsKeepHostsExpected(t *testing.T) {
+	b := newBench(t, Config{})
+	loggedIn(t, b, 1)
+	b.server.Suspend()
+	b.wantSessions(0)
+	started := New(loading(b.server.recorder.encode()))
+	defer started.Close()
+	for _, s := range []*Server{b.server, started} {
+		expectedAfter := func(d time.Duration) int {
+			set := &s.expectedHosts
+			set.mu.Lock()
+			for h, since := range set.hosts {
+				set.hosts[h], set.swept = since.Add(-d), time.Time{}
+			}
+			set.mu.Unlock()
+			return s.ExpectedHosts()[testTarget]
+		}
+		closed := expectedAfter(time.Hour)
+		s.Resume() // its address may be taken by now, but any portal will do
+		if _, err := s.Listen(Portal{Listen: "127.0.0.1:0", TPGT: 2}); err != nil {
+			t.Fatal(err)
+		}
+		if opened, later := expectedAfter(0), expectedAfter(ReconnectWithin); closed != 1 || opened != 1 || later != 0 {
+			t.Errorf("%d hosts are expected while the portals are closed, %d when they open, and %d later; want 1, 1 and 0", closed, opened, later)
+		}
+	}
+}
+
 // TestReturningHostIsExpected follows a host that returns after a long outage, and is sent to its home.
 func TestReturningHostIsExpected(t *testing.T) {
 	c := newNodes(t, 2, forever)

@@ -176,6 +176,7 @@ func New(cfg Config) *Server {
 	}
 	var ctx context.Context
 	ctx, s.stopUpkeep = context.WithCancel(context.Background())
+	s.expectedHosts.pause() // no portal is open yet
 	s.recorder.open(ctx, s)
 	if cfg.Moving.Ask != nil {
 		s.busy.Go(func() { s.reconcileLoop(ctx) })

@@ -25,6 +25,7 @@ func (s *Server) Suspend() {
 	s.markInDoubt()
 	s.mu.Lock()
 	s.suspended = true
+	s.expectedHosts.pause()
 	var open []net.Listener
 	for _, p := range s.portals {
 		if p.listener != nil {
@@ -76,6 +77,7 @@ func (s *Server) openAll() error {
 // open starts accepting connections for a portal. The caller holds mu.
 func (s *Server) open(p *portal, l net.Listener) {
 	p.listener = l
+	s.expectedHosts.resume()
 	s.busy.Add(1)
 	go s.accept(p, l)
 }
