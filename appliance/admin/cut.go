@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,18 +58,18 @@ func (a *core) rollBack(ctx context.Context, d *disks.Disk, cut cluster.CutDisk,
 			if len(a.node.State().Exports(d.ID)) > 0 { // otherwise a silent node need not delay the cut
 				absent, err = a.checkDiskUnused(ctx, d, harmOfRollback)
 			}
-			if err == nil && absent.expected {
-				return errReconnecting(d)
-			}
-			return err
+			return cmp.Or(err, absent.checkNoneExpected(d))
 		}
 	}
 	if _, err := a.cutDisksIf(ctx, []cluster.CutDisk{cut}, nil, check); err != nil {
 		return err
 	}
+	advice := fmt.Sprintf("restart that host or remove its access, and then roll back to %s@%s", d.Name, cut.BackTo)
 	if absent.lost { // this is no reason to refuse, because a rollback often follows the crash of a host
 		api.Warn(ctx, fmt.Sprintf("a host has left disk %s without logging out; if it still has the disk mounted, "+
-			"it will damage the file system when it reconnects; restart that host or remove its access, and then roll back to %[1]s@%s", d.Name, cut.BackTo))
+			"it will damage the file system when it reconnects; %s", d.Name, advice))
+	} else {
+		absent.warnUnknown(ctx, advice)
 	}
 	return nil
 }

@@ -310,6 +310,7 @@ func (a diskService) DeleteDisk(ctx context.Context, name string, o api.DeleteDi
 		if err != nil {
 			return err
 		}
+		absent.warnUnknown(ctx, adviceAfterRemoval)
 		inUse = absent.mayReturn()
 	}
 	if err := a.cancelMove(ctx, d); err != nil {

@@ -70,11 +70,21 @@ const (
 
 // absentHosts describes the hosts that have no session, but may return and resend their pending writes.
 type absentHosts struct {
-	lost     bool // one has not logged out
-	expected bool // one has lost its session, or was asked to reconnect, within target.ReconnectWithin
+	lost       bool     // one has not logged out
+	expectedAt []string // the nodes that expect one back; see target.Server.ExpectedHosts
+	unknownAt  []string // the nodes that are down, and so cannot tell
 }
 
-func (h absentHosts) mayReturn() bool { return h.lost || h.expected }
+// warnUnknown warns if a node could not report its absent hosts. The argument says what to do about such a host.
+func (h absentHosts) warnUnknown(ctx context.Context, advice string) {
+	if len(h.unknownAt) > 0 {
+		api.Warn(ctx, "the hosts of nodes that are down were not checked ("+phrase.And(h.unknownAt)+"); if such a host has not logged out, "+advice)
+	}
+}
+
+const adviceAfterRemoval = "log it out before you export another disk under the target name that it knows, because it may resend its writes"
+
+func (h absentHosts) mayReturn() bool { return h.lost || len(h.expectedAt) > 0 }
 
 // checkUnused returns an error if initiators are logged in to certain targets, at any node. The last argument
 // is a function that selects those targets. checkUnused calls it after the nodes have answered, with the
@@ -90,10 +100,17 @@ func (a *core) checkUnused(ctx context.Context, thing, harm string, targets func
 	}
 	s := a.node.State()
 	list := targets(s)
-	for _, at := range count.At {
-		for _, name := range list {
-			absent.lost = absent.lost || at[export.Lost.Key(name)] > 0
-			absent.expected = absent.expected || at[export.Expected.Key(name)] > 0
+	for _, member := range s.Nodes() {
+		at, answered := count.At[member.ID]
+		has := func(kind export.Absence) bool {
+			return slices.ContainsFunc(list, func(name string) bool { return at[kind.Key(name)] > 0 })
+		}
+		absent.lost = absent.lost || has(export.Lost)
+		if has(export.Expected) {
+			absent.expectedAt = append(absent.expectedAt, member.Name)
+		}
+		if !answered && len(list) > 0 && member.Kind != layout.Witness && !member.Down.IsZero() {
+			absent.unknownAt = append(absent.unknownAt, member.Name)
 		}
 	}
 	return absent, inUse(s.Nodes(), thing, harm, list, count)
@@ -111,10 +128,10 @@ func (a *core) checkAbandoned(ctx context.Context, d *disks.Disk) error {
 		overdue := time.Now().After(end)
 		absent, err := a.checkDiskUnused(ctx, d, harmOfRollback)
 		switch {
-		case err != nil || !absent.expected:
+		case err != nil || len(absent.expectedAt) == 0:
 			return err
-		case overdue: // the host has come and gone between two checks
-			return errReconnecting(d)
+		case overdue: // the host has come and gone between two checks, or its portals were closed
+			return absent.checkNoneExpected(d)
 		}
 		select {
 		case <-time.After(target.ReconnectWithin / 60):
@@ -124,9 +141,15 @@ func (a *core) checkAbandoned(ctx context.Context, d *disks.Disk) error {
 	}
 }
 
-func errReconnecting(d *disks.Disk) error {
-	return &api.Error{Kind: api.InUse, Code: api.HasSessions, Message: fmt.Sprintf("disk %q: in use by a host that has just lost its connection", d.Name),
-		Advice: "unmount the disk and log the host out first, or use --force: " + harmOfRollback}
+// checkNoneExpected returns an error if a host of disk d is expected back.
+func (h absentHosts) checkNoneExpected(d *disks.Disk) error {
+	if len(h.expectedAt) == 0 {
+		return nil
+	}
+	return &api.Error{Kind: api.InUse, Code: api.HasSessions,
+		Message: fmt.Sprintf("disk %q: in use by a host that has just lost its connection to %s, or that finds the portals there closed",
+			d.Name, phrase.And(h.expectedAt)),
+		Advice: "check `petal status`, and unmount the disk and log the host out first, or use --force: " + harmOfRollback}
 }
 
 // inUse returns an error if the targets have sessions, or if a node has not answered.

@@ -31,6 +31,18 @@ func TestLostHostSurvivesRestart(t *testing.T) {
 	}
 	d.play("kill", 2)
 	d.well("disk", "delete", "forced", "--force")
+	d.well("disk", "create", "idle", "--size", "64MiB")
+	d.well("snapshot", "create", "idle@one")
+	for _, command := range []string{"snapshot rollback idle@one --yes", "disk delete idle --snapshots"} {
+		var o outcome
+		eventually(t, healLimit, "n2 is known to be down", func() bool {
+			o = d.petal(strings.Fields(command)...)
+			return !strings.Contains(o.stderr, "did not answer")
+		})
+		if o.status != 0 || !strings.Contains(o.stderr, "were not checked (n2)") {
+			t.Errorf("%s has status %d, and does not warn of the hosts of n2:\n%s", command, o.status, o.stderr)
+		}
+	}
 	d.play("start", 2)
 	d.awaitHealthy()
 	d.well("disk", "delete", "data")
