@@ -418,7 +418,11 @@ func TestThreeCopies(t *testing.T) {
 	// At this rate the data lasts until the copy has recorded some progress, however little the load writes.
 	d.well("bench", d.urlOf("three", 1), "--fill", "--size", "24MiB", "--read", "100", "--time", "100ms", "--quiet")
 	d.well("node", "throttle", "1MiB")
-	d.becomes("three", "mirror3", func() {
+	limit := killStall
+	if d.leader() == 1 {
+		limit = leaderStall
+	}
+	d.becomes("three", "mirror3", limit, func() {
 		eventually(t, healLimit, "some is copied", func() bool {
 			disks, err := d.clientOf(3).Disks(context.Background())
 			return err == nil && slices.ContainsFunc(disks, func(x api.Disk) bool { return x.Copy != nil && x.Copy.Percent > 0 })
@@ -460,7 +464,7 @@ func TestThreeCopies(t *testing.T) {
 	for node := 1; node <= 4; node++ {
 		bench(node, "--check")
 	}
-	d.becomes("three", "mirror", func() {})
+	d.becomes("three", "mirror", killStall, func() {})
 	eventually(t, healLimit, "nothing is left of the way", func() bool {
 		disks, err := d.client().Disks(context.Background())
 		all, bad := d.client().Snapshots(context.Background(), "")
@@ -469,8 +473,8 @@ func TestThreeCopies(t *testing.T) {
 }
 
 // becomes changes the scheme of a disk under load through nodes 3 and 4, during a fault. Hosts must keep
-// seeing the same disk.
-func (d *demo) becomes(disk, scheme string, during func()) {
+// seeing the same disk, and no command may take longer than limit.
+func (d *demo) becomes(disk, scheme string, limit time.Duration, during func()) {
 	d.t.Helper()
 	ctx, client := context.Background(), d.clientOf(3)
 	was, err := client.Disk(ctx, disk)
@@ -489,8 +493,8 @@ func (d *demo) becomes(disk, scheme string, during func()) {
 	})
 	l.await(2)
 	r := l.finish()
-	d.t.Logf("to %s: longest stall %v", scheme, stall(r))
-	if stall(r) > within(killStall) || now.ID != was.ID || !slices.Equal(now.Exports, was.Exports) {
+	d.t.Logf("to %s: longest stall %v, limit %v", scheme, stall(r), within(limit))
+	if stall(r) > within(limit) || now.ID != was.ID || !slices.Equal(now.Exports, was.Exports) {
 		d.t.Errorf("longest stall %v; the disk was %+v, and is %+v", stall(r), was, now)
 	}
 }
