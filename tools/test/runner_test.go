@@ -127,11 +127,13 @@ func TestSoakSharesItsTime(t *testing.T) {
 		func TestOther(t *testing.T) { t.Fail() }
 		func TestTimed(t *testing.T) { if testenv.Timed(t); !testenv.Soaking() { t.Fail() } }
 		func TestSmall(t *testing.T) { t.Error("small", time.Until(testenv.Search(t, 1)).Round(time.Hour)) }
-		func TestLarge(t *testing.T) { t.Error("large", time.Until(testenv.Search(t, 3)).Round(time.Hour)) }`})
+		func TestLarge(t *testing.T) { t.Error("large", time.Until(testenv.Search(t, 3)).Round(time.Hour)) }`,
+		"b": `//testenv:processes
+		func TestLast(t *testing.T) { t.Error("last", time.Until(testenv.Search(t, 4)).Round(time.Hour)) }`})
 	p.level, p.soakTime = testenv.LevelSoak, 40*time.Hour
-	p.want(false, "1 passed, 2 failed", "large 30h", "small 40h") // the large one has returned its time
+	p.want(false, "1 passed, 3 failed", "large 15h", "small 8h", "last 40h") // each has returned its time
 	p.soakTime = 0
-	p.want(false, "3  SOAKTIME=0s leaves no time", "no test has run")
+	p.want(false, "4  SOAKTIME=0s leaves no time", "no test has run")
 }
 
 // TestMissingTool checks that a tool which a test needs through other functions stops a strict run before it begins.

@@ -108,6 +108,20 @@ func (r *runner) jobs(tests []*test) (jobs []job) {
 	return jobs
 }
 
+// soakStage orders the tests of make soak, so that those which overrun most come last. One case of a search on real processes
+// can take half an hour, and must not take the time of the fuzzers, which no other target runs.
+func (t *test) soakStage() int {
+	switch {
+	case t.shares == 0:
+		return 0
+	case t.isFuzz():
+		return 1
+	case !t.processes:
+		return 2
+	}
+	return 3
+}
+
 // soak runs one test at a time. The tests of time limits come first, and get at most a quarter of the time if there
 // are searches. Each search then gets its share of the time that is left, so that later ones make up for an overrun.
 func (r *runner) soak(ctx context.Context, tests []*test) {
@@ -115,8 +129,7 @@ func (r *runner) soak(ctx context.Context, tests []*test) {
 	for _, together := range builds(tests) {
 		built = append(built, r.build(ctx, together)...)
 	}
-	// Large searches overrun most, so they come before the fuzz tests.
-	slices.SortStableFunc(built, func(a, b *test) int { return cmp.Or(min(a.shares, 1)-min(b.shares, 1), b.shares-a.shares) })
+	slices.SortStableFunc(built, func(a, b *test) int { return cmp.Or(a.soakStage()-b.soakStage(), b.shares-a.shares) })
 	shares, end := 0, time.Now().Add(r.soakTime)
 	for _, t := range built {
 		shares += t.shares
