@@ -49,7 +49,7 @@ func (r *report) printSkips() {
 		if !strings.HasPrefix(reason, testenv.Elsewhere) {
 			const indent = "          "
 			slices.Sort(ids)
-			fmt.Fprint(r.out, ends(indent+strings.Join(ids, "\n"+indent)+"\n", 25))
+			fmt.Fprintln(r.out, indent+strings.Join(ids, "\n"+indent))
 		}
 	}
 }
