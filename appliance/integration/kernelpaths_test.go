@@ -74,6 +74,37 @@ func TestKernelPaths(t *testing.T) {
 	}
 }
 
+// BenchmarkKernelFailover reports the longest write of a Linux host with dm-multipath and the default timeouts, while the node
+// of one of its two paths fails. Each write consists of four commands, so that it uses both paths.
+func BenchmarkKernelFailover(b *testing.B) {
+	root := needGuests(b)
+	d := startCluster(b, b.TempDir(), "--size", "64MiB", "--unsupervised")
+	d.awaitHealthy()
+	g := startGuest(b, root, 1)
+	g.startMultipath(b)
+	g.must(b, `iscsiadm -m discovery -t sendtargets -p `+d.portal(2)+` && login demo `+d.portal(2)+` && login demo `+d.portal(3)+` || return
+		paths() { [ "$(multipathd show paths format %t | grep -c active)" = "$1" ]; }
+		writer() { # prints the microseconds of each write
+			until [ -e /tmp/enough ]; do
+				local began=${EPOCHREALTIME/./}
+				dd if=/tmp/data of=$disk bs=4M oflag=direct status=none && echo $((${EPOCHREALTIME/./} - began)) || return
+			done
+		}
+		head -c 4M /dev/urandom >/tmp/data && await eval 'disk=$(echo /dev/mapper/3*); [ -b "$disk" ]'`)
+	for b.Loop() {
+		for _, f := range []struct{ fault, repair string }{{"kill", "start"}, {"pause", "resume"}, {"cut", "heal"}} {
+			g.must(b, `await paths 2 && rm -f /tmp/enough /tmp/times || return
+				writer >/tmp/times & writing=$!
+				await test -s /tmp/times`)
+			d.play(f.fault, 2)
+			longest := g.must(b, "await paths 1 && touch /tmp/enough && wait $writing && echo $(($(sort -n /tmp/times | tail -1) / 1000))")
+			b.Logf("%s: the longest write took %s ms", f.fault, strings.TrimSpace(longest))
+			d.play(f.repair, 2)
+			d.awaitHealthy()
+		}
+	}
+}
+
 // TestRollbackDuringOutage asks for a rollback while a Linux host has the disk mounted, and has lost its network for five seconds.
 func TestRollbackDuringOutage(t *testing.T) {
 	testenv.Long(t)
