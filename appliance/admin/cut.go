@@ -68,8 +68,7 @@ func (a *core) rollBack(ctx context.Context, d *disks.Disk, cut cluster.CutDisk,
 	if absent.lost { // this is no reason to refuse, because a rollback often follows the crash of a host
 		api.Warn(ctx, fmt.Sprintf("a host has left disk %s without logging out; if it still has the disk mounted, "+
 			"it will damage the file system when it reconnects; %s", d.Name, advice))
-	} else {
-		absent.warnUnknown(ctx, advice)
 	}
+	absent.warnUnknown(ctx, advice)
 	return nil
 }
