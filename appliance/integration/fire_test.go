@@ -449,8 +449,7 @@ func TestFire(t *testing.T) {
 		device := "/dev/mapper/3" + good(old.client().Disk(t.Context(), name))(t).WWID
 		g.must(t, fmt.Sprintf("mkfs.%s -q %s && mkdir -p /tmp/fs/%s && echo %[2]s /tmp/fs/%[3]s %[1]s defaults >>/etc/fstab", system, device, name))
 	}
-	g.must(t, `paths() { [ "$(multipathd show paths format %t | grep -c active)" = "$1" ]; }
-		write() { for d in /tmp/fs/*; do for n in "$@"; do head -c $((n * 70001)) /dev/urandom >$d/$n || return; done; done; sync; }
+	g.must(t, `write() { for d in /tmp/fs/*; do for n in "$@"; do head -c $((n * 70001)) /dev/urandom >$d/$n || return; done; done; sync; }
 		sums() { (cd /tmp/fs && find . -type f | sort | xargs sha256sum); }
 		await paths 9 && mount -a && write 1 2 3 20`)
 	old.well("backup", "set", "db,log", "--to", "far", "--every", "366d", "--keep", "1d", "--lock")

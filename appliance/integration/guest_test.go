@@ -185,6 +185,8 @@ login() {
 logout() { iscsiadm -m node --logoutall=all && udevadm settle; } # or the next login may find an old link
 # setting NAME VALUE: for all sessions that begin later
 setting() { iscsiadm -m node -o update -n "$1" -v "$2"; }
+# paths N: whether multipathd has that many active paths
+paths() { [ "$(multipathd show paths format %t | grep -c active)" = "$1" ]; }
 `
 
 // startGuest boots a guest, number 1 to 200. The options are further arguments for its kernel, such as mem=1G.

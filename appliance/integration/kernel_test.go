@@ -268,7 +268,6 @@ func writeOverAllPaths(t *testing.T, d *demo, g *guest) {
 	})
 	g.must(t, `
 		iscsiadm -m discovery -t sendtargets -p `+d.portal(1)+` && iscsiadm -m node --login || return
-		paths() { [ "$(multipathd show paths format %t | grep -c active)" = "$1" ]; }
 		await eval 'disk=$(echo /dev/mapper/3*); [ -b "$disk" ]' && await paths 4
 		head -c 8M /dev/urandom >/tmp/data
 		part() { echo $(($1 % 8 * 8)); } # of the disk, in MiB

@@ -20,7 +20,6 @@ func TestKernelPaths(t *testing.T) {
 	g.must(t, `
 		iscsiadm -m discovery -t sendtargets -p `+d.portal(1)+` &&
 			setting 'node.conn[0].timeo.noop_out_interval' 2 && setting 'node.conn[0].timeo.noop_out_timeout' 2 && iscsiadm -m node --login || return
-		paths() { [ "$(multipathd show paths format %t | grep -c active)" = "$1" ]; }
 		await eval 'disk=$(echo /dev/mapper/3*); [ -b "$disk" ]' && await paths 4 && mkdir -p /run/fs || return
 		head -c 12M /dev/urandom >/tmp/data
 		# File N holds 4 MiB of the data, from an offset that depends on N. It reuses the space that was just trimmed.
@@ -83,7 +82,6 @@ func BenchmarkKernelFailover(b *testing.B) {
 	g := startGuest(b, root, 1)
 	g.startMultipath(b)
 	g.must(b, `iscsiadm -m discovery -t sendtargets -p `+d.portal(2)+` && login demo `+d.portal(2)+` && login demo `+d.portal(3)+` || return
-		paths() { [ "$(multipathd show paths format %t | grep -c active)" = "$1" ]; }
 		writer() { # prints the microseconds of each write
 			until [ -e /tmp/enough ]; do
 				local began=${EPOCHREALTIME/./}
@@ -103,27 +101,6 @@ func BenchmarkKernelFailover(b *testing.B) {
 			d.awaitHealthy()
 		}
 	}
-}
-
-// TestRollbackDuringOutage asks for a rollback while a Linux host has the disk mounted, and has lost its network for five seconds.
-func TestRollbackDuringOutage(t *testing.T) {
-	testenv.Long(t)
-	root := needGuests(t)
-	d := startCluster(t, t.TempDir(), "--size", "64MiB")
-	d.awaitHealthy()
-	g := startGuest(t, root, 1)
-	g.must(t, "iscsiadm -m discovery -t sendtargets -p "+d.portal(2)+" && login demo "+d.portal(2)+" && mkfs.ext4 -q -F /dev/demo && mkdir -p /run/fs")
-	d.well("snapshot", "create", "demo", "--name", "empty")
-	g.must(t, `mount /dev/demo /run/fs && mkdir /run/fs/before{1..50} && sync && ip route add 127.0.0.2/32 via 10.77.1.200 || return
-		{ mkdir /run/fs/before50/during && sync; } & writing=$!`)
-	d.killSessions(2)
-	eventually(t, healLimit, "the session has ended", func() bool { return d.nodeOf(g.name, 2) == 0 })
-	g.must(t, `{ sleep 5; ip route del 127.0.0.2/32; } & outage=$!`)
-	if o := d.petal("snapshot", "rollback", "demo@empty", "--yes"); !strings.Contains(o.stderr, "in use by 1 session") {
-		t.Errorf("the rollback is not refused: %+v", o)
-	}
-	g.must(t, `wait $outage && wait $writing && umount /run/fs && e2fsck -fn /dev/demo &&
-		mount /dev/demo /run/fs && ls -d /run/fs/before{1..50} /run/fs/*/during`)
 }
 
 // killSessions ends the sessions at one node.

@@ -33,13 +33,11 @@ func TestLostHostSurvivesRestart(t *testing.T) {
 	d.well("disk", "delete", "forced", "--force")
 	d.well("disk", "create", "idle", "--size", "64MiB")
 	d.well("snapshot", "create", "idle@one")
-	for _, command := range []string{"snapshot rollback idle@one --yes", "disk delete idle --snapshots"} {
-		var o outcome
-		eventually(t, healLimit, "n2 is known to be down", func() bool {
-			o = d.petal(strings.Fields(command)...)
-			return !strings.Contains(o.stderr, "did not answer")
-		})
-		if o.status != 0 || !strings.Contains(o.stderr, "were not checked (n2)") {
+	for _, command := range []string{
+		"snapshot rollback idle@one --yes", "disk delete idle --snapshots",
+		"target rename iqn.2026-11.petal:demo iqn.2026-11.petal:other", "target unmap iqn.2026-11.petal:other 0",
+	} {
+		if o := d.besideDeadNode(command); o.status != 0 || !strings.Contains(o.stderr, "were not checked (n2)") {
 			t.Errorf("%s has status %d, and does not warn of the hosts of n2:\n%s", command, o.status, o.stderr)
 		}
 	}
@@ -53,4 +51,14 @@ func TestLostHostSurvivesRestart(t *testing.T) {
 	}
 	awaitRecord("data", false)
 	awaitRecord("forced", false)
+}
+
+// besideDeadNode runs a command that asks all nodes for their sessions. It repeats the command until a dead node is known to be down.
+func (d *demo) besideDeadNode(command string) (o outcome) {
+	d.t.Helper()
+	eventually(d.t, healLimit, "the node is known to be down", func() bool {
+		o = d.petal(strings.Fields(command)...)
+		return !strings.Contains(o.stderr, "did not answer")
+	})
+	return o
 }

@@ -57,7 +57,6 @@ const postgresShell = `
 echo postgres:x:100:100::/tmp:/bin/bash >>/etc/passwd && mount -t tmpfs tmpfs /dev/shm && mkdir /run/data /run/wal && cd /tmp || return
 export PATH=` + postgresPrograms + `:$PATH PGDATA=/run/data/pg PGHOST=/tmp PGUSER=postgres
 pg() { setpriv --reuid 100 --regid 100 --clear-groups "$@"; }
-paths() { [ "$(multipathd show paths format %t | grep -c active)" = "$1" ]; }
 mounts() { mount -t ${systems[0]} -o discard ${disks[0]} /run/data && mount -t ${systems[1]} -o discard ${disks[1]} /run/wal; }
 unmounts() { umount /run/data /run/wal && echo 3 >/proc/sys/vm/drop_caches; }
 start() { pg pg_ctl start --silent --timeout $await_seconds --log /tmp/log || { cat /tmp/log; return 1; }; }

@@ -32,7 +32,6 @@ systemctl() {
 	*) false ;;
 	esac
 }
-paths() { [ "$(multipathd show paths format %t | grep -c active)" = "$1" ]; }
 `
 
 // startSharing follows the page until two hosts have the disk, and opens it at a chapter.
