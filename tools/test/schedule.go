@@ -109,7 +109,7 @@ func (r *runner) jobs(tests []*test) (jobs []job) {
 }
 
 // soakStage orders the tests of make soak, so that those which overrun most come last. One case of a search on real processes
-// can take half an hour, and must not take the time of the fuzzers, which no other target runs.
+// can take half an hour, and must not take the time of the fuzzers, which make long does not run.
 func (t *test) soakStage() int {
 	switch {
 	case t.shares == 0:
