@@ -22,7 +22,7 @@ import (
 func (b *bundle) inquireAlways() {
 	every := b.opt().inquiry()
 	waited := false // the bundle was already idle at the previous check
-	for attempt := 0; b.pause(every); {
+	for attempt := 0; b.pause(every) || b.peer.all.ctx.Err() == nil; {
 		b.mu.Lock()
 		alone, stopped := b.state == idle, b.stopped
 		b.mu.Unlock()

@@ -156,6 +156,18 @@ func moved(f *fleet) {
 	r2.want("up")
 }
 
+// TestBothMoved checks that a node also announces its address to a peer that it has found at a new one.
+func TestBothMoved(t *testing.T) {
+	bubble(t, false, func(f *fleet) {
+		r := newRecorder(f.t)
+		two, one := f.start(f.telling(2, 20, newRecorder(f.t), nil)), f.start(f.telling(1, 10, r, nil))
+		two.SetPeers([]Peer{{Node: 1, Addrs: []string{nowhere}}})
+		one.SetPeers([]Peer{{Node: 2, Addrs: []string{nowhere}}})
+		one.recordFound(2, two.Addrs()[0].String())
+		r.want("up")
+	})
+}
+
 // TestGone checks that a removed node with a higher ID learns of its removal, even from nodes that have
 // restarted since, and that a node that is merely unknown may use raft.
 func TestGone(t *testing.T) { bubble(t, false, gone) }
