@@ -147,10 +147,14 @@ func (n *Node) Silent(id placement.NodeID) bool {
 	return ok && id != n.self && !t.Heard(id)
 }
 
-// Superseded returns the names of the nodes that know of a later incarnation of this node. If there are any,
-// another process runs with this node's identity.
+// Superseded returns the names of the nodes that know of a later incarnation of this node, which may include its own.
+// If there are any, another process has started with this node's identity.
 func (n *Node) Superseded() []string {
-	return n.peersWhere(func(s peer.Status) bool { return s.Superseded })
+	names := n.peersWhere(func(s peer.Status) bool { return s.Superseded })
+	if n.group.Status().Superseded {
+		names = append(names, n.State().NameOf(n.self))
+	}
+	return names
 }
 
 // Removed returns the names of the nodes that report this one as removed from the cluster.

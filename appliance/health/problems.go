@@ -194,7 +194,7 @@ func (c *checker) checkMembership() {
 	}
 	if len(c.Superseded) > 0 {
 		c.add(nodeDuplicate, c.self, "another process runs with this node's identity, according to "+phrase.And(c.Superseded),
-			fixOn(c.self.Name, "stop this process, and make sure that only one machine has this node's directory", "systemctl stop petal"))
+			fixOn(c.self.Name, "stop this process, and start it again only if no other machine runs with this node's directory", "systemctl stop petal"))
 	}
 	if len(c.Removed) > 0 {
 		c.add(nodeRemoved, c.self, "this node was removed from the cluster, according to "+phrase.And(c.Removed), leave)

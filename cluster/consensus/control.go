@@ -190,6 +190,7 @@ type Status struct {
 	Term         uint64
 	Applied      uint64 // index of the last applied entry
 	Quorum       bool   // this node has heard from a leader within the election timeout
+	Superseded   bool   // another process has started as this node, so this one is silent
 	Conf         layout.Conf
 	Leases       []LeaseStatus // only on the leader, ordered by node
 	Err          error
@@ -210,7 +211,7 @@ func (g *Group) Status() Status {
 	defer g.mu.Unlock()
 	st := g.rn.BasicStatus()
 	s := Status{Self: g.cfg.Self, Leader: placement.NodeID(st.Lead), Term: st.HardState.GetTerm(),
-		Applied: g.view.Index(), Conf: g.view.Conf(), Err: g.failed, Writing: g.writeAge()}
+		Applied: g.view.Index(), Conf: g.view.Conf(), Err: g.failed, Writing: g.writeAge(), Superseded: g.hasSuccessor()}
 	s.Quorum = s.Leader != 0 && g.failed == nil
 	if g.leader.leading {
 		for _, node := range g.view.Nodes() {

@@ -17,6 +17,7 @@
 //	format.go       prevents older versions of petal from opening a state that they do not understand
 //	lostlog.go      repairs a node whose directory was lost or restored
 //	generation.go   when a node is replaced, ensures that raft counts either its old or its new machine, never both
+//	twin.go         decides between two processes that run on copies of one directory
 //	survivor.go     continues a cluster that has lost its majority
 //
 // The state file is what raft calls a snapshot. It has nothing to do with snapshots of disks. Labels such as R5

@@ -339,6 +339,9 @@ func (g *Group) fail(err error) error {
 
 // send schedules a message to be passed to the transport.
 func (g *Group) send(to placement.NodeID, m *metapb.Message) {
+	if g.hasSuccessor() {
+		return
+	}
 	m.Generation = g.cfg.Generation
 	body, err := proto.Marshal(m)
 	if err != nil || len(body) > MaxMessage {

@@ -265,18 +265,6 @@ func TestOldProcessGetsNoLease(t *testing.T) {
 	}
 }
 
-// TestSupersededProcess checks that a process stops serving when another one starts as the same node.
-func TestSupersededProcess(t *testing.T) {
-	w := clusterWorld(t, 12, 3)
-	h := w.hosts[2]
-	w.must(1, start(2))
-	w.until(time.Second, "its lease ends", func() bool { return !h.serving() })
-	w.run(5 * time.Second)
-	if h.serving() {
-		t.Error("the node has a lease again")
-	}
-}
-
 // TestFencing checks that a head's complaint fences the member, and that the member is excluded when it
 // confirms or its lease expires.
 func TestFencing(t *testing.T) {

@@ -192,7 +192,7 @@ func (g *Group) answer(number uint64, s *meta.State, err error) {
 	p := g.proposals.waiting[i]
 	g.proposals.waiting = slices.Delete(g.proposals.waiting, i, i+1)
 	switch {
-	case errors.Is(err, meta.ErrDuplicate): // the proposal took effect in entries that this node received only as a snapshot
+	case errors.Is(err, meta.ErrDuplicate): // its number was used in entries that this node received only as a snapshot, or by a twin
 		s, err = nil, refuse(change.ErrNoQuorum, "command", "this node lost contact with the cluster, and does not know whether the command took effect",
 			"check whether the change has been made")
 	case err != nil:

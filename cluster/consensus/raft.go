@@ -292,6 +292,9 @@ func (g *Group) applyNormal(e *raftpb.Entry) {
 		}
 	}
 	if placement.NodeID(p.Origin) == g.cfg.Self && p.Session == g.wal.session {
+		if g.proposals.takenByTwin(p) {
+			outcome = meta.ErrDuplicate
+		}
 		g.answer(p.Number, n, outcome)
 	}
 }
