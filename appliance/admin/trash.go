@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/api/server"
 	"petal/appliance/apierr"
 	"petal/appliance/health"
 	"petal/cluster"
@@ -100,6 +101,9 @@ func expiryOf(s *meta.State, d *disks.Disk, now time.Time) time.Time {
 }
 
 func (a trash) RestoreTrash(ctx context.Context, entry string, r api.Restore) (api.Restored, error) {
+	if err := a.node.Sync(ctx); err != nil { // the disk may have just been restricted through another node
+		return api.Restored{}, apierr.From(err)
+	}
 	s := a.node.State()
 	d, err := s.FindInTrash(entry)
 	if err != nil {
@@ -116,7 +120,16 @@ func (a trash) RestoreTrash(ctx context.Context, entry string, r api.Restore) (a
 	if err := a.api.hosts.checkHost(ctx, r.Host, false, out.Disk); err != nil {
 		return api.Restored{}, err
 	}
-	err = a.node.Submit(ctx, &metapb.RestoreTrash{Entry: uint64(d.Trash.Number), Name: out.Disk, Snapshot: out.Snapshot})
+	cmd := &metapb.RestoreTrash{Entry: uint64(d.Trash.Number), Name: out.Disk, Snapshot: out.Snapshot}
+	if out.Snapshot == "" && d.Trash.Cause != disks.ByDeletion {
+		if _, err = s.Apply(meta.Command(cmd)); err == nil { // a refused restore must leave the rules as they are
+			err = a.updateRules(ctx, s, d, r.Host)
+		}
+		if err != nil {
+			return api.Restored{}, apierr.From(err)
+		}
+	}
+	err = a.node.Submit(ctx, cmd)
 	if err := a.commit(ctx, err, "trash entry restored", "entry", d.Name, "disk", out.Disk, "snapshot", out.Snapshot); err != nil {
 		return api.Restored{}, err
 	}
@@ -124,6 +137,33 @@ func (a trash) RestoreTrash(ctx context.Context, entry string, r api.Restore) (a
 		a.warnOneCopy(ctx, out.Disk)
 	}
 	return out, a.api.hosts.giveNewDisk(ctx, r.Host, &disks.Disk{ID: d.ID, Name: out.Disk})
+}
+
+// updateRules applies a disk's present access rules to the entry with its earlier contents, because a host may have lost the disk since.
+// If that leaves nobody, the request must name a host.
+func (a trash) updateRules(ctx context.Context, s *meta.State, entry *disks.Disk, host string) error {
+	source, who := s.DiskByID(entry.Trash.Of), server.CallerOf(ctx)
+	if source == nil || who.Narrow() && !a.api.Scope(who).Includes(server.Disk, source.FormerName()) {
+		api.Warn(ctx, fmt.Sprintf("%s has the access rules from the time of the %s; check them before you map the disk", entry.Name, entry.Trash.Cause))
+		return nil
+	}
+	if len(s.Guards(source.ID)) == 0 {
+		return nil
+	}
+	earlier, _, err := a.node.Targets.GuardOf(s, entry)
+	if err != nil || earlier != nil && earlier.Closed { // such rules give the disk to nobody
+		return nil
+	}
+	if present, _, err := a.node.Targets.GuardOf(s, source); err == nil {
+		if both := present.NarrowedBy(s, cmp.Or(earlier, &cluster.Guard{})); both != nil {
+			return a.node.Targets.StoreGuard(ctx, entry.ID, both)
+		}
+	}
+	if host != "" {
+		return nil
+	}
+	return &api.Error{Kind: api.Invalid, Advice: "name the host that is to get it, with `petal disk trash restore " + entry.Name + " --as NEW --host HOST`",
+		Message: fmt.Sprintf("no host that could use %s is known to have access to disk %s today", entry.Name, source.FormerName())}
 }
 
 func (a trash) EmptyTrash(ctx context.Context, entry string) (api.Emptied, error) {

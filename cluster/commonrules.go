@@ -1,0 +1,55 @@
+package cluster
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+
+	"petal/cluster/meta"
+	"petal/cluster/meta/exports"
+)
+
+// NarrowedBy returns rules that admit only the hosts which both g and the earlier rules admit, or nil if it finds none.
+// The CHAP secrets of g replace the earlier ones.
+func (g *Guard) NarrowedBy(s *meta.State, earlier *Guard) *Guard {
+	out := &Guard{Initiators: g.Initiators, Accounts: maps.Clone(g.Accounts)}
+	if len(earlier.Initiators) > 0 {
+		out.Initiators = s.Admitted(&exports.Target{ACL: g.Initiators}, earlier.Initiators)
+	}
+	if _, forAll := earlier.Accounts[""]; len(g.Accounts) == 0 {
+		out.Accounts = earlier.Accounts
+	} else if len(earlier.Accounts) > 0 && !forAll {
+		maps.DeleteFunc(out.Accounts, func(who string, _ Account) bool { _, had := earlier.Accounts[who]; return !had })
+	}
+	out.Subnets = commonLimits(g.Subnets, earlier.Subnets, func(list []netip.Prefix, p netip.Prefix) bool {
+		return slices.ContainsFunc(list, func(q netip.Prefix) bool { return q.Bits() <= p.Bits() && q.Overlaps(p) })
+	})
+	out.Nodes = commonLimits(g.Nodes, earlier.Nodes, slices.Contains)
+	out.PortalGroups = commonLimits(g.PortalGroups, earlier.PortalGroups, slices.Contains)
+
+	before := earlier.sizes()
+	for i, size := range out.sizes() {
+		if size == 0 && before[i] > 0 { // an empty list would admit everybody
+			return nil
+		}
+	}
+	if g.Closed || earlier.Closed || len(out.Initiators) > exports.MaxACL || len(out.Subnets) > exports.MaxSubnets {
+		return nil
+	}
+	return out
+}
+
+// sizes returns the number of rules of each kind.
+func (g *Guard) sizes() []int {
+	return []int{len(g.Initiators), len(g.Accounts), len(g.Subnets), len(g.Nodes), len(g.PortalGroups)}
+}
+
+// commonLimits returns the elements of either list that the other one covers. An empty list covers everything.
+func commonLimits[T comparable](a, b []T, covers func([]T, T) bool) (out []T) {
+	for _, x := range slices.Concat(a, b) {
+		if (len(a) == 0 || covers(a, x)) && (len(b) == 0 || covers(b, x)) && !slices.Contains(out, x) {
+			out = append(out, x)
+		}
+	}
+	return out
+}

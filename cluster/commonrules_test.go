@@ -1,0 +1,43 @@
+package cluster
+
+import (
+	"net/netip"
+	"testing"
+
+	"petal/cluster/meta"
+	"petal/placement"
+)
+
+func TestNarrowedBy(t *testing.T) {
+	const a, b, c = "iqn.2026-11.test:a", "iqn.2026-11.test:b", "iqn.2026-11.test:c"
+	hosts := func(names ...string) *Guard { return &Guard{Initiators: names} }
+	nodes := func(ids ...placement.NodeID) *Guard { return &Guard{Nodes: ids} }
+	subnet := func(text string) *Guard { return &Guard{Subnets: []netip.Prefix{netip.MustParsePrefix(text)}} }
+	accounts := func(user string, owners ...string) *Guard {
+		g := &Guard{Accounts: map[string]Account{}}
+		for _, who := range owners {
+			g.Accounts[who] = Account{User: user}
+		}
+		return g
+	}
+	for _, x := range []struct{ earlier, present, want *Guard }{
+		{hosts(), hosts(a), hosts(a)},
+		{hosts(a), hosts(), hosts(a)},
+		{hosts(a, b), hosts(b, c), hosts(b)},
+		{hosts(a), hosts(c), nil},
+		{hosts(a), &Guard{Closed: true}, nil},
+		{subnet("10.1.2.0/24"), subnet("10.0.0.0/8"), subnet("10.1.2.0/24")},
+		{subnet("10.0.0.0/8"), subnet("10.1.2.0/24"), subnet("10.1.2.0/24")},
+		{subnet("10.1.2.0/24"), subnet("10.1.3.0/24"), nil},
+		{nodes(1, 2), nodes(2, 3), nodes(2)},
+		{nodes(1), nodes(3), nil},
+		{accounts("old", a), hosts(), accounts("old", a)},
+		{accounts("old", a, b), accounts("new", "", b, c), accounts("new", b)},
+		{accounts("old", ""), accounts("new", a), accounts("new", a)},
+		{accounts("old", a), accounts("new", c), nil},
+	} {
+		if got := x.present.NarrowedBy(new(meta.State), x.earlier); !got.Equal(x.want) {
+			t.Errorf("%+v, narrowed by %+v, is %+v", x.present, x.earlier, got)
+		}
+	}
+}
