@@ -70,9 +70,10 @@ const (
 
 // absentHosts describes the hosts that have no session, but may return and resend their pending writes.
 type absentHosts struct {
-	lost       bool     // one has not logged out
-	expectedAt []string // the nodes that expect one back; see target.Server.ExpectedHosts
-	unknownAt  []string // the nodes that are down, and so cannot tell
+	lost        bool     // one has not logged out
+	expectedAt  []string // the nodes that expect one back; see target.Server.ExpectedHosts
+	unknownAt   []string // the nodes that are down, and so cannot tell
+	failingOver bool     // one of those nodes has only just gone down, so its hosts may be about to log in at another
 }
 
 // warnUnknown warns if a node could not report its absent hosts. The argument says what to do about such a host.
@@ -84,6 +85,7 @@ func (h absentHosts) warnUnknown(ctx context.Context, advice string) {
 
 const adviceAfterRemoval = "log it out before you export another disk under the target name that it knows, because it may resend its writes"
 
+// mayReturn reports whether such a host is known. Assuming one at each node that is down would take LUN 0 from every recreated disk.
 func (h absentHosts) mayReturn() bool { return h.lost || len(h.expectedAt) > 0 }
 
 // checkUnused returns an error if initiators are logged in to certain targets, at any node. The last argument
@@ -111,6 +113,7 @@ func (a *core) checkUnused(ctx context.Context, thing, harm string, targets func
 		}
 		if !answered && len(list) > 0 && member.Kind != layout.Witness && !member.Down.IsZero() {
 			absent.unknownAt = append(absent.unknownAt, member.Name)
+			absent.failingOver = absent.failingOver || a.node.Now().Sub(member.Down) < target.ReconnectWithin
 		}
 	}
 	return absent, inUse(s.Nodes(), thing, harm, list, count)
@@ -122,13 +125,13 @@ func (a *core) checkDiskUnused(ctx context.Context, d *disks.Disk, harm string) 
 	})
 }
 
-// checkAbandoned is checkDiskUnused before a rollback. It waits for a host that has just lost its connection, and fails if that host returns.
+// checkAbandoned is checkDiskUnused before a rollback. It waits for hosts that have just lost their connection or their node, and fails if one returns.
 func (a *core) checkAbandoned(ctx context.Context, d *disks.Disk) error {
 	for end := time.Now().Add(target.ReconnectWithin + time.Second); ; {
 		overdue := time.Now().After(end)
 		absent, err := a.checkDiskUnused(ctx, d, harmOfRollback)
 		switch {
-		case err != nil || len(absent.expectedAt) == 0:
+		case err != nil || len(absent.expectedAt) == 0 && !absent.failingOver:
 			return err
 		case overdue: // the host has come and gone between two checks, or its portals were closed
 			return absent.checkNoneExpected(d)

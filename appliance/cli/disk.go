@@ -163,7 +163,7 @@ unless it is also used for something else. Clones of the disk are not affected. 
 that has snapshots is deleted only with --snapshots, unless policies have taken them all.
 
 The command is refused while initiators are logged in to the disk at any node. It is also
-refused if a node that may have such sessions does not respond. With --force, the disk is
+refused if a node does not respond and is not yet marked down. With --force, the disk is
 deleted anyway, and these initiators get I/O errors. If you later create a disk with the
 same name, it gets a different LUN, so that those hosts cannot mistake it for the old disk.`,
 	flags: nodeFlags(

@@ -89,7 +89,8 @@ func changedACL(c *call, node *api.Client, t api.Target) ([]string, error) {
 	}
 	list = append(list, node.Hosts().Substitute(c.ctx(), t, c.list("add"))...)
 	if len(list) == 0 && !c.Bool("clear") {
-		return nil, c.misuse("removing the last initiator would allow every initiator to log in", "use --clear to allow every initiator")
+		return nil, c.misuse("removing the last initiator would allow every initiator to log in",
+			"use --clear to allow every initiator; to allow none, take the disks out with `petal target unmap`")
 	}
 	return list, nil
 }

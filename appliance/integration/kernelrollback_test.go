@@ -22,9 +22,13 @@ func startAbsentHost(t *testing.T) (*demo, *guest) {
 	g.must(t, `back() { ip route del 127.0.0.2/32; }
 		mount /dev/demo /run/fs && mkdir /run/fs/before{1..50} && sync && ip route add 127.0.0.2/32 via 10.77.1.200 || return
 		{ mkdir /run/fs/before50/during && sync; } & writing=$!`)
+	return d, g
+}
+
+// endSession lets n2 notice that the host of startAbsentHost is away.
+func endSession(t *testing.T, d *demo, g *guest) {
 	d.killSessions(2)
 	eventually(t, healLimit, "the session has ended", func() bool { return d.nodeOf(g.name, 2) == 0 })
-	return d, g
 }
 
 // refusesRollback asks for a rollback five seconds before the host of startAbsentHost returns. The host must keep all its files.
@@ -40,6 +44,7 @@ func refusesRollback(t *testing.T, d *demo, g *guest) {
 
 func TestRollbackDuringOutage(t *testing.T) {
 	d, g := startAbsentHost(t)
+	endSession(t, d, g)
 	refusesRollback(t, d, g)
 }
 
@@ -66,7 +71,9 @@ func TestHostReturnsAfterRollback(t *testing.T) {
 	d, g := startAbsentHost(t)
 	contents := func(name string) string { return d.well("disk", "export", name, "-") }
 	early := contents("demo@early")
+	endSession(t, d, g)
 	d.play("kill", 4)
+	eventually(t, healLimit, "n4 is missed", func() bool { return d.health(1).State == "degraded" })
 	o := d.besideDeadNode("snapshot rollback demo@early --yes")
 	for _, want := range []string{"without logging out", "were not checked (n4)", "roll back to demo@early"} {
 		if o.status != 0 || !strings.Contains(o.stderr, want) {

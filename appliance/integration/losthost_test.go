@@ -5,7 +5,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"petal/target"
 	"petal/target/initiator"
 )
 
@@ -29,6 +31,7 @@ func TestLostHostSurvivesRestart(t *testing.T) {
 		t.Cleanup(host.Close)
 		awaitRecord(disk, true)
 	}
+	killed := time.Now()
 	d.play("kill", 2)
 	d.well("disk", "delete", "forced", "--force")
 	d.well("disk", "create", "idle", "--size", "64MiB")
@@ -40,14 +43,17 @@ func TestLostHostSurvivesRestart(t *testing.T) {
 		if o := d.besideDeadNode(command); o.status != 0 || !strings.Contains(o.stderr, "were not checked (n2)") {
 			t.Errorf("%s has status %d, and does not warn of the hosts of n2:\n%s", command, o.status, o.stderr)
 		}
+		if took := time.Since(killed); took < target.ReconnectWithin {
+			t.Fatalf("%s has left the hosts of n2 only %v to reach another node", command, took)
+		}
 	}
 	d.play("start", 2)
 	d.awaitHealthy()
 	d.well("disk", "delete", "data")
 	d.well("disk", "create", "data", "--size", "64MiB")
-	target, err := d.client().Target(t.Context(), "iqn.2026-11.petal:data")
-	if err != nil || len(target.LUNs) != 1 || target.LUNs[0].Number == 0 {
-		t.Errorf("the new disk is exported as %+v (%v)", target.LUNs, err)
+	export, err := d.client().Target(t.Context(), "iqn.2026-11.petal:data")
+	if err != nil || len(export.LUNs) != 1 || export.LUNs[0].Number == 0 {
+		t.Errorf("the new disk is exported as %+v (%v)", export.LUNs, err)
 	}
 	awaitRecord("data", false)
 	awaitRecord("forced", false)
