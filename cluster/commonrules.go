@@ -16,10 +16,15 @@ func (g *Guard) NarrowedBy(s *meta.State, earlier *Guard) *Guard {
 	if len(earlier.Initiators) > 0 {
 		out.Initiators = s.Admitted(&exports.Target{ACL: g.Initiators}, earlier.Initiators)
 	}
-	if _, forAll := earlier.Accounts[""]; len(g.Accounts) == 0 {
+	switch _, hadDefault := earlier.Accounts[""]; {
+	case len(g.Accounts) == 0:
 		out.Accounts = earlier.Accounts
-	} else if len(earlier.Accounts) > 0 && !forAll {
-		maps.DeleteFunc(out.Accounts, func(who string, _ Account) bool { _, had := earlier.Accounts[who]; return !had })
+	case len(earlier.Accounts) == 0, hadDefault && len(earlier.Initiators) > 0: // the accounts did not select the hosts
+	default:
+		maps.DeleteFunc(out.Accounts, func(who string, account Account) bool {
+			old, had := earlier.Accounts[who]
+			return !had || who == "" && account != old // other hosts may know the new secret
+		})
 	}
 	out.Subnets = commonLimits(g.Subnets, earlier.Subnets, func(list []netip.Prefix, p netip.Prefix) bool {
 		return slices.ContainsFunc(list, func(q netip.Prefix) bool { return q.Bits() <= p.Bits() && q.Overlaps(p) })

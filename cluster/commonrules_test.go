@@ -20,6 +20,7 @@ func TestNarrowedBy(t *testing.T) {
 		}
 		return g
 	}
+	onlyA := func(g *Guard) *Guard { g.Initiators = []string{a}; return g }
 	for _, x := range []struct{ earlier, present, want *Guard }{
 		{hosts(), hosts(a), hosts(a)},
 		{hosts(a), hosts(), hosts(a)},
@@ -33,7 +34,9 @@ func TestNarrowedBy(t *testing.T) {
 		{nodes(1), nodes(3), nil},
 		{accounts("old", a), hosts(), accounts("old", a)},
 		{accounts("old", a, b), accounts("new", "", b, c), accounts("new", b)},
-		{accounts("old", ""), accounts("new", a), accounts("new", a)},
+		{accounts("old", ""), accounts("old", "", a), accounts("old", "")},
+		{accounts("old", ""), accounts("new", "", a), nil},
+		{onlyA(accounts("old", "")), accounts("new", ""), onlyA(accounts("new", ""))},
 		{accounts("old", a), accounts("new", c), nil},
 	} {
 		if got := x.present.NarrowedBy(new(meta.State), x.earlier); !got.Equal(x.want) {
