@@ -44,7 +44,7 @@ type Config struct {
 	Clock      times.Clock
 	Times      times.Times // the group scales them as the cluster state requires
 	Transport  Transport
-	Rand       *rand.Rand       // for election timeouts
+	Rand       *rand.Rand       // for election timeouts, and to tell this process from a twin
 	Wall       func() time.Time // the wall clock, for the times in commands and to detect clock jumps
 	// Manual, if set, means that the group starts no goroutine. After anything that may cause a log write,
 	// the owner calls Step until it returns false.
@@ -160,6 +160,7 @@ func (c *Config) check() error {
 
 // begin starts the timers, and an election if this node is the only voter.
 func (g *Group) begin() {
+	g.proposals.process = g.cfg.Rand.Uint64()
 	g.armElection()
 	g.election.led = g.now()
 	g.lease.offset = g.wallOffset()

@@ -21,6 +21,7 @@ import (
 // proposals holds this node's unanswered proposals. Each is resent to the leader until it appears in the log.
 // Its session and number make it take effect only once, however often it appears there.
 type proposals struct {
+	process uint64      // see metapb.Proposal
 	next    uint64      // the last number that was assigned
 	waiting []*proposal // ordered by number
 }
@@ -118,8 +119,8 @@ func (g *Group) proposable(cmd *metapb.Command) error {
 const maxCommand = disks.MaxReservation + 64<<10
 
 func (g *Group) marshal(p *proposal) []byte {
-	b, err := proto.Marshal(&metapb.Proposal{
-		Origin: uint32(g.cfg.Self), Session: g.wal.session, Number: p.number, Floor: g.proposals.waiting[0].number, Command: p.cmd})
+	b, err := proto.Marshal(&metapb.Proposal{Origin: uint32(g.cfg.Self), Session: g.wal.session, Process: g.proposals.process,
+		Number: p.number, Floor: g.proposals.waiting[0].number, Command: p.cmd})
 	if err != nil {
 		panic("consensus: cannot marshal a command: " + err.Error()) // proposable has marshalled it before
 	}

@@ -292,7 +292,7 @@ func (g *Group) applyNormal(e *raftpb.Entry) {
 		}
 	}
 	if placement.NodeID(p.Origin) == g.cfg.Self && p.Session == g.wal.session {
-		if g.proposals.takenByTwin(p) {
+		if p.Process != g.proposals.process { // if twins took one Start command for their own, neither would have the later incarnation
 			outcome = meta.ErrDuplicate
 		}
 		g.answer(p.Number, n, outcome)

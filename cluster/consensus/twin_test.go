@@ -29,7 +29,7 @@ func TestSupersededProcess(t *testing.T) {
 	}
 }
 
-// TestTwinsStartTogether starts two copies of a node's directory, which number their proposals alike. They must get different incarnations.
+// TestTwinsStartTogether starts two copies of a node's directory at the same moment, so their proposals are alike. They must get different incarnations.
 func TestTwinsStartTogether(t *testing.T) {
 	w := clusterWorld(t, 12, 3)
 	id := w.leader()%3 + 1
@@ -42,7 +42,6 @@ func TestTwinsStartTogether(t *testing.T) {
 
 	w.hosts[id] = copied // the other nodes' messages now go there
 	w.open(id)
-	w.run(time.Millisecond)
 	w.begin(id)
 
 	w.hosts[id] = original

@@ -649,6 +649,7 @@ type Proposal struct {
 	Number        uint64                 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`   // within the session
 	Floor         uint64                 `protobuf:"varint,4,opt,name=floor,proto3" json:"floor,omitempty"`     // the origin has stopped waiting for all lower numbers
 	Command       *Command               `protobuf:"bytes,5,opt,name=command,proto3" json:"command,omitempty"`
+	Process       uint64                 `protobuf:"fixed64,6,opt,name=process,proto3" json:"process,omitempty"` // random; tells apart two processes that have the same session; only the origin reads it; since petal 0.4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -716,6 +717,13 @@ func (x *Proposal) GetCommand() *Command {
 		return x.Command
 	}
 	return nil
+}
+
+func (x *Proposal) GetProcess() uint64 {
+	if x != nil {
+		return x.Process
+	}
+	return 0
 }
 
 // Snapshot is the state after the log entry with that index.
@@ -19446,13 +19454,14 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04Mark\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x14\n" +
-	"\x05reset\x18\x03 \x01(\bR\x05reset\"\x99\x01\n" +
+	"\x05reset\x18\x03 \x01(\bR\x05reset\"\xb3\x01\n" +
 	"\bProposal\x12\x16\n" +
 	"\x06origin\x18\x01 \x01(\rR\x06origin\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x14\n" +
 	"\x05floor\x18\x04 \x01(\x04R\x05floor\x12-\n" +
-	"\acommand\x18\x05 \x01(\v2\x13.petal.meta.CommandR\acommand\"u\n" +
+	"\acommand\x18\x05 \x01(\v2\x13.petal.meta.CommandR\acommand\x12\x18\n" +
+	"\aprocess\x18\x06 \x01(\x06R\aprocess\"u\n" +
 	"\bSnapshot\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
