@@ -26,6 +26,7 @@ func (n *Node) applyState(s *meta.State) {
 	n.logSpace(old, s)
 	followScale(&n.base, s)
 	keyed := n.Trust.applyKeys(s)
+	n.Sessions.apply(s, old)
 	n.state.Store(s)
 	n.setPeers(peersOf(s, n.self))
 	if keyed {

@@ -12,6 +12,7 @@ import (
 
 	"petal/cluster/atomicfile"
 	"petal/cluster/job"
+	"petal/cluster/meta"
 	"petal/cluster/meta/layout"
 	"petal/cluster/query"
 	"petal/placement"
@@ -24,6 +25,7 @@ type Sessions struct {
 	local    atomic.Pointer[localSessions] // nil until Serve is called
 	served   servedIndex
 	refusals refusalLog
+	lastDown atomic.Int64 // when this node last learnt that a data node is down, by Env.Clock
 }
 
 // localSessions holds the arguments of Sessions.Serve.
@@ -38,6 +40,20 @@ type SessionCount struct {
 	At map[placement.NodeID]map[string]int
 	// Silent lists the nodes that may have sessions and did not answer, in ascending order.
 	Silent []placement.NodeID
+	// DownFor is the least time for which each data node that is down had been so when the count began. It does not depend on wall clocks.
+	DownFor time.Duration
+}
+
+// apply notes the nodes that have gone down between two states.
+func (x *Sessions) apply(s, old *meta.State) {
+	for _, node := range s.Nodes() {
+		if node.Kind == layout.Witness || node.Down.IsZero() {
+			continue
+		}
+		if then := old.Node(node.ID); then == nil || !then.Down.Equal(node.Down) {
+			x.lastDown.Store(int64(x.env.Clock.Now()))
+		}
+	}
 }
 
 // Serve makes this node answer questions about its sessions. The function count must return the number of
@@ -53,8 +69,9 @@ func (x *Sessions) Serve(count func() map[string]int, logins func(target string)
 // takes at most 2 Times.Lease longer than Sync. Without a majority the error is change.ErrNoQuorum, because the list of nodes
 // may be out of date.
 func (x *Sessions) Count(ctx context.Context) (SessionCount, error) {
+	began := x.env.Clock.Now()
 	at, silent, err := askTargets(ctx, x, &query.Sessions, query.None{}, func(own *localSessions) map[string]int { return own.count() })
-	return SessionCount{at, silent}, err
+	return SessionCount{at, silent, max(began-time.Duration(x.lastDown.Load()), 0)}, err
 }
 
 // Logins lists the initiators that are logged in to a target.

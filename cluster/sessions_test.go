@@ -59,6 +59,31 @@ func countSessions(t *testing.T) {
 	}
 }
 
+// TestDownFor checks that the time since a node's death is not overstated by a clock that is ahead, nor by a restart.
+func TestDownFor(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c := newMemCluster(t, 3, 1)
+		c.nodes[2].ahead.Store(int64(time.Hour))
+		<-time.After(time.Minute)
+		killed := time.Now()
+		check := func(least time.Duration) {
+			t.Helper()
+			got, err := c.nodes[2].Sessions.Count(t.Context())
+			if most := time.Since(killed); err != nil || got.DownFor < least || got.DownFor > most {
+				t.Errorf("n2 has been down for %v, want %v to %v (error: %v)", got.DownFor, least, most, err)
+			}
+		}
+		c.kill(1)
+		eventually(t, c.nodes[2].Node, func(s *meta.State) bool { return !s.Node(2).Down.IsZero() })
+		check(0)
+		<-time.After(20 * time.Second)
+		check(20 * time.Second)
+		c.kill(2)
+		c.start(2)
+		check(0)
+	})
+}
+
 // loginsOf returns a function that reports names as logged in to the target iqn.a.
 func loginsOf(names ...string) func(string) []string {
 	return func(target string) []string {

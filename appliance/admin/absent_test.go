@@ -5,6 +5,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/export"
+	"petal/cluster/meta/disks"
 )
 
 // TestLUNOfAbsentHost checks that a new disk does not get a LUN to which a returning host would send its queued writes.
@@ -52,4 +53,14 @@ func TestRestoreAtLUNInUse(t *testing.T) {
 	}
 	must(x.client.MapDisk(ctx, copyTarget, api.Mapping{Disk: "data", LUN: new(uint16)}))
 	must(nil, x.api.RestoreAccess(ctx, saved))
+}
+
+// TestHostsOfDeadNodeAreExpected checks the condition that ends the wait before a rollback, and that the cut checks again.
+func TestHostsOfDeadNodeAreExpected(t *testing.T) {
+	for _, recent := range []bool{false, true} {
+		err := absentHosts{unknownAt: []string{"n2"}, failingOver: recent}.checkNoneExpected(&disks.Disk{Name: "data"})
+		if api.IsKind(err, api.InUse) != recent {
+			t.Errorf("recent death: %v, error: %v", recent, err)
+		}
+	}
 }

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -113,7 +114,7 @@ func (a *core) checkUnused(ctx context.Context, thing, harm string, targets func
 		}
 		if !answered && len(list) > 0 && member.Kind != layout.Witness && !member.Down.IsZero() {
 			absent.unknownAt = append(absent.unknownAt, member.Name)
-			absent.failingOver = absent.failingOver || a.node.Now().Sub(member.Down) < target.ReconnectWithin
+			absent.failingOver = count.DownFor < target.ReconnectWithin
 		}
 	}
 	return absent, inUse(s.Nodes(), thing, harm, list, count)
@@ -127,15 +128,18 @@ func (a *core) checkDiskUnused(ctx context.Context, d *disks.Disk, harm string) 
 
 // checkAbandoned is checkDiskUnused before a rollback. It waits for hosts that have just lost their connection or their node, and fails if one returns.
 func (a *core) checkAbandoned(ctx context.Context, d *disks.Disk) error {
-	for end := time.Now().Add(target.ReconnectWithin + time.Second); ; {
-		overdue := time.Now().After(end)
+	var end time.Time // set after the first check, which lasts until a node that has just died is down
+	for {
+		overdue := !end.IsZero() && time.Now().After(end)
 		absent, err := a.checkDiskUnused(ctx, d, harmOfRollback)
-		switch {
-		case err != nil || len(absent.expectedAt) == 0 && !absent.failingOver:
+		if err != nil {
 			return err
-		case overdue: // the host has come and gone between two checks, or its portals were closed
-			return absent.checkNoneExpected(d)
 		}
+		// The wait is overdue if a host has come and gone between two checks, if its portals are closed, or if another node has gone down.
+		if err := absent.checkNoneExpected(d); err == nil || overdue {
+			return err
+		}
+		end = cmp.Or(end, time.Now().Add(target.ReconnectWithin+time.Second))
 		select {
 		case <-time.After(target.ReconnectWithin / 60):
 		case <-ctx.Done():
@@ -144,9 +148,14 @@ func (a *core) checkAbandoned(ctx context.Context, d *disks.Disk) error {
 	}
 }
 
-// checkNoneExpected returns an error if a host of disk d is expected back.
+// checkNoneExpected returns an error if a host of disk d is expected back, or may be on its way to another node.
 func (h absentHosts) checkNoneExpected(d *disks.Disk) error {
-	if len(h.expectedAt) == 0 {
+	switch {
+	case h.failingOver:
+		return &api.Error{Kind: api.InUse, Code: api.NodeSilent,
+			Message: fmt.Sprintf("disk %q: a node has just gone down, and its hosts may be about to log in at another one", d.Name),
+			Advice:  "try again, or use --force: " + harmOfRollback}
+	case len(h.expectedAt) == 0:
 		return nil
 	}
 	return &api.Error{Kind: api.InUse, Code: api.HasSessions,
