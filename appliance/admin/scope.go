@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"context"
 	"slices"
 	"strings"
 
@@ -112,4 +113,10 @@ func (x scope) Neighbours() (names []string) {
 		}
 	}
 	return names
+}
+
+// mayUseDisk reports whether the named disk is in the caller's scope.
+func (a *core) mayUseDisk(ctx context.Context, name string) bool {
+	who := server.CallerOf(ctx)
+	return !who.Narrow() || a.api.Scope(who).Includes(server.Disk, name)
 }

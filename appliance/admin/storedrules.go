@@ -53,7 +53,10 @@ func (a admission) applyStoredRules(ctx context.Context, t *exports.Target, d *d
 	case g.Closed && len(mask)+len(t.ACL) == 0 && !t.NeedsCHAP():
 		return nil, &api.Error{Kind: api.Invalid, Advice: "name its hosts with --allow; or " + adviceOpen,
 			Message: fmt.Sprintf("disk %q: its stored access rules are unknown or admit no initiator, and target %s is open to all", d.Name, t.Name)}
-	case g.Closed, len(mask) > 0 && !meantFor(s, g, mask):
+	case g.Closed && len(mask) == 0:
+		api.Warn(ctx, fmt.Sprintf("the stored access rules of disk %s are unknown or admit no initiator; it is now for all hosts of target %s", d.Name, t.Name))
+		return nil, nil
+	case len(mask) > 0 && !meantFor(s, g, mask):
 		return mask, nil
 	case len(mask) > 0 || len(g.Initiators) == 0:
 	case len(s.Admitted(t, g.Initiators)) == 0:

@@ -88,7 +88,7 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 	if ask.ID != "" && who.Narrow() { // the ID decides which disk hosts take it for
 		return api.Disk{}, server.NeedsWideToken("choosing the ID of a disk", who)
 	}
-	g, err := guardOfStream(a.node, s.Header, !who.Narrow() || a.api.Scope(who).Includes(server.Disk, s.Header.Disk))
+	g, err := guardOfStream(a.node, s.Header, a.mayUseDisk(ctx, s.Header.Disk))
 	if err != nil {
 		return api.Disk{}, err
 	}

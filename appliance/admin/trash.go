@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"petal/appliance/api"
-	"petal/appliance/api/server"
 	"petal/appliance/apierr"
 	"petal/appliance/health"
 	"petal/cluster"
@@ -142,8 +141,8 @@ func (a trash) RestoreTrash(ctx context.Context, entry string, r api.Restore) (a
 // updateRules applies a disk's present access rules to the entry with its earlier contents, because a host may have lost the disk since.
 // If that leaves nobody, the request must name a host.
 func (a trash) updateRules(ctx context.Context, s *meta.State, entry *disks.Disk, host string) error {
-	source, who := s.DiskByID(entry.Trash.Of), server.CallerOf(ctx)
-	if source == nil || who.Narrow() && !a.api.Scope(who).Includes(server.Disk, source.FormerName()) {
+	source := s.DiskByID(entry.Trash.Of)
+	if source == nil || !a.mayUseDisk(ctx, source.FormerName()) {
 		api.Warn(ctx, fmt.Sprintf("%s has the access rules from the time of the %s; check them before you map the disk", entry.Name, entry.Trash.Cause))
 		return nil
 	}
@@ -151,16 +150,17 @@ func (a trash) updateRules(ctx context.Context, s *meta.State, entry *disks.Disk
 		return nil
 	}
 	earlier, _, err := a.node.Targets.GuardOf(s, entry)
-	if err != nil || earlier != nil && earlier.Closed { // such rules give the disk to nobody
+	if earlier = cmp.Or(earlier, &cluster.Guard{}); err != nil || earlier.Closed { // such rules name no host that could be out of date
 		return nil
 	}
 	if present, _, err := a.node.Targets.GuardOf(s, source); err == nil {
-		if both := present.NarrowedBy(s, cmp.Or(earlier, &cluster.Guard{})); both != nil {
+		if both := present.NarrowedBy(s, earlier); both != nil {
 			return a.node.Targets.StoreGuard(ctx, entry.ID, both)
 		}
 	}
-	if host != "" {
-		return nil
+	if host != "" { // drop the former hosts now, because the request may end before the new one gets the disk
+		earlier.Initiators, earlier.Accounts, earlier.Closed = nil, nil, true
+		return a.node.Targets.StoreGuard(ctx, entry.ID, earlier)
 	}
 	return &api.Error{Kind: api.Invalid, Advice: "name the host that is to get it, with `petal disk trash restore " + entry.Name + " --as NEW --host HOST`",
 		Message: fmt.Sprintf("no host that could use %s is known to have access to disk %s today", entry.Name, source.FormerName())}

@@ -1,0 +1,58 @@
+package admin
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"petal/appliance/api"
+	"petal/cluster/meta/disks"
+	"petal/cluster/meta/metapb"
+)
+
+const formerHost, presentHost = "iqn.2026-11.host:former", "iqn.2026-11.host:present"
+
+// handOver rolls the disk back while only formerHost has it, and then gives it to presentHost. It returns the entry of the trash.
+func (x *exportedCopy) handOver() *disks.Disk {
+	ctx, must := x.t.Context(), succeeds(x.t)
+	must(nil, x.node.Submit(ctx, &metapb.SetTrash{KeepS: 3600}))
+	must(x.client.SetACL(ctx, copyTarget, []string{formerHost}))
+	must(x.rollBackTo("one"))
+	must(x.client.SetACL(ctx, copyTarget, []string{presentHost}))
+	return x.node.State().Trash()[0]
+}
+
+// TestRestoreForHostIsInterrupted ends a restore before the new host has the disk. The former host must not get it instead.
+func TestRestoreForHostIsInterrupted(t *testing.T) {
+	x, ctx, must := newExportedCopy(t), t.Context(), succeeds(t)
+	entry := x.handOver()
+	must(nil, x.api.trash.updateRules(ctx, x.node.State(), entry, "web"))
+	must(nil, x.node.Submit(ctx, &metapb.RestoreTrash{Entry: uint64(entry.Trash.Number), Name: "old"}))
+
+	must(x.client.SetACL(ctx, copyTarget, nil))
+	if got, err := x.client.MapDisk(ctx, copyTarget, api.Mapping{Disk: "old"}); !api.IsKind(err, api.Invalid) {
+		t.Fatalf("an open target has the LUNs %+v (error: %v)", got.LUNs, err)
+	}
+	must(x.client.SetACL(ctx, copyTarget, []string{presentHost}))
+	must(x.client.MapDisk(ctx, copyTarget, api.Mapping{Disk: "old"}))
+	if !strings.Contains(x.warnings, "it is now for all hosts of target "+copyTarget) {
+		t.Errorf("the warnings are %q", x.warnings)
+	}
+}
+
+// TestRestoreBeyondPrefix checks that a token does not get the secrets of a disk that has left its prefix.
+func TestRestoreBeyondPrefix(t *testing.T) {
+	x, ctx, must := newExportedCopy(t), t.Context(), succeeds(t)
+	entry := x.handOver()
+	must(x.client.SetACL(ctx, copyTarget, []string{formerHost}))
+	must(x.client.SetCHAP(ctx, copyTarget, api.CHAPAccount{User: "other", Secret: "twelve-letters"}))
+	must(x.client.ChangeDisk(ctx, "copy", api.DiskChange{Name: new("theirs")}))
+
+	c := remoteClient(t, x.core, api.NewAccess{Name: "narrow", Role: api.Operator, AccessLimits: api.AccessLimits{Prefix: "co"}})
+	c.OnWarning = x.client.OnWarning
+	must(c.RestoreTrash(ctx, entry.Name, api.Restore{}))
+	g, _, err := x.node.Targets.GuardOf(x.node.State(), x.disk())
+	if err != nil || len(g.Accounts) > 0 || !slices.Equal(g.Initiators, []string{formerHost}) || !strings.Contains(x.warnings, "time of the rollback") {
+		t.Errorf("the rules are %+v, and the warnings %q (error: %v)", g, x.warnings, err)
+	}
+}
