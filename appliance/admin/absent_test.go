@@ -55,7 +55,7 @@ func TestRestoreAtLUNInUse(t *testing.T) {
 	must(nil, x.api.RestoreAccess(ctx, saved))
 }
 
-// TestHostsOfDeadNodeAreExpected checks the condition that ends the wait before a rollback, and that the cut checks again.
+// TestHostsOfDeadNodeAreExpected checks that the hosts of a dead node are expected only if its death is recent.
 func TestHostsOfDeadNodeAreExpected(t *testing.T) {
 	for _, recent := range []bool{false, true} {
 		err := absentHosts{unknownAt: []string{"n2"}, failingOver: recent}.checkNoneExpected(&disks.Disk{Name: "data"})
