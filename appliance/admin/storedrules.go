@@ -54,6 +54,10 @@ func (a admission) applyStoredRules(ctx context.Context, t *exports.Target, d *d
 		return nil, &api.Error{Kind: api.Invalid, Advice: "name its hosts with --allow; or " + adviceOpen,
 			Message: fmt.Sprintf("disk %q: its stored access rules are unknown or admit no initiator, and target %s is open to all", d.Name, t.Name)}
 	case g.Closed && len(mask) == 0:
+		g.Accounts = nil // they are incomplete, or belong to former hosts
+		if err := a.applyLoginRules(ctx, t, d, g); err != nil {
+			return nil, err
+		}
 		api.Warn(ctx, fmt.Sprintf("the stored access rules of disk %s are unknown or admit no initiator; it is now for all hosts of target %s", d.Name, t.Name))
 		return nil, nil
 	case len(mask) > 0 && !meantFor(s, g, mask):

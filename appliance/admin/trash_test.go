@@ -22,12 +22,17 @@ func (x *exportedCopy) handOver() *disks.Disk {
 	return x.node.State().Trash()[0]
 }
 
-// TestRestoreForHostIsInterrupted ends a restore before the new host has the disk. The former host must not get it instead.
-func TestRestoreForHostIsInterrupted(t *testing.T) {
-	x, ctx, must := newExportedCopy(t), t.Context(), succeeds(t)
-	entry := x.handOver()
+// interruptRestore restores an entry as the disk "old" for a new host, and ends before that host has the disk.
+func (x *exportedCopy) interruptRestore(entry *disks.Disk) {
+	ctx, must := x.t.Context(), succeeds(x.t)
 	must(nil, x.api.trash.updateRules(ctx, x.node.State(), entry, "web"))
 	must(nil, x.node.Submit(ctx, &metapb.RestoreTrash{Entry: uint64(entry.Trash.Number), Name: "old"}))
+}
+
+// TestRestoreForHostIsInterrupted checks that the former host does not get the disk instead of the new one.
+func TestRestoreForHostIsInterrupted(t *testing.T) {
+	x, ctx, must := newExportedCopy(t), t.Context(), succeeds(t)
+	x.interruptRestore(x.handOver())
 
 	must(x.client.SetACL(ctx, copyTarget, nil))
 	if got, err := x.client.MapDisk(ctx, copyTarget, api.Mapping{Disk: "old"}); !api.IsKind(err, api.Invalid) {
@@ -37,6 +42,25 @@ func TestRestoreForHostIsInterrupted(t *testing.T) {
 	must(x.client.MapDisk(ctx, copyTarget, api.Mapping{Disk: "old"}))
 	if !strings.Contains(x.warnings, "it is now for all hosts of target "+copyTarget) {
 		t.Errorf("the warnings are %q", x.warnings)
+	}
+}
+
+// TestInterruptedRestoreKeepsSubnets checks that rules which admit no initiator still limit the addresses of a disk's next hosts.
+func TestInterruptedRestoreKeepsSubnets(t *testing.T) {
+	const emptyTarget = copyTarget + "-empty"
+	x, ctx, must := newExportedCopy(t), t.Context(), succeeds(t)
+	must(x.client.LimitTarget(ctx, copyTarget, api.TargetLimits{Subnets: &[]string{"192.0.2.0/24"}}))
+	x.interruptRestore(x.handOver())
+
+	must(x.client.LimitTarget(ctx, copyTarget, api.TargetLimits{Subnets: &[]string{}}))
+	if got, err := x.client.MapDisk(ctx, copyTarget, api.Mapping{Disk: "old"}); !api.IsKind(err, api.InUse) {
+		t.Fatalf("a target without subnets has the LUNs %+v (error: %v)", got.LUNs, err)
+	}
+	must(x.client.CreateTarget(ctx, emptyTarget))
+	must(x.client.SetACL(ctx, emptyTarget, []string{presentHost}))
+	must(x.client.MapDisk(ctx, emptyTarget, api.Mapping{Disk: "old"}))
+	if got := x.node.State().Target(emptyTarget).Subnets; len(got) != 1 || got[0].String() != "192.0.2.0/24" {
+		t.Errorf("the target has the subnets %v", got)
 	}
 }
 

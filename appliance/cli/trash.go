@@ -85,7 +85,7 @@ it is in no other schedule, replication or backup plan. It is exported only with
 
 The contents before a rollback or a shrink return as a snapshot of the disk, to which you
 can then roll back. The present contents of the disk do not change. With --as, they return
-as a separate disk.`,
+as a separate disk. That can require --host if the disk's access rules have changed since.`,
 	flags: nodeFlags(&cli.StringFlag{Name: "as", Usage: "restore it as the disk `NEW`"}, hostFlag()),
 	run: func(c *call) error {
 		if c.IsSet("as") && c.String("as") == "" {
