@@ -43,8 +43,8 @@ func TestJobsBesideHosts(t *testing.T) {
 			x, j := newShareRig(t, onHardDisk, "hdd"), sharedJobs[0]
 			x.jobBytes *= 3 // the job must outlast the first seconds, in which the hosts only append to the journals
 			// So large a rebuild reuses free rows, and needs a seek for each MiB instead of every second one if they are not adjacent.
-			// Its rate therefore varies between 70 and 100 % even without a load.
-			j.saturated, j.elsewhere = 18, 65
+			// Its rate therefore varies between 70 and 100 % even without a load. Beside saturating hosts it is 17 to 20 %.
+			j.saturated, j.elsewhere = 15, 65
 			x.compare(j, true)
 		})
 	})
