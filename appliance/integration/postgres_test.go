@@ -319,6 +319,8 @@ func (j *judge) driveDies(node int) {
 	old := j.breakDrive(node)
 	good(0, erase(old))(j.t)
 	j.d.want(node, "", "brick", "replace", old, "--with", filepath.Join(filepath.Dir(old), fmt.Sprint("drive", j.runs)), "--force")
+	j.awaitWell()
+	j.restart(node) // driveHangs needs the asynchronous I/O that breakDrive has turned off
 }
 
 // TestPostgresFindsLostWrites checks the judge of TestPostgres. A relay between the host and petal acknowledges and drops the write of an
