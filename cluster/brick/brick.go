@@ -173,6 +173,7 @@ type Brick struct {
 	id        Identity
 	superMu   sync.Mutex
 	superFile vfs.File
+	testReads testReads
 	super     *Super
 	stateCopy atomic.Pointer[stateCopy] // nil before KeepState
 
@@ -260,6 +261,9 @@ func (b *Brick) start() {
 	b.alloc.Start(&b.wg, b.stop, b)
 	run(1, b.destageLoop)
 	run(1, func() { b.marker.run(b) })
+	if b.JournalDir() != "" {
+		run(1, func() { b.testReads.run(b) })
+	}
 }
 
 // Share returns the scheduler at which a job must wait for its turn before it reads or writes. It may be nil.
