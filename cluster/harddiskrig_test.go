@@ -41,6 +41,7 @@ func (d *timedDrive) wrap(fsys vfs.FS, prefix string) vfs.FS {
 	f.OnOp = func(op vfs.Op) error {
 		data := strings.HasPrefix(op.Name, "data/")
 		waits := (data || strings.Contains(path.Base(op.Name), ".seg")) && (op.Kind == vfs.OpRead || op.Kind == vfs.OpWrite)
+		waits = waits || op.Kind == vfs.OpRead && strings.HasPrefix(op.Name, "super") // probes wait for this read
 		op.Name = prefix + op.Name
 		// Other operations occupy the drive, but their callers do not wait. They may hold a mutex, and virtual time
 		// stands still while a goroutine waits for a mutex.

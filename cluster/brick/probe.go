@@ -22,25 +22,34 @@ func (b *Brick) Probe(done func(error)) {
 // testReadInterval is long enough that the seeks take about 1 % of a hard disk's time.
 const testReadInterval = 2 * time.Second
 
-// testReads reads the superblock at intervals. If the journal is on another drive, a flush says nothing about the
-// data drive, which could otherwise hang unnoticed.
+// testReads reads the superblock while the drive completes no other requests. If the journal is on another drive, a flush
+// says nothing about the data drive, which could otherwise hang unnoticed.
 type testReads struct {
 	inFlight atomic.Pointer[chan struct{}] // closed when the read has returned; nil between reads
 }
 
-// run reads until the brick closes.
+// run reads until the brick closes or fails.
 func (r *testReads) run(b *Brick) {
 	tick := time.NewTicker(testReadInterval)
 	defer tick.Stop()
-	for {
+	for superCopy := int64(0); ; {
 		select {
 		case <-b.stop:
 			return
 		case <-tick.C:
 		}
+		if b.Failed() != nil {
+			return
+		}
+		if b.o.Share.TakeResponded() { // behind the queue of a busy hard disk, the read would look like a stall
+			continue
+		}
 		buf, returned := b.o.Pool.Get(placement.BlockSize), make(chan struct{})
 		r.inFlight.Store(&returned)
-		b.superFile.ReadAt(buf.Bytes(), 0) // an error is a response too; readWatch judges a drive whose reads fail
+		// An error is a response too; readWatch judges a drive whose reads fail.
+		if _, err := b.superFile.ReadAt(buf.Bytes(), superCopy*superStride); err != nil {
+			superCopy = (superCopy + 1) % superCopies // each read of a bad sector can take seconds
+		}
 		r.inFlight.Store(nil)
 		close(returned)
 		buf.Release()
