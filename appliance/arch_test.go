@@ -56,11 +56,13 @@ cluster/mounts
 cluster/peer/pki          > cluster/credential, placement, cluster/atomicfile
 cluster/peer              > cluster/peer/pki, cluster/cache, cluster/loop, cluster/wire, cluster/slab, cluster/times, placement
 cluster/brick/defect
+cluster/brick/inflight
 cluster/brick/extent      > cluster/brick/defect, journal/vfs, placement
-cluster/brick/pmap        > cluster/brick/defect, cluster/brick/extent, journal, journal/vfs, placement
+cluster/brick/pmap        > cluster/brick/defect, cluster/brick/extent, cluster/brick/inflight, journal, journal/vfs, placement
 cluster/brick/hollow      > cluster/brick/extent, cluster/brick/pmap, journal/vfs, placement
 cluster/brick             > journal, journal/vfs, journal/record, cluster/slab, cluster/cache, cluster/loop, cluster/mounts, placement
-                          > cluster/atomicfile, cluster/brick/defect, cluster/brick/extent, cluster/brick/pmap, cluster/share, cluster/waits
+                          > cluster/atomicfile, cluster/brick/defect, cluster/brick/extent, cluster/brick/inflight, cluster/brick/pmap
+                          > cluster/share, cluster/waits
 cluster/phrase
 cluster/meta/metapb
 cluster/meta/internal/table

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -15,7 +14,6 @@ import (
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/layout"
 	"petal/cluster/phrase"
-	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -70,57 +68,6 @@ func newWithSSD(t *testing.T, nodes, number int) *withSSD {
 func (c *withSSD) status() BrickStatus {
 	<-c.nodes[0].Ready()
 	return c.nodes[0].Status().Bricks[c.brick]
-}
-
-// TestDriveHangsBehindItsJournal checks that hosts are served from the other copies while a drive hangs whose journal is on
-// a working SSD, and that the brick is reported as failed only for that time.
-func TestDriveHangsBehindItsJournal(t *testing.T) {
-	testenv.SlowRace(t)
-	virtual(t, func(t *testing.T) {
-		c := newWithSSD(t, 3, 0)
-		c.kill(0)
-		var drive stall
-		usual := c.nodes[0].opt.brick
-		c.nodes[0].opt.brick = func(o *brick.Options) {
-			if usual(o); o.Path == "/brick" {
-				faulty := vfs.NewFault(o.FS, nil, 0)
-				faulty.OnOp = func(op vfs.Op) error {
-					// The callers of other operations may hold a mutex, and virtual time stands still while a goroutine waits for one.
-					if op.Kind == vfs.OpRead || op.Kind == vfs.OpWrite && strings.HasPrefix(op.Name, "data/") {
-						drive.wait(op)
-					}
-					return nil
-				}
-				o.FS = faulty
-			}
-		}
-		c.start(0)
-		d := c.flushedDisk("mirror")
-		answer := sync.OnceFunc(drive.begin())
-		defer answer()
-		for _, s := range c.nodes {
-			s.cache.Clear()
-		}
-		began := time.Now()
-		for off := 0; off < len(d.want); off += modelledCommand {
-			// A host repeats a command that ends with BUSY.
-			for errors.Is((<-volumetest.Read(d.volume(0, "data"), uint64(off), min(modelledCommand, len(d.want)-off))).Err, volume.ErrBusy) {
-				if time.Since(began) > 3*time.Minute {
-					t.Fatal("the reads still wait for the drive after three minutes")
-				}
-			}
-		}
-		took := time.Since(began)
-		if t.Logf("the reads took %v", took); took > 15*time.Second {
-			t.Error("the reads have waited too long for the drive")
-		}
-		d.holds("data", d.want)
-		d.until("the brick is reported", func(s *meta.State) bool { return !s.Node(1).Brick(0).Failed.IsZero() })
-		d.write(0, len(d.want))
-		answer()
-		d.until("the brick has returned", func(s *meta.State) bool { return s.Node(1).Brick(0).Failed.IsZero() && whole(s) })
-		d.holds("data", d.want)
-	})
 }
 
 // TestUnmountedJournal checks that the journal of an unmounted drive is not given up, that a reload finds it once the

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"petal/cluster/brick/inflight"
 	"petal/cluster/cache"
 	"petal/cluster/loop"
 	"petal/cluster/share"
@@ -110,6 +111,7 @@ func (a *asyncReads) start(op *ReadOp, fill *cache.Fill, noWait bool) (started b
 	}
 	b.stats.reads.Add(uint64(len(r.gather.requests)))
 	r.Requests, r.use = r.gather.requests, op.beginUse(b, len(r.gather.requests), r.stored)
+	r.ticket = b.hangWatch.begin()
 	a.queue.Add(&r.Batch)
 	a.task.Wake()
 	return true
@@ -124,7 +126,9 @@ func (a *asyncReads) startRow(b *Brick, r *rowRead) bool {
 	w := new(wholeRead)
 	if w.begin(b, r.findInMemory(b), true) {
 		if a.accepts(w.gather) {
+			ticket := b.hangWatch.begin()
 			a.queue.Add(&vfs.Batch{Requests: w.gather.requests, Done: func(err error) {
+				b.hangWatch.endQueued(ticket, a.inFlight.Load())
 				w.finish(b, err)
 				r.end()
 				a.leave()
@@ -175,6 +179,7 @@ type asyncRead struct {
 	to     target
 	gather gather
 	use    share.Use
+	ticket inflight.Ticket
 }
 
 var asyncPool sync.Pool
@@ -198,6 +203,7 @@ func (r *asyncRead) finish(err error) {
 	b := op.b
 	defer b.reader.async.leave()
 	b.o.Share.End(r.use)
+	b.hangWatch.endQueued(r.ticket, b.reader.async.inFlight.Load())
 	for m := r.stored; m != 0 && ok; m &= m - 1 {
 		i := bits.TrailingZeros16(uint16(m))
 		ok = blockSum(r.to.block(i)) == op.place[i].sum

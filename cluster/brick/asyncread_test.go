@@ -47,7 +47,14 @@ func withChunks(t testing.TB, o Options, n int) (*Brick, [][]byte) {
 		t.Fatal(err)
 	}
 	b = reopen(t, o)
-	t.Cleanup(func() { b.Close() })
+	t.Cleanup(func() {
+		b.Close()
+		for range 3 { // enough intervals for any request to age
+			if b.hangWatch.requests.advance() > 0 {
+				t.Fatal("a request is still counted, and would take the drive out of service")
+			}
+		}
+	})
 	return b, data
 }
 

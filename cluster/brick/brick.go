@@ -173,7 +173,6 @@ type Brick struct {
 	id        Identity
 	superMu   sync.Mutex
 	superFile vfs.File
-	testReads testReads
 	super     *Super
 	stateCopy atomic.Pointer[stateCopy] // nil before KeepState
 
@@ -203,6 +202,7 @@ type Brick struct {
 	failure     atomic.Pointer[error]
 	damage      damageLog
 	readWatch   readWatch
+	hangWatch   hangWatch
 	bookmark    bookmark
 	badBlockLog rate.Sometimes // limits logging, since an initiator may retry a bad block indefinitely
 	closed      atomic.Bool
@@ -261,9 +261,7 @@ func (b *Brick) start() {
 	b.alloc.Start(&b.wg, b.stop, b)
 	run(1, b.destageLoop)
 	run(1, func() { b.marker.run(b) })
-	if b.JournalDir() != "" {
-		run(1, func() { b.testReads.run(b) })
-	}
+	run(1, func() { b.hangWatch.run(b) })
 }
 
 // Share returns the scheduler at which a job must wait for its turn before it reads or writes. It may be nil.

@@ -142,6 +142,7 @@ func (b *Brick) drain() error {
 // destageBatch destages one batch of records created no later than upTo, and returns their number.
 func (b *Brick) destageBatch(upTo int64) (n int, err error) {
 	d := &b.destager
+	defer b.hangWatch.batches.End(b.hangWatch.batches.Begin())
 	if err := b.finishScan(); err != nil {
 		return 0, err
 	}
@@ -287,11 +288,17 @@ func (b *Brick) writeBlocks() error {
 // writeMany writes to extents. Even an overwrite can hit a full file system or quota, because the file system
 // may need space for its metadata. writeMany then waits for space, as the map does.
 func (b *Brick) writeMany(runs []vfs.Request) error {
-	err := vfs.WriteMany(runs)
-	for vfs.Full(err) && b.awaitSpace() {
-		err = vfs.WriteMany(runs)
+	for len(runs) > 0 {
+		n, ticket := min(len(runs), watchedRuns), b.hangWatch.begin()
+		err := vfs.WriteMany(runs[:n])
+		b.hangWatch.end(ticket)
+		if err == nil {
+			runs = runs[n:]
+		} else if !vfs.Full(err) || !b.awaitSpace() {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 // buildRuns groups a prefix of the sorted writes into runs of adjacent blocks, one request each, and opens

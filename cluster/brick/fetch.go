@@ -75,6 +75,7 @@ func (b *Brick) readRun(at *places, run placement.Mask, to *target) error {
 	p, dst := &at[i], to[i][:blocks(run)*placement.BlockSize]
 	b.stats.reads.Add(1)
 	if p.kind == placeJournal {
+		defer b.hangWatch.requests.End(b.hangWatch.begin()) // not a response, because the journal may be on another drive
 		return b.journal.ReadBlocks(p.pos, p.rank, dst)
 	}
 	if !b.alloc.Exists(p.slot.Extent()) {
@@ -90,6 +91,7 @@ func (b *Brick) readExtents(at extent.Slot, dst []byte) error {
 		return err
 	}
 	defer b.alloc.Files.Put(f)
+	defer b.hangWatch.end(b.hangWatch.begin())
 	_, err = f.ReadAt(dst, at.Offset())
 	return err
 }
@@ -110,7 +112,7 @@ func (b *Brick) readScattered(at *places, want placement.Mask, to *target) (done
 			done |= run
 		}
 	}
-	if len(g.requests) < 2 || vfs.ReadMany(g.requests) != nil {
+	if len(g.requests) < 2 || b.readMany(g.requests) != nil {
 		return 0
 	}
 	b.stats.reads.Add(uint64(len(g.requests)))
@@ -131,4 +133,9 @@ func (p *place) follows(q *place) bool {
 func blockSum(b []byte) uint32 {
 	slab.Preload(b)
 	return crc32.Checksum(b, castagnoli)
+}
+
+func (b *Brick) readMany(requests []vfs.Request) error {
+	defer b.hangWatch.end(b.hangWatch.begin())
+	return vfs.ReadMany(requests)
 }

@@ -4,63 +4,120 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petal/cluster/brick/inflight"
 	"petal/placement"
 )
 
 // Probe checks that the brick's drives respond. It is like Flush, but also waits for the map lookups in flight, and for
-// a test read of the data drive if the journal is elsewhere. Calls must not overlap.
+// as long as reads or destaging seem to hang. Calls must not overlap.
 func (b *Brick) Probe(done func(error)) {
 	b.Flush(func(err error) {
 		if err != nil {
 			done(err)
 			return
 		}
-		b.pmap.AwaitLookups(func() { b.testReads.await(func() { done(nil) }) })
+		b.pmap.AwaitLookups(func() { b.hangWatch.doubts.Await(func() { done(nil) }) })
 	})
 }
 
-// testReadInterval is long enough that the seeks take about 1 % of a hard disk's time.
-const testReadInterval = 2 * time.Second
+const (
+	hangWatchInterval = 2 * time.Second
+	// A request of this age hangs even if others complete, as on a volume that spans several drives.
+	overdueAfter = time.Minute
+	// watchedRuns is the number of writes that count as one request. A busy hard disk writes them well within overdueAfter.
+	watchedRuns = 256
+)
 
-// testReads reads the superblock while the drive completes no other requests. If the journal is on another drive, a flush
-// says nothing about the data drive, which could otherwise hang unnoticed.
-type testReads struct {
-	inFlight atomic.Pointer[chan struct{}] // closed when the read has returned; nil between reads
+// hangWatch notices when reads or destaging hang. A probe cannot simply wait for them, because they take seconds on a hard
+// disk that is merely busy.
+type hangWatch struct {
+	requests aging            // the reads of data, and the writes to extents
+	batches  aging            // whole batches of destaging, which have no time limit
+	doubts   inflight.Counter // what probes wait for
+
+	// These describe the current interval.
+	responded  atomic.Bool // a request has completed
+	backlogged atomic.Bool // one has completed while others were waiting to be sent
+
+	superCopy int64 // the copy of the superblock for the next test read
 }
 
-// run reads until the brick closes or fails.
-func (r *testReads) run(b *Brick) {
-	tick := time.NewTicker(testReadInterval)
+// begin reports a request. The time until end must not include retries, or waits for space or for a file descriptor.
+func (w *hangWatch) begin() inflight.Ticket { return w.requests.Begin() }
+
+func (w *hangWatch) end(t inflight.Ticket) {
+	if w.requests.End(t); !w.responded.Load() {
+		w.responded.Store(true)
+	}
+}
+
+// endQueued is end for a request of asyncReads, which has the given number of reads in flight.
+func (w *hangWatch) endQueued(t inflight.Ticket, reads int64) {
+	if w.end(t); reads > asyncDepth {
+		w.backlogged.Store(true)
+	}
+}
+
+// advance ends an interval. It reports whether a request is overdue, and whether work has waited while no request completed.
+func (w *hangWatch) advance() (overdue, silent bool) {
+	if w.backlogged.Swap(false) { // old requests may only have been waiting for their turn
+		w.requests.age = 0
+	}
+	request, batch, responded := w.requests.advance(), w.batches.advance(), w.responded.Swap(false)
+	return request >= overdueAfter, max(request, batch) > 0 && !responded
+}
+
+// run watches until the brick closes or fails. It sends nothing to an idle drive.
+func (w *hangWatch) run(b *Brick) {
+	tick := time.NewTimer(hangWatchInterval)
 	defer tick.Stop()
-	for superCopy := int64(0); ; {
+	next := func() bool {
+		tick.Reset(hangWatchInterval)
 		select {
 		case <-b.stop:
-			return
+			return false
 		case <-tick.C:
+			return b.Failed() == nil
 		}
-		if b.Failed() != nil {
-			return
+	}
+	for next() {
+		switch overdue, silent := w.advance(); {
+		case overdue:
+			doubt := w.doubts.Begin()
+			for w.requests.waiting.Load() && next() {
+			}
+			w.doubts.End(doubt)
+		case silent:
+			w.testRead(b)
 		}
-		if b.o.Share.TakeResponded() { // behind the queue of a busy hard disk, the read would look like a stall
-			continue
-		}
-		buf, returned := b.o.Pool.Get(placement.BlockSize), make(chan struct{})
-		r.inFlight.Store(&returned)
-		// An error is a response too; readWatch judges a drive whose reads fail.
-		if _, err := b.superFile.ReadAt(buf.Bytes(), superCopy*superStride); err != nil {
-			superCopy = (superCopy + 1) % superCopies // each read of a bad sector can take seconds
-		}
-		r.inFlight.Store(nil)
-		close(returned)
-		buf.Release()
 	}
 }
 
-// await calls f when the read in flight has returned, or at once if there is none. It does not block.
-func (r *testReads) await(f func()) {
-	if returned := r.inFlight.Load(); returned != nil {
-		go func() { <-*returned; f() }()
-		return
+// testRead reads the superblock. An error is a response too; readWatch judges a drive whose reads fail.
+func (w *hangWatch) testRead(b *Brick) {
+	buf := b.o.Pool.Get(placement.BlockSize)
+	defer buf.Release()
+	defer w.doubts.End(w.doubts.Begin())
+	if _, err := b.superFile.ReadAt(buf.Bytes(), w.superCopy*superStride); err != nil {
+		w.superCopy = (w.superCopy + 1) % superCopies // each read of a bad sector can take seconds
 	}
-	f()
+}
+
+// aging measures the age of the oldest operation in flight. It counts intervals instead of reading a clock, so that a
+// pause of the whole process is not blamed on the drive.
+type aging struct {
+	inflight.Counter
+	waiting atomic.Bool // an operation that began before age was last zero is still in flight
+	age     time.Duration
+}
+
+// advance returns a lower bound of the age. One goroutine must call it once per hangWatchInterval.
+func (a *aging) advance() time.Duration {
+	if a.waiting.Swap(true) {
+		a.age += hangWatchInterval
+	} else {
+		a.age = 0
+		a.Await(func() { a.waiting.Store(false) })
+	}
+	return a.age
 }

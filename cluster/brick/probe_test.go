@@ -6,6 +6,7 @@ import (
 	"runtime/debug"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
@@ -67,4 +68,30 @@ func TestProbeOfAMapThatHangs(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-answered
+}
+
+// TestHangWatch checks when an old request counts as hanging, depending on what else the drive does in each interval.
+func TestHangWatch(t *testing.T) {
+	for _, c := range []struct {
+		name            string
+		other           func(*hangWatch)
+		overdue, silent bool
+	}{
+		{"nothing", func(*hangWatch) {}, true, true},
+		{"later requests", func(w *hangWatch) { w.endQueued(w.begin(), asyncDepth) }, true, false},
+		{"a backlog", func(w *hangWatch) { w.endQueued(w.begin(), asyncDepth+1) }, false, false},
+	} {
+		var w hangWatch
+		old := w.begin()
+		for age := time.Duration(0); age < 2*overdueAfter; age += hangWatchInterval {
+			c.other(&w)
+			if overdue, silent := w.advance(); overdue != (c.overdue && age >= overdueAfter) || silent != (c.silent && age > 0) {
+				t.Fatalf("beside %s, at the age of %v: overdue is %t and silent is %t", c.name, age, overdue, silent)
+			}
+		}
+		w.end(old)
+		if overdue, silent := w.advance(); overdue || silent {
+			t.Errorf("beside %s, after the request: overdue is %t and silent is %t", c.name, overdue, silent)
+		}
+	}
 }

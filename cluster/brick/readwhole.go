@@ -8,7 +8,6 @@ import (
 	"petal/cluster/share"
 	"petal/cluster/slab"
 	"petal/cluster/waits"
-	"petal/journal/vfs"
 	"petal/placement"
 )
 
@@ -100,7 +99,7 @@ func (b *Brick) findWhole(op *ReadOp) bool {
 func (b *Brick) readWhole(ops []*ReadOp) {
 	var w wholeRead
 	if w.begin(b, ops, false) {
-		w.finish(b, vfs.ReadMany(w.gather.requests))
+		w.finish(b, b.readMany(w.gather.requests))
 	}
 }
 

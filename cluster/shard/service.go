@@ -179,8 +179,8 @@ func (s *Service) keepTicking() {
 
 // tick reports late calls and fails those that have timed out.
 //
-// A brick on which a host's read has used up half of its time probably hangs. Its node does not notice that while the
-// drive has only reads, so the later reads get no allowance for the queue of a hard disk.
+// A brick on which a host's read has used up half of its time probably hangs. Its node can take a minute to notice
+// that, so the later reads get no allowance for the queue of a hard disk.
 func (s *Service) tick() {
 	now, soonest := s.c.Clock.Now(), s.c.Times.Current().Renewal
 	var late []func()

@@ -38,14 +38,8 @@ func (s *Scheduler) End(u Use) {
 	if u.slot != nil {
 		u.slot.cost.Store(0)
 	}
-	if u.cost != 0 && !s.responded.Load() {
-		s.responded.Store(true)
-	}
 	s.add(u.job, -u.cost)
 }
-
-// TakeResponded reports whether a request has completed since the last call.
-func (s *Scheduler) TakeResponded() bool { return s != nil && s.responded.Swap(false) }
 
 func (s *Scheduler) add(job bool, cost int64) {
 	if cost == 0 {

@@ -65,8 +65,7 @@ type Scheduler struct {
 	hosts  atomic.Int64 // cost of the hosts' requests in flight
 	hostAt atomic.Int64 // the time at which such a request last began or ended; 0 if there was none
 	// engaged is false while jobs have no work and no debt. The requests of hosts then need no mutex.
-	engaged   atomic.Bool
-	responded atomic.Bool // see TakeResponded
+	engaged atomic.Bool
 
 	hostUsers, jobUsers users
 

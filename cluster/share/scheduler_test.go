@@ -205,16 +205,3 @@ func TestRepairBesideUnscheduledWork(t *testing.T) {
 		t.Errorf("the repair has %.2f of its rate", chunks/idle)
 	}
 }
-
-// TestTakeResponded checks that only a completed request counts as a response of the drive, and only once.
-func TestTakeResponded(t *testing.T) {
-	s := newWorld(false).Scheduler
-	use := s.Begin(waits.User{}, 1, 4096)
-	if s.End(s.Begin(waits.User{}, 0, 0)); s.TakeResponded() {
-		t.Error("the drive has responded before a request has completed")
-	}
-	s.End(use)
-	if first, second := s.TakeResponded(), s.TakeResponded(); !first || second {
-		t.Errorf("after one request, two calls return %t and %t", first, second)
-	}
-}

@@ -14,6 +14,7 @@ import (
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"petal/cluster/brick/defect"
+	"petal/cluster/brick/inflight"
 	"petal/journal"
 	"petal/placement"
 )
@@ -32,7 +33,7 @@ type Map struct {
 	steps        atomic.Uint64 // see Steps
 	onScan       func()
 	hot          hotEntries
-	lookups      lookups
+	lookups      inflight.Counter // without scans, which may take a long time
 	pebbleErrors pebbleErrors
 
 	readers atomic.Int64 // calls that are reading the map
@@ -125,6 +126,9 @@ func (m *Map) start(dir string, o *pebble.Options) (err error) {
 	return err
 }
 
+// AwaitLookups calls f when the lookups in flight have completed, by the rules of inflight.Counter.Await.
+func (m *Map) AwaitLookups(f func()) { m.lookups.Await(f) }
+
 // BeginRead makes Close wait until EndRead. A brick may be removed from a running node and closed while it
 // still has users; BeginRead returns ErrClosed to them from then on.
 func (m *Map) BeginRead() error {
@@ -200,7 +204,7 @@ func (m *Map) Lookup(k placement.Key, e *Entry) error {
 		return err
 	}
 	defer m.EndRead()
-	defer m.lookups.end(m.lookups.begin())
+	defer m.lookups.End(m.lookups.Begin())
 	var kb [KeySize]byte
 	v, c, err := m.DB.Get(AppendKey(kb[:0], k))
 	if errors.Is(err, pebble.ErrNotFound) {
@@ -227,7 +231,7 @@ func (m *Map) LookupAlong(k placement.Key, lineage []placement.Epoch, f func(pla
 		return err
 	}
 	defer m.EndRead()
-	defer m.lookups.end(m.lookups.begin())
+	defer m.lookups.End(m.lookups.Begin())
 	var lo, hi [KeySize + 1]byte
 	k.Node = lineage[0]
 	o := pebble.IterOptions{LowerBound: AppendKey(lo[:0], k)}
