@@ -128,7 +128,7 @@ func (a *asyncReads) startRow(b *Brick, r *rowRead) bool {
 		if a.accepts(w.gather) {
 			ticket := b.hangWatch.begin()
 			a.queue.Add(&vfs.Batch{Requests: w.gather.requests, Done: func(err error) {
-				b.hangWatch.endQueued(ticket, a.inFlight.Load())
+				b.hangWatch.endQueued(ticket, w.gather.requests, err, a.inFlight.Load())
 				w.finish(b, err)
 				r.end()
 				a.leave()
@@ -203,7 +203,7 @@ func (r *asyncRead) finish(err error) {
 	b := op.b
 	defer b.reader.async.leave()
 	b.o.Share.End(r.use)
-	b.hangWatch.endQueued(r.ticket, b.reader.async.inFlight.Load())
+	b.hangWatch.endQueued(r.ticket, r.Requests, err, b.reader.async.inFlight.Load())
 	for m := r.stored; m != 0 && ok; m &= m - 1 {
 		i := bits.TrailingZeros16(uint16(m))
 		ok = blockSum(r.to.block(i)) == op.place[i].sum

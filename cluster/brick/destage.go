@@ -142,7 +142,6 @@ func (b *Brick) drain() error {
 // destageBatch destages one batch of records created no later than upTo, and returns their number.
 func (b *Brick) destageBatch(upTo int64) (n int, err error) {
 	d := &b.destager
-	defer b.hangWatch.batches.End(b.hangWatch.batches.Begin())
 	if err := b.finishScan(); err != nil {
 		return 0, err
 	}

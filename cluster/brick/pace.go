@@ -63,6 +63,7 @@ func (b *Brick) destageLoop() {
 // the map and returns unneeded space to the file system. Records that become due during a round wait for the
 // next round, because each batch costs a sync.
 func (b *Brick) destageRound() error {
+	defer b.hangWatch.rounds.End(b.hangWatch.rounds.Begin())
 	d := &b.destager
 	began := b.now()
 	for upTo := began - b.dueAge().Nanoseconds(); ; {

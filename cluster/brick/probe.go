@@ -5,11 +5,13 @@ import (
 	"time"
 
 	"petal/cluster/brick/inflight"
+	"petal/journal/vfs"
 	"petal/placement"
 )
 
 // Probe checks that the brick's drives respond. It is like Flush, but also waits for the map lookups in flight, and for
-// as long as reads or destaging seem to hang. Calls must not overlap.
+// as long as reads or destaging seem to hang. If the brick closes or fails meanwhile, done may never be called.
+// Calls must not overlap.
 func (b *Brick) Probe(done func(error)) {
 	b.Flush(func(err error) {
 		if err != nil {
@@ -32,7 +34,7 @@ const (
 // disk that is merely busy.
 type hangWatch struct {
 	requests aging            // the reads of data, and the writes to extents
-	batches  aging            // whole batches of destaging, which have no time limit
+	rounds   aging            // whole rounds of the destager, which have no time limit
 	doubts   inflight.Counter // what probes wait for
 
 	// These describe the current interval.
@@ -51,9 +53,12 @@ func (w *hangWatch) end(t inflight.Ticket) {
 	}
 }
 
-// endQueued is end for a request of asyncReads, which has the given number of reads in flight.
-func (w *hangWatch) endQueued(t inflight.Ticket, reads int64) {
-	if w.end(t); reads > asyncDepth {
+// endQueued is end for a batch of asyncReads, which has the given number of reads in flight. A batch that was empty or
+// refused has not reached the drive, and is no response.
+func (w *hangWatch) endQueued(t inflight.Ticket, requests []vfs.Request, err error, reads int64) {
+	if len(requests) == 0 || err == vfs.ErrNotDone {
+		w.requests.End(t)
+	} else if w.end(t); reads > asyncDepth {
 		w.backlogged.Store(true)
 	}
 }
@@ -63,8 +68,8 @@ func (w *hangWatch) advance() (overdue, silent bool) {
 	if w.backlogged.Swap(false) { // old requests may only have been waiting for their turn
 		w.requests.age = 0
 	}
-	request, batch, responded := w.requests.advance(), w.batches.advance(), w.responded.Swap(false)
-	return request >= overdueAfter, max(request, batch) > 0 && !responded
+	request, round, responded := w.requests.advance(), w.rounds.advance(), w.responded.Swap(false)
+	return request >= overdueAfter, max(request, round) > 0 && !responded
 }
 
 // run watches until the brick closes or fails. It sends nothing to an idle drive.
@@ -84,7 +89,10 @@ func (w *hangWatch) run(b *Brick) {
 		switch overdue, silent := w.advance(); {
 		case overdue:
 			doubt := w.doubts.Begin()
-			for w.requests.waiting.Load() && next() {
+			for w.requests.waiting.Load() {
+				if !next() {
+					return // the doubt stays, so that a node that stops does not wait for this drive
+				}
 			}
 			w.doubts.End(doubt)
 		case silent:

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"math/rand/v2"
 	"runtime/debug"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -11,6 +12,8 @@ import (
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"petal/journal"
+	"petal/journal/vfs"
 	"petal/placement"
 )
 
@@ -72,14 +75,19 @@ func TestProbeOfAMapThatHangs(t *testing.T) {
 
 // TestHangWatch checks when an old request counts as hanging, depending on what else the drive does in each interval.
 func TestHangWatch(t *testing.T) {
+	batch := func(requests int, err error, reads int64) func(*hangWatch) {
+		return func(w *hangWatch) { w.endQueued(w.begin(), make([]vfs.Request, requests), err, reads) }
+	}
 	for _, c := range []struct {
 		name            string
 		other           func(*hangWatch)
 		overdue, silent bool
 	}{
 		{"nothing", func(*hangWatch) {}, true, true},
-		{"later requests", func(w *hangWatch) { w.endQueued(w.begin(), asyncDepth) }, true, false},
-		{"a backlog", func(w *hangWatch) { w.endQueued(w.begin(), asyncDepth+1) }, false, false},
+		{"reads from memory", batch(0, nil, asyncDepth+1), true, true},
+		{"refused reads", batch(1, vfs.ErrNotDone, asyncDepth+1), true, true},
+		{"later requests", batch(1, nil, asyncDepth), true, false},
+		{"a backlog", batch(1, nil, asyncDepth+1), false, false},
 	} {
 		var w hangWatch
 		old := w.begin()
@@ -93,5 +101,44 @@ func TestHangWatch(t *testing.T) {
 		if overdue, silent := w.advance(); overdue || silent {
 			t.Errorf("beside %s, after the request: overdue is %t and silent is %t", c.name, overdue, silent)
 		}
+	}
+}
+
+// TestProbeOfADestagerThatHangs checks that a probe does not complete while the destager hangs, even when the brick begins to close.
+func TestProbeOfADestagerThatHangs(t *testing.T) {
+	for name, hangs := range map[string]func(vfs.Op) bool{
+		"in a flush of the map": func(op vfs.Op) bool { return op.Kind == vfs.OpRead },
+		"in a write":            func(op vfs.Op) bool { return op.Kind == vfs.OpWrite && strings.HasPrefix(op.Name, "data/") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			o := realOptions(t)
+			virtual(t, func(t *testing.T) {
+				var opened, answered atomic.Bool
+				drive := make(chan struct{})
+				fsys := vfs.NewFault(vfs.NewMemory(1<<30), nil, 0)
+				fsys.OnOp = func(op vfs.Op) error {
+					if opened.Load() && hangs(op) {
+						<-drive
+					}
+					return nil
+				}
+				o.FS, o.MapFS = fsys, pebblefs.NewMem()
+				o.OnCheckpoint = func(journal.LSN) { fsys.OnOp(vfs.Op{Kind: vfs.OpRead}) }
+				b := openNew(t, o)
+				opened.Store(true)
+				writeAndWait(t, b, 0, 1, new(atomic.Int64))
+				<-time.After(2 * overdueAfter)
+				b.Probe(func(error) { answered.Store(true) })
+				closed := make(chan error)
+				go func() { closed <- b.Close() }()
+				if <-time.After(10 * hangWatchInterval); answered.Load() {
+					t.Error("the probe has completed")
+				}
+				close(drive)
+				if err := <-closed; err != nil {
+					t.Error(err)
+				}
+			})
+		})
 	}
 }
