@@ -2,9 +2,11 @@ package cluster
 
 import (
 	"bytes"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 
@@ -13,6 +15,7 @@ import (
 	"petal/cluster/meta/change"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestBrickSetBack restarts a node on an earlier image of its drive. The old data must never be read, and the
@@ -59,6 +62,42 @@ func brickSetBack(t *testing.T) {
 	})
 	if got := readAt(t, c.volume(1, "data"), 0, size); !bytes.Equal(got, data) {
 		t.Error("the disk does not hold the last write")
+	}
+}
+
+// TestMachineSetBackWithinAStart reverts a node to an image that was taken while it ran. The image has the node's last incarnation and
+// the current versions of its links, so only the comparison with the other copies can show that it lacks writes.
+func TestMachineSetBackWithinAStart(t *testing.T) {
+	testenv.SlowRace(t)
+	for name, dead := range map[string][]int{"the others keep running": {2}, "all nodes restart": {0, 1, 2}} {
+		for _, age := range []time.Duration{0, time.Minute} { // after a minute, the writes have left the journals
+			t.Run(fmt.Sprint(name, " after ", age), func(t *testing.T) {
+				virtual(t, func(t *testing.T) {
+					d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
+					s := d.nodes[2]
+					dir, disk := s.dir.Crash(1), s.disk.Crash(1)
+					maps := s.maps.CrashClone(pebblefs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: s.rng})
+					for off := 0; off < len(d.want); off += 1 << 20 {
+						d.write(off, placement.ChunkSize+placement.BlockSize)
+					}
+					<-time.After(age)
+					for _, i := range dead {
+						d.kill(i)
+					}
+					s.dir, s.disk, s.maps = dir, disk, maps
+					for _, i := range dead {
+						d.open(i)
+					}
+					for _, i := range dead {
+						d.leased(i)
+					}
+					d.holds("data", d.want)
+					d.until("all copies are complete", whole)
+					d.die(1) // the reverted node then has the only copy of some links
+					d.holds("data", d.want)
+				})
+			})
+		}
 	}
 }
 
