@@ -112,12 +112,15 @@ func (g *Group) endLease() {
 	}
 }
 
-// wallOffset returns the wall clock minus the monotonic clock. It may drift slowly.
+// wallOffset returns the wall clock minus the monotonic clock. It may drift slowly. The process may pause between its readings of
+// the two clocks, which must not look like a jump. Of all offsets that fit the readings, the result is the closest to the last one.
 func (g *Group) wallOffset() time.Duration {
 	if g.cfg.Wall == nil {
 		return 0
 	}
-	return time.Duration(g.cfg.Wall().UnixNano()) - g.now()
+	before := g.now()
+	wall := time.Duration(g.cfg.Wall().UnixNano())
+	return min(max(g.lease.offset, wall-g.now()), wall-before)
 }
 
 // renew asks the leader for a lease that begins now.

@@ -178,6 +178,11 @@ func TestClockJump(t *testing.T) {
 	h := w.hosts[2]
 	ver := func() uint64 { return h.applied.Link(h.applied.LinksOf(2)[0]).Ver }
 	before, lapses := ver(), h.lapses
+	h.pause = 400 * time.Millisecond
+	w.run(time.Second)
+	if h.lapses != lapses {
+		t.Fatal("a pause between the readings of the two clocks costs the lease")
+	}
 	h.jump = 200 * time.Millisecond // small enough to be a correction
 	w.run(time.Second)
 	if h.lapses != lapses {

@@ -82,6 +82,8 @@ type host struct {
 	applied     *meta.State   // the state that the watchers last saw
 	slow        time.Duration // duration of a write; 0 uses world.disk
 	jump        time.Duration // offset of the wall clock
+	pause       time.Duration // passes just after the next reading of the wall clock
+	paused      time.Duration // the sum of such pauses
 }
 
 func newWorld(t testing.TB, seed uint64) *world {
@@ -185,7 +187,13 @@ func (w *world) writeDisks() {
 }
 
 func (h *host) Now() time.Duration {
-	return time.Duration(float64(h.w.now)*h.rate) + time.Duration(h.id)*time.Hour
+	return time.Duration(float64(h.w.now)*h.rate) + time.Duration(h.id)*time.Hour + h.paused
+}
+
+func (h *host) wall() time.Time {
+	now := time.Unix(1_800_000_000, 0).Add(h.Now() + h.jump)
+	h.paused, h.pause = h.paused+h.pause, 0
+	return now
 }
 
 func (h *host) leased() bool { return h.Now() < h.until }
@@ -264,7 +272,7 @@ func (w *world) open(id placement.NodeID) *host {
 func (w *world) config(h *host) Config {
 	return Config{FS: h.fs, Dir: "meta", Self: h.id, Generation: h.generation, Clock: h, Times: w.times, Transport: h, Manual: true,
 		Rand: rand.New(rand.NewPCG(w.rnd.Uint64(), uint64(h.id))),
-		Wall: func() time.Time { return time.Unix(1_800_000_000, 0).Add(h.Now() + h.jump) },
+		Wall: h.wall,
 		OnLease: func(until time.Duration, index uint64) {
 			h.until, h.index = until, index
 			if until == 0 {
