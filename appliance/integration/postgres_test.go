@@ -140,7 +140,7 @@ func (j *judge) round(events []judgeEvent) {
 	j.awaitWell()
 	for _, name := range databaseDisks {
 		d.well("snapshot", "clone", name+"@kept", "clone-"+name)
-		d.well(j.vault.restore(name+"@"+j.backup, "restored-"+name)...)
+		j.restore(name)
 		d.well("target", "create", "iqn.2026-11.petal:restored-"+name)
 		d.well("target", "map", "iqn.2026-11.petal:restored-"+name, "restored-"+name)
 	}
@@ -167,6 +167,20 @@ func (j *judge) round(events []judgeEvent) {
 		}
 		d.well("snapshot", "delete", name+"@kept")
 	}
+}
+
+// restore restores the backup of a disk. It resumes, as the command advises, if an overloaded machine has made the node unavailable.
+func (j *judge) restore(name string) {
+	eventually(j.t, healLimit, "the backup of "+name+" is restored", func() bool {
+		j.awaitWell()
+		o := j.d.petal(j.vault.restore(name+"@"+j.backup, "restored-"+name)...)
+		if o.status == 7 {
+			j.t.Logf("the restore was interrupted:\n%s", o.stderr)
+		} else if o.status != 0 {
+			j.t.Fatalf("petal backup restore: %+v", o)
+		}
+		return o.status == 0
+	})
 }
 
 // during lets an event happen to the next node. Afterwards the cluster must be well, and the host must have all its paths, commit, and
