@@ -188,8 +188,10 @@ func (s *soak) suffer(i int, m mishap) {
 	disk, args := s.diskFor(role, node)
 	awaitLogin(t, d.urlOf(disk, seen[1]))
 	l := startLoad(t, d.urlOf(disk, seen[0]), append(args, "--block", block, "--portals", d.portal(seen[1]), "--sessions", "2", "--size", "64MiB")...)
-	d.awaitAt(initiator.DefaultName, seen[0]) // the first login may have been redirected to the home
-	d.awaitAt(initiator.DefaultName, seen[1])
+	if role != "spread" { // otherwise a session stays at another node, if overload has got its own node set aside
+		d.awaitAt(initiator.DefaultName, seen[0]) // the first login may have been redirected to the home
+		d.awaitAt(initiator.DefaultName, seen[1])
+	}
 	s.probe.longest.Store(0)
 	began := time.Now()
 	m.begin(d, node)
