@@ -26,9 +26,10 @@ type storage struct {
 
 type openBrick struct {
 	*brick.Brick
-	conf   *configuredBrick
-	number uint32 // number in the cluster state
-	probe  *driveProbe
+	conf     *configuredBrick
+	number   uint32 // number in the cluster state
+	probe    *driveProbe
+	sequence *superSequence
 }
 
 // localBricks implements volume.Brick for all bricks of this node.

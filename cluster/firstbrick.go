@@ -109,7 +109,7 @@ func describeFirstBrick(s *meta.State, cmd *metapb.Start, x *openingBrick) error
 		return x.newer
 	default:
 		x.id.Brick = super.Brick
-		cmd.Witnessed, cmd.Links = uint64(super.Incarnation), seenLinks(super)
+		cmd.Witnessed, cmd.Sequence, cmd.Links = uint64(super.Incarnation), sequenceToReport(s, super.Sequence), seenLinks(super)
 	}
 	cmd.Bricks, cmd.HasWitness, cmd.AcceptLoss = [][]byte{x.id.Brick[:]}, true, x.AcceptLoss
 	if s.Supports(change.EqualBricks) {

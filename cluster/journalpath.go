@@ -29,7 +29,7 @@ func (x *openingBrick) acceptJournalLoss(o brick.Options) {
 		return
 	}
 	if b, _ := node.BrickWithID(x.super.Brick); b.Confirmed > 0 && brick.JournalMissing(o, x.JournalPath) {
-		x.givesUpJournal, x.restored = true, uint64(x.super.Incarnation) < b.Confirmed
+		x.givesUpJournal, x.restored = true, b.Outdates(uint64(x.super.Incarnation), x.super.Sequence)
 		if x.losesWrites = x.restored || !brick.ClosedCleanly(o); x.losesWrites {
 			x.super.Incarnation = min(x.super.Incarnation, uint32(b.Confirmed-1))
 		}

@@ -60,6 +60,12 @@ type memDisk struct {
 
 func newMemDisk() memDisk { return memDisk{vfs.NewMemory(1 << 30), pebblefs.NewCrashableMem()} }
 
+// image takes a snapshot of the machine's first drive, and returns a function that reverts the drive to it. The node must be down by then.
+func (s *memMachine) image() (revert func()) {
+	disk, maps := s.disk.Crash(1), s.maps.CrashClone(pebblefs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
+	return func() { s.disk, s.maps = disk, maps }
+}
+
 func newMemCluster(t *testing.T, n int, scale float64) *memCluster {
 	t.Helper()
 	return newMemClusterWith(t, n, scale, func(int, *Options) {})

@@ -3,14 +3,11 @@ package cluster
 import (
 	"bytes"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
-
-	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/disks"
@@ -119,14 +116,14 @@ func TestMemberLosesMoves(t *testing.T) {
 func memberLosesMoves(t *testing.T) {
 	d := newMergeable(t)
 	n := d.nodes[2]
-	disk, maps := n.disk.Crash(1), n.maps.CrashClone(pebblefs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
+	revert := n.image()
 	d.net.lose(func(from, _ placement.NodeID, m *wire.Message) bool {
 		return from == n.id && m.Kind == wire.LinkControl
 	})
 	d.deleteSnapshots("one")
 	d.until("the merge is complete", func(s *meta.State) bool { return len(s.Merges(s.Family(d.family))) == 0 })
 	d.kill(2)
-	n.disk, n.maps = disk, maps
+	revert()
 	d.net.lose(func(_, _ placement.NodeID, m *wire.Message) bool { return m.Kind == wire.Fetched })
 	d.start(2)
 	d.until("every link is recorded as incomplete", func(s *meta.State) bool {

@@ -204,8 +204,8 @@ func (n *Node) openGroup() (err error) {
 		FS: n.env.FS, Dir: "meta", Self: n.self, Generation: n.generation, Clock: n.env.Clock, Times: n.opt.Times, Wall: n.env.Wall,
 		Transport: raftTransport{&n.base}, Rand: n.env.random(), Manual: n.env.Manual, Log: n.opt.Log,
 		Unreached: n.Isolation.unreached, Held: n.dataBytes.Load, Observed: n.observed,
-		Witnessed: func(c meta.ID) uint64 { return highestIndexSeen(&n.base, c) },
-		OnLease:   n.leaseChanged, OnLive: n.Isolation.leasesChanged, OnFail: n.fail, OnReservation: n.reservations.changed,
+		Witnessed: func(c meta.ID) uint64 { return highestIndexSeen(&n.base, c) }, SetBack: n.isSetBack,
+		OnLease: n.leaseChanged, OnLive: n.Isolation.leasesChanged, OnFail: n.fail, OnReservation: n.reservations.changed,
 	})
 	if err != nil {
 		return fmt.Errorf("cluster state: %w", err)

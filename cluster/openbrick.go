@@ -197,7 +197,7 @@ func registerInTurn(list []*openingBrick, then func()) {
 	cmd.JournalLost = x.losesWrites && n.State().Supports(change.DriveClasses)
 	cmd.LastWrites = cmd.JournalLost && !x.restored && n.State().Supports(change.LastWrites)
 	if x.super != nil {
-		cmd.Witnessed, cmd.Links = uint64(x.super.Incarnation), seenLinks(x.super)
+		cmd.Witnessed, cmd.Sequence, cmd.Links = uint64(x.super.Incarnation), sequenceToReport(n.State(), x.super.Sequence), seenLinks(x.super)
 	}
 	if node := n.State().Node(n.self); node != nil {
 		b, _ := node.BrickWithID(x.id.Brick)
@@ -244,9 +244,10 @@ func (x *openingBrick) open(number uint32) error {
 	if err != nil {
 		return err
 	}
+	sequence := newSuperSequence(b.Super())
 	n.applying.Lock() // once the brick is in n.storage, Close closes it with the others
 	st := *n.storage.Load()
-	st.bricks = append(slices.Clone(st.bricks), openBrick{b, x.configuredBrick, number, new(driveProbe)})
+	st.bricks = append(slices.Clone(st.bricks), openBrick{b, x.configuredBrick, number, new(driveProbe), sequence})
 	slices.SortFunc(st.bricks, func(a, b openBrick) int { return cmp.Compare(a.number, b.number) })
 	n.storage.Store(&st)
 	n.applying.Unlock()

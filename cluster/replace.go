@@ -46,6 +46,7 @@ type FoundBrick struct {
 	ID        hexID  `json:"id"` // for an empty directory, the ID that its brick will get
 	Path      string `json:"path"`
 	Witnessed uint64 `json:"witnessed,omitempty"` // the latest incarnation that has opened it
+	Sequence  uint64 `json:"sequence,omitempty"`  // of its superblock
 	HoldsData bool   `json:"data,omitempty"`
 }
 
@@ -77,7 +78,7 @@ func planReplacement(opt *Options, env Env, cluster meta.ID, name string, unused
 				Advice: "`petal node list` shows the numbers; leave out the bricks that do not belong to " + name}
 		default:
 			r.Owner = placement.NodeID(super.Server)
-			found.ID, found.Witnessed, found.HoldsData = super.Brick, uint64(super.Incarnation), len(super.Links) > 0
+			found.ID, found.Witnessed, found.Sequence, found.HoldsData = super.Brick, uint64(super.Incarnation), super.Sequence, len(super.Links) > 0
 		}
 		r.Bricks = append(r.Bricks, found)
 	}
@@ -87,11 +88,12 @@ func planReplacement(opt *Options, env Env, cluster meta.ID, name string, unused
 	return r, nil
 }
 
-// command returns the command that replaces the dead node. The argument describes the new machine.
-func (r *Replacement) command(join *metapb.Join) *metapb.Command {
+// command returns the command that replaces the dead node. join describes the new machine.
+func (r *Replacement) command(s *meta.State, join *metapb.Join) *metapb.Command {
 	c := &metapb.ReplaceNode{Name: r.Name, Machine: join, Owner: uint32(r.Owner), Reached: r.Reached, AcceptLoss: r.AcceptLoss}
 	for _, b := range r.Bricks {
-		c.Bricks = append(c.Bricks, &metapb.FoundBrick{Id: b.ID[:], Path: b.Path, Witnessed: b.Witnessed, HoldsData: b.HoldsData})
+		c.Bricks = append(c.Bricks, &metapb.FoundBrick{Id: b.ID[:], Path: b.Path, Witnessed: b.Witnessed, HoldsData: b.HoldsData,
+			Sequence: sequenceToReport(s, b.Sequence)})
 	}
 	return meta.Command(c)
 }
@@ -100,7 +102,7 @@ func (r *Replacement) command(join *metapb.Join) *metapb.Command {
 // does shortly after its death. In that case propose retries until the given deadline. It also passes
 // to done the data that the replacement gives up.
 func (r *Replacement) propose(b *base, join *metapb.Join, until time.Duration, done func(*meta.State, disks.Forecast, error)) {
-	cmd := r.command(join)
+	cmd := r.command(b.State(), join)
 	lost := b.State().ForecastReplacement(cmd.GetReplaceNode())
 	b.ProposeAsync(cmd, func(s *meta.State, err error) {
 		if errors.Is(err, change.ErrNotYet) && b.env.Clock.Now() < until {

@@ -3,16 +3,14 @@ package cluster
 import (
 	"bytes"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
 
-	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
-
 	"petal/cluster/brick"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
+	"petal/cluster/meta/metapb"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
 	"petal/tools/testenv"
@@ -38,19 +36,16 @@ func brickSetBack(t *testing.T) {
 		return data
 	}
 	fill(1)
-	s := c.nodes[2]
 	c.kill(2)
-	disk, maps := s.disk.Crash(1), s.maps.CrashClone(pebblefs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
+	revert := c.nodes[2].image()
 	c.start(2)
 	c.whole(0)
 	data := fill(2)
 	c.kill(2)
-	s.disk, s.maps = disk, maps
+	revert()
 	c.start(2)
 	c.whole(0)
-	if !slices.ContainsFunc(c.nodes[0].State().Events(), func(e *change.Event) bool {
-		return e.Node == 3 && e.Code == "link.discarded"
-	}) {
+	if !reportsOldBrick(c.nodes[0].State(), 3) {
 		t.Error("no event reports the old brick")
 	}
 	c.kill(0) // node 3 then has the only copy of the link that it shares with node 1
@@ -65,40 +60,149 @@ func brickSetBack(t *testing.T) {
 	}
 }
 
-// TestMachineSetBackWithinAStart reverts a node to an image that was taken while it ran. The image has the node's last incarnation and
-// the current versions of its links, so only the comparison with the other copies can show that it lacks writes.
+func reportsOldBrick(s *meta.State, node placement.NodeID) bool {
+	return slices.ContainsFunc(s.Events(), func(e *change.Event) bool { return e.Node == node && e.Code == "link.discarded" })
+}
+
+// sequenceWait exceeds the time in which a node of a small cluster reports the sequence number of a brick that was written.
+const sequenceWait = 35 * time.Second
+
+// revertLastNode takes an image of the last machine while its node runs, and then writes to every link. After the given time it kills
+// some nodes and reverts the last machine. The image has the node's last incarnation and the current versions of its links.
+func (d *modelled) revertLastNode(after time.Duration, dead ...int) {
+	<-time.After(sequenceWait) // so that the image also has the first reported number
+	s := d.nodes[len(d.nodes)-1]
+	dir, revert := s.dir.Crash(1), s.image()
+	for off := 0; off < len(d.want); off += 1 << 20 {
+		d.write(off, placement.ChunkSize+placement.BlockSize)
+	}
+	<-time.After(after)
+	for _, i := range dead {
+		d.kill(i)
+	}
+	s.dir = dir
+	revert()
+}
+
+// startTogether starts nodes that need each other for a quorum.
+func (c *memCluster) startTogether(nodes ...int) {
+	for _, i := range nodes {
+		c.open(i)
+	}
+	for _, i := range nodes {
+		c.leased(i)
+	}
+}
+
+// TestMachineSetBackWithinAStart reverts a node whose partners are available. The sequence number of its brick exposes an older
+// image (R14). If the image is too recent for that, the node gets its missing records when its links open or it rejoins.
 func TestMachineSetBackWithinAStart(t *testing.T) {
 	testenv.SlowRace(t)
 	for name, dead := range map[string][]int{"the others keep running": {2}, "all nodes restart": {0, 1, 2}} {
-		for _, age := range []time.Duration{0, time.Minute} { // after a minute, the writes have left the journals
+		for _, age := range []time.Duration{0, sequenceWait} {
 			t.Run(fmt.Sprint(name, " after ", age), func(t *testing.T) {
 				virtual(t, func(t *testing.T) {
 					d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
-					s := d.nodes[2]
-					dir, disk := s.dir.Crash(1), s.disk.Crash(1)
-					maps := s.maps.CrashClone(pebblefs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: s.rng})
-					for off := 0; off < len(d.want); off += 1 << 20 {
-						d.write(off, placement.ChunkSize+placement.BlockSize)
-					}
-					<-time.After(age)
-					for _, i := range dead {
-						d.kill(i)
-					}
-					s.dir, s.disk, s.maps = dir, disk, maps
-					for _, i := range dead {
-						d.open(i)
-					}
-					for _, i := range dead {
-						d.leased(i)
-					}
+					d.revertLastNode(age, dead...)
+					d.startTogether(dead...)
 					d.holds("data", d.want)
 					d.until("all copies are complete", whole)
-					d.die(1) // the reverted node then has the only copy of some links
+					if s := d.nodes[0].State(); reportsOldBrick(s, 3) != (age > 0) || reportsOldBrick(s, 1) || reportsOldBrick(s, 2) {
+						t.Error("the events do not name exactly the bricks that are old")
+					}
+					d.settled() // a node that has lost a part of raft's log does not vote at first
+					d.die(1)    // the reverted node then has the only copy of some links
 					d.holds("data", d.want)
 				})
 			})
 		}
 	}
+}
+
+// TestMachineSetBackWithoutItsPartner reverts a node that is in sync, and starts it while the node with the other copies is down. Its
+// links must wait for that node.
+func TestMachineSetBackWithoutItsPartner(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, func(t *testing.T) {
+		d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
+		d.revertLastNode(sequenceWait, 0, 1, 2)
+		d.startTogether(0, 2)
+		d.until("node 2 is down", func(s *meta.State) bool { return !s.Node(2).Down.IsZero() })
+		for off := 0; off < len(d.want); off += 1 << 20 {
+			want := d.want[off : off+placement.ChunkSize]
+			if r := <-volumetest.Read(d.volume(0, "data"), uint64(off), len(want)); r.Err == nil && !bytes.Equal(r.Data, want) {
+				t.Errorf("a read at offset %d returns old data", off)
+			}
+		}
+		d.start(1)
+		d.until("all copies are complete", whole)
+		d.holds("data", d.want)
+		d.settled()
+		d.die(1)
+		d.holds("data", d.want)
+	})
+}
+
+// TestOnlyCopySetBack reverts the node of a disk with one copy. Neither a start nor a replacement may take the image for current.
+func TestOnlyCopySetBack(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, func(t *testing.T) {
+		d := newModelled(t, 3, "stripe", modelledLinks<<20, 0)
+		d.revertLastNode(sequenceWait, 2)
+		d.until("node 3 is down", func(s *meta.State) bool { return !s.Node(3).Down.IsZero() })
+		m := d.nodes[2]
+		r, err := PlanReplacement(m.opt, d.env(m), d.nodes[0].State().ClusterID(), "n3")
+		d.must(err)
+		r.AcceptLoss = true
+		if s := d.nodes[0].State(); s.ForecastReplacement(r.command(s, &metapb.Join{}).GetReplaceNode()).Lossless() {
+			t.Error("a replacement would adopt the image without a loss")
+		}
+		d.start(2)
+		d.reportedFailed(3, 0, true)
+		if s := d.nodes[0].State(); s.Disk("data").Lost != (placement.Positions{}) {
+			t.Error("a loss is recorded that nobody has accepted")
+		}
+		d.kill(2)
+		m.opt.Bricks[0].AcceptLoss = true
+		d.start(2)
+		d.until("the loss is recorded", func(s *meta.State) bool { return s.Disk("data").Lost != (placement.Positions{}) })
+	})
+}
+
+// TestProcessSetBack checks that a process stops serving when it finds a report of its own that it does not remember, as after its
+// machine was reverted together with its memory. A restart brings the node back.
+func TestProcessSetBack(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, func(t *testing.T) {
+		d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
+		n := d.nodes[2]
+		super := n.storage.Load().bricks[0].Super()
+		d.propose(&metapb.BrickSequences{Node: 3, Incarnation: n.incarnation.Load(),
+			Bricks: []*metapb.BrickSequence{{Id: super.Brick[:], Sequence: super.Sequence + 1}}})
+		d.until("node 3 is down", func(s *meta.State) bool { return !s.Node(3).Down.IsZero() })
+		if n.Leased() || len(n.Superseded()) == 0 {
+			t.Errorf("node 3 has a lease: %t; it is superseded according to %v", n.Leased(), n.Superseded())
+		}
+		d.kill(2)
+		d.start(2)
+		d.until("all copies are complete", whole)
+		d.holds("data", d.want)
+	})
+}
+
+// TestIdleBricksReportNothing checks that the reports of sequence numbers, which every brick stores, do not cause further reports.
+func TestIdleBricksReportNothing(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, func(t *testing.T) {
+		d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
+		<-time.After(sequenceWait)
+		n := d.nodes[2]
+		before := n.storage.Load().bricks[0].Super().Sequence
+		<-time.After(2 * sequenceWait)
+		if own, recorded := n.storage.Load().bricks[0].Super().Sequence, n.State().Node(3).Brick(0).Sequence; own != before || recorded != before {
+			t.Errorf("the sequence number was %d; now the brick has %d, and the cluster state %d", before, own, recorded)
+		}
+	})
 }
 
 // TestOpenRefusesStateOlderThanALink restores a backup of the state from after the last start. The brick has

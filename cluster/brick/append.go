@@ -152,6 +152,9 @@ func (b *Brick) accept(r *Record, journalled bool) (*pendingRecord, error) {
 }
 
 func (b *Brick) newPendingRecord(r *Record, journalled bool) *pendingRecord {
+	if !b.written.Load() {
+		b.written.Store(true)
+	}
 	p := b.recordPool.get()
 	p.key, p.mask, p.seals, p.created, p.viaJournal = r.Key, r.Mask, r.Seals, b.now(), journalled
 	p.stamp, p.op, p.excluded, p.progress = r.Stamp(), r.Op, r.Excluded, b.progress.get(r.Link, r.Bucket)
@@ -180,6 +183,9 @@ func (b *Brick) newPendingRecord(r *Record, journalled bool) *pendingRecord {
 	}
 	return p
 }
+
+// TakeWritten reports whether the brick has accepted a Record since the previous call.
+func (b *Brick) TakeWritten() bool { return b.written.Swap(false) }
 
 // submit passes the record to the journal, and its extent, if any, to a writer.
 func (b *Brick) submit(r *Record, p *pendingRecord) {

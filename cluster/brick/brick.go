@@ -171,9 +171,9 @@ type Brick struct {
 	coverage   coverage
 
 	id        Identity
-	superMu   sync.Mutex
+	superMu   sync.Mutex // held by UpdateSuper
 	superFile vfs.File
-	super     *Super
+	super     atomic.Pointer[Super]
 	stateCopy atomic.Pointer[stateCopy] // nil before KeepState
 
 	reader   reader
@@ -185,6 +185,7 @@ type Brick struct {
 	backlog  Backlog
 	doneOps  doneOps
 	marker   marker
+	written  atomic.Bool // see TakeWritten
 
 	flushMu    sync.Mutex
 	flushes    []flushWait
@@ -337,12 +338,8 @@ func (b *Brick) closeFiles() error {
 	return errors.Join(b.alloc.Files.Close(), b.stateCopy.Load().close(), b.superFile.Close(), b.lock.Close())
 }
 
-// Super returns a copy of the superblock.
-func (b *Brick) Super() *Super {
-	b.superMu.Lock()
-	defer b.superMu.Unlock()
-	return b.super.clone()
-}
+// Super returns a copy of the latest durable superblock. It does not wait for an UpdateSuper in progress.
+func (b *Brick) Super() *Super { return b.super.Load().clone() }
 
 // UpdateSuper changes the superblock. The change is durable on return. f must not call the brick.
 // If f returns an error, UpdateSuper returns it and changes nothing.
@@ -352,7 +349,7 @@ func (b *Brick) UpdateSuper(f func(*Super) error) error {
 	if err := b.Failed(); err != nil {
 		return err
 	}
-	s := b.super.clone()
+	s := b.Super()
 	if err := f(s); err != nil {
 		return err
 	}
@@ -364,6 +361,6 @@ func (b *Brick) UpdateSuper(f func(*Super) error) error {
 		b.fail(err)
 		return err
 	}
-	b.super = s
+	b.super.Store(s)
 	return nil
 }

@@ -218,24 +218,24 @@ func (b *Brick) openMapToWrite() error {
 
 // openSuper reads the superblock, checks the brick's owner, and repairs damaged copies.
 func (b *Brick) openSuper(rec *Recovery) (err error) {
-	if b.super, rec.SuperCopies, err = readSuper(b.o.FS); err != nil {
+	var s *Super
+	if s, rec.SuperCopies, err = readSuper(b.o.FS); err != nil {
 		return err
 	}
-	if err := b.super.checkOwner(b.o.Cluster, b.o.Server); err != nil {
+	if err := s.checkOwner(b.o.Cluster, b.o.Server); err != nil {
 		return err
 	}
-	b.id = b.super.Identity
+	b.id = s.Identity
 	if b.superFile, err = b.o.FS.Open(superName, vfs.Direct); err != nil {
 		return fmt.Errorf("brick: super: %w", err)
 	}
 	if rec.SuperCopies < superCopies {
-		s := b.super.clone()
 		s.Sequence++
 		if err := writeSuper(b.superFile, s); err != nil {
 			return err
 		}
-		b.super = s
 	}
+	b.super.Store(s)
 	rec.Identity = b.id
 	return b.o.removeMarker()
 }

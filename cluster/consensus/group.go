@@ -79,7 +79,10 @@ type Config struct {
 	// Witnessed returns the highest index of the cluster state that this node's bricks have seen. Open
 	// returns change.ErrOld if this node is the only voter and its log ends before that index.
 	Witnessed func(cluster meta.ID) uint64
-	Log       *slog.Logger
+	// SetBack, if not nil, reports whether a state holds a command of this process's incarnation that the process does not remember.
+	// The group then behaves as if a later process had started as this node. SetBack runs under the group's lock, and must not block.
+	SetBack func(*meta.State) bool
+	Log     *slog.Logger
 
 	segment, capacity int64 // sizes of the log, which tests reduce
 	survivor          bool  // see OpenSurvivor

@@ -33,6 +33,7 @@ type ownLease struct {
 	incarnation uint64 // of this process; 0 until Serve is called
 	released    bool   // the node requests no more leases
 	gaveUp      bool   // GiveUp has been called
+	setBack     bool   // Config.SetBack has returned true
 	renewed     time.Duration
 	asked       bool             // this process has requested a lease, so the field "renewed" is valid
 	lead        placement.NodeID // the leader when retryPending last ran
@@ -166,7 +167,8 @@ func (g *Group) receiveGrant(from placement.NodeID, m *metapb.Grant) {
 // expired, the node's links must get new versions first (R5, M16).
 func (g *Group) leaseApplied() {
 	l := &g.lease
-	if node := g.view.Node(g.cfg.Self); l.incarnation > 0 && (node == nil || node.Incarnation > l.incarnation) {
+	l.setBack = l.setBack || g.cfg.SetBack != nil && g.cfg.SetBack(g.view)
+	if node := g.view.Node(g.cfg.Self); l.incarnation > 0 && (node == nil || node.Incarnation > l.incarnation || l.setBack) {
 		g.superseded()
 		return
 	}
@@ -190,13 +192,14 @@ func (g *Group) leaseApplied() {
 	g.reportLease(l.until, l.index)
 }
 
-// superseded ends the lease permanently, because the node has been started elsewhere or removed from the
-// cluster.
+// superseded ends the lease permanently, because the node has been started elsewhere, reverted with its memory, or
+// removed from the cluster.
 func (g *Group) superseded() {
 	if g.lease.released {
 		return
 	}
-	g.cfg.Log.Error("this process stops serving disks, because the node was started elsewhere or removed from the cluster", "process", g.lease.incarnation)
+	g.cfg.Log.Error("this process stops serving disks, because the node was started elsewhere, reverted to a snapshot, or removed from the cluster",
+		"process", g.lease.incarnation)
 	g.lease.released = true
 	g.dropLease()
 }

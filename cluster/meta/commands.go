@@ -97,7 +97,9 @@ func releaseOfFields(msg proto.Message) uint32 {
 	case *metapb.SetCA:
 		in4 = c.Revoke || len(c.AccessCertificate)+len(c.EncryptedAccessKey) > 0
 	case *metapb.Start:
-		in4 = c.TakeAddresses || c.BricksFollow || c.FirstPath != ""
+		in4, in5 = c.TakeAddresses || c.BricksFollow || c.FirstPath != "", c.Sequence != 0
+	case *metapb.ReplaceNode:
+		in5 = slices.ContainsFunc(c.Bricks, func(b *metapb.FoundBrick) bool { return b.Sequence != 0 })
 	case *metapb.Cut:
 		in4 = slices.ContainsFunc(c.Disks, (*metapb.CutDisk).GetBeforeShrink)
 		in5 = slices.ContainsFunc(c.Disks, func(d *metapb.CutDisk) bool { return d.SourceLostMs != nil })
@@ -113,7 +115,7 @@ func releaseOfFields(msg proto.Message) uint32 {
 	case *metapb.RemoveBrick:
 		in4 = c.MayBeFirst
 	case *metapb.OpenBrick:
-		in4, in5 = c.JournalLost, c.LastWrites
+		in4, in5 = c.JournalLost, c.LastWrites || c.Sequence != 0
 	case *metapb.BrickFailed:
 		in4 = c.Stalled || c.Locked || c.JournalFailed
 	case *metapb.Confirm:

@@ -61,7 +61,7 @@ type adoption struct {
 
 // current reports whether the machine has the brick itself, and not an older copy of it or an empty one.
 func (a adoption) current() bool {
-	return ID(a.found.Id) == a.old.ID && a.found.Witnessed >= a.old.Confirmed
+	return ID(a.found.Id) == a.old.ID && !a.old.Outdates(a.found.Witnessed, a.found.Sequence)
 }
 
 // matchBricks matches the bricks that the new machine has found with the bricks that the state lists for the node.
@@ -166,7 +166,7 @@ func (n edit) putBrick(node *layout.Node, a adoption) error {
 		} else if err := n.blankBrick(node, b.Number, layout.SetBack, true); err != nil {
 			return err
 		}
-		b.Confirmed, b.Full, b.Draining, b.Encrypted = 0, 0, false, false
+		b.Confirmed, b.Sequence, b.Full, b.Draining, b.Encrypted = 0, 0, 0, false, false
 	}
 	b.ID, b.Path = ID(a.found.Id), a.found.Path
 	node.SetBrick(b)

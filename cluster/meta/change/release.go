@@ -116,6 +116,7 @@ const (
 	RestoreJobs      Feature = 5 // the state records restores from backups, and nodes pass a lent key on to each other
 	InferredGaps     Feature = 5 // a disk whose placement a recovery has inferred has a gap
 	RequiredCHAP     Feature = 5 // a command can give a disk to a host only with CHAP
+	BrickSequences   Feature = 5 // the state records the sequence number of each brick's superblock
 )
 
 // In reports whether a release has the feature.

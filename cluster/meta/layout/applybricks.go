@@ -57,7 +57,7 @@ func (n Edit) BeginOpenBrick(c *metapb.OpenBrick, wanted []placement.Brick) (Ope
 		past = LastWritesLost
 	case c.JournalLost:
 		past = JournalLost
-	case c.Witnessed < b.Confirmed:
+	case b.Outdates(c.Witnessed, c.Sequence):
 		past = SetBack
 	}
 	b.ID, b.Path, b.Failed, b.Locked, b.JournalFailed = id, c.Path, conv.Time(0), false, false
@@ -83,7 +83,7 @@ func (n Edit) numberBrick(node *Node, c *metapb.OpenBrick, thing string, wanted 
 		}
 		return b, AsKnown, err
 	}
-	b.Confirmed, b.Draining = 0, false
+	b.Confirmed, b.Sequence, b.Draining = 0, 0, false
 	switch {
 	case b.ID == uuid.ID{}: // replaceBrick has added the entry before the brick was created
 		return b, AsKnown, nil
@@ -104,11 +104,32 @@ func (n Edit) confirmBrick(node *Node, number uint32) error {
 	if err != nil {
 		return err
 	}
-	b.Confirmed = node.Incarnation
+	b.Confirmed, b.Sequence = node.Incarnation, 0
 	node.SetBrick(b)
 	n.nodes[node.ID] = node
 	n.reopenLinks(node.ID, n.LinksOn(node.ID, number), false)
 	n.recheckShards(n.PlacesOn(node.ID, number))
+	return nil
+}
+
+// brickSequences records how far the superblocks of a node's bricks have advanced (R14). It skips a brick that has been removed
+// or is not confirmed yet.
+func (n Edit) brickSequences(c *metapb.BrickSequences) error {
+	node, err := n.processForChange(c.Node, c.Incarnation)
+	if err != nil {
+		return err
+	}
+	for _, x := range c.Bricks {
+		id, err := uuid.Decode(x.Id, "brick id")
+		if err != nil {
+			return err
+		}
+		if b, known := node.BrickWithID(id); known && b.Confirmed == c.Incarnation {
+			b.Sequence = max(b.Sequence, x.Sequence)
+			node.SetBrick(b)
+		}
+	}
+	n.nodes[node.ID] = node
 	return nil
 }
 

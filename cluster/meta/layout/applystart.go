@@ -111,7 +111,7 @@ func (s *Layout) compareHistory(node *Node, c *metapb.Start, bricks []uuid.ID) (
 		return AsKnown, nil
 	case len(node.startIDs) > 0 && !slices.Equal(node.startIDs, bricks), c.Witnessed == 0 && node.firstBrick().Confirmed > 0:
 		return EmptyBrick, nil
-	case c.Witnessed < node.firstBrick().Confirmed:
+	case node.firstBrick().Outdates(c.Witnessed, c.Sequence):
 		return SetBack, nil
 	}
 	return AsKnown, nil
@@ -226,7 +226,7 @@ func (n Edit) confirm(c *metapb.Confirm) error {
 		return n.confirmBrick(node, c.Brick)
 	}
 	first := node.firstBrick()
-	first.Confirmed = c.Incarnation
+	first.Confirmed, first.Sequence = c.Incarnation, 0
 	node.SetBrick(first)
 	n.nodes[node.ID] = node
 	return nil

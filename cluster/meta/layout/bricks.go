@@ -18,6 +18,7 @@ type Brick struct {
 	ID        uuid.ID   // zero until the brick has been created
 	Path      string    // its directory; empty if the node has not reported the path of its first brick
 	Confirmed uint64    // latest incarnation of the node that the brick has stored (R14)
+	Sequence  uint64    // of its superblock, as last reported under that incarnation; 0 if there was no report
 	Failed    time.Time // when the current process stopped serving it; zero if it has not failed
 	Full      int       // highest warning threshold, in percent, that its usage exceeds; 0 if none
 	Capacity  uint64    // in bytes, as last reported; 0 if unknown
@@ -218,6 +219,11 @@ func (s *Layout) hasInitialMembers(l *Link) bool {
 	return l.Bricks == [placement.MaxSlots]uint32{} && slices.Equal(l.Nodes, s.InitialMembers(l.ID))
 }
 
+// Outdates reports whether a superblock with this incarnation and sequence number is from an older image of the brick (R14).
+func (b Brick) Outdates(incarnation, sequence uint64) bool {
+	return incarnation < b.Confirmed || incarnation == b.Confirmed && sequence < b.Sequence
+}
+
 // OffersSpace reports whether the brick counts as space for new data. A brick that has failed or is drained does not.
 func (b Brick) OffersSpace() bool { return b.Failed.IsZero() && !b.Draining }
 
@@ -257,14 +263,14 @@ func (s *Layout) onAllBricks(nodes []*Node, gmaps ...*placement.GMap) bool {
 }
 
 func (b Brick) encode() *metapb.Brick {
-	return &metapb.Brick{Number: b.Number, Id: b.ID[:], Path: b.Path, Confirmed: b.Confirmed, FailedMs: conv.Millis(b.Failed),
+	return &metapb.Brick{Number: b.Number, Id: b.ID[:], Path: b.Path, Confirmed: b.Confirmed, Sequence: b.Sequence, FailedMs: conv.Millis(b.Failed),
 		FullPercent: uint32(b.Full), Bytes: b.Capacity, Exact: b.Exact, Draining: b.Draining, Encrypted: b.Encrypted, Locked: b.Locked,
 		Class: string(b.Class), ConfiguredClass: b.ConfiguredClass, JournalFailed: b.JournalFailed}
 }
 
 func brickOf(p *metapb.Brick) (Brick, error) {
 	id, err := uuid.Decode(p.Id, "brick id")
-	return Brick{Number: p.Number, ID: id, Path: p.Path, Confirmed: p.Confirmed, Failed: conv.Time(p.FailedMs),
+	return Brick{Number: p.Number, ID: id, Path: p.Path, Confirmed: p.Confirmed, Sequence: p.Sequence, Failed: conv.Time(p.FailedMs),
 		Full: int(p.FullPercent), Capacity: p.Bytes, Exact: p.Exact, Draining: p.Draining, Encrypted: p.Encrypted, Locked: p.Locked,
 		Class: placement.Class(p.Class), ConfiguredClass: p.ConfiguredClass, JournalFailed: p.JournalFailed}, err
 }

@@ -116,7 +116,7 @@ func (v *Node) encode() *metapb.Node {
 		Bricks: uuid.EncodeAll(v.startIDs), BrickPath: first.Path, Confirmed: first.Confirmed, FailedMs: conv.Millis(first.Failed),
 		FullPercent: uint32(first.Full), BrickBytes: first.Capacity, FirstExact: first.Exact, FirstDraining: first.Draining,
 		FirstEncrypted: first.Encrypted, FirstLocked: first.Locked, FirstJournalFailed: first.JournalFailed,
-		FirstClass: string(first.Class), FirstConfiguredClass: first.ConfiguredClass}
+		FirstClass: string(first.Class), FirstConfiguredClass: first.ConfiguredClass, FirstSequence: first.Sequence}
 }
 
 func nodeOf(p *metapb.Node) (*Node, error) {
@@ -130,7 +130,7 @@ func nodeOf(p *metapb.Node) (*Node, error) {
 	}
 	v.setFirstBrick(Brick{Path: p.BrickPath, Confirmed: p.Confirmed, Failed: conv.Time(p.FailedMs), Full: int(p.FullPercent), Capacity: p.BrickBytes,
 		Exact: p.FirstExact, Draining: p.FirstDraining, Encrypted: p.FirstEncrypted, Locked: p.FirstLocked, JournalFailed: p.FirstJournalFailed,
-		Class: placement.Class(p.FirstClass), ConfiguredClass: p.FirstConfiguredClass}, ids)
+		Class: placement.Class(p.FirstClass), ConfiguredClass: p.FirstConfiguredClass, Sequence: p.FirstSequence}, ids)
 	further, err := conv.TryMap(p.Further, brickOf)
 	v.bricks = append(v.bricks, further...)
 	return v, err

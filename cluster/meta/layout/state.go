@@ -91,5 +91,6 @@ func Commands() []command.Row[Edit] {
 		command.Since(4, Edit.renameClass),
 
 		command.Since(5, Edit.setDefaultClass),
+		command.Since(5, Edit.brickSequences),
 	}
 }

@@ -381,7 +381,7 @@ func (x EmptyTrash_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EmptyTrash_Reason.Descriptor instead.
 func (EmptyTrash_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{187, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{189, 0}
 }
 
 // Record is one record of the log. Its parts become durable together.
@@ -3006,6 +3006,7 @@ type Node struct {
 	FirstConfiguredClass string                 `protobuf:"bytes,501,opt,name=first_configured_class,json=firstConfiguredClass,proto3" json:"first_configured_class,omitempty"` // Brick.configured_class of its first brick
 	FirstJournalFailed   bool                   `protobuf:"varint,510,opt,name=first_journal_failed,json=firstJournalFailed,proto3" json:"first_journal_failed,omitempty"`      // Brick.journal_failed of its first brick
 	FirstExact           bool                   `protobuf:"varint,800,opt,name=first_exact,json=firstExact,proto3" json:"first_exact,omitempty"`                                // Brick.exact of its first brick
+	FirstSequence        uint64                 `protobuf:"varint,880,opt,name=first_sequence,json=firstSequence,proto3" json:"first_sequence,omitempty"`                       // Brick.sequence of its first brick
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -3271,6 +3272,13 @@ func (x *Node) GetFirstExact() bool {
 	return false
 }
 
+func (x *Node) GetFirstSequence() uint64 {
+	if x != nil {
+		return x.FirstSequence
+	}
+	return 0
+}
+
 // Brick is a node's brick other than the first.
 type Brick struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -3288,6 +3296,7 @@ type Brick struct {
 	ConfiguredClass string                 `protobuf:"bytes,501,opt,name=configured_class,json=configuredClass,proto3" json:"configured_class,omitempty"` // the name that the node last reported from its configuration
 	JournalFailed   bool                   `protobuf:"varint,510,opt,name=journal_failed,json=journalFailed,proto3" json:"journal_failed,omitempty"`      // it has failed because of its journal on another device
 	Exact           bool                   `protobuf:"varint,800,opt,name=exact,proto3" json:"exact,omitempty"`                                           // the field bytes is not an estimate
+	Sequence        uint64                 `protobuf:"varint,880,opt,name=sequence,proto3" json:"sequence,omitempty"`                                     // of its superblock, as last reported under the incarnation in confirmed
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -3418,6 +3427,13 @@ func (x *Brick) GetExact() bool {
 		return x.Exact
 	}
 	return false
+}
+
+func (x *Brick) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
 }
 
 // Link is the configuration of one link.
@@ -9496,6 +9512,7 @@ type Command struct {
 	//	*Command_RemoveBrick
 	//	*Command_ReplaceBrick
 	//	*Command_BrickResponds
+	//	*Command_BrickSequences
 	//	*Command_CreateAccess
 	//	*Command_RemoveAccess
 	//	*Command_ChangeAccess
@@ -9993,6 +10010,15 @@ func (x *Command) GetBrickResponds() *BrickResponds {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_BrickResponds); ok {
 			return x.BrickResponds
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetBrickSequences() *BrickSequences {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_BrickSequences); ok {
+			return x.BrickSequences
 		}
 	}
 	return nil
@@ -10882,6 +10908,10 @@ type Command_BrickResponds struct {
 	BrickResponds *BrickResponds `protobuf:"bytes,311,opt,name=brick_responds,json=brickResponds,proto3,oneof"`
 }
 
+type Command_BrickSequences struct {
+	BrickSequences *BrickSequences `protobuf:"bytes,880,opt,name=brick_sequences,json=brickSequences,proto3,oneof"`
+}
+
 type Command_CreateAccess struct {
 	CreateAccess *Access `protobuf:"bytes,110,opt,name=create_access,json=createAccess,proto3,oneof"`
 }
@@ -11270,6 +11300,8 @@ func (*Command_ReplaceBrick) isCommand_Kind() {}
 
 func (*Command_BrickResponds) isCommand_Kind() {}
 
+func (*Command_BrickSequences) isCommand_Kind() {}
+
 func (*Command_CreateAccess) isCommand_Kind() {}
 
 func (*Command_RemoveAccess) isCommand_Kind() {}
@@ -11615,6 +11647,7 @@ type Start struct {
 	TakeAddresses bool                   `protobuf:"varint,330,opt,name=take_addresses,json=takeAddresses,proto3" json:"take_addresses,omitempty"` // other nodes give up these addresses; since petal 0.3
 	BricksFollow  bool                   `protobuf:"varint,310,opt,name=bricks_follow,json=bricksFollow,proto3" json:"bricks_follow,omitempty"`    // bricks is empty, and OpenBrick reports the first brick like any other
 	FirstPath     string                 `protobuf:"bytes,311,opt,name=first_path,json=firstPath,proto3" json:"first_path,omitempty"`              // of the brick in bricks; empty: as before
+	Sequence      uint64                 `protobuf:"varint,880,opt,name=sequence,proto3" json:"sequence,omitempty"`                                // of the superblock of the brick in bricks; since petal 0.4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11738,6 +11771,13 @@ func (x *Start) GetFirstPath() string {
 		return x.FirstPath
 	}
 	return ""
+}
+
+func (x *Start) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
 }
 
 type SeenLink struct {
@@ -12017,6 +12057,7 @@ type FoundBrick struct {
 	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
 	Witnessed     uint64                 `protobuf:"varint,3,opt,name=witnessed,proto3" json:"witnessed,omitempty"` // highest incarnation that it has stored
 	HoldsData     bool                   `protobuf:"varint,4,opt,name=holds_data,json=holdsData,proto3" json:"holds_data,omitempty"`
+	Sequence      uint64                 `protobuf:"varint,880,opt,name=sequence,proto3" json:"sequence,omitempty"` // of its superblock; since petal 0.4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12077,6 +12118,13 @@ func (x *FoundBrick) GetHoldsData() bool {
 		return x.HoldsData
 	}
 	return false
+}
+
+func (x *FoundBrick) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
 }
 
 // Leave removes a node permanently.
@@ -12213,6 +12261,7 @@ type OpenBrick struct {
 	AcceptLoss    bool                   `protobuf:"varint,7,opt,name=accept_loss,json=acceptLoss,proto3" json:"accept_loss,omitempty"`      // accept the loss if it replaces another brick at its path, or was set back
 	JournalLost   bool                   `protobuf:"varint,510,opt,name=journal_lost,json=journalLost,proto3" json:"journal_lost,omitempty"` // it was set back only by the loss of its journal, and a guard time has passed since Start
 	LastWrites    bool                   `protobuf:"varint,740,opt,name=last_writes,json=lastWrites,proto3" json:"last_writes,omitempty"`    // with journal_lost: record the loss as in Disk.last_writes; since petal 0.4
+	Sequence      uint64                 `protobuf:"varint,880,opt,name=sequence,proto3" json:"sequence,omitempty"`                          // of its superblock; since petal 0.4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12310,6 +12359,126 @@ func (x *OpenBrick) GetLastWrites() bool {
 	return false
 }
 
+func (x *OpenBrick) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+// BrickSequences reports the sequence numbers that the superblocks of a node's bricks have reached.
+type BrickSequences struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
+	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Bricks        []*BrickSequence       `protobuf:"bytes,3,rep,name=bricks,proto3" json:"bricks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BrickSequences) Reset() {
+	*x = BrickSequences{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BrickSequences) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BrickSequences) ProtoMessage() {}
+
+func (x *BrickSequences) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BrickSequences.ProtoReflect.Descriptor instead.
+func (*BrickSequences) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+}
+
+func (x *BrickSequences) GetNode() uint32 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *BrickSequences) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
+	}
+	return 0
+}
+
+func (x *BrickSequences) GetBricks() []*BrickSequence {
+	if x != nil {
+		return x.Bricks
+	}
+	return nil
+}
+
+type BrickSequence struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Sequence      uint64                 `protobuf:"varint,2,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BrickSequence) Reset() {
+	*x = BrickSequence{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BrickSequence) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BrickSequence) ProtoMessage() {}
+
+func (x *BrickSequence) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BrickSequence.ProtoReflect.Descriptor instead.
+func (*BrickSequence) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+}
+
+func (x *BrickSequence) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *BrickSequence) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
 // DrainBrick moves all data off a brick.
 type DrainBrick struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -12322,7 +12491,7 @@ type DrainBrick struct {
 
 func (x *DrainBrick) Reset() {
 	*x = DrainBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12334,7 +12503,7 @@ func (x *DrainBrick) String() string {
 func (*DrainBrick) ProtoMessage() {}
 
 func (x *DrainBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12347,7 +12516,7 @@ func (x *DrainBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrick.ProtoReflect.Descriptor instead.
 func (*DrainBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *DrainBrick) GetNode() string {
@@ -12383,7 +12552,7 @@ type RemoveBrick struct {
 
 func (x *RemoveBrick) Reset() {
 	*x = RemoveBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12395,7 +12564,7 @@ func (x *RemoveBrick) String() string {
 func (*RemoveBrick) ProtoMessage() {}
 
 func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12408,7 +12577,7 @@ func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBrick.ProtoReflect.Descriptor instead.
 func (*RemoveBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *RemoveBrick) GetNode() string {
@@ -12447,7 +12616,7 @@ type ReplaceBrick struct {
 
 func (x *ReplaceBrick) Reset() {
 	*x = ReplaceBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12459,7 +12628,7 @@ func (x *ReplaceBrick) String() string {
 func (*ReplaceBrick) ProtoMessage() {}
 
 func (x *ReplaceBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12472,7 +12641,7 @@ func (x *ReplaceBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceBrick.ProtoReflect.Descriptor instead.
 func (*ReplaceBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ReplaceBrick) GetNode() uint32 {
@@ -12522,7 +12691,7 @@ type BrickResponds struct {
 
 func (x *BrickResponds) Reset() {
 	*x = BrickResponds{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12534,7 +12703,7 @@ func (x *BrickResponds) String() string {
 func (*BrickResponds) ProtoMessage() {}
 
 func (x *BrickResponds) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12547,7 +12716,7 @@ func (x *BrickResponds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickResponds.ProtoReflect.Descriptor instead.
 func (*BrickResponds) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *BrickResponds) GetNode() uint32 {
@@ -12583,7 +12752,7 @@ type Gap struct {
 
 func (x *Gap) Reset() {
 	*x = Gap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12595,7 +12764,7 @@ func (x *Gap) String() string {
 func (*Gap) ProtoMessage() {}
 
 func (x *Gap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12608,7 +12777,7 @@ func (x *Gap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gap.ProtoReflect.Descriptor instead.
 func (*Gap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Gap) GetLinks() []byte {
@@ -12643,7 +12812,7 @@ type AcceptLoss struct {
 
 func (x *AcceptLoss) Reset() {
 	*x = AcceptLoss{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12655,7 +12824,7 @@ func (x *AcceptLoss) String() string {
 func (*AcceptLoss) ProtoMessage() {}
 
 func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12668,7 +12837,7 @@ func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptLoss.ProtoReflect.Descriptor instead.
 func (*AcceptLoss) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *AcceptLoss) GetBricks() []*LinkMember {
@@ -12697,7 +12866,7 @@ type SealsRestored struct {
 
 func (x *SealsRestored) Reset() {
 	*x = SealsRestored{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12709,7 +12878,7 @@ func (x *SealsRestored) String() string {
 func (*SealsRestored) ProtoMessage() {}
 
 func (x *SealsRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12722,7 +12891,7 @@ func (x *SealsRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealsRestored.ProtoReflect.Descriptor instead.
 func (*SealsRestored) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *SealsRestored) GetGmap() uint32 {
@@ -12758,7 +12927,7 @@ type KeptCopies struct {
 
 func (x *KeptCopies) Reset() {
 	*x = KeptCopies{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12770,7 +12939,7 @@ func (x *KeptCopies) String() string {
 func (*KeptCopies) ProtoMessage() {}
 
 func (x *KeptCopies) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12783,7 +12952,7 @@ func (x *KeptCopies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptCopies.ProtoReflect.Descriptor instead.
 func (*KeptCopies) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *KeptCopies) GetGmap() uint32 {
@@ -12821,7 +12990,7 @@ type KeptCopy struct {
 
 func (x *KeptCopy) Reset() {
 	*x = KeptCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12833,7 +13002,7 @@ func (x *KeptCopy) String() string {
 func (*KeptCopy) ProtoMessage() {}
 
 func (x *KeptCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12846,7 +13015,7 @@ func (x *KeptCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptCopy.ProtoReflect.Descriptor instead.
 func (*KeptCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *KeptCopy) GetNode() uint32 {
@@ -12901,7 +13070,7 @@ type Salvage struct {
 
 func (x *Salvage) Reset() {
 	*x = Salvage{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12913,7 +13082,7 @@ func (x *Salvage) String() string {
 func (*Salvage) ProtoMessage() {}
 
 func (x *Salvage) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12926,7 +13095,7 @@ func (x *Salvage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Salvage.ProtoReflect.Descriptor instead.
 func (*Salvage) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *Salvage) GetDisk() []byte {
@@ -12951,7 +13120,7 @@ type UpdateKept struct {
 
 func (x *UpdateKept) Reset() {
 	*x = UpdateKept{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12963,7 +13132,7 @@ func (x *UpdateKept) String() string {
 func (*UpdateKept) ProtoMessage() {}
 
 func (x *UpdateKept) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12976,7 +13145,7 @@ func (x *UpdateKept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateKept.ProtoReflect.Descriptor instead.
 func (*UpdateKept) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *UpdateKept) GetGmap() uint32 {
@@ -13037,7 +13206,7 @@ type LostBlocks struct {
 
 func (x *LostBlocks) Reset() {
 	*x = LostBlocks{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13049,7 +13218,7 @@ func (x *LostBlocks) String() string {
 func (*LostBlocks) ProtoMessage() {}
 
 func (x *LostBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13062,7 +13231,7 @@ func (x *LostBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostBlocks.ProtoReflect.Descriptor instead.
 func (*LostBlocks) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *LostBlocks) GetGmap() uint32 {
@@ -13126,7 +13295,7 @@ type LostPart struct {
 
 func (x *LostPart) Reset() {
 	*x = LostPart{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13138,7 +13307,7 @@ func (x *LostPart) String() string {
 func (*LostPart) ProtoMessage() {}
 
 func (x *LostPart) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13151,7 +13320,7 @@ func (x *LostPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostPart.ProtoReflect.Descriptor instead.
 func (*LostPart) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *LostPart) GetDisk() []byte {
@@ -13194,7 +13363,7 @@ type OverwrittenGap struct {
 
 func (x *OverwrittenGap) Reset() {
 	*x = OverwrittenGap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13206,7 +13375,7 @@ func (x *OverwrittenGap) String() string {
 func (*OverwrittenGap) ProtoMessage() {}
 
 func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13219,7 +13388,7 @@ func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverwrittenGap.ProtoReflect.Descriptor instead.
 func (*OverwrittenGap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *OverwrittenGap) GetDisk() []byte {
@@ -13259,7 +13428,7 @@ type Reopen struct {
 
 func (x *Reopen) Reset() {
 	*x = Reopen{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13271,7 +13440,7 @@ func (x *Reopen) String() string {
 func (*Reopen) ProtoMessage() {}
 
 func (x *Reopen) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13284,7 +13453,7 @@ func (x *Reopen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reopen.ProtoReflect.Descriptor instead.
 func (*Reopen) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *Reopen) GetNode() uint32 {
@@ -13342,7 +13511,7 @@ type Reconfigure struct {
 
 func (x *Reconfigure) Reset() {
 	*x = Reconfigure{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13354,7 +13523,7 @@ func (x *Reconfigure) String() string {
 func (*Reconfigure) ProtoMessage() {}
 
 func (x *Reconfigure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13367,7 +13536,7 @@ func (x *Reconfigure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconfigure.ProtoReflect.Descriptor instead.
 func (*Reconfigure) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *Reconfigure) GetLinks() []*LinkChange {
@@ -13405,7 +13574,7 @@ type LinkChange struct {
 
 func (x *LinkChange) Reset() {
 	*x = LinkChange{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13417,7 +13586,7 @@ func (x *LinkChange) String() string {
 func (*LinkChange) ProtoMessage() {}
 
 func (x *LinkChange) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13430,7 +13599,7 @@ func (x *LinkChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkChange.ProtoReflect.Descriptor instead.
 func (*LinkChange) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *LinkChange) GetGmap() uint32 {
@@ -13493,7 +13662,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13505,7 +13674,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13518,7 +13687,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *Fence) GetGmap() uint32 {
@@ -13584,7 +13753,7 @@ type FenceConfirm struct {
 
 func (x *FenceConfirm) Reset() {
 	*x = FenceConfirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13596,7 +13765,7 @@ func (x *FenceConfirm) String() string {
 func (*FenceConfirm) ProtoMessage() {}
 
 func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13609,7 +13778,7 @@ func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceConfirm.ProtoReflect.Descriptor instead.
 func (*FenceConfirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *FenceConfirm) GetGmap() uint32 {
@@ -13661,7 +13830,7 @@ type Rejoined struct {
 
 func (x *Rejoined) Reset() {
 	*x = Rejoined{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13673,7 +13842,7 @@ func (x *Rejoined) String() string {
 func (*Rejoined) ProtoMessage() {}
 
 func (x *Rejoined) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13686,7 +13855,7 @@ func (x *Rejoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoined.ProtoReflect.Descriptor instead.
 func (*Rejoined) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *Rejoined) GetGmap() uint32 {
@@ -13739,7 +13908,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13751,7 +13920,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13764,7 +13933,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -13825,7 +13994,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13837,7 +14006,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13850,7 +14019,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -13911,7 +14080,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13923,7 +14092,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13936,7 +14105,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -13995,7 +14164,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14007,7 +14176,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14020,7 +14189,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *MoveShards) GetGmap() uint32 {
@@ -14074,7 +14243,7 @@ type ShardsChecked struct {
 
 func (x *ShardsChecked) Reset() {
 	*x = ShardsChecked{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14086,7 +14255,7 @@ func (x *ShardsChecked) String() string {
 func (*ShardsChecked) ProtoMessage() {}
 
 func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14099,7 +14268,7 @@ func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
 func (*ShardsChecked) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *ShardsChecked) GetGmap() uint32 {
@@ -14161,7 +14330,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14173,7 +14342,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14186,7 +14355,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *Freeze) GetFamily() uint32 {
@@ -14209,7 +14378,7 @@ type SetScrub struct {
 
 func (x *SetScrub) Reset() {
 	*x = SetScrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14221,7 +14390,7 @@ func (x *SetScrub) String() string {
 func (*SetScrub) ProtoMessage() {}
 
 func (x *SetScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14234,7 +14403,7 @@ func (x *SetScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
 func (*SetScrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *SetScrub) GetEveryS() uint32 {
@@ -14288,7 +14457,7 @@ type Scrubbed struct {
 
 func (x *Scrubbed) Reset() {
 	*x = Scrubbed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14300,7 +14469,7 @@ func (x *Scrubbed) String() string {
 func (*Scrubbed) ProtoMessage() {}
 
 func (x *Scrubbed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14313,7 +14482,7 @@ func (x *Scrubbed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
 func (*Scrubbed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *Scrubbed) GetGmap() uint32 {
@@ -14429,7 +14598,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14441,7 +14610,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14454,7 +14623,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *ScrubFinding) GetKind() ScrubFindingKind {
@@ -14517,7 +14686,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14529,7 +14698,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14542,7 +14711,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *Drain) GetName() string {
@@ -14570,7 +14739,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14582,7 +14751,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14595,7 +14764,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *Maintain) GetName() string {
@@ -14624,7 +14793,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14636,7 +14805,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14649,7 +14818,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -14689,7 +14858,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14701,7 +14870,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14714,7 +14883,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -14770,7 +14939,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14782,7 +14951,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14795,7 +14964,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -14825,7 +14994,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14837,7 +15006,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14850,7 +15019,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -14893,7 +15062,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14905,7 +15074,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14918,7 +15087,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -14960,7 +15129,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14972,7 +15141,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14985,7 +15154,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -15018,7 +15187,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15030,7 +15199,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15043,7 +15212,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -15062,7 +15231,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15074,7 +15243,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15087,7 +15256,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -15110,7 +15279,7 @@ type ChangeAccess struct {
 
 func (x *ChangeAccess) Reset() {
 	*x = ChangeAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15122,7 +15291,7 @@ func (x *ChangeAccess) String() string {
 func (*ChangeAccess) ProtoMessage() {}
 
 func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15135,7 +15304,7 @@ func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
 func (*ChangeAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *ChangeAccess) GetName() string {
@@ -15180,7 +15349,7 @@ type NoteArrival struct {
 
 func (x *NoteArrival) Reset() {
 	*x = NoteArrival{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15192,7 +15361,7 @@ func (x *NoteArrival) String() string {
 func (*NoteArrival) ProtoMessage() {}
 
 func (x *NoteArrival) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15205,7 +15374,7 @@ func (x *NoteArrival) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteArrival.ProtoReflect.Descriptor instead.
 func (*NoteArrival) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *NoteArrival) GetDisk() string {
@@ -15260,7 +15429,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15272,7 +15441,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15285,7 +15454,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -15359,7 +15528,7 @@ type UpdateNode struct {
 
 func (x *UpdateNode) Reset() {
 	*x = UpdateNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15371,7 +15540,7 @@ func (x *UpdateNode) String() string {
 func (*UpdateNode) ProtoMessage() {}
 
 func (x *UpdateNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15384,7 +15553,7 @@ func (x *UpdateNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNode.ProtoReflect.Descriptor instead.
 func (*UpdateNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *UpdateNode) GetNode() uint32 {
@@ -15446,7 +15615,7 @@ type SetTimeScale struct {
 
 func (x *SetTimeScale) Reset() {
 	*x = SetTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15458,7 +15627,7 @@ func (x *SetTimeScale) String() string {
 func (*SetTimeScale) ProtoMessage() {}
 
 func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15471,7 +15640,7 @@ func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeScale.ProtoReflect.Descriptor instead.
 func (*SetTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *SetTimeScale) GetPermille() uint32 {
@@ -15492,7 +15661,7 @@ type Classes struct {
 
 func (x *Classes) Reset() {
 	*x = Classes{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15504,7 +15673,7 @@ func (x *Classes) String() string {
 func (*Classes) ProtoMessage() {}
 
 func (x *Classes) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15517,7 +15686,7 @@ func (x *Classes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Classes.ProtoReflect.Descriptor instead.
 func (*Classes) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *Classes) GetCopies() string {
@@ -15545,7 +15714,7 @@ type SetBrickClass struct {
 
 func (x *SetBrickClass) Reset() {
 	*x = SetBrickClass{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15557,7 +15726,7 @@ func (x *SetBrickClass) String() string {
 func (*SetBrickClass) ProtoMessage() {}
 
 func (x *SetBrickClass) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15570,7 +15739,7 @@ func (x *SetBrickClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBrickClass.ProtoReflect.Descriptor instead.
 func (*SetBrickClass) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *SetBrickClass) GetNode() string {
@@ -15606,7 +15775,7 @@ type RenameClass struct {
 
 func (x *RenameClass) Reset() {
 	*x = RenameClass{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15618,7 +15787,7 @@ func (x *RenameClass) String() string {
 func (*RenameClass) ProtoMessage() {}
 
 func (x *RenameClass) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15631,7 +15800,7 @@ func (x *RenameClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameClass.ProtoReflect.Descriptor instead.
 func (*RenameClass) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *RenameClass) GetFrom() string {
@@ -15665,7 +15834,7 @@ type SetDefaultClass struct {
 
 func (x *SetDefaultClass) Reset() {
 	*x = SetDefaultClass{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15677,7 +15846,7 @@ func (x *SetDefaultClass) String() string {
 func (*SetDefaultClass) ProtoMessage() {}
 
 func (x *SetDefaultClass) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15690,7 +15859,7 @@ func (x *SetDefaultClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetDefaultClass.ProtoReflect.Descriptor instead.
 func (*SetDefaultClass) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *SetDefaultClass) GetClass() string {
@@ -15710,7 +15879,7 @@ type RequireEncryption struct {
 
 func (x *RequireEncryption) Reset() {
 	*x = RequireEncryption{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15722,7 +15891,7 @@ func (x *RequireEncryption) String() string {
 func (*RequireEncryption) ProtoMessage() {}
 
 func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15735,7 +15904,7 @@ func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequireEncryption.ProtoReflect.Descriptor instead.
 func (*RequireEncryption) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *RequireEncryption) GetOff() bool {
@@ -15755,7 +15924,7 @@ type AdvanceTimeScale struct {
 
 func (x *AdvanceTimeScale) Reset() {
 	*x = AdvanceTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15767,7 +15936,7 @@ func (x *AdvanceTimeScale) String() string {
 func (*AdvanceTimeScale) ProtoMessage() {}
 
 func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15780,7 +15949,7 @@ func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceTimeScale.ProtoReflect.Descriptor instead.
 func (*AdvanceTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *AdvanceTimeScale) GetStep() uint64 {
@@ -15800,7 +15969,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15812,7 +15981,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15825,7 +15994,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -15851,7 +16020,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15863,7 +16032,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15876,7 +16045,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *BrickFailed) GetNode() uint32 {
@@ -15946,7 +16115,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15958,7 +16127,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15971,7 +16140,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{166}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *BrickSpace) GetNode() uint32 {
@@ -16053,7 +16222,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16065,7 +16234,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16078,7 +16247,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{167}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *Note) GetKind() string {
@@ -16166,7 +16335,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16178,7 +16347,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16191,7 +16360,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{168}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -16407,7 +16576,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16419,7 +16588,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16432,7 +16601,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{169}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -16503,7 +16672,7 @@ type AdvanceConversion struct {
 
 func (x *AdvanceConversion) Reset() {
 	*x = AdvanceConversion{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16515,7 +16684,7 @@ func (x *AdvanceConversion) String() string {
 func (*AdvanceConversion) ProtoMessage() {}
 
 func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16528,7 +16697,7 @@ func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceConversion.ProtoReflect.Descriptor instead.
 func (*AdvanceConversion) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{170}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *AdvanceConversion) GetDisk() []byte {
@@ -16562,7 +16731,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16574,7 +16743,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16587,7 +16756,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{171}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -16612,7 +16781,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16624,7 +16793,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16637,7 +16806,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{172}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -16694,7 +16863,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16706,7 +16875,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16719,7 +16888,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{173}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -16809,7 +16978,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16821,7 +16990,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16834,7 +17003,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{174}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -16860,7 +17029,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16872,7 +17041,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16885,7 +17054,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{175}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -16904,7 +17073,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16916,7 +17085,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16929,7 +17098,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{176}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -16952,7 +17121,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16964,7 +17133,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16977,7 +17146,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{177}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -17021,7 +17190,7 @@ type MergeEpoch struct {
 
 func (x *MergeEpoch) Reset() {
 	*x = MergeEpoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17033,7 +17202,7 @@ func (x *MergeEpoch) String() string {
 func (*MergeEpoch) ProtoMessage() {}
 
 func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17046,7 +17215,7 @@ func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
 func (*MergeEpoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{178}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *MergeEpoch) GetFamily() uint32 {
@@ -17087,7 +17256,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17099,7 +17268,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17112,7 +17281,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{179}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -17150,7 +17319,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17162,7 +17331,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17175,7 +17344,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{180}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -17280,7 +17449,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17292,7 +17461,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17305,7 +17474,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{181}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -17343,7 +17512,7 @@ type Trash struct {
 
 func (x *Trash) Reset() {
 	*x = Trash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17355,7 +17524,7 @@ func (x *Trash) String() string {
 func (*Trash) ProtoMessage() {}
 
 func (x *Trash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17368,7 +17537,7 @@ func (x *Trash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trash.ProtoReflect.Descriptor instead.
 func (*Trash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{182}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *Trash) GetKeepS() uint64 {
@@ -17420,7 +17589,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17432,7 +17601,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17445,7 +17614,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{183}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *TrashEntry) GetNumber() uint64 {
@@ -17499,7 +17668,7 @@ type SetTrash struct {
 
 func (x *SetTrash) Reset() {
 	*x = SetTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17511,7 +17680,7 @@ func (x *SetTrash) String() string {
 func (*SetTrash) ProtoMessage() {}
 
 func (x *SetTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17524,7 +17693,7 @@ func (x *SetTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTrash.ProtoReflect.Descriptor instead.
 func (*SetTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{184}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *SetTrash) GetKeepS() uint64 {
@@ -17543,7 +17712,7 @@ type ShortenTrash struct {
 
 func (x *ShortenTrash) Reset() {
 	*x = ShortenTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17555,7 +17724,7 @@ func (x *ShortenTrash) String() string {
 func (*ShortenTrash) ProtoMessage() {}
 
 func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17568,7 +17737,7 @@ func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenTrash.ProtoReflect.Descriptor instead.
 func (*ShortenTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{185}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{187}
 }
 
 type RestoreTrash struct {
@@ -17582,7 +17751,7 @@ type RestoreTrash struct {
 
 func (x *RestoreTrash) Reset() {
 	*x = RestoreTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17594,7 +17763,7 @@ func (x *RestoreTrash) String() string {
 func (*RestoreTrash) ProtoMessage() {}
 
 func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17607,7 +17776,7 @@ func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrash.ProtoReflect.Descriptor instead.
 func (*RestoreTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{186}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *RestoreTrash) GetEntry() uint64 {
@@ -17642,7 +17811,7 @@ type EmptyTrash struct {
 
 func (x *EmptyTrash) Reset() {
 	*x = EmptyTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17654,7 +17823,7 @@ func (x *EmptyTrash) String() string {
 func (*EmptyTrash) ProtoMessage() {}
 
 func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17667,7 +17836,7 @@ func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyTrash.ProtoReflect.Descriptor instead.
 func (*EmptyTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{187}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *EmptyTrash) GetEntries() []uint64 {
@@ -17702,7 +17871,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17714,7 +17883,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17727,7 +17896,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{188}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -17760,7 +17929,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17772,7 +17941,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17785,7 +17954,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{189}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -17805,7 +17974,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17817,7 +17986,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17830,7 +17999,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{190}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -17864,7 +18033,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17876,7 +18045,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17889,7 +18058,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{191}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -17966,7 +18135,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17978,7 +18147,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17991,7 +18160,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{192}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -18027,7 +18196,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18039,7 +18208,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18052,7 +18221,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{193}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -18095,7 +18264,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18107,7 +18276,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18120,7 +18289,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{194}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -18149,7 +18318,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18161,7 +18330,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18174,7 +18343,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{195}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -18229,7 +18398,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18241,7 +18410,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18254,7 +18423,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{196}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -18450,7 +18619,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18462,7 +18631,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18475,7 +18644,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{197}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -18500,7 +18669,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18512,7 +18681,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18525,7 +18694,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{198}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -18582,7 +18751,7 @@ type Observed struct {
 
 func (x *Observed) Reset() {
 	*x = Observed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18594,7 +18763,7 @@ func (x *Observed) String() string {
 func (*Observed) ProtoMessage() {}
 
 func (x *Observed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18607,7 +18776,7 @@ func (x *Observed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Observed.ProtoReflect.Descriptor instead.
 func (*Observed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{199}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *Observed) GetFindings() []*Finding {
@@ -18646,7 +18815,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18658,7 +18827,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18671,7 +18840,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{200}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *Finding) GetNode() uint32 {
@@ -18733,7 +18902,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18745,7 +18914,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18758,7 +18927,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{201}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -18827,7 +18996,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18839,7 +19008,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18852,7 +19021,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{202}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -18877,7 +19046,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18889,7 +19058,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18902,7 +19071,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{203}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -18962,7 +19131,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18974,7 +19143,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18987,7 +19156,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{204}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -19042,7 +19211,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19054,7 +19223,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19067,7 +19236,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{205}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -19099,7 +19268,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19111,7 +19280,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19124,7 +19293,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{206}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -19179,7 +19348,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19191,7 +19360,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19204,7 +19373,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{207}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -19225,7 +19394,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19237,7 +19406,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19250,7 +19419,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{208}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -19280,7 +19449,7 @@ type ChangeHost_Gift struct {
 
 func (x *ChangeHost_Gift) Reset() {
 	*x = ChangeHost_Gift{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19292,7 +19461,7 @@ func (x *ChangeHost_Gift) String() string {
 func (*ChangeHost_Gift) ProtoMessage() {}
 
 func (x *ChangeHost_Gift) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19352,7 +19521,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19364,7 +19533,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19396,7 +19565,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19408,7 +19577,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19672,7 +19841,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x14\n" +
 	"\x05floor\x18\x03 \x01(\x04R\x05floor\x12\x18\n" +
-	"\anumbers\x18\x04 \x03(\x04R\anumbers\"\xad\b\n" +
+	"\anumbers\x18\x04 \x03(\x04R\anumbers\"\xd5\b\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -19713,7 +19882,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x16first_configured_class\x18\xf5\x03 \x01(\tR\x14firstConfiguredClass\x121\n" +
 	"\x14first_journal_failed\x18\xfe\x03 \x01(\bR\x12firstJournalFailed\x12 \n" +
 	"\vfirst_exact\x18\xa0\x06 \x01(\bR\n" +
-	"firstExact\"\x8d\x03\n" +
+	"firstExact\x12&\n" +
+	"\x0efirst_sequence\x18\xf0\x06 \x01(\x04R\rfirstSequence\"\xaa\x03\n" +
 	"\x05Brick\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x12\n" +
@@ -19728,7 +19898,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05class\x18\xf4\x03 \x01(\tR\x05class\x12*\n" +
 	"\x10configured_class\x18\xf5\x03 \x01(\tR\x0fconfiguredClass\x12&\n" +
 	"\x0ejournal_failed\x18\xfe\x03 \x01(\bR\rjournalFailed\x12\x15\n" +
-	"\x05exact\x18\xa0\x06 \x01(\bR\x05exact\"\xff\x02\n" +
+	"\x05exact\x18\xa0\x06 \x01(\bR\x05exact\x12\x1b\n" +
+	"\bsequence\x18\xf0\x06 \x01(\x04R\bsequence\"\xff\x02\n" +
 	"\x04Link\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x10\n" +
@@ -20302,7 +20473,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\x909\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xd89\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -20356,7 +20527,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"drainBrick\x12<\n" +
 	"\fremove_brick\x18\\ \x01(\v2\x17.petal.meta.RemoveBrickH\x00R\vremoveBrick\x12@\n" +
 	"\rreplace_brick\x18\xb6\x02 \x01(\v2\x18.petal.meta.ReplaceBrickH\x00R\freplaceBrick\x12C\n" +
-	"\x0ebrick_responds\x18\xb7\x02 \x01(\v2\x19.petal.meta.BrickRespondsH\x00R\rbrickResponds\x129\n" +
+	"\x0ebrick_responds\x18\xb7\x02 \x01(\v2\x19.petal.meta.BrickRespondsH\x00R\rbrickResponds\x12F\n" +
+	"\x0fbrick_sequences\x18\xf0\x06 \x01(\v2\x1a.petal.meta.BrickSequencesH\x00R\x0ebrickSequences\x129\n" +
 	"\rcreate_access\x18n \x01(\v2\x12.petal.meta.AccessH\x00R\fcreateAccess\x12?\n" +
 	"\rremove_access\x18o \x01(\v2\x18.petal.meta.RemoveAccessH\x00R\fremoveAccess\x12@\n" +
 	"\rchange_access\x18\x90\x03 \x01(\v2\x18.petal.meta.ChangeAccessH\x00R\fchangeAccess\x12=\n" +
@@ -20466,7 +20638,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aportals\x18\x06 \x03(\tR\aportals\x12\x18\n" +
 	"\arelease\x18\a \x01(\rR\arelease\x12%\n" +
 	"\x0etimes_permille\x18\b \x01(\rR\rtimesPermille\x12(\n" +
-	"\x04kind\x18\t \x01(\x0e2\x14.petal.meta.NodeKindR\x04kind\"\xa6\x03\n" +
+	"\x04kind\x18\t \x01(\x0e2\x14.petal.meta.NodeKindR\x04kind\"\xc3\x03\n" +
 	"\x05Start\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x16\n" +
 	"\x06bricks\x18\x02 \x03(\fR\x06bricks\x12\x1c\n" +
@@ -20484,7 +20656,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x0etake_addresses\x18\xca\x02 \x01(\bR\rtakeAddresses\x12$\n" +
 	"\rbricks_follow\x18\xb6\x02 \x01(\bR\fbricksFollow\x12\x1e\n" +
 	"\n" +
-	"first_path\x18\xb7\x02 \x01(\tR\tfirstPath\"L\n" +
+	"first_path\x18\xb7\x02 \x01(\tR\tfirstPath\x12\x1b\n" +
+	"\bsequence\x18\xf0\x06 \x01(\x04R\bsequence\"L\n" +
 	"\bSeenLink\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x10\n" +
@@ -20510,14 +20683,15 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\vaccept_loss\x18\x06 \x01(\bR\n" +
 	"acceptLoss\x12\x12\n" +
 	"\x04dead\x18\a \x01(\rR\x04dead\x12)\n" +
-	"\x10dead_incarnation\x18\b \x01(\x04R\x0fdeadIncarnation\"m\n" +
+	"\x10dead_incarnation\x18\b \x01(\x04R\x0fdeadIncarnation\"\x8a\x01\n" +
 	"\n" +
 	"FoundBrick\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x1c\n" +
 	"\twitnessed\x18\x03 \x01(\x04R\twitnessed\x12\x1d\n" +
 	"\n" +
-	"holds_data\x18\x04 \x01(\bR\tholdsData\"\x1b\n" +
+	"holds_data\x18\x04 \x01(\bR\tholdsData\x12\x1b\n" +
+	"\bsequence\x18\xf0\x06 \x01(\x04R\bsequence\"\x1b\n" +
 	"\x05Leave\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x9e\x01\n" +
 	"\aConfirm\x12\x12\n" +
@@ -20527,7 +20701,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\tencrypted\x18\xb8\x03 \x01(\bH\x00R\tencrypted\x88\x01\x01\x12\x15\n" +
 	"\x05class\x18\xf4\x03 \x01(\tR\x05classB\f\n" +
 	"\n" +
-	"_encrypted\"\x96\x02\n" +
+	"_encrypted\"\xb3\x02\n" +
 	"\tOpenBrick\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x0e\n" +
@@ -20539,7 +20713,15 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"acceptLoss\x12\"\n" +
 	"\fjournal_lost\x18\xfe\x03 \x01(\bR\vjournalLost\x12 \n" +
 	"\vlast_writes\x18\xe4\x05 \x01(\bR\n" +
-	"lastWrites\"H\n" +
+	"lastWrites\x12\x1b\n" +
+	"\bsequence\x18\xf0\x06 \x01(\x04R\bsequence\"y\n" +
+	"\x0eBrickSequences\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
+	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x121\n" +
+	"\x06bricks\x18\x03 \x03(\v2\x19.petal.meta.BrickSequenceR\x06bricks\";\n" +
+	"\rBrickSequence\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1a\n" +
+	"\bsequence\x18\x02 \x01(\x04R\bsequence\"H\n" +
 	"\n" +
 	"DrainBrick\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
@@ -21168,7 +21350,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 212)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 214)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ExpiryRule)(0),             // 1: petal.meta.ExpiryRule
@@ -21291,104 +21473,106 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*Leave)(nil),               // 118: petal.meta.Leave
 	(*Confirm)(nil),             // 119: petal.meta.Confirm
 	(*OpenBrick)(nil),           // 120: petal.meta.OpenBrick
-	(*DrainBrick)(nil),          // 121: petal.meta.DrainBrick
-	(*RemoveBrick)(nil),         // 122: petal.meta.RemoveBrick
-	(*ReplaceBrick)(nil),        // 123: petal.meta.ReplaceBrick
-	(*BrickResponds)(nil),       // 124: petal.meta.BrickResponds
-	(*Gap)(nil),                 // 125: petal.meta.Gap
-	(*AcceptLoss)(nil),          // 126: petal.meta.AcceptLoss
-	(*SealsRestored)(nil),       // 127: petal.meta.SealsRestored
-	(*KeptCopies)(nil),          // 128: petal.meta.KeptCopies
-	(*KeptCopy)(nil),            // 129: petal.meta.KeptCopy
-	(*Salvage)(nil),             // 130: petal.meta.Salvage
-	(*UpdateKept)(nil),          // 131: petal.meta.UpdateKept
-	(*LostBlocks)(nil),          // 132: petal.meta.LostBlocks
-	(*LostPart)(nil),            // 133: petal.meta.LostPart
-	(*OverwrittenGap)(nil),      // 134: petal.meta.OverwrittenGap
-	(*Reopen)(nil),              // 135: petal.meta.Reopen
-	(*Reconfigure)(nil),         // 136: petal.meta.Reconfigure
-	(*LinkChange)(nil),          // 137: petal.meta.LinkChange
-	(*Fence)(nil),               // 138: petal.meta.Fence
-	(*FenceConfirm)(nil),        // 139: petal.meta.FenceConfirm
-	(*Rejoined)(nil),            // 140: petal.meta.Rejoined
-	(*Filled)(nil),              // 141: petal.meta.Filled
-	(*AddMember)(nil),           // 142: petal.meta.AddMember
-	(*DropMember)(nil),          // 143: petal.meta.DropMember
-	(*MoveShards)(nil),          // 144: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 145: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 146: petal.meta.Freeze
-	(*SetScrub)(nil),            // 147: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 148: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 149: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 150: petal.meta.Drain
-	(*Maintain)(nil),            // 151: petal.meta.Maintain
-	(*Rebalance)(nil),           // 152: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 153: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 154: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 155: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 156: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 157: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 158: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 159: petal.meta.RemoveAccess
-	(*ChangeAccess)(nil),        // 160: petal.meta.ChangeAccess
-	(*NoteArrival)(nil),         // 161: petal.meta.NoteArrival
-	(*SetCA)(nil),               // 162: petal.meta.SetCA
-	(*UpdateNode)(nil),          // 163: petal.meta.UpdateNode
-	(*SetTimeScale)(nil),        // 164: petal.meta.SetTimeScale
-	(*Classes)(nil),             // 165: petal.meta.Classes
-	(*SetBrickClass)(nil),       // 166: petal.meta.SetBrickClass
-	(*RenameClass)(nil),         // 167: petal.meta.RenameClass
-	(*SetDefaultClass)(nil),     // 168: petal.meta.SetDefaultClass
-	(*RequireEncryption)(nil),   // 169: petal.meta.RequireEncryption
-	(*AdvanceTimeScale)(nil),    // 170: petal.meta.AdvanceTimeScale
-	(*Hosts)(nil),               // 171: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 172: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 173: petal.meta.BrickSpace
-	(*Note)(nil),                // 174: petal.meta.Note
-	(*CreateDisk)(nil),          // 175: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 176: petal.meta.StepCopy
-	(*AdvanceConversion)(nil),   // 177: petal.meta.AdvanceConversion
-	(*ReleaseHold)(nil),         // 178: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 179: petal.meta.Cut
-	(*CutDisk)(nil),             // 180: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 181: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 182: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 183: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 184: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 185: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 186: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 187: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 188: petal.meta.DeleteDisk
-	(*Trash)(nil),               // 189: petal.meta.Trash
-	(*TrashEntry)(nil),          // 190: petal.meta.TrashEntry
-	(*SetTrash)(nil),            // 191: petal.meta.SetTrash
-	(*ShortenTrash)(nil),        // 192: petal.meta.ShortenTrash
-	(*RestoreTrash)(nil),        // 193: petal.meta.RestoreTrash
-	(*EmptyTrash)(nil),          // 194: petal.meta.EmptyTrash
-	(*FamilyFreed)(nil),         // 195: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 196: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 197: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 198: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 199: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 200: petal.meta.SetAcl
-	(*SetChap)(nil),             // 201: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 202: petal.meta.SwapReservation
-	(*Message)(nil),             // 203: petal.meta.Message
-	(*Forgot)(nil),              // 204: petal.meta.Forgot
-	(*Renew)(nil),               // 205: petal.meta.Renew
-	(*Observed)(nil),            // 206: petal.meta.Observed
-	(*Finding)(nil),             // 207: petal.meta.Finding
-	(*Grant)(nil),               // 208: petal.meta.Grant
-	(*Propose)(nil),             // 209: petal.meta.Propose
-	(*Refused)(nil),             // 210: petal.meta.Refused
-	(*Piece)(nil),               // 211: petal.meta.Piece
-	(*PieceAck)(nil),            // 212: petal.meta.PieceAck
-	(*Complaint)(nil),           // 213: petal.meta.Complaint
-	(*Release)(nil),             // 214: petal.meta.Release
-	(*Death)(nil),               // 215: petal.meta.Death
-	(*ChangeHost_Gift)(nil),     // 216: petal.meta.ChangeHost.Gift
-	(*LimitTarget_Texts)(nil),   // 217: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 218: petal.meta.LimitTarget.Numbers
+	(*BrickSequences)(nil),      // 121: petal.meta.BrickSequences
+	(*BrickSequence)(nil),       // 122: petal.meta.BrickSequence
+	(*DrainBrick)(nil),          // 123: petal.meta.DrainBrick
+	(*RemoveBrick)(nil),         // 124: petal.meta.RemoveBrick
+	(*ReplaceBrick)(nil),        // 125: petal.meta.ReplaceBrick
+	(*BrickResponds)(nil),       // 126: petal.meta.BrickResponds
+	(*Gap)(nil),                 // 127: petal.meta.Gap
+	(*AcceptLoss)(nil),          // 128: petal.meta.AcceptLoss
+	(*SealsRestored)(nil),       // 129: petal.meta.SealsRestored
+	(*KeptCopies)(nil),          // 130: petal.meta.KeptCopies
+	(*KeptCopy)(nil),            // 131: petal.meta.KeptCopy
+	(*Salvage)(nil),             // 132: petal.meta.Salvage
+	(*UpdateKept)(nil),          // 133: petal.meta.UpdateKept
+	(*LostBlocks)(nil),          // 134: petal.meta.LostBlocks
+	(*LostPart)(nil),            // 135: petal.meta.LostPart
+	(*OverwrittenGap)(nil),      // 136: petal.meta.OverwrittenGap
+	(*Reopen)(nil),              // 137: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 138: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 139: petal.meta.LinkChange
+	(*Fence)(nil),               // 140: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 141: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 142: petal.meta.Rejoined
+	(*Filled)(nil),              // 143: petal.meta.Filled
+	(*AddMember)(nil),           // 144: petal.meta.AddMember
+	(*DropMember)(nil),          // 145: petal.meta.DropMember
+	(*MoveShards)(nil),          // 146: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 147: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 148: petal.meta.Freeze
+	(*SetScrub)(nil),            // 149: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 150: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 151: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 152: petal.meta.Drain
+	(*Maintain)(nil),            // 153: petal.meta.Maintain
+	(*Rebalance)(nil),           // 154: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 155: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 156: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 157: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 158: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 159: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 160: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 161: petal.meta.RemoveAccess
+	(*ChangeAccess)(nil),        // 162: petal.meta.ChangeAccess
+	(*NoteArrival)(nil),         // 163: petal.meta.NoteArrival
+	(*SetCA)(nil),               // 164: petal.meta.SetCA
+	(*UpdateNode)(nil),          // 165: petal.meta.UpdateNode
+	(*SetTimeScale)(nil),        // 166: petal.meta.SetTimeScale
+	(*Classes)(nil),             // 167: petal.meta.Classes
+	(*SetBrickClass)(nil),       // 168: petal.meta.SetBrickClass
+	(*RenameClass)(nil),         // 169: petal.meta.RenameClass
+	(*SetDefaultClass)(nil),     // 170: petal.meta.SetDefaultClass
+	(*RequireEncryption)(nil),   // 171: petal.meta.RequireEncryption
+	(*AdvanceTimeScale)(nil),    // 172: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 173: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 174: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 175: petal.meta.BrickSpace
+	(*Note)(nil),                // 176: petal.meta.Note
+	(*CreateDisk)(nil),          // 177: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 178: petal.meta.StepCopy
+	(*AdvanceConversion)(nil),   // 179: petal.meta.AdvanceConversion
+	(*ReleaseHold)(nil),         // 180: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 181: petal.meta.Cut
+	(*CutDisk)(nil),             // 182: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 183: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 184: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 185: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 186: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 187: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 188: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 189: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 190: petal.meta.DeleteDisk
+	(*Trash)(nil),               // 191: petal.meta.Trash
+	(*TrashEntry)(nil),          // 192: petal.meta.TrashEntry
+	(*SetTrash)(nil),            // 193: petal.meta.SetTrash
+	(*ShortenTrash)(nil),        // 194: petal.meta.ShortenTrash
+	(*RestoreTrash)(nil),        // 195: petal.meta.RestoreTrash
+	(*EmptyTrash)(nil),          // 196: petal.meta.EmptyTrash
+	(*FamilyFreed)(nil),         // 197: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 198: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 199: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 200: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 201: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 202: petal.meta.SetAcl
+	(*SetChap)(nil),             // 203: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 204: petal.meta.SwapReservation
+	(*Message)(nil),             // 205: petal.meta.Message
+	(*Forgot)(nil),              // 206: petal.meta.Forgot
+	(*Renew)(nil),               // 207: petal.meta.Renew
+	(*Observed)(nil),            // 208: petal.meta.Observed
+	(*Finding)(nil),             // 209: petal.meta.Finding
+	(*Grant)(nil),               // 210: petal.meta.Grant
+	(*Propose)(nil),             // 211: petal.meta.Propose
+	(*Refused)(nil),             // 212: petal.meta.Refused
+	(*Piece)(nil),               // 213: petal.meta.Piece
+	(*PieceAck)(nil),            // 214: petal.meta.PieceAck
+	(*Complaint)(nil),           // 215: petal.meta.Complaint
+	(*Release)(nil),             // 216: petal.meta.Release
+	(*Death)(nil),               // 217: petal.meta.Death
+	(*ChangeHost_Gift)(nil),     // 218: petal.meta.ChangeHost.Gift
+	(*LimitTarget_Texts)(nil),   // 219: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 220: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	8,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
@@ -21432,15 +21616,15 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	89,  // 38: petal.meta.State.restores:type_name -> petal.meta.Restore
 	42,  // 39: petal.meta.State.shards:type_name -> petal.meta.Shards
 	44,  // 40: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	148, // 41: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	150, // 41: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
 	14,  // 42: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
 	18,  // 43: petal.meta.State.people:type_name -> petal.meta.People
 	15,  // 44: petal.meta.State.destinations:type_name -> petal.meta.Destination
 	28,  // 45: petal.meta.State.troubles:type_name -> petal.meta.Trouble
-	189, // 46: petal.meta.State.trash:type_name -> petal.meta.Trash
+	191, // 46: petal.meta.State.trash:type_name -> petal.meta.Trash
 	29,  // 47: petal.meta.State.guards:type_name -> petal.meta.Guard
-	132, // 48: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
-	128, // 49: petal.meta.State.kept:type_name -> petal.meta.KeptCopies
+	134, // 48: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
+	130, // 49: petal.meta.State.kept:type_name -> petal.meta.KeptCopies
 	19,  // 50: petal.meta.People.users:type_name -> petal.meta.User
 	20,  // 51: petal.meta.People.links:type_name -> petal.meta.LoginLink
 	21,  // 52: petal.meta.People.provider:type_name -> petal.meta.OpenID
@@ -21458,12 +21642,12 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	41,  // 64: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
 	45,  // 65: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
 	49,  // 66: petal.meta.Event.about:type_name -> petal.meta.About
-	165, // 67: petal.meta.GMap.classes:type_name -> petal.meta.Classes
+	167, // 67: petal.meta.GMap.classes:type_name -> petal.meta.Classes
 	52,  // 68: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
 	53,  // 69: petal.meta.Epoch.references:type_name -> petal.meta.Reference
 	53,  // 70: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
 	58,  // 71: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
-	125, // 72: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
+	127, // 72: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
 	58,  // 73: petal.meta.DiskSnapshot.expires:type_name -> petal.meta.Deadline
 	56,  // 74: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
 	58,  // 75: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
@@ -21488,8 +21672,8 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	58,  // 94: petal.meta.ExpiringBackups.due:type_name -> petal.meta.Deadline
 	93,  // 95: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
 	88,  // 96: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	190, // 97: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
-	125, // 98: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
+	192, // 97: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
+	127, // 98: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
 	88,  // 99: petal.meta.Restore.limits:type_name -> petal.meta.Limits
 	90,  // 100: petal.meta.Restore.status:type_name -> petal.meta.RestoreStatus
 	2,   // 101: petal.meta.RestoreStatus.phase:type_name -> petal.meta.RestorePhase
@@ -21498,196 +21682,198 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	95,  // 104: petal.meta.Target.luns:type_name -> petal.meta.Lun
 	96,  // 105: petal.meta.Target.chap:type_name -> petal.meta.Chap
 	100, // 106: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	216, // 107: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
+	218, // 107: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
 	96,  // 108: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	217, // 109: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	218, // 110: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	218, // 111: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	219, // 109: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	220, // 110: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	220, // 111: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
 	100, // 112: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
 	107, // 113: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
 	107, // 114: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
 	112, // 115: petal.meta.Command.init:type_name -> petal.meta.Init
 	113, // 116: petal.meta.Command.start:type_name -> petal.meta.Start
-	175, // 117: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	187, // 118: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	188, // 119: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	195, // 120: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	196, // 121: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	197, // 122: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	198, // 123: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	199, // 124: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	200, // 125: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	201, // 126: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	202, // 127: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	177, // 117: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	189, // 118: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	190, // 119: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	197, // 120: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	198, // 121: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	199, // 122: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	200, // 123: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	201, // 124: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	202, // 125: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	203, // 126: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	204, // 127: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
 	115, // 128: petal.meta.Command.join:type_name -> petal.meta.Join
 	118, // 129: petal.meta.Command.leave:type_name -> petal.meta.Leave
 	119, // 130: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	135, // 131: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	136, // 132: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	138, // 133: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	139, // 134: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	140, // 135: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	141, // 136: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	153, // 137: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	154, // 138: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	155, // 139: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	157, // 140: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	158, // 141: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	162, // 142: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	163, // 143: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	174, // 144: petal.meta.Command.note:type_name -> petal.meta.Note
-	172, // 145: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	173, // 146: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	142, // 147: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	143, // 148: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	150, // 149: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	152, // 150: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	151, // 151: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	137, // 131: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	138, // 132: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	140, // 133: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	141, // 134: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	142, // 135: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	143, // 136: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	155, // 137: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	156, // 138: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	157, // 139: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	159, // 140: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	160, // 141: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	164, // 142: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	165, // 143: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	176, // 144: petal.meta.Command.note:type_name -> petal.meta.Note
+	174, // 145: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	175, // 146: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	144, // 147: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	145, // 148: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	152, // 149: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	154, // 150: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	153, // 151: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
 	120, // 152: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	121, // 153: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	122, // 154: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	123, // 155: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
-	124, // 156: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
-	47,  // 157: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	159, // 158: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	160, // 159: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
-	161, // 160: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
-	86,  // 161: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	178, // 162: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	179, // 163: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	186, // 164: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	185, // 165: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
-	54,  // 166: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
-	56,  // 167: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	182, // 168: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	59,  // 169: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
-	60,  // 170: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
-	61,  // 171: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
-	64,  // 172: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
-	65,  // 173: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
-	66,  // 174: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	183, // 175: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	184, // 176: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	69,  // 177: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
-	73,  // 178: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
-	74,  // 179: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
-	76,  // 180: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
-	77,  // 181: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
-	72,  // 182: petal.meta.Command.note_proof:type_name -> petal.meta.NoteProof
-	79,  // 183: petal.meta.Command.set_policy:type_name -> petal.meta.SetPolicy
-	80,  // 184: petal.meta.Command.remove_policy:type_name -> petal.meta.RemovePolicy
-	81,  // 185: petal.meta.Command.release_disks:type_name -> petal.meta.ReleaseDisks
-	82,  // 186: petal.meta.Command.backups_deleted:type_name -> petal.meta.BackupsDeleted
-	176, // 187: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	144, // 188: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	145, // 189: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	146, // 190: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	147, // 191: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	148, // 192: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	101, // 193: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	102, // 194: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	103, // 195: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	104, // 196: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	105, // 197: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	106, // 198: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
-	99,  // 199: petal.meta.Command.change_host:type_name -> petal.meta.ChangeHost
-	14,  // 200: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
-	126, // 201: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
-	132, // 202: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
-	127, // 203: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
-	28,  // 204: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
-	29,  // 205: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	169, // 206: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
-	166, // 207: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
-	167, // 208: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
-	168, // 209: petal.meta.Command.set_default_class:type_name -> petal.meta.SetDefaultClass
-	130, // 210: petal.meta.Command.salvage:type_name -> petal.meta.Salvage
-	131, // 211: petal.meta.Command.update_kept:type_name -> petal.meta.UpdateKept
-	164, // 212: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	170, // 213: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
-	22,  // 214: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
-	23,  // 215: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
-	24,  // 216: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
-	25,  // 217: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
-	26,  // 218: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
-	27,  // 219: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
-	16,  // 220: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
-	17,  // 221: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
-	89,  // 222: petal.meta.Command.start_restore:type_name -> petal.meta.Restore
-	91,  // 223: petal.meta.Command.note_restore:type_name -> petal.meta.NoteRestore
-	92,  // 224: petal.meta.Command.cancel_restore:type_name -> petal.meta.CancelRestore
-	191, // 225: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
-	192, // 226: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
-	193, // 227: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
-	30,  // 228: petal.meta.Command.recreate_rules:type_name -> petal.meta.RecreateRules
-	194, // 229: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
-	31,  // 230: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	116, // 231: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	177, // 232: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
-	111, // 233: petal.meta.Command.names:type_name -> petal.meta.BoundName
-	0,   // 234: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	114, // 235: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 236: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	115, // 237: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	117, // 238: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	114, // 239: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	41,  // 240: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	129, // 241: petal.meta.KeptCopies.copies:type_name -> petal.meta.KeptCopy
-	130, // 242: petal.meta.KeptCopy.salvages:type_name -> petal.meta.Salvage
-	131, // 243: petal.meta.UpdateKept.more:type_name -> petal.meta.UpdateKept
-	133, // 244: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	134, // 245: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	135, // 246: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	137, // 247: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	138, // 248: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	139, // 249: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	140, // 250: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	141, // 251: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	142, // 252: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	143, // 253: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	41,  // 254: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	144, // 255: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	45,  // 256: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	149, // 257: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	3,   // 258: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	156, // 259: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	35,  // 260: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	171, // 261: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	114, // 262: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	49,  // 263: petal.meta.Note.about:type_name -> petal.meta.About
-	5,   // 264: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	29,  // 265: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	165, // 266: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
-	180, // 267: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	181, // 268: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	4,   // 269: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	67,  // 270: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	88,  // 271: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	58,  // 272: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
-	58,  // 273: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
-	6,   // 274: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
-	5,   // 275: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	29,  // 276: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	96,  // 277: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	205, // 278: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	208, // 279: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	209, // 280: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	210, // 281: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	211, // 282: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	212, // 283: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	213, // 284: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	214, // 285: petal.meta.Message.release:type_name -> petal.meta.Release
-	215, // 286: petal.meta.Message.death:type_name -> petal.meta.Death
-	204, // 287: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	206, // 288: petal.meta.Renew.observed:type_name -> petal.meta.Observed
-	207, // 289: petal.meta.Observed.findings:type_name -> petal.meta.Finding
-	96,  // 290: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
-	5,   // 291: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
-	292, // [292:292] is the sub-list for method output_type
-	292, // [292:292] is the sub-list for method input_type
-	292, // [292:292] is the sub-list for extension type_name
-	292, // [292:292] is the sub-list for extension extendee
-	0,   // [0:292] is the sub-list for field type_name
+	123, // 153: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	124, // 154: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	125, // 155: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
+	126, // 156: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
+	121, // 157: petal.meta.Command.brick_sequences:type_name -> petal.meta.BrickSequences
+	47,  // 158: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	161, // 159: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	162, // 160: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
+	163, // 161: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
+	86,  // 162: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	180, // 163: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	181, // 164: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	188, // 165: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	187, // 166: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	54,  // 167: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	56,  // 168: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	184, // 169: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	59,  // 170: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
+	60,  // 171: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
+	61,  // 172: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
+	64,  // 173: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
+	65,  // 174: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
+	66,  // 175: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	185, // 176: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	186, // 177: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	69,  // 178: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
+	73,  // 179: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
+	74,  // 180: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
+	76,  // 181: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
+	77,  // 182: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
+	72,  // 183: petal.meta.Command.note_proof:type_name -> petal.meta.NoteProof
+	79,  // 184: petal.meta.Command.set_policy:type_name -> petal.meta.SetPolicy
+	80,  // 185: petal.meta.Command.remove_policy:type_name -> petal.meta.RemovePolicy
+	81,  // 186: petal.meta.Command.release_disks:type_name -> petal.meta.ReleaseDisks
+	82,  // 187: petal.meta.Command.backups_deleted:type_name -> petal.meta.BackupsDeleted
+	178, // 188: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	146, // 189: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	147, // 190: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	148, // 191: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	149, // 192: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	150, // 193: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	101, // 194: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	102, // 195: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	103, // 196: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	104, // 197: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	105, // 198: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	106, // 199: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
+	99,  // 200: petal.meta.Command.change_host:type_name -> petal.meta.ChangeHost
+	14,  // 201: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
+	128, // 202: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
+	134, // 203: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
+	129, // 204: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
+	28,  // 205: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
+	29,  // 206: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
+	171, // 207: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
+	168, // 208: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
+	169, // 209: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
+	170, // 210: petal.meta.Command.set_default_class:type_name -> petal.meta.SetDefaultClass
+	132, // 211: petal.meta.Command.salvage:type_name -> petal.meta.Salvage
+	133, // 212: petal.meta.Command.update_kept:type_name -> petal.meta.UpdateKept
+	166, // 213: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	172, // 214: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	22,  // 215: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
+	23,  // 216: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
+	24,  // 217: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
+	25,  // 218: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
+	26,  // 219: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
+	27,  // 220: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
+	16,  // 221: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
+	17,  // 222: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
+	89,  // 223: petal.meta.Command.start_restore:type_name -> petal.meta.Restore
+	91,  // 224: petal.meta.Command.note_restore:type_name -> petal.meta.NoteRestore
+	92,  // 225: petal.meta.Command.cancel_restore:type_name -> petal.meta.CancelRestore
+	193, // 226: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
+	194, // 227: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
+	195, // 228: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
+	30,  // 229: petal.meta.Command.recreate_rules:type_name -> petal.meta.RecreateRules
+	196, // 230: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
+	31,  // 231: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	116, // 232: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	179, // 233: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
+	111, // 234: petal.meta.Command.names:type_name -> petal.meta.BoundName
+	0,   // 235: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	114, // 236: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 237: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	115, // 238: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	117, // 239: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	114, // 240: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	122, // 241: petal.meta.BrickSequences.bricks:type_name -> petal.meta.BrickSequence
+	41,  // 242: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	131, // 243: petal.meta.KeptCopies.copies:type_name -> petal.meta.KeptCopy
+	132, // 244: petal.meta.KeptCopy.salvages:type_name -> petal.meta.Salvage
+	133, // 245: petal.meta.UpdateKept.more:type_name -> petal.meta.UpdateKept
+	135, // 246: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	136, // 247: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	137, // 248: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	139, // 249: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	140, // 250: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	141, // 251: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	142, // 252: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	143, // 253: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	144, // 254: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	145, // 255: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	41,  // 256: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	146, // 257: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	45,  // 258: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	151, // 259: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	3,   // 260: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	158, // 261: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	35,  // 262: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	173, // 263: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	114, // 264: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	49,  // 265: petal.meta.Note.about:type_name -> petal.meta.About
+	5,   // 266: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	29,  // 267: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	167, // 268: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
+	182, // 269: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	183, // 270: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	4,   // 271: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	67,  // 272: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	88,  // 273: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	58,  // 274: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
+	58,  // 275: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
+	6,   // 276: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
+	5,   // 277: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	29,  // 278: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	96,  // 279: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	207, // 280: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	210, // 281: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	211, // 282: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	212, // 283: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	213, // 284: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	214, // 285: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	215, // 286: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	216, // 287: petal.meta.Message.release:type_name -> petal.meta.Release
+	217, // 288: petal.meta.Message.death:type_name -> petal.meta.Death
+	206, // 289: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	208, // 290: petal.meta.Renew.observed:type_name -> petal.meta.Observed
+	209, // 291: petal.meta.Observed.findings:type_name -> petal.meta.Finding
+	96,  // 292: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
+	5,   // 293: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
+	294, // [294:294] is the sub-list for method output_type
+	294, // [294:294] is the sub-list for method input_type
+	294, // [294:294] is the sub-list for extension type_name
+	294, // [294:294] is the sub-list for extension extendee
+	0,   // [0:294] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -21741,6 +21927,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_RemoveBrick)(nil),
 		(*Command_ReplaceBrick)(nil),
 		(*Command_BrickResponds)(nil),
+		(*Command_BrickSequences)(nil),
 		(*Command_CreateAccess)(nil),
 		(*Command_RemoveAccess)(nil),
 		(*Command_ChangeAccess)(nil),
@@ -21819,16 +22006,16 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_AdvanceConversion)(nil),
 	}
 	file_cluster_meta_metapb_meta_proto_msgTypes[112].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[135].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[136].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[140].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[153].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[156].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[166].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[173].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[177].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[180].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[196].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[137].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[138].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[142].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[155].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[158].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[168].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[175].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[179].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[182].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[198].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -21847,7 +22034,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   212,
+			NumMessages:   214,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

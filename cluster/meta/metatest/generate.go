@@ -184,7 +184,10 @@ func (d Drawn) replicateCommand() *metapb.Command {
 
 func (d Drawn) serverCommand() *metapb.Command {
 	server := uint32(d.N(1, 5, "server"))
-	switch d.N(0, 14, "kind") {
+	switch d.N(0, 15, "kind") {
+	case 15:
+		return meta.Command(&metapb.BrickSequences{Node: server, Incarnation: uint64(d.N(0, 4, "incarnation")),
+			Bricks: []*metapb.BrickSequence{{Id: d.id(), Sequence: uint64(d.N(0, 3, "sequence"))}}})
 	case 13:
 		return meta.Command(&metapb.Access{Name: d.Disk(), Role: "viewer", Hash: d.hash(), Authority: d.hash(), ExpiresMs: int64(d.N(0, 6000, "expires"))})
 	case 14:
