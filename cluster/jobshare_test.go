@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"runtime/debug"
 	"slices"
@@ -59,14 +60,15 @@ type sharedJob struct {
 	light, saturated, elsewhere float64
 	// By how much it may raise the 99th percentile of the light load on a hard disk. The target is 100 ms.
 	growth time.Duration
+	runs   int // the rates are the medians of so many runs
 }
 
 var sharedJobs = []sharedJob{
-	{"rebuild", (*shareRig).beginRebuild, 60, 25, 90, 100 * time.Millisecond},
-	{"scrub", (*shareRig).beginScrub, 60, 15, 90, 100 * time.Millisecond},
-	{"backup", (*shareRig).beginBackup, 50, 5, 90, 100 * time.Millisecond},
-	{"copy", (*shareRig).beginCopy, 45, 7, 65, 100 * time.Millisecond},      // its idle rate varies by a quarter
-	{"sealing", (*shareRig).beginSealing, 50, 8, 0, 130 * time.Millisecond}, // it reads from the other drives
+	{"rebuild", (*shareRig).beginRebuild, 60, 25, 90, 100 * time.Millisecond, 1},
+	{"scrub", (*shareRig).beginScrub, 60, 15, 90, 100 * time.Millisecond, 1},
+	{"backup", (*shareRig).beginBackup, 50, 5, 90, 100 * time.Millisecond, 1},
+	{"copy", (*shareRig).beginCopy, 45, 7, 65, 100 * time.Millisecond, 5},      // single runs differ by a factor of two, even without a load
+	{"sealing", (*shareRig).beginSealing, 50, 8, 0, 130 * time.Millisecond, 1}, // it reads from the other drives
 }
 
 // shareRig is a cluster with the disk "data", on which the jobs work. Hosts use a disk on the same drives, or one on the others.
@@ -270,6 +272,16 @@ func (x *shareRig) beside(j sharedJob, l hostCommands) outcome {
 	return o
 }
 
+// typical is like beside, but returns the run with the median duration.
+func (x *shareRig) typical(j sharedJob, l hostCommands) outcome {
+	all := make([]outcome, j.runs)
+	for i := range all {
+		all[i] = x.beside(j, l)
+	}
+	slices.SortFunc(all, func(a, b outcome) int { return cmp.Compare(a.span, b.span) })
+	return all[len(all)/2]
+}
+
 func (x *shareRig) alone(l hostCommands, lead, span time.Duration) outcome {
 	stop, from := x.start4k(l), time.Now().Add(lead)
 	<-time.After(lead + span)
@@ -288,7 +300,7 @@ func (x *shareRig) compare(j sharedJob, write bool) {
 	if light.write, heavy.write, elsewhere.write = write, write, write; write {
 		light.perSecond /= 2 // a write takes one seek for the journal, and one for the data
 	}
-	idle := x.beside(j, hostCommands{}).span
+	idle := x.typical(j, hostCommands{}).span
 	x.t.Logf("alone: %v", idle)
 	check := func(what string, got, least float64) {
 		x.t.Helper()
@@ -298,10 +310,10 @@ func (x *shareRig) compare(j sharedJob, write bool) {
 	}
 	rate := func(o outcome) float64 { return idle.Seconds() / o.span.Seconds() }
 
-	before, o := x.alone(light, 0, span), x.beside(j, light)
+	before, o := x.alone(light, 0, span), x.typical(j, light)
 	check("the job's rate beside a light load", rate(o), j.light)
 	usual, sample := p99(before.took), o.took
-	if o = x.beside(j, heavy); write { // writes slow down by themselves as the journal fills, so the same seconds are compared
+	if o = x.typical(j, heavy); write { // writes slow down by themselves as the journal fills, so the same seconds are compared
 		before = x.alone(heavy, o.lead, o.span)
 	} else {
 		before = x.alone(heavy, 0, span)
@@ -310,7 +322,7 @@ func (x *shareRig) compare(j sharedJob, write bool) {
 	check("the job's rate beside saturating hosts", rate(o), j.saturated)
 	check("the rate of these hosts", o.iops()/before.iops(), 60)
 	if j.elsewhere > 0 {
-		check("the job's rate beside a load on other drives", rate(x.beside(j, elsewhere)), j.elsewhere)
+		check("the job's rate beside a load on other drives", rate(x.typical(j, elsewhere)), j.elsewhere)
 	}
 	if p99(sample) > usual+growth { // a run on hard disks has about 60 commands, so this is only their maximum
 		for len(sample) < 500 {
