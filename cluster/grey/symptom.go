@@ -27,7 +27,7 @@ const (
 
 func symptomOf(f *metapb.Finding) Symptom { return Symptom(f.GetSymptom()) }
 
-// Measurement is the result of a probe. The kernel measures all of it, so it does not depend on how busy the nodes' processes are.
+// Measurement is the result of a probe. The kernel measures all of it, so it depends little on how busy the nodes' processes are.
 type Measurement struct {
 	Packet     int  // bytes of data in a full packet
 	Blocked    bool // small packets arrive, but full ones do not
