@@ -23,6 +23,7 @@ func (n *Node) applyState(s *meta.State) {
 		return
 	}
 	old := n.State()
+	n.failIfSetBack(s)
 	n.logSpace(old, s)
 	followScale(&n.base, s)
 	keyed := n.Trust.applyKeys(s)

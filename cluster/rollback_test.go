@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -183,8 +184,12 @@ func TestProcessSetBack(t *testing.T) {
 		if n.Leased() || len(n.Superseded()) == 0 {
 			t.Errorf("node 3 has a lease: %t; it is superseded according to %v", n.Leased(), n.Superseded())
 		}
+		if n.storage.Load().bricks[0].UpdateSuper(func(*brick.Super) error { return nil }) == nil {
+			t.Error("the brick's sequence number can still advance")
+		}
 		d.kill(2)
 		d.start(2)
+		d.until("the brick is reported as old", func(s *meta.State) bool { return reportsOldBrick(s, 3) })
 		d.until("all copies are complete", whole)
 		d.holds("data", d.want)
 	})
@@ -201,6 +206,33 @@ func TestIdleBricksReportNothing(t *testing.T) {
 		<-time.After(2 * sequenceWait)
 		if own, recorded := n.storage.Load().bricks[0].Super().Sequence, n.State().Node(3).Brick(0).Sequence; own != before || recorded != before {
 			t.Errorf("the sequence number was %d; now the brick has %d, and the cluster state %d", before, own, recorded)
+		}
+	})
+}
+
+// TestHangingSuperblockDelaysOnlyItsBrick checks that a node closes its other bricks while the periodic write of a superblock hangs.
+func TestHangingSuperblockDelaysOnlyItsBrick(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, func(t *testing.T) {
+		c := newMemClusterWith(t, 3, 1, secondBrick)
+		d, n := emptyModelledIn(c, "mirror", modelledLinks<<20), c.nodes[2]
+		c.kill(2)
+		var drive stall
+		n.more[0].disk.OnOp(drive.wait)
+		c.start(2)
+		c.whole(0)
+		for off := 0; off < len(d.want); off += 1 << 20 {
+			d.write(off, placement.BlockSize)
+		}
+		defer drive.begin()()
+		<-time.After(sequenceWait)
+		sound, hanging := n.storage.Load().bricks[0], n.storage.Load().bricks[1]
+		if !hanging.sequence.writing.Load() {
+			t.Fatal("no write of the superblock hangs")
+		}
+		c.must(n.Close(t.Context()))
+		if err := sound.Failed(); !errors.Is(err, brick.ErrClosed) {
+			t.Errorf("the brick on the working drive is not closed: %v", err)
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"sync/atomic"
 	"time"
 
@@ -73,12 +74,15 @@ func (n *Node) advanceSequences() {
 	for _, b := range bricks {
 		if x := b.sequence; !x.writing.Load() && b.TakeWritten() {
 			x.writing.Store(true)
-			writes = append(writes, n.onDrive(func() {
+			done := make(chan struct{})
+			writes = append(writes, done)
+			n.later(func() { // not n.run, because a drive that hangs must not keep Close from closing the other bricks
+				defer close(done)
 				defer x.writing.Store(false)
 				if b.UpdateSuper(func(*brick.Super) error { return nil }) == nil { // an error fails the brick
 					x.durable.Store(b.Super().Sequence)
 				}
-			}))
+			})
 		}
 	}
 	n.awaitDrives(1, writes...)
@@ -105,4 +109,14 @@ func (n *Node) isSetBack(s *meta.State) bool {
 		}
 	}
 	return false
+}
+
+// failIfSetBack fails all bricks if isSetBack is true. Further changes of their superblocks would raise the sequence numbers, and could
+// hide from the next start that they are old.
+func (n *Node) failIfSetBack(s *meta.State) {
+	if n.isSetBack(s) {
+		for _, b := range n.storage.Load().bricks {
+			b.Fail(errors.New("this machine was reverted to a snapshot, or is a copy of another one"))
+		}
+	}
 }

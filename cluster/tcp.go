@@ -148,7 +148,7 @@ func (n *Node) Silent(id placement.NodeID) bool {
 }
 
 // Superseded returns the names of the nodes that know of a later incarnation of this node, which may include its own.
-// If there are any, another process has started with this node's identity.
+// If there are any, another process has started with this node's identity, or this one was reverted with its machine's memory.
 func (n *Node) Superseded() []string {
 	names := n.peersWhere(func(s peer.Status) bool { return s.Superseded })
 	if n.group.Status().Superseded {

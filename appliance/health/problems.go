@@ -193,7 +193,8 @@ func (c *checker) checkMembership() {
 		c.add(noLease, c.self, "this node serves no disks until a majority of the voters confirms that it is in service", next)
 	}
 	if len(c.Superseded) > 0 {
-		c.add(nodeDuplicate, c.self, "another process runs with this node's identity, according to "+phrase.And(c.Superseded),
+		c.add(nodeDuplicate, c.self, "another process runs with this node's identity, according to "+phrase.And(c.Superseded)+
+			", or this machine was reverted to a snapshot",
 			fixOn(c.self.Name, "stop this process, and start it again only if no other machine runs with this node's directory", "systemctl stop petal"))
 	}
 	if len(c.Removed) > 0 {

@@ -171,7 +171,7 @@ type Brick struct {
 	coverage   coverage
 
 	id        Identity
-	superMu   sync.Mutex // held by UpdateSuper
+	superTurn chan struct{} // full during UpdateSuper; not a mutex, because waiting for one would stop the virtual time of a test
 	superFile vfs.File
 	super     atomic.Pointer[Super]
 	stateCopy atomic.Pointer[stateCopy] // nil before KeepState
@@ -315,6 +315,8 @@ func (b *Brick) Close() error {
 	closed := error(ErrClosed)
 	failed := !b.failure.CompareAndSwap(nil, &closed)
 	if e := b.journal.Close(); !failed {
+		b.superTurn <- struct{}{} // an UpdateSuper may be in progress, and no further one can succeed
+		<-b.superTurn
 		if e == nil {
 			e = b.updateStateCopy() // the last change of the state may not have its marker yet
 		}
@@ -344,8 +346,8 @@ func (b *Brick) Super() *Super { return b.super.Load().clone() }
 // UpdateSuper changes the superblock. The change is durable on return. f must not call the brick.
 // If f returns an error, UpdateSuper returns it and changes nothing.
 func (b *Brick) UpdateSuper(f func(*Super) error) error {
-	b.superMu.Lock()
-	defer b.superMu.Unlock()
+	b.superTurn <- struct{}{}
+	defer func() { <-b.superTurn }()
 	if err := b.Failed(); err != nil {
 		return err
 	}

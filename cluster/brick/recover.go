@@ -236,6 +236,7 @@ func (b *Brick) openSuper(rec *Recovery) (err error) {
 		}
 	}
 	b.super.Store(s)
+	b.superTurn = make(chan struct{}, 1)
 	rec.Identity = b.id
 	return b.o.removeMarker()
 }

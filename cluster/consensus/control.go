@@ -190,7 +190,7 @@ type Status struct {
 	Term         uint64
 	Applied      uint64 // index of the last applied entry
 	Quorum       bool   // this node has heard from a leader within the election timeout
-	Superseded   bool   // another process has started as this node, so this one is silent
+	Superseded   bool   // another process has started as this node, or Config.SetBack was true, so this one is silent
 	Conf         layout.Conf
 	Leases       []LeaseStatus // only on the leader, ordered by node
 	Err          error
