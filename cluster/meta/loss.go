@@ -82,7 +82,8 @@ func (n edit) blankBrick(node *layout.Node, brick uint32, past layout.BrickHisto
 			fmt.Sprintf("they were replaced or restored from an older backup, and no other node has a complete copy; "+
 				"acknowledged writes to %s would be lost (links %s)",
 				n.DisksOn(only), change.SomeOf(conv.Map(only, placement.LinkID.String))),
-			"put back the original drives, or accept the loss with `petal node serve --accept-loss`; "+
+			"put back the original drives, or stop the node and accept the loss with `petal node serve --accept-loss`, "+
+				"after which hosts read older data or zeros without an error; "+
 				"if `petal cluster link list` shows an older copy on another node, `petal cluster link force` can use that copy instead")
 	case len(only) > 0 && past == layout.LastWritesLost:
 		n.recordLoss(true, only...)
