@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petal/cluster/brick"
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
@@ -23,15 +24,11 @@ const (
 
 // superSequence tracks the sequence number of an open brick's superblock without waiting for the drive.
 type superSequence struct {
-	brick   meta.ID
-	durable atomic.Uint64 // the brick has at least this number, and this process has reported no higher one
-	writing atomic.Bool
-}
-
-func newSuperSequence(super *brick.Super) *superSequence {
-	x := &superSequence{brick: super.Brick}
-	x.durable.Store(super.Sequence)
-	return x
+	brick    meta.ID
+	opened   uint64        // the number when the brick was opened
+	advanced atomic.Uint64 // the number after the last advance, or 0; this process has reported no higher one
+	due      atomic.Bool   // the brick has taken writes since the last advance began
+	writing  atomic.Bool
 }
 
 // recordedIn returns the number that s has for the brick under the given incarnation of its node, or 0.
@@ -52,50 +49,66 @@ func sequenceToReport(s *meta.State, sequence uint64) uint64 {
 	return sequence
 }
 
-// advanceSequencesLater calls advanceSequences once per interval until the node closes.
-func (n *Node) advanceSequencesLater() {
-	groups := max(1, (len(n.State().DataNodes())+sequenceNodes-1)/sequenceNodes)
-	n.env.Clock.AfterFunc(time.Duration(groups)*sequenceLeases*n.times.Current().Lease, func() {
-		if n.ctx.Err() == nil {
-			n.run(n.advanceSequences)
-			n.advanceSequencesLater()
+// sequenceJob returns the job that advances and reports the sequence numbers of this node's bricks.
+func (n *Node) sequenceJob() job.Job {
+	lease := n.times.Current().Lease
+	items := func() []job.Item {
+		due := false
+		for _, b := range n.storage.Load().bricks {
+			if b.TakeWritten() {
+				b.sequence.due.Store(true)
+			}
+			due = due || b.sequence.due.Load() && b.Failed() == nil
 		}
-	})
+		s := n.State()
+		return []job.Item{{Subject: "bricks", Name: "the record of the last writes to the bricks of node " + s.NameOf(n.self), Run: n.advanceSequences,
+			Idle: !n.Leased() || !s.Supports(change.BrickSequences) || !due && n.unreportedSequences() == nil}}
+	}
+	return job.Job{Name: "revert-check", Local: true, Items: items, Every: sequenceLeases * lease, Pause: lease, ReportAfter: 10 * sequenceLeases * lease,
+		Scale: n.times}
 }
 
-// advanceSequences rewrites the superblocks of the bricks that have taken writes, and reports the numbers that the cluster state lacks. If a
-// drive is slow or the proposal fails, a later call makes the report.
-func (n *Node) advanceSequences() {
-	if !n.Leased() || !n.State().Supports(change.BrickSequences) {
-		return
-	}
-	bricks := n.storage.Load().bricks
-	var writes []<-chan struct{}
-	for _, b := range bricks {
-		if x := b.sequence; !x.writing.Load() && b.TakeWritten() {
+// advanceSequences rewrites the superblocks that are due, and reports the numbers that the cluster state lacks. It leaves a drive that
+// takes longer than a lease to its next call.
+func (n *Node) advanceSequences(t *job.Task) error {
+	var pending atomic.Int32
+	for _, b := range n.storage.Load().bricks {
+		if x := b.sequence; !x.writing.Load() && x.due.Swap(false) {
 			x.writing.Store(true)
-			done := make(chan struct{})
-			writes = append(writes, done)
+			pending.Add(1)
 			n.later(func() { // not n.run, because a drive that hangs must not keep Close from closing the other bricks
-				defer close(done)
-				defer x.writing.Store(false)
 				if b.UpdateSuper(func(*brick.Super) error { return nil }) == nil { // an error fails the brick
-					x.durable.Store(b.Super().Sequence)
+					x.advanced.Store(b.Super().Sequence)
 				}
+				x.writing.Store(false)
+				pending.Add(-1)
 			})
 		}
 	}
-	n.awaitDrives(1, writes...)
-	cmd := &metapb.BrickSequences{Node: uint32(n.self), Incarnation: n.incarnation.Load()}
-	for _, b := range bricks {
-		x := b.sequence
-		if sequence := x.durable.Load(); b.Failed() == nil && sequence > x.recordedIn(n.State(), n) {
-			cmd.Bricks = append(cmd.Bricks, &metapb.BrickSequence{Id: x.brick[:], Sequence: sequence})
+	lease := n.times.Current().Lease
+	for end := t.Now() + lease; pending.Load() > 0 && t.Now() < end; {
+		if err := t.Sleep(lease / 100); err != nil {
+			return err
 		}
 	}
-	if len(cmd.Bricks) > 0 {
-		n.proposeIfAny(meta.Command(cmd))
+	t.Postpone(time.Duration((len(n.State().DataNodes())-1)/sequenceNodes) * sequenceLeases * lease)
+	bricks := n.unreportedSequences()
+	if bricks == nil {
+		return nil
 	}
+	cmd := meta.Command(&metapb.BrickSequences{Node: uint32(n.self), Incarnation: n.incarnation.Load(), Bricks: bricks})
+	_, err := job.Call(t, func(done func(*meta.State, error)) { n.ProposeAsync(cmd, done) })
+	return err
+}
+
+func (n *Node) unreportedSequences() (all []*metapb.BrickSequence) {
+	for _, b := range n.storage.Load().bricks {
+		x := b.sequence
+		if sequence := x.advanced.Load(); b.Failed() == nil && sequence > x.recordedIn(n.State(), n) {
+			all = append(all, &metapb.BrickSequence{Id: x.brick[:], Sequence: sequence})
+		}
+	}
+	return all
 }
 
 // isSetBack reports whether s has a report under this process's incarnation that the process does not remember. Its machine was then
@@ -103,7 +116,7 @@ func (n *Node) advanceSequences() {
 func (n *Node) isSetBack(s *meta.State) bool {
 	if st := n.storage.Load(); st != nil {
 		for _, b := range st.bricks {
-			if b.sequence.recordedIn(s, n) > b.sequence.durable.Load() {
+			if x := b.sequence; x.recordedIn(s, n) > max(x.opened, x.advanced.Load()) {
 				return true
 			}
 		}

@@ -173,7 +173,7 @@ func (n *Node) serve(incarnation uint64, bricks []*openingBrick) {
 	n.group.Serve(incarnation)
 	if st != nil {
 		n.bricks.watch()
-		n.advanceSequencesLater()
+		n.jobs.Add(n.sequenceJob())
 		for _, b := range st.bricks {
 			if err := b.Failed(); err != nil { // report the failures that happened while the node was starting
 				n.reportBrickFailed(incarnation, b.number, err)
