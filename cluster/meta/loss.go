@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -82,9 +83,8 @@ func (n edit) blankBrick(node *layout.Node, brick uint32, past layout.BrickHisto
 			fmt.Sprintf("they were replaced or restored from an older backup, and no other node has a complete copy; "+
 				"acknowledged writes to %s would be lost (links %s)",
 				n.DisksOn(only), change.SomeOf(conv.Map(only, placement.LinkID.String))),
-			"put back the original drives, or stop the node and accept the loss with `petal node serve --accept-loss`, "+
-				"after which hosts read older data or zeros without an error; "+
-				"if `petal cluster link list` shows an older copy on another node, `petal cluster link force` can use that copy instead")
+			adviceSetBack(node, brick)+
+				"; if `petal cluster link list` shows an older copy on another node, `petal cluster link force` can use that copy instead")
 	case len(only) > 0 && past == layout.LastWritesLost:
 		n.recordLoss(true, only...)
 		n.Log("loss.bricks", change.AboutNode(node.ID), "the last writes to %s may be lost: their only current copy was in a lost journal of node %s",
@@ -101,6 +101,13 @@ func (n edit) blankBrick(node *layout.Node, brick uint32, past layout.BrickHisto
 	return n.blankShards(placement.Brick{Server: node.ID, Number: brick}, acceptLoss)
 }
 
+// adviceSetBack returns the ways out for a brick that lacks data which no other has. It names the flag for one brick, because
+// --accept-loss would also give up a drive that is merely not mounted.
+func adviceSetBack(node *layout.Node, brick uint32) string {
+	return "put back the original drive, or stop the node and accept the loss with `petal node serve --accept-loss-of " +
+		cmp.Or(node.Brick(brick).Path, "PATH") + "`, after which hosts may read older data or zeros without an error"
+}
+
 // blankShards records that a brick lacks shards because it was replaced or restored to an older state. If too
 // few other places are complete to rebuild the shards, the administrator must accept the loss.
 func (n edit) blankShards(b placement.Brick, acceptLoss bool) error {
@@ -110,7 +117,7 @@ func (n edit) blankShards(b placement.Brick, acceptLoss bool) error {
 			fmt.Sprintf("they were replaced or restored from an older backup, and the other nodes have too few shards to rebuild them; "+
 				"erasure-coded data of %s would be lost (links %s)",
 				n.DisksOn(lost), change.SomeOf(conv.Map(lost, placement.LinkID.String))),
-			"put back the original drives, or accept the loss: `petal node serve --accept-loss`")
+			adviceSetBack(n.Node(b.Server), b.Number))
 	}
 	n.loseSealed(lost)
 	return nil
