@@ -99,6 +99,9 @@ func (n *Node) reportBrickFailed(incarnation uint64, number uint32, why error) {
 	if n.ctx.Err() != nil || incarnation == 0 {
 		return // the node is still starting, and serve will report the failure
 	}
+	if n.group.Status().Superseded {
+		return // this process sends nothing
+	}
 	cmd := &metapb.BrickFailed{Node: uint32(n.self), Incarnation: incarnation, Brick: number, Why: strings.ToValidUTF8(why.Error(), "?"),
 		Locked: errors.Is(why, layout.ErrDriveLocked) && n.State().Supports(change.EncryptedBricks)}
 	cmd.JournalFailed = errors.As(why, new(*brick.JournalError)) && n.State().Supports(change.DriveClasses)

@@ -244,10 +244,10 @@ func (x *openingBrick) open(number uint32) error {
 	if err != nil {
 		return err
 	}
-	super := b.Super()
+	sequence := &superSequence{brick: x.id.Brick, opened: b.Super().Sequence}
 	n.applying.Lock() // once the brick is in n.storage, Close closes it with the others
 	st := *n.storage.Load()
-	st.bricks = append(slices.Clone(st.bricks), openBrick{b, x.configuredBrick, number, new(driveProbe), &superSequence{brick: super.Brick, opened: super.Sequence}})
+	st.bricks = append(slices.Clone(st.bricks), openBrick{b, x.configuredBrick, number, new(driveProbe), sequence})
 	slices.SortFunc(st.bricks, func(a, b openBrick) int { return cmp.Compare(a.number, b.number) })
 	n.storage.Store(&st)
 	n.applying.Unlock()

@@ -13,6 +13,7 @@ import (
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume/volumetest"
+	"petal/journal/vfs"
 	"petal/placement"
 	"petal/tools/testenv"
 )
@@ -195,14 +196,20 @@ func TestProcessSetBack(t *testing.T) {
 	})
 }
 
-// TestIdleBricksReportNothing checks that the reports of sequence numbers, which every brick stores, do not cause further reports.
+// TestIdleBricksReportNothing checks that a brick advances twice after its last write. The reports, which every brick stores, must not
+// cause further ones.
 func TestIdleBricksReportNothing(t *testing.T) {
 	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
-		<-time.After(sequenceWait)
 		n := d.nodes[2]
+		<-time.After(sequenceWait)
+		first := n.State().Node(3).Brick(0).Sequence
+		<-time.After(sequenceWait)
 		before := n.storage.Load().bricks[0].Super().Sequence
+		if first == 0 || before <= first {
+			t.Errorf("the sequence number was %d after one interval and %d after two; want two advances", first, before)
+		}
 		<-time.After(2 * sequenceWait)
 		if own, recorded := n.storage.Load().bricks[0].Super().Sequence, n.State().Node(3).Brick(0).Sequence; own != before || recorded != before {
 			t.Errorf("the sequence number was %d; now the brick has %d, and the cluster state %d", before, own, recorded)
@@ -218,7 +225,11 @@ func TestHangingSuperblockDelaysOnlyItsBrick(t *testing.T) {
 		d, n := emptyModelledIn(c, "mirror", modelledLinks<<20), c.nodes[2]
 		c.kill(2)
 		var drive stall
-		n.more[0].disk.OnOp(drive.wait)
+		n.more[0].disk.OnOp(func(op vfs.Op) {
+			if op.Name == "super" {
+				drive.wait(op)
+			}
+		})
 		c.start(2)
 		c.whole(0)
 		for off := 0; off < len(d.want); off += 1 << 20 {
@@ -230,7 +241,12 @@ func TestHangingSuperblockDelaysOnlyItsBrick(t *testing.T) {
 		if !hanging.sequence.writing.Load() {
 			t.Fatal("no write of the superblock hangs")
 		}
+		hanging.Fail(errors.New("its journal has failed"))
 		c.must(n.Close(t.Context()))
+		if lock, err := n.more[0].disk.Lock("lock"); err == nil {
+			lock.Close()
+			t.Error("the failed brick has released its files while its superblock is being written")
+		}
 		if err := sound.Failed(); !errors.Is(err, brick.ErrClosed) {
 			t.Errorf("the brick on the working drive is not closed: %v", err)
 		}

@@ -27,7 +27,7 @@ type superSequence struct {
 	brick    meta.ID
 	opened   uint64        // the number when the brick was opened
 	advanced atomic.Uint64 // the number after the last advance, or 0; this process has reported no higher one
-	due      atomic.Bool   // the brick has taken writes since the last advance began
+	due      atomic.Int32  // the number of advances that are still to begin
 	writing  atomic.Bool
 }
 
@@ -56,16 +56,15 @@ func (n *Node) sequenceJob() job.Job {
 		due := false
 		for _, b := range n.storage.Load().bricks {
 			if b.TakeWritten() {
-				b.sequence.due.Store(true)
+				b.sequence.due.Store(2) // the first advance may overtake a write that is not durable yet
 			}
-			due = due || b.sequence.due.Load() && b.Failed() == nil
+			due = due || b.sequence.due.Load() > 0 && b.Failed() == nil
 		}
 		s := n.State()
 		return []job.Item{{Subject: "bricks", Name: "the record of the last writes to the bricks of node " + s.NameOf(n.self), Run: n.advanceSequences,
 			Idle: !n.Leased() || !s.Supports(change.BrickSequences) || !due && n.unreportedSequences() == nil}}
 	}
-	return job.Job{Name: "revert-check", Local: true, Items: items, Every: sequenceLeases * lease, Pause: lease, ReportAfter: 10 * sequenceLeases * lease,
-		Scale: n.times}
+	return job.Job{Name: "revert-check", Local: true, Items: items, Every: sequenceLeases * lease, ReportAfter: 10 * sequenceLeases * lease, Scale: n.times}
 }
 
 // advanceSequences rewrites the superblocks that are due, and reports the numbers that the cluster state lacks. It leaves a drive that
@@ -73,7 +72,8 @@ func (n *Node) sequenceJob() job.Job {
 func (n *Node) advanceSequences(t *job.Task) error {
 	var pending atomic.Int32
 	for _, b := range n.storage.Load().bricks {
-		if x := b.sequence; !x.writing.Load() && x.due.Swap(false) {
+		if x := b.sequence; !x.writing.Load() && x.due.Load() > 0 {
+			x.due.Add(-1)
 			x.writing.Store(true)
 			pending.Add(1)
 			n.later(func() { // not n.run, because a drive that hangs must not keep Close from closing the other bricks

@@ -314,9 +314,9 @@ func (b *Brick) Close() error {
 	}
 	closed := error(ErrClosed)
 	failed := !b.failure.CompareAndSwap(nil, &closed)
+	b.superTurn <- struct{}{} // an UpdateSuper may still use its file; later ones fail
+	<-b.superTurn
 	if e := b.journal.Close(); !failed {
-		b.superTurn <- struct{}{} // an UpdateSuper may be in progress, and no further one can succeed
-		<-b.superTurn
 		if e == nil {
 			e = b.updateStateCopy() // the last change of the state may not have its marker yet
 		}
