@@ -123,10 +123,13 @@ func isResized(known layout.Brick, total uint64, exact bool) bool {
 
 // proposalItem returns a job item that proposes a command.
 func (n *Node) proposalItem(subject, name string, cmd *metapb.Command) job.Item {
-	return job.Item{Subject: subject, Name: name, Run: func(t *job.Task) error {
-		_, err := job.Call(t, func(done func(*meta.State, error)) { n.ProposeAsync(cmd, done) })
-		return err
-	}}
+	return job.Item{Subject: subject, Name: name, Run: func(t *job.Task) error { return n.proposeIn(t, cmd) }}
+}
+
+// proposeIn proposes a command in the task of a job, and waits for the result.
+func (n *Node) proposeIn(t *job.Task, cmd *metapb.Command) error {
+	_, err := job.Call(t, func(done func(*meta.State, error)) { n.ProposeAsync(cmd, done) })
+	return err
 }
 
 // logSpace writes a log message for each brick, of any node, whose usage has crossed a threshold between the

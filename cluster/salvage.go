@@ -102,8 +102,7 @@ func (n *Node) runSalvage(t *job.Task, k layout.KeptCopy, disk meta.ID) (err err
 	if err := cmp.Or(n.snapshots.AwaitCheckpoint(t, k.Link.GMap), x.current()); err != nil {
 		return err
 	}
-	_, err = job.Call(t, func(done func(*meta.State, error)) { n.ProposeAsync(meta.Command(k.Salvaged(disk)), done) })
-	return err
+	return n.proposeIn(t, meta.Command(k.Salvaged(disk)))
 }
 
 // current returns job.ErrInterrupted if the salvage has been canceled, even if it was requested again.

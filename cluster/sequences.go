@@ -97,8 +97,7 @@ func (n *Node) advanceSequences(t *job.Task) error {
 		return nil
 	}
 	cmd := meta.Command(&metapb.BrickSequences{Node: uint32(n.self), Incarnation: n.incarnation.Load(), Bricks: bricks})
-	_, err := job.Call(t, func(done func(*meta.State, error)) { n.ProposeAsync(cmd, done) })
-	return err
+	return n.proposeIn(t, cmd)
 }
 
 func (n *Node) unreportedSequences() (all []*metapb.BrickSequence) {
