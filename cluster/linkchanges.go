@@ -105,6 +105,12 @@ func (c *linkChanges) command(kind replica.ProposalKind, changes []replica.Propo
 		})
 		all[0].More = all[1:]
 		return meta.Command(all[0])
+	case replica.Diverged:
+		all := convertChanges(changes, func(p replica.Proposal) *metapb.Diverged {
+			return &metapb.Diverged{Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver, Member: uint32(p.Member), Lost: p.Lost}
+		})
+		all[0].More = all[1:]
+		return meta.Command(all[0])
 	default: // Reopen
 		all := convertChanges(changes, func(p replica.Proposal) *metapb.Reopen {
 			return &metapb.Reopen{Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver, Node: self, Incarnation: incarnation}

@@ -69,8 +69,8 @@ func reportsOldBrick(s *meta.State, node placement.NodeID) bool {
 // sequenceWait exceeds the time in which a node of a small cluster reports the sequence number of a brick that was written.
 const sequenceWait = 35 * time.Second
 
-// revertLastNode takes an image of the last machine while its node runs, and then writes to every link. After the given time it kills
-// some nodes and reverts the last machine. The image has the node's last incarnation and the current versions of its links.
+// revertLastNode takes an image of the last machine while its node runs, and then writes to every link. After the given time it writes
+// again, kills some nodes and reverts the last machine. The image has the node's last incarnation and the current versions of its links.
 func (d *modelled) revertLastNode(after time.Duration, dead ...int) {
 	<-time.After(sequenceWait) // so that the image also has the first reported number
 	s := d.nodes[len(d.nodes)-1]
@@ -79,6 +79,9 @@ func (d *modelled) revertLastNode(after time.Duration, dead ...int) {
 		d.write(off, placement.ChunkSize+placement.BlockSize)
 	}
 	<-time.After(after)
+	for off := 0; off < len(d.want); off += 1 << 20 { // these are still in doubt after a crash
+		d.write(off+placement.ChunkSize+2*placement.BlockSize, placement.BlockSize)
+	}
 	for _, i := range dead {
 		d.kill(i)
 	}
@@ -143,6 +146,78 @@ func TestMachineSetBackWithoutItsPartner(t *testing.T) {
 		d.die(1)
 		d.holds("data", d.want)
 	})
+}
+
+// TestRecentImageWithoutItsPartner reverts a node to an image that is too recent to be recognized, and lets it continue alone. Its partner
+// returns with committed writes that the node lacks. The loss must be recorded, and the copies must become equal.
+func TestRecentImageWithoutItsPartner(t *testing.T) {
+	testenv.SlowRace(t)
+	for _, writes := range []bool{false, true} {
+		t.Run(fmt.Sprint("later writes ", writes), func(t *testing.T) {
+			virtual(t, func(t *testing.T) {
+				d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
+				stale := d.continueWithRecentImage()
+				for off := 0; writes && off < len(d.want); off += 1 << 20 {
+					d.write(off, placement.BlockSize)
+					d.write(off+placement.ChunkSize, placement.BlockSize)
+				}
+				d.start(1)
+				d.until("all copies are complete", whole)
+				s := d.nodes[0].State()
+				if lost := s.Disk("data").Lost; lost != stale || lost == (placement.Positions{}) {
+					t.Errorf("the loss is recorded for the links %x, but hosts have read old data in %x", lost, stale)
+				}
+				if !slices.ContainsFunc(s.Events(), func(e *change.Event) bool { return e.Code == meta.LossDiverged && e.Node == 2 }) {
+					t.Error("no event reports the loss")
+				}
+				d.settled()
+				d.die(2)
+				d.holds("data", d.want)
+			})
+		})
+	}
+}
+
+// TestDivergedCopyIsKept lets a node continue alone with a recent image while it is still copying blocks from its partner. The
+// partner's copy is then the only source of these blocks, and must not be erased.
+func TestDivergedCopyIsKept(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, func(t *testing.T) {
+		d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
+		d.die(2)
+		d.write(0, len(d.want))
+		d.nodes[2].opt.ResyncRate = 1 << 10
+		d.start(2)
+		d.until("node 3 is in sync", func(s *meta.State) bool {
+			return !slices.ContainsFunc(s.LinksOf(3), func(l placement.LinkID) bool { return s.Link(l).InSync.Len() < 2 })
+		})
+		d.continueWithRecentImage()
+		d.start(1)
+		s := d.nodes[0].State()
+		shared := len(slices.DeleteFunc(s.LinksOf(2), func(l placement.LinkID) bool { return !slices.Contains(s.LinksOf(3), l) }))
+		d.until("the copies are needed", func(s *meta.State) bool { return len(s.NeededBy(s.Disk("data"))) == shared })
+		d.nodes[2].SetResyncRate(-1)
+		d.useOlderData()
+		d.until("all copies are complete", whole)
+		d.holds("data", d.want)
+	})
+}
+
+// continueWithRecentImage stops all three nodes, and starts all but the second. The third lacks the last writes. The model then has
+// what hosts read, and the result lists the links in which that is not what they wrote.
+func (d *modelled) continueWithRecentImage() (stale placement.Positions) {
+	d.revertLastNode(10*time.Second, 0, 1, 2) // by then the other nodes have destaged the writes, which shows that they are committed
+	d.startTogether(0, 2)
+	d.until("node 2 is down", func(s *meta.State) bool { return !s.Node(2).Down.IsZero() })
+	g := d.nodes[0].State().PlacementOf(d.family)
+	for off := 0; off < len(d.want); off += 1 << 20 {
+		want := d.want[off : off+2*placement.ChunkSize]
+		if r := <-volumetest.Read(d.volume(0, "data"), uint64(off), len(want)); r.Err == nil && !bytes.Equal(r.Data, want) {
+			stale.Add(g.Position(placement.BucketOf(d.family, placement.Chunk(off/placement.ChunkSize))))
+			copy(want, r.Data)
+		}
+	}
+	return stale
 }
 
 // TestOnlyCopySetBack reverts the node of a disk with one copy. Neither a start nor a replacement may take the image for current.

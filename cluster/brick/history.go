@@ -1,6 +1,7 @@
 package brick
 
 import (
+	"math"
 	"slices"
 
 	"petal/placement"
@@ -35,8 +36,16 @@ func (h *History) Common(s placement.Stamp) (placement.Stamp, bool) {
 	return placement.Stamp{}, h.From == 0
 }
 
-// add adds a committed record. It reports whether it has added a version, or advanced a version other than the newest.
-func (h *History) add(s placement.Stamp) (news bool) {
+// Lacks returns another history's last record of the versions below ver, and reports whether h does not contain it. The result
+// is false if h does not reach back that far.
+func (h *History) Lacks(other History, ver uint64) (last placement.Stamp, lacks bool) {
+	last, _ = other.Common(placement.Stamp{Ver: ver - 1, Seq: math.MaxUint64})
+	common, known := h.Common(last)
+	return last, known && common != last
+}
+
+// Add adds a committed record. It reports whether it has added a version, or advanced a version other than the newest.
+func (h *History) Add(s placement.Stamp) (news bool) {
 	if s.Ver < h.From || s == (placement.Stamp{}) {
 		return false
 	}
@@ -98,6 +107,6 @@ func (o *order) joinHistory(l *bucketProgress, s placement.Stamp, from uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	l.history.begin(from)
-	l.history.add(s)
+	l.history.Add(s)
 	o.markDirty(l)
 }

@@ -17,7 +17,7 @@ func ends(pairs ...uint64) (e []placement.Stamp) {
 func TestHistoryCommon(t *testing.T) {
 	var h History
 	for _, s := range ends(5, 2, 2, 7, 5, 9, 5, 3, 2, 1) {
-		h.add(s)
+		h.Add(s)
 	}
 	if want := ends(2, 7, 5, 9); !reflect.DeepEqual(h.Ends, want) {
 		t.Fatalf("%v, want %v", h.Ends, want)
@@ -42,10 +42,34 @@ func TestHistoryCommon(t *testing.T) {
 		t.Errorf("5/1: %v %v", got, ok)
 	}
 	for v := uint64(6); v < 100; v++ {
-		h.add(placement.Stamp{Ver: v, Seq: 1})
+		h.Add(placement.Stamp{Ver: v, Seq: 1})
 	}
 	if len(h.Ends) != historyEnds || h.From != h.Ends[0].Ver {
 		t.Errorf("%d ends from %d on", len(h.Ends), h.From)
+	}
+}
+
+func TestHistoryLacks(t *testing.T) {
+	head := History{From: 2, Ends: ends(2, 7, 5, 9)}
+	for _, c := range []struct {
+		member []placement.Stamp
+		want   bool
+	}{
+		{nil, false},
+		{ends(2, 7), false},
+		{ends(2, 7, 5, 3), false},
+		{ends(2, 8), true},
+		{ends(2, 7, 3, 1), true},
+		{ends(2, 7, 5, 10), true},
+		{ends(1, 4), false},             // the head has forgotten that version
+		{ends(2, 7, 5, 9, 6, 1), false}, // the head's history may predate a record of the current version
+	} {
+		if _, got := head.Lacks(History{Ends: c.member}, 6); got != c.want {
+			t.Errorf("the head lacks a record of %v: %t, want %t", c.member, got, c.want)
+		}
+	}
+	if _, lacks := new(History).Lacks(head, 6); !lacks {
+		t.Error("a bucket that was never written lacks nothing")
 	}
 }
 

@@ -124,7 +124,7 @@ func (o *order) recordProgress(p *pendingRecord, state uint32) {
 	if state&stateCommitted == 0 {
 		return
 	}
-	news := l.history.add(p.stamp)
+	news := l.history.Add(p.stamp)
 	if l.Committed.Before(p.stamp) {
 		l.Committed, news = p.stamp, true
 	}
@@ -149,7 +149,7 @@ func (o *order) setSyncPoint(l *bucketProgress, s placement.Stamp) {
 	if l.Durable.Before(s) {
 		l.Durable = s
 	}
-	l.history.add(s)
+	l.history.Add(s)
 	if l.Committed.Before(s) {
 		l.Committed = s
 		o.markDirty(l)
@@ -241,10 +241,10 @@ func (l *bucketProgress) parse(v []byte) bool {
 	if v = v[16:]; len(v) > 0 {
 		l.history.From = le.Uint64(v)
 		for v = v[8:]; len(v) > 0; v = v[16:] {
-			l.history.add(placement.Stamp{Ver: le.Uint64(v), Seq: le.Uint64(v[8:])})
+			l.history.Add(placement.Stamp{Ver: le.Uint64(v), Seq: le.Uint64(v[8:])})
 		}
 	}
-	l.history.add(l.Committed)
+	l.history.Add(l.Committed)
 	return true
 }
 

@@ -522,7 +522,7 @@ func (b *Brick) restoreProgress(r *loggedRecord) {
 			l.Durable = h.stamp()
 		}
 		if r.committed {
-			l.history.add(h.stamp())
+			l.history.Add(h.stamp())
 			if l.Committed.Before(h.stamp()) {
 				l.Committed = h.stamp()
 			}

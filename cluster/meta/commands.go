@@ -56,6 +56,8 @@ var ownCommands = []commandRow{
 	command.Since(4, edit.setTrouble),
 	command.Since(4, edit.replaceBrick),
 	command.Since(4, edit.replaceNode),
+
+	command.Since(5, edit.diverged),
 }
 
 // releaseOfFields returns the release that introduced the newest field which msg sets. It returns 0 if all fields

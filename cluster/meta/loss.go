@@ -101,6 +101,42 @@ func (n edit) blankBrick(node *layout.Node, brick uint32, past layout.BrickHisto
 	return n.blankShards(placement.Brick{Server: node.ID, Number: brick}, acceptLoss)
 }
 
+// LossDiverged is the event for acknowledged writes that a node had lost, and that a returning node has revealed.
+const LossDiverged change.EventCode = "loss.diverged"
+
+// diverged invalidates some copies of one node, and records the losses that they reveal. It skips the links whose versions have
+// changed, and fails if none is left.
+func (n edit) diverged(first *metapb.Diverged) (refusal error) {
+	var node placement.NodeID
+	var lost []placement.LinkID
+	var heads []string
+	for _, c := range append([]*metapb.Diverged{first}, first.More...) {
+		l, interrupted, err := n.layout().BlankDiverged(c)
+		if err != nil {
+			refusal = err
+			continue
+		}
+		n.disks().ReportInterrupted(interrupted)
+		if node = l.Nodes[c.Member]; c.Lost {
+			lost, heads = append(lost, l.ID), append(heads, n.NameOf(l.Nodes[l.Head]))
+		}
+	}
+	if node == 0 {
+		return refusal
+	}
+	if len(lost) > 0 {
+		n.recordLoss(false, lost...)
+		slices.Sort(heads)
+		n.LogOnce(LossDiverged, change.AboutNode(node),
+			"writes to %s are lost: node %s has returned with acknowledged writes that are missing on %s, and hosts may have read older data since; "+
+				"check for a machine that was reverted, or a drive that loses its write cache in a power failure",
+			n.DisksOn(lost), n.NameOf(node), change.SomeOf(slices.Compact(heads)))
+	}
+	n.LogOnce("link.diverged", change.AboutNode(node),
+		"some data on node %s may differ from the current copies, for example because a journal was damaged: it will be copied again", n.NameOf(node))
+	return nil
+}
+
 // adviceSetBack returns the ways out for a brick that lacks data which no other has. It names the flag for one brick, because
 // --accept-loss would also give up a drive that is merely not mounted.
 func adviceSetBack(node *layout.Node, brick uint32) string {

@@ -364,10 +364,14 @@ func (l *linkMember) replaceMembers(v *linkView) (changed placement.Members) {
 
 func (l *linkMember) setConfig(v *linkView, index uint64) {
 	if v.config.Ver > l.ver {
+		if !v.config.InSync.Has(l.self) && (l.ver == 0 || l.m.Config().InSync.Has(l.self)) {
+			l.leftFilling = l.store.MissingCount(l.id) > 0
+		}
 		l.ver, l.verSince = v.config.Ver, l.s.now()
 		l.avail = [placement.MaxSlots]space{}
 		l.dropFetches()
 		l.earlyMarks, l.early.parked, l.early.hiding = [placement.MaxSlots]*earlyMarks{}, nil, nil
+		l.diverged = nil
 		l.backfill.resetBackoff()
 	}
 	l.linkView, l.filling = *v, v.filling

@@ -14,7 +14,7 @@ import (
 // the cluster state lists it as blank (R14), for example because it has just been added. In both cases, a later
 // member on this node must not inherit any state from the old member, so the node takes these steps:
 //
-//  1. It closes the member and abandons its records in doubt.
+//  1. It closes the member and abandons its records in doubt, or commits them for a kept copy.
 //  2. It discards the link's data.
 //  3. If the node still belongs to the link, it creates a new member.
 //
@@ -27,27 +27,27 @@ func (l *linkMember) continues(v *linkView) bool {
 	return v.self == l.self && v.brick == l.store.number && (!v.blank() || v.config.Ver == l.blankVer)
 }
 
-// quit stops a member. It calls the function "then" once all the member's remaining work is in the brick's
-// journal. The journal keeps its order, so anything that is appended afterwards takes effect after that work.
-func (l *linkMember) quit(then func()) {
+// quit stops a member. Once all its records are durable, it passes those in doubt to settle, without the mutex. That function must
+// commit or abandon them, and then call release.
+func (l *linkMember) quit(settle func(inDoubt []*brick.Record, release func())) {
 	l.lock()
 	l.close()
-	for _, b := range l.barriers { // records in doubt here will never take effect
+	for _, b := range l.barriers { // records in doubt here will never be served
 		l.afterUnlock = append(l.afterUnlock, func() { l.s.barrierAnswered(b.q, nil) })
 	}
 	l.barriers = nil
 	l.answerInFlight(wire.NotReady) // the other members may still commit these writes
-	l.onQuit = then
-	l.abandonAll()
+	l.onQuit = settle
+	l.finishQuit()
 	l.unlockAndRun()
 }
 
-// abandonAll abandons the records of a member that has quit, once all of them are durable. The mutex is held.
-func (l *linkMember) abandonAll() {
+// finishQuit completes quit if all records are durable. The mutex is held.
+func (l *linkMember) finishQuit() {
 	if l.onQuit == nil || l.writing > 0 {
 		return
 	}
-	then := l.onQuit
+	settle := l.onQuit
 	l.onQuit = nil
 	var ended []*task
 	var records []*brick.Record
@@ -62,21 +62,26 @@ func (l *linkMember) abandonAll() {
 		}
 	}
 	l.afterUnlock = append(l.afterUnlock, func() {
-		l.store.abandon(records, func() {
+		settle(records, func() {
 			for _, t := range ended {
 				t.finish()
 			}
-			then()
 		})
 	})
 }
 
-// abandon discards records in doubt, newest first within each bucket. It calls done when that is durable or
-// has failed.
-func (st *store) abandon(records []*brick.Record, done func()) {
+// settle discards records in doubt, newest first within each bucket, and calls done when that is durable or has failed. For a kept copy
+// it commits them instead, because they may have been acknowledged.
+func (st *store) settle(records []*brick.Record, keep bool, done func()) {
 	slices.SortFunc(records, func(a, b *brick.Record) int {
 		return cmp.Or(cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(b.Ver, a.Ver), cmp.Compare(b.Seq, a.Seq))
 	})
+	if keep && st.Failed() == nil {
+		for _, r := range slices.Backward(records) {
+			st.Commit(r)
+		}
+		records = nil
+	}
 	var left atomic.Int64
 	left.Store(int64(len(records)) + 1)
 	one := func(error) {
@@ -107,17 +112,16 @@ func (s *Server) discardLink(x leftover, keep bool) {
 	s.c.Log.Info(message, "link", x.id, "brick", x.store.number)
 	then := func() { s.c.Clock.AfterFunc(0, func() { next(x.id, x.store) }) } // discardData may block on the drive
 	if x.member != nil {
-		x.member.quit(then)
+		x.member.quit(func(records []*brick.Record, release func()) {
+			x.store.settle(records, keep, func() { release(); then() })
+		})
 		return
 	}
 	s.mu.Lock()
 	records := x.store.inDoubt[x.id]
 	delete(x.store.inDoubt, x.id)
 	s.mu.Unlock()
-	for ; keep && len(records) > 0; records = records[1:] { // they may have been acknowledged
-		x.store.Commit(records[0])
-	}
-	x.store.abandon(records, then)
+	x.store.settle(records, keep, then)
 }
 
 func (s *Server) discardData(id placement.LinkID, st *store) {

@@ -28,15 +28,20 @@ func (l *linkMember) copiesEarly() bool {
 	return l.early.begun && !l.early.spoiled && l.m.Config().Blank.Has(l.self)
 }
 
-// startsOver reports whether the member must not join with the data that it has. It then proposes a new version, which
+// startsOver reports whether the member must not join with the data that it has. It then proposes a new version in which it is blank, and which
 // discards the data in small pieces. Marking the data as missing instead would need a scan in the connection's reader. The mutex is held.
 func (l *linkMember) startsOver() bool {
-	over := l.early.spoiled && l.m.Config().Blank.Has(l.self) // an accepted loss can put a blank member in sync
-	if over {
-		p := Proposal{Kind: Reopen, Link: l.id, Member: l.self, By: l.self, Ver: l.ver}
-		l.afterUnlock = append(l.afterUnlock, func() { l.s.c.Propose(p) })
+	var p Proposal
+	switch {
+	case l.diverged != nil:
+		p = *l.diverged
+	case l.early.spoiled && l.m.Config().Blank.Has(l.self): // an accepted loss can put a blank member in sync
+		p = Proposal{Kind: Reopen, Link: l.id, Member: l.self, By: l.self, Ver: l.ver}
+	default:
+		return false
 	}
-	return over
+	l.afterUnlock = append(l.afterUnlock, func() { l.s.c.Propose(p) })
+	return true
 }
 
 // receiveEarlyMarks stores a list that the head has sent to this member. With the first part of a

@@ -6,6 +6,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/link"
+	"petal/cluster/meta/change"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -53,6 +54,12 @@ func (l *linkMember) sendHistory(e *link.Effect) bool {
 	h := l.store.History(l.id, e.Bucket)
 	l.lock()
 	defer l.unlockAndRun()
+	for _, t := range l.tasks {
+		// While the link opens, records may be in doubt here. Those that a later version follows were committed when that version opened.
+		if t != nil && t.rec.Bucket == e.Bucket && t.rec.Ver < e.Stamp.Ver {
+			h.Add(t.rec.Stamp())
+		}
+	}
 	le := binary.LittleEndian
 	l.body = le.AppendUint64(l.body[:0], h.From)
 	for _, s := range h.Ends {
@@ -109,11 +116,31 @@ func (l *linkMember) receiveHistory(from placement.Member, m *wire.Message) {
 		h.Ends = append(h.Ends, s)
 	}
 	l.lock()
-	if l.acceptsHandover(from, m) {
-		delete(l.keepBlocks, m.Bucket) // the history is the first message of a sync point, so any older list is obsolete
-		l.store.AddHistory(l.id, m.Bucket, h)
+	defer l.unlockAndRun()
+	if !l.acceptsHandover(from, m) {
+		return
 	}
-	l.unlockAndRun()
+	if l.checkDiverged(h, m.Bucket); l.diverged != nil {
+		return // joining the histories would hide the difference from the next attempt
+	}
+	delete(l.keepBlocks, m.Bucket) // the history is the first message of a sync point, so any older list is obsolete
+	l.store.AddHistory(l.id, m.Bucket, h)
+}
+
+// checkDiverged sets l.diverged if this member is returning with committed records that the head's history of a bucket lacks (R14).
+// Normally a member in sync has then lost these records without noticing, and has continued alone. The mutex is held.
+func (l *linkMember) checkDiverged(head brick.History, b placement.Bucket) {
+	if c := l.m.Config(); l.diverged != nil || (c.InSync | c.Blank).Has(l.self) || !change.DivergedCopies.In(l.s.view.Load().release) {
+		return
+	}
+	last, lacks := head.Lacks(l.store.History(l.id, b), l.ver)
+	if !lacks {
+		return
+	}
+	// If a later version began to open, this member may have got a list of blocks, which commits records that a third member lacks. Unless the
+	// link then opened, these records were never acknowledged, and the listed blocks were still missing when this member fell out of sync.
+	unopened := last.Ver < l.store.Super().Links[l.id].Ver && l.leftFilling
+	l.diverged = &Proposal{Kind: Diverged, Link: l.id, Member: l.self, By: l.self, Ver: l.ver, Lost: !unopened}
 }
 
 // sendKeep sends a member a list of the blocks of a bucket that are missing here. The receiver must keep its

@@ -43,11 +43,11 @@ type linkMember struct {
 	filling        placement.Members // members in sync that have missing blocks
 	peers          placement.Members // connected members
 	avail          [placement.MaxSlots]space
-	holds          [placement.MaxSlots]uint32 // the Load.Held of each member's last Ack
-	writing        int                        // number of records that are not durable yet
-	onQuit         func()                     // called when the member has quit and its records are abandoned
-	tasks          []*task                    // tasks in flight, indexed by ref-1; nil entries are free
-	free           []uint64                   // values of task.ref that are free for reuse
+	holds          [placement.MaxSlots]uint32                    // the Load.Held of each member's last Ack
+	writing        int                                           // number of records that are not durable yet
+	onQuit         func(inDoubt []*brick.Record, release func()) // see quit
+	tasks          []*task                                       // tasks in flight, indexed by ref-1; nil entries are free
+	free           []uint64                                      // values of task.ref that are free for reuse
 	used           int
 	parked         taskList // tasks that wait for the link to open, or for a sync point
 	retryDue       bool     // the parked tasks should be retried
@@ -74,7 +74,9 @@ type linkMember struct {
 	earlyMarks     [placement.MaxSlots]*earlyMarks // the lists being sent to each member out of sync under this version, or nil
 	early          earlyCopy                       // lists being received
 	rejoinProbe    rejoinProbe
-	joinSession    uint64 // the attempt to rejoin that has received the latest sync point
+	diverged       *Proposal // set by checkDiverged, for this version of the link
+	leftFilling    bool      // blocks were missing here when this member fell out of sync, or was created out of sync
+	joinSession    uint64    // the attempt to rejoin that has received the latest sync point
 	worker         worker
 	failingRepairs map[placement.Key]failingRepair
 	syncStamps     map[syncStamp]func()              // the stamps that are being stored, and what follows each

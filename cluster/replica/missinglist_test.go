@@ -1,11 +1,14 @@
 package replica
 
 import (
+	"slices"
 	"testing"
 	"time"
 
+	"petal/cluster/meta/change"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestListInsteadOfRecords checks that a member in sync that lacks more than rangeMax records of a bucket
@@ -62,5 +65,77 @@ func TestListInsteadOfRecords(t *testing.T) {
 		t.Errorf("ver %d after %d, filling %v", l.config.Ver, ver, l.filling)
 	}
 	w.until("it is whole", 20*time.Second, func() bool { return w.link(id).filling == 0 && other.brick.MissingCount(id) == 0 })
+	w.same()
+}
+
+// TestListCarriesEarlierVersions checks the history of a member that gets a list in place of records of two versions, all of which are
+// in doubt on the sender. If the history lacked the first version's end, a member that returns with that record would seem to have diverged.
+func TestListCarriesEarlierVersions(t *testing.T) {
+	testenv.NoRace(t)
+	w, c, _ := written(t)
+	head, other, bucket := w.nodes[0], w.nodes[1], placement.BucketOf(testFamily, c)
+	image := other.disk.Crash(1)
+	w.drop = func(_, _ placement.NodeID, m *wire.Message) bool { return m.Link != link10 && m.Kind == wire.Ack }
+	w.write(other, w.chunkOf(1, 0), 0, pattern(2, 4096)) // it stays in doubt, so the journal does not show later records as committed
+	w.run(time.Millisecond)
+	w.ok(w.write(head, c, 0, pattern(3, 4096)))
+	want := placement.Stamp{Ver: w.link(link10).config.Ver, Seq: 2}
+	w.link(link10).config.Ver++
+	w.apply()
+	w.opened()
+	w.drop = func(_, _ placement.NodeID, m *wire.Message) bool { return m.Kind == wire.Replicate }
+	for i := range rangeMax {
+		w.write(head, c+placement.Chunk(i*placement.Buckets), 0, pattern(byte(i), 4096))
+	}
+	w.run(50 * time.Millisecond)
+	head.stop(true)
+	other.back(image)
+	w.drop = nil
+	head.start()
+	if ends := head.brick.History(link10, bucket).Ends; slices.Contains(ends, want) {
+		t.Fatalf("the sender knows that %v is committed: the test shows nothing", want)
+	}
+	w.restartAll()
+	if ends := other.brick.History(link10, bucket).Ends; !slices.Contains(ends, want) {
+		t.Errorf("the history is %v, and lacks %v", ends, want)
+	}
+}
+
+// TestListOfAnUnfinishedOpening gives one of three members a list, which commits a record that was never acknowledged. The third member
+// then continues without that record. The first must start over when it returns, and must not report a loss.
+func TestListOfAnUnfinishedOpening(t *testing.T) {
+	w := newWorld(t, 1, 3, placement.Mirror3)
+	w.release = uint32(change.DivergedCopies)
+	w.apply()
+	w.opened()
+	c := w.chunkOf(0, 0)
+	head, listed, third := w.nodes[0], w.nodes[1], w.nodes[2]
+	w.ok(w.write(head, c, 0, pattern(1, 4096)))
+	w.drop = func(_, to placement.NodeID, m *wire.Message) bool { return m.Kind == wire.Replicate && to == third.id }
+	w.write(head, c, 0, pattern(2, 4096))
+	w.run(10 * time.Millisecond)
+	w.drop = func(_, _ placement.NodeID, m *wire.Message) bool { return m.Kind == wire.Replicate }
+	for i := range rangeMax + 1 {
+		w.write(head, c+placement.Chunk((i+1)*placement.Buckets), 0, pattern(byte(i), 4096))
+	}
+	w.run(50 * time.Millisecond)
+	w.drop = func(_, to placement.NodeID, m *wire.Message) bool {
+		return to == third.id && m.Link == link10 && m.Kind != wire.LinkControl
+	}
+	w.link(link10).config.Ver++
+	w.apply()
+	w.until("the list is stored", time.Second, func() bool { return w.link(link10).filling != 0 })
+	head.stop(true)
+	listed.stop(true)
+	w.drop = nil
+	w.exclude(head.id)
+	w.exclude(listed.id)
+	w.opened()
+	listed.start()
+	head.start()
+	w.healed()
+	if !slices.ContainsFunc(w.asked, func(p Proposal) bool { return p.Kind == Diverged }) {
+		t.Error("no member has started over")
+	}
 	w.same()
 }

@@ -101,6 +101,12 @@ func (w *world) propose(n *node, p Proposal) {
 		l.filling = l.filling.Without(p.Member)
 	case Reopen:
 		l.config.Ver++
+	case Diverged:
+		if p.Lost {
+			w.t.Errorf("node %d claims to have acknowledged writes to link %v that the head lacks", n.id, p.Link)
+		}
+		l.config.Ver++
+		l.config.Blank = l.config.Blank.With(p.Member)
 	case Fenced:
 		switch w.fences[l.id] {
 		case fenced{p.Member, p.Ver, true}:

@@ -113,6 +113,7 @@ type Proposal struct {
 	Member placement.Member // the member that the proposal is about
 	By     placement.Member // this node's member
 	Ver    uint64           // the link's version; the proposal is ignored if the version has changed
+	Lost   bool             // Diverged: the records were acknowledged
 }
 
 // ProposalKind is the kind of a Proposal.
@@ -134,9 +135,11 @@ const (
 	Reopen
 	// Fenced confirms that this node has stopped serving the link, as requested.
 	Fenced
+	// Diverged reports that Member, which is on this node and out of sync, has committed records that the head lacks (R14).
+	Diverged
 )
 
-var proposalNames = [...]string{Rejoined: "rejoined", Filled: "filled", Complain: "complain", Reopen: "reopen", Fenced: "fenced"}
+var proposalNames = [...]string{Rejoined: "rejoined", Filled: "filled", Complain: "complain", Reopen: "reopen", Fenced: "fenced", Diverged: "diverged"}
 
 func (k ProposalKind) String() string {
 	if int(k) < len(proposalNames) && proposalNames[k] != "" {

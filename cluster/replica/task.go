@@ -338,7 +338,7 @@ func (t *task) durable(_ *brick.Record, err error) {
 	l.lock()
 	l.writing--
 	if l.closed {
-		l.abandonAll()
+		l.finishQuit()
 	} else if err != nil {
 		l.fail(err)
 	} else {

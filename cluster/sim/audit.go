@@ -153,6 +153,11 @@ func (s *Sim) status() string {
 func (s *Sim) audit() {
 	st, g := s.state(), s.gmap()
 	disk := st.Disk(diskName)
+	for _, e := range st.Events() {
+		if e.Code == meta.LossDiverged {
+			s.failf("no drive has lost durable writes unnoticed, but an event says: %s", e.Text)
+		}
+	}
 	var bricks []opened
 	pool, life := slab.New(poolBytes), &life{}
 	defer pool.Discard()

@@ -244,6 +244,8 @@ func (b *coreNode) forwardProposal(p replica.Proposal) {
 		b.command(meta.Command(&metapb.Reopen{
 			Node: uint32(b.m.id), Incarnation: b.incarnation, Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver,
 		}))
+	case replica.Diverged:
+		b.command(meta.Command(&metapb.Diverged{Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver, Member: uint32(p.Member), Lost: p.Lost}))
 	case replica.Complain:
 		b.group.Complain(p.Link, p.Ver, p.By, p.Member)
 	}

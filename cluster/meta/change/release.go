@@ -117,6 +117,7 @@ const (
 	InferredGaps     Feature = 5 // a disk whose placement a recovery has inferred has a gap
 	RequiredCHAP     Feature = 5 // a command can give a disk to a host only with CHAP
 	BrickSequences   Feature = 5 // the state records the sequence number of each brick's superblock
+	DivergedCopies   Feature = 5 // a member reports that its copy may differ from the others
 )
 
 // In reports whether a release has the feature.

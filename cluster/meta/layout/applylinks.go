@@ -307,6 +307,25 @@ func (s *Layout) hasAll(node placement.NodeID) bool {
 	return true
 }
 
+// BlankDiverged invalidates a copy that may differ from the others, and returns the changed link. A member in sync is excluded. It must
+// have stopped serving (R6), and another member must be complete. If c.Lost is set, the caller must record the loss in the disks.
+func (n Edit) BlankDiverged(c *metapb.Diverged) (*Link, Interrupted, error) {
+	l, m, err := n.memberAt(c.Gmap, c.Position, c.Ver, c.Member)
+	switch {
+	case err != nil:
+		return nil, nil, err
+	case l.Blank.Has(m):
+		return nil, nil, change.Refuse(change.ErrStale, LinkThing(l.ID), fmt.Sprintf("member %d has no valid copy", m), "")
+	case l.InSync.Has(m) && l.Whole().Without(m) == 0:
+		return nil, nil, change.Refuse(change.ErrStale, LinkThing(l.ID), "no other member has a complete copy", "")
+	}
+	interrupted := n.keep(l.ID, placement.Brick{Server: l.Nodes[m], Number: l.Bricks[m]}, false)
+	l.InSync, l.Blank = l.InSync.Without(m), l.Blank.With(m)
+	l.Head = l.HeadOf()
+	n.NewVersion(l)
+	return l, interrupted, nil
+}
+
 // Forced is what ForceLink has done.
 type Forced struct {
 	Interrupted Interrupted

@@ -11,8 +11,9 @@ import (
 	"petal/placement"
 )
 
-// A brick loses its part of a link if it is replaced while it is out of service, if it is given up, or if it returns as
-// an older version of itself. It does not erase that data yet, because the current copies may have been damaged:
+// A brick loses its part of a link if it is replaced while it is out of service, if it is given up, if it returns as
+// an older version of itself, or if it has diverged from the current copies. It does not erase that data yet, because the
+// current copies may have been damaged:
 //
 //	kept --> the brick serves again --> a scrub of the link --> nothing is lost --> released, and erased
 //	                                                        '-> a loss: Salvage --'
@@ -98,6 +99,16 @@ func (s *Layout) Keeps(id placement.LinkID, b placement.Brick) bool {
 	})
 }
 
+// keptElsewhere returns a brick other than b that keeps a copy of a link. It ignores bricks that were given up and have not returned.
+func (s *Layout) keptElsewhere(id placement.LinkID, b placement.Brick) (placement.Brick, bool) {
+	for _, k := range s.kept.Get(id) {
+		if at, ok := s.KeptAt(k); ok && at != b && (!k.GivenUp || s.Serves(at)) {
+			return at, true
+		}
+	}
+	return placement.Brick{}, false
+}
+
 // Unchecked returns the IDs of the bricks whose kept copies wait for a scrub of the link.
 func (s *Layout) Unchecked(id placement.LinkID) (bricks [][]byte) {
 	for _, k := range s.kept.Get(id) {
@@ -120,7 +131,7 @@ func (s *Layout) KeepsAny(gmap uint32) bool {
 func (s *Layout) AskToKeep(cmd *metapb.Command) {
 	switch cmd.Kind.(type) {
 	case *metapb.Command_DropMember, *metapb.Command_ShardsChecked, *metapb.Command_AcceptLoss, *metapb.Command_ForceLink,
-		*metapb.Command_Start, *metapb.Command_OpenBrick, *metapb.Command_ReplaceNode:
+		*metapb.Command_Start, *metapb.Command_OpenBrick, *metapb.Command_ReplaceNode, *metapb.Command_Diverged:
 		cmd.Keeps = s.Supports(change.KeptCopies)
 	}
 }

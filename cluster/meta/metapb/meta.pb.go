@@ -381,7 +381,7 @@ func (x EmptyTrash_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EmptyTrash_Reason.Descriptor instead.
 func (EmptyTrash_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{189, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{190, 0}
 }
 
 // Record is one record of the log. Its parts become durable together.
@@ -9492,6 +9492,7 @@ type Command struct {
 	//	*Command_FenceConfirm
 	//	*Command_Rejoined
 	//	*Command_Filled
+	//	*Command_Diverged
 	//	*Command_ForceLink
 	//	*Command_BumpVver
 	//	*Command_CompleteBarrier
@@ -9830,6 +9831,15 @@ func (x *Command) GetFilled() *Filled {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_Filled); ok {
 			return x.Filled
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetDiverged() *Diverged {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_Diverged); ok {
+			return x.Diverged
 		}
 	}
 	return nil
@@ -10828,6 +10838,10 @@ type Command_Filled struct {
 	Filled *Filled `protobuf:"bytes,22,opt,name=filled,proto3,oneof"`
 }
 
+type Command_Diverged struct {
+	Diverged *Diverged `protobuf:"bytes,881,opt,name=diverged,proto3,oneof"`
+}
+
 type Command_ForceLink struct {
 	ForceLink *ForceLink `protobuf:"bytes,23,opt,name=force_link,json=forceLink,proto3,oneof"`
 }
@@ -11259,6 +11273,8 @@ func (*Command_FenceConfirm) isCommand_Kind() {}
 func (*Command_Rejoined) isCommand_Kind() {}
 
 func (*Command_Filled) isCommand_Kind() {}
+
+func (*Command_Diverged) isCommand_Kind() {}
 
 func (*Command_ForceLink) isCommand_Kind() {}
 
@@ -13893,6 +13909,91 @@ func (x *Rejoined) GetMore() []*Rejoined {
 	return nil
 }
 
+// Diverged reports that the copy of a member which is not serving may differ from the others, and that no marks record how (R14).
+type Diverged struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Gmap          uint32                 `protobuf:"varint,1,opt,name=gmap,proto3" json:"gmap,omitempty"`
+	Position      uint32                 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
+	Ver           uint64                 `protobuf:"varint,3,opt,name=ver,proto3" json:"ver,omitempty"`
+	Member        uint32                 `protobuf:"varint,4,opt,name=member,proto3" json:"member,omitempty"`
+	Lost          bool                   `protobuf:"varint,5,opt,name=lost,proto3" json:"lost,omitempty"` // the member has acknowledged writes that the members in sync lack
+	More          []*Diverged            `protobuf:"bytes,70,rep,name=more,proto3" json:"more,omitempty"` // of the same node
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Diverged) Reset() {
+	*x = Diverged{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Diverged) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Diverged) ProtoMessage() {}
+
+func (x *Diverged) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Diverged.ProtoReflect.Descriptor instead.
+func (*Diverged) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
+}
+
+func (x *Diverged) GetGmap() uint32 {
+	if x != nil {
+		return x.Gmap
+	}
+	return 0
+}
+
+func (x *Diverged) GetPosition() uint32 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+func (x *Diverged) GetVer() uint64 {
+	if x != nil {
+		return x.Ver
+	}
+	return 0
+}
+
+func (x *Diverged) GetMember() uint32 {
+	if x != nil {
+		return x.Member
+	}
+	return 0
+}
+
+func (x *Diverged) GetLost() bool {
+	if x != nil {
+		return x.Lost
+	}
+	return false
+}
+
+func (x *Diverged) GetMore() []*Diverged {
+	if x != nil {
+		return x.More
+	}
+	return nil
+}
+
 // Filled reports that a member has all blocks.
 type Filled struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -13908,7 +14009,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13920,7 +14021,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13933,7 +14034,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -13994,7 +14095,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14006,7 +14107,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14019,7 +14120,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -14080,7 +14181,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14092,7 +14193,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14105,7 +14206,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -14164,7 +14265,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14176,7 +14277,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14189,7 +14290,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *MoveShards) GetGmap() uint32 {
@@ -14243,7 +14344,7 @@ type ShardsChecked struct {
 
 func (x *ShardsChecked) Reset() {
 	*x = ShardsChecked{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14255,7 +14356,7 @@ func (x *ShardsChecked) String() string {
 func (*ShardsChecked) ProtoMessage() {}
 
 func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14268,7 +14369,7 @@ func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
 func (*ShardsChecked) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *ShardsChecked) GetGmap() uint32 {
@@ -14330,7 +14431,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14342,7 +14443,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14355,7 +14456,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *Freeze) GetFamily() uint32 {
@@ -14378,7 +14479,7 @@ type SetScrub struct {
 
 func (x *SetScrub) Reset() {
 	*x = SetScrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14390,7 +14491,7 @@ func (x *SetScrub) String() string {
 func (*SetScrub) ProtoMessage() {}
 
 func (x *SetScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14403,7 +14504,7 @@ func (x *SetScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
 func (*SetScrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *SetScrub) GetEveryS() uint32 {
@@ -14457,7 +14558,7 @@ type Scrubbed struct {
 
 func (x *Scrubbed) Reset() {
 	*x = Scrubbed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14469,7 +14570,7 @@ func (x *Scrubbed) String() string {
 func (*Scrubbed) ProtoMessage() {}
 
 func (x *Scrubbed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14482,7 +14583,7 @@ func (x *Scrubbed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
 func (*Scrubbed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *Scrubbed) GetGmap() uint32 {
@@ -14598,7 +14699,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14610,7 +14711,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14623,7 +14724,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *ScrubFinding) GetKind() ScrubFindingKind {
@@ -14686,7 +14787,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14698,7 +14799,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14711,7 +14812,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *Drain) GetName() string {
@@ -14739,7 +14840,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14751,7 +14852,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14764,7 +14865,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *Maintain) GetName() string {
@@ -14793,7 +14894,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14805,7 +14906,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14818,7 +14919,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -14858,7 +14959,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14870,7 +14971,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14883,7 +14984,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -14939,7 +15040,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14951,7 +15052,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14964,7 +15065,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -14994,7 +15095,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15006,7 +15107,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15019,7 +15120,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -15062,7 +15163,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15074,7 +15175,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15087,7 +15188,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -15129,7 +15230,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15141,7 +15242,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15154,7 +15255,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -15187,7 +15288,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15199,7 +15300,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15212,7 +15313,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -15231,7 +15332,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15243,7 +15344,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15256,7 +15357,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -15279,7 +15380,7 @@ type ChangeAccess struct {
 
 func (x *ChangeAccess) Reset() {
 	*x = ChangeAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15291,7 +15392,7 @@ func (x *ChangeAccess) String() string {
 func (*ChangeAccess) ProtoMessage() {}
 
 func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15304,7 +15405,7 @@ func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
 func (*ChangeAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *ChangeAccess) GetName() string {
@@ -15349,7 +15450,7 @@ type NoteArrival struct {
 
 func (x *NoteArrival) Reset() {
 	*x = NoteArrival{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15361,7 +15462,7 @@ func (x *NoteArrival) String() string {
 func (*NoteArrival) ProtoMessage() {}
 
 func (x *NoteArrival) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15374,7 +15475,7 @@ func (x *NoteArrival) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteArrival.ProtoReflect.Descriptor instead.
 func (*NoteArrival) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *NoteArrival) GetDisk() string {
@@ -15429,7 +15530,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15441,7 +15542,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15454,7 +15555,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -15528,7 +15629,7 @@ type UpdateNode struct {
 
 func (x *UpdateNode) Reset() {
 	*x = UpdateNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15540,7 +15641,7 @@ func (x *UpdateNode) String() string {
 func (*UpdateNode) ProtoMessage() {}
 
 func (x *UpdateNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15553,7 +15654,7 @@ func (x *UpdateNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNode.ProtoReflect.Descriptor instead.
 func (*UpdateNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *UpdateNode) GetNode() uint32 {
@@ -15615,7 +15716,7 @@ type SetTimeScale struct {
 
 func (x *SetTimeScale) Reset() {
 	*x = SetTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15627,7 +15728,7 @@ func (x *SetTimeScale) String() string {
 func (*SetTimeScale) ProtoMessage() {}
 
 func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15640,7 +15741,7 @@ func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeScale.ProtoReflect.Descriptor instead.
 func (*SetTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *SetTimeScale) GetPermille() uint32 {
@@ -15661,7 +15762,7 @@ type Classes struct {
 
 func (x *Classes) Reset() {
 	*x = Classes{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15673,7 +15774,7 @@ func (x *Classes) String() string {
 func (*Classes) ProtoMessage() {}
 
 func (x *Classes) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15686,7 +15787,7 @@ func (x *Classes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Classes.ProtoReflect.Descriptor instead.
 func (*Classes) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *Classes) GetCopies() string {
@@ -15714,7 +15815,7 @@ type SetBrickClass struct {
 
 func (x *SetBrickClass) Reset() {
 	*x = SetBrickClass{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15726,7 +15827,7 @@ func (x *SetBrickClass) String() string {
 func (*SetBrickClass) ProtoMessage() {}
 
 func (x *SetBrickClass) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15739,7 +15840,7 @@ func (x *SetBrickClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBrickClass.ProtoReflect.Descriptor instead.
 func (*SetBrickClass) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *SetBrickClass) GetNode() string {
@@ -15775,7 +15876,7 @@ type RenameClass struct {
 
 func (x *RenameClass) Reset() {
 	*x = RenameClass{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15787,7 +15888,7 @@ func (x *RenameClass) String() string {
 func (*RenameClass) ProtoMessage() {}
 
 func (x *RenameClass) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15800,7 +15901,7 @@ func (x *RenameClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameClass.ProtoReflect.Descriptor instead.
 func (*RenameClass) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *RenameClass) GetFrom() string {
@@ -15834,7 +15935,7 @@ type SetDefaultClass struct {
 
 func (x *SetDefaultClass) Reset() {
 	*x = SetDefaultClass{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15846,7 +15947,7 @@ func (x *SetDefaultClass) String() string {
 func (*SetDefaultClass) ProtoMessage() {}
 
 func (x *SetDefaultClass) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15859,7 +15960,7 @@ func (x *SetDefaultClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetDefaultClass.ProtoReflect.Descriptor instead.
 func (*SetDefaultClass) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *SetDefaultClass) GetClass() string {
@@ -15879,7 +15980,7 @@ type RequireEncryption struct {
 
 func (x *RequireEncryption) Reset() {
 	*x = RequireEncryption{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15891,7 +15992,7 @@ func (x *RequireEncryption) String() string {
 func (*RequireEncryption) ProtoMessage() {}
 
 func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15904,7 +16005,7 @@ func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequireEncryption.ProtoReflect.Descriptor instead.
 func (*RequireEncryption) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *RequireEncryption) GetOff() bool {
@@ -15924,7 +16025,7 @@ type AdvanceTimeScale struct {
 
 func (x *AdvanceTimeScale) Reset() {
 	*x = AdvanceTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15936,7 +16037,7 @@ func (x *AdvanceTimeScale) String() string {
 func (*AdvanceTimeScale) ProtoMessage() {}
 
 func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15949,7 +16050,7 @@ func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceTimeScale.ProtoReflect.Descriptor instead.
 func (*AdvanceTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *AdvanceTimeScale) GetStep() uint64 {
@@ -15969,7 +16070,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15981,7 +16082,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15994,7 +16095,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{166}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -16020,7 +16121,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16032,7 +16133,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16045,7 +16146,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{167}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *BrickFailed) GetNode() uint32 {
@@ -16115,7 +16216,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16127,7 +16228,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16140,7 +16241,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{168}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *BrickSpace) GetNode() uint32 {
@@ -16222,7 +16323,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16234,7 +16335,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16247,7 +16348,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{169}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *Note) GetKind() string {
@@ -16335,7 +16436,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16347,7 +16448,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[170]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16360,7 +16461,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{170}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -16576,7 +16677,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16588,7 +16689,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[171]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16601,7 +16702,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{171}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -16672,7 +16773,7 @@ type AdvanceConversion struct {
 
 func (x *AdvanceConversion) Reset() {
 	*x = AdvanceConversion{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16684,7 +16785,7 @@ func (x *AdvanceConversion) String() string {
 func (*AdvanceConversion) ProtoMessage() {}
 
 func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[172]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16697,7 +16798,7 @@ func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceConversion.ProtoReflect.Descriptor instead.
 func (*AdvanceConversion) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{172}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *AdvanceConversion) GetDisk() []byte {
@@ -16731,7 +16832,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16743,7 +16844,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[173]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16756,7 +16857,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{173}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -16781,7 +16882,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16793,7 +16894,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16806,7 +16907,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{174}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -16863,7 +16964,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16875,7 +16976,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16888,7 +16989,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{175}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -16978,7 +17079,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16990,7 +17091,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17003,7 +17104,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{176}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -17029,7 +17130,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17041,7 +17142,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17054,7 +17155,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{177}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -17073,7 +17174,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17085,7 +17186,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17098,7 +17199,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{178}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -17121,7 +17222,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17133,7 +17234,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17146,7 +17247,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{179}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -17190,7 +17291,7 @@ type MergeEpoch struct {
 
 func (x *MergeEpoch) Reset() {
 	*x = MergeEpoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17202,7 +17303,7 @@ func (x *MergeEpoch) String() string {
 func (*MergeEpoch) ProtoMessage() {}
 
 func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17215,7 +17316,7 @@ func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
 func (*MergeEpoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{180}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *MergeEpoch) GetFamily() uint32 {
@@ -17256,7 +17357,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17268,7 +17369,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17281,7 +17382,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{181}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -17319,7 +17420,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17331,7 +17432,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17344,7 +17445,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{182}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -17449,7 +17550,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17461,7 +17562,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17474,7 +17575,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{183}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -17512,7 +17613,7 @@ type Trash struct {
 
 func (x *Trash) Reset() {
 	*x = Trash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17524,7 +17625,7 @@ func (x *Trash) String() string {
 func (*Trash) ProtoMessage() {}
 
 func (x *Trash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17537,7 +17638,7 @@ func (x *Trash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trash.ProtoReflect.Descriptor instead.
 func (*Trash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{184}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *Trash) GetKeepS() uint64 {
@@ -17589,7 +17690,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17601,7 +17702,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17614,7 +17715,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{185}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *TrashEntry) GetNumber() uint64 {
@@ -17668,7 +17769,7 @@ type SetTrash struct {
 
 func (x *SetTrash) Reset() {
 	*x = SetTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17680,7 +17781,7 @@ func (x *SetTrash) String() string {
 func (*SetTrash) ProtoMessage() {}
 
 func (x *SetTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17693,7 +17794,7 @@ func (x *SetTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTrash.ProtoReflect.Descriptor instead.
 func (*SetTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{186}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *SetTrash) GetKeepS() uint64 {
@@ -17712,7 +17813,7 @@ type ShortenTrash struct {
 
 func (x *ShortenTrash) Reset() {
 	*x = ShortenTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17724,7 +17825,7 @@ func (x *ShortenTrash) String() string {
 func (*ShortenTrash) ProtoMessage() {}
 
 func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17737,7 +17838,7 @@ func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenTrash.ProtoReflect.Descriptor instead.
 func (*ShortenTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{187}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{188}
 }
 
 type RestoreTrash struct {
@@ -17751,7 +17852,7 @@ type RestoreTrash struct {
 
 func (x *RestoreTrash) Reset() {
 	*x = RestoreTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17763,7 +17864,7 @@ func (x *RestoreTrash) String() string {
 func (*RestoreTrash) ProtoMessage() {}
 
 func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17776,7 +17877,7 @@ func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrash.ProtoReflect.Descriptor instead.
 func (*RestoreTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{188}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *RestoreTrash) GetEntry() uint64 {
@@ -17811,7 +17912,7 @@ type EmptyTrash struct {
 
 func (x *EmptyTrash) Reset() {
 	*x = EmptyTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17823,7 +17924,7 @@ func (x *EmptyTrash) String() string {
 func (*EmptyTrash) ProtoMessage() {}
 
 func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17836,7 +17937,7 @@ func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyTrash.ProtoReflect.Descriptor instead.
 func (*EmptyTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{189}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *EmptyTrash) GetEntries() []uint64 {
@@ -17871,7 +17972,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17883,7 +17984,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17896,7 +17997,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{190}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -17929,7 +18030,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17941,7 +18042,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17954,7 +18055,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{191}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -17974,7 +18075,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17986,7 +18087,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17999,7 +18100,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{192}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -18033,7 +18134,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18045,7 +18146,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18058,7 +18159,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{193}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -18135,7 +18236,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18147,7 +18248,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18160,7 +18261,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{194}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -18196,7 +18297,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18208,7 +18309,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18221,7 +18322,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{195}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -18264,7 +18365,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18276,7 +18377,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18289,7 +18390,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{196}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -18318,7 +18419,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18330,7 +18431,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18343,7 +18444,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{197}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -18398,7 +18499,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18410,7 +18511,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18423,7 +18524,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{198}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -18619,7 +18720,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18631,7 +18732,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18644,7 +18745,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{199}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -18669,7 +18770,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18681,7 +18782,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18694,7 +18795,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{200}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -18751,7 +18852,7 @@ type Observed struct {
 
 func (x *Observed) Reset() {
 	*x = Observed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18763,7 +18864,7 @@ func (x *Observed) String() string {
 func (*Observed) ProtoMessage() {}
 
 func (x *Observed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18776,7 +18877,7 @@ func (x *Observed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Observed.ProtoReflect.Descriptor instead.
 func (*Observed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{201}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *Observed) GetFindings() []*Finding {
@@ -18815,7 +18916,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18827,7 +18928,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18840,7 +18941,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{202}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *Finding) GetNode() uint32 {
@@ -18902,7 +19003,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18914,7 +19015,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18927,7 +19028,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{203}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -18996,7 +19097,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19008,7 +19109,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19021,7 +19122,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{204}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -19046,7 +19147,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19058,7 +19159,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19071,7 +19172,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{205}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -19131,7 +19232,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19143,7 +19244,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19156,7 +19257,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{206}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -19211,7 +19312,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19223,7 +19324,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19236,7 +19337,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{207}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -19268,7 +19369,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19280,7 +19381,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19293,7 +19394,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{208}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -19348,7 +19449,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19360,7 +19461,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19373,7 +19474,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{209}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -19394,7 +19495,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19406,7 +19507,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19419,7 +19520,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{210}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -19449,7 +19550,7 @@ type ChangeHost_Gift struct {
 
 func (x *ChangeHost_Gift) Reset() {
 	*x = ChangeHost_Gift{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19461,7 +19562,7 @@ func (x *ChangeHost_Gift) String() string {
 func (*ChangeHost_Gift) ProtoMessage() {}
 
 func (x *ChangeHost_Gift) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19521,7 +19622,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19533,7 +19634,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19565,7 +19666,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19577,7 +19678,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20473,7 +20574,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xd89\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\x8d:\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -20500,7 +20601,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05fence\x18\x13 \x01(\v2\x11.petal.meta.FenceH\x00R\x05fence\x12?\n" +
 	"\rfence_confirm\x18\x14 \x01(\v2\x18.petal.meta.FenceConfirmH\x00R\ffenceConfirm\x122\n" +
 	"\brejoined\x18\x15 \x01(\v2\x14.petal.meta.RejoinedH\x00R\brejoined\x12,\n" +
-	"\x06filled\x18\x16 \x01(\v2\x12.petal.meta.FilledH\x00R\x06filled\x126\n" +
+	"\x06filled\x18\x16 \x01(\v2\x12.petal.meta.FilledH\x00R\x06filled\x123\n" +
+	"\bdiverged\x18\xf1\x06 \x01(\v2\x14.petal.meta.DivergedH\x00R\bdiverged\x126\n" +
 	"\n" +
 	"force_link\x18\x17 \x01(\v2\x15.petal.meta.ForceLinkH\x00R\tforceLink\x123\n" +
 	"\tbump_vver\x18\x18 \x01(\v2\x14.petal.meta.BumpVVerH\x00R\bbumpVver\x12H\n" +
@@ -20834,7 +20936,14 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x10\n" +
 	"\x03ver\x18\x03 \x01(\x04R\x03ver\x12\x16\n" +
 	"\x06member\x18\x04 \x01(\rR\x06member\x12(\n" +
-	"\x04more\x18F \x03(\v2\x14.petal.meta.RejoinedR\x04more\"\xac\x01\n" +
+	"\x04more\x18F \x03(\v2\x14.petal.meta.RejoinedR\x04more\"\xa2\x01\n" +
+	"\bDiverged\x12\x12\n" +
+	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
+	"\bposition\x18\x02 \x01(\rR\bposition\x12\x10\n" +
+	"\x03ver\x18\x03 \x01(\x04R\x03ver\x12\x16\n" +
+	"\x06member\x18\x04 \x01(\rR\x06member\x12\x12\n" +
+	"\x04lost\x18\x05 \x01(\bR\x04lost\x12(\n" +
+	"\x04more\x18F \x03(\v2\x14.petal.meta.DivergedR\x04more\"\xac\x01\n" +
 	"\x06Filled\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x16\n" +
@@ -21350,7 +21459,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 214)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 215)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ExpiryRule)(0),             // 1: petal.meta.ExpiryRule
@@ -21495,84 +21604,85 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*Fence)(nil),               // 140: petal.meta.Fence
 	(*FenceConfirm)(nil),        // 141: petal.meta.FenceConfirm
 	(*Rejoined)(nil),            // 142: petal.meta.Rejoined
-	(*Filled)(nil),              // 143: petal.meta.Filled
-	(*AddMember)(nil),           // 144: petal.meta.AddMember
-	(*DropMember)(nil),          // 145: petal.meta.DropMember
-	(*MoveShards)(nil),          // 146: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 147: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 148: petal.meta.Freeze
-	(*SetScrub)(nil),            // 149: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 150: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 151: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 152: petal.meta.Drain
-	(*Maintain)(nil),            // 153: petal.meta.Maintain
-	(*Rebalance)(nil),           // 154: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 155: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 156: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 157: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 158: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 159: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 160: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 161: petal.meta.RemoveAccess
-	(*ChangeAccess)(nil),        // 162: petal.meta.ChangeAccess
-	(*NoteArrival)(nil),         // 163: petal.meta.NoteArrival
-	(*SetCA)(nil),               // 164: petal.meta.SetCA
-	(*UpdateNode)(nil),          // 165: petal.meta.UpdateNode
-	(*SetTimeScale)(nil),        // 166: petal.meta.SetTimeScale
-	(*Classes)(nil),             // 167: petal.meta.Classes
-	(*SetBrickClass)(nil),       // 168: petal.meta.SetBrickClass
-	(*RenameClass)(nil),         // 169: petal.meta.RenameClass
-	(*SetDefaultClass)(nil),     // 170: petal.meta.SetDefaultClass
-	(*RequireEncryption)(nil),   // 171: petal.meta.RequireEncryption
-	(*AdvanceTimeScale)(nil),    // 172: petal.meta.AdvanceTimeScale
-	(*Hosts)(nil),               // 173: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 174: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 175: petal.meta.BrickSpace
-	(*Note)(nil),                // 176: petal.meta.Note
-	(*CreateDisk)(nil),          // 177: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 178: petal.meta.StepCopy
-	(*AdvanceConversion)(nil),   // 179: petal.meta.AdvanceConversion
-	(*ReleaseHold)(nil),         // 180: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 181: petal.meta.Cut
-	(*CutDisk)(nil),             // 182: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 183: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 184: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 185: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 186: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 187: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 188: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 189: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 190: petal.meta.DeleteDisk
-	(*Trash)(nil),               // 191: petal.meta.Trash
-	(*TrashEntry)(nil),          // 192: petal.meta.TrashEntry
-	(*SetTrash)(nil),            // 193: petal.meta.SetTrash
-	(*ShortenTrash)(nil),        // 194: petal.meta.ShortenTrash
-	(*RestoreTrash)(nil),        // 195: petal.meta.RestoreTrash
-	(*EmptyTrash)(nil),          // 196: petal.meta.EmptyTrash
-	(*FamilyFreed)(nil),         // 197: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 198: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 199: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 200: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 201: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 202: petal.meta.SetAcl
-	(*SetChap)(nil),             // 203: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 204: petal.meta.SwapReservation
-	(*Message)(nil),             // 205: petal.meta.Message
-	(*Forgot)(nil),              // 206: petal.meta.Forgot
-	(*Renew)(nil),               // 207: petal.meta.Renew
-	(*Observed)(nil),            // 208: petal.meta.Observed
-	(*Finding)(nil),             // 209: petal.meta.Finding
-	(*Grant)(nil),               // 210: petal.meta.Grant
-	(*Propose)(nil),             // 211: petal.meta.Propose
-	(*Refused)(nil),             // 212: petal.meta.Refused
-	(*Piece)(nil),               // 213: petal.meta.Piece
-	(*PieceAck)(nil),            // 214: petal.meta.PieceAck
-	(*Complaint)(nil),           // 215: petal.meta.Complaint
-	(*Release)(nil),             // 216: petal.meta.Release
-	(*Death)(nil),               // 217: petal.meta.Death
-	(*ChangeHost_Gift)(nil),     // 218: petal.meta.ChangeHost.Gift
-	(*LimitTarget_Texts)(nil),   // 219: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 220: petal.meta.LimitTarget.Numbers
+	(*Diverged)(nil),            // 143: petal.meta.Diverged
+	(*Filled)(nil),              // 144: petal.meta.Filled
+	(*AddMember)(nil),           // 145: petal.meta.AddMember
+	(*DropMember)(nil),          // 146: petal.meta.DropMember
+	(*MoveShards)(nil),          // 147: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 148: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 149: petal.meta.Freeze
+	(*SetScrub)(nil),            // 150: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 151: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 152: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 153: petal.meta.Drain
+	(*Maintain)(nil),            // 154: petal.meta.Maintain
+	(*Rebalance)(nil),           // 155: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 156: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 157: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 158: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 159: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 160: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 161: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 162: petal.meta.RemoveAccess
+	(*ChangeAccess)(nil),        // 163: petal.meta.ChangeAccess
+	(*NoteArrival)(nil),         // 164: petal.meta.NoteArrival
+	(*SetCA)(nil),               // 165: petal.meta.SetCA
+	(*UpdateNode)(nil),          // 166: petal.meta.UpdateNode
+	(*SetTimeScale)(nil),        // 167: petal.meta.SetTimeScale
+	(*Classes)(nil),             // 168: petal.meta.Classes
+	(*SetBrickClass)(nil),       // 169: petal.meta.SetBrickClass
+	(*RenameClass)(nil),         // 170: petal.meta.RenameClass
+	(*SetDefaultClass)(nil),     // 171: petal.meta.SetDefaultClass
+	(*RequireEncryption)(nil),   // 172: petal.meta.RequireEncryption
+	(*AdvanceTimeScale)(nil),    // 173: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 174: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 175: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 176: petal.meta.BrickSpace
+	(*Note)(nil),                // 177: petal.meta.Note
+	(*CreateDisk)(nil),          // 178: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 179: petal.meta.StepCopy
+	(*AdvanceConversion)(nil),   // 180: petal.meta.AdvanceConversion
+	(*ReleaseHold)(nil),         // 181: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 182: petal.meta.Cut
+	(*CutDisk)(nil),             // 183: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 184: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 185: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 186: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 187: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 188: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 189: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 190: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 191: petal.meta.DeleteDisk
+	(*Trash)(nil),               // 192: petal.meta.Trash
+	(*TrashEntry)(nil),          // 193: petal.meta.TrashEntry
+	(*SetTrash)(nil),            // 194: petal.meta.SetTrash
+	(*ShortenTrash)(nil),        // 195: petal.meta.ShortenTrash
+	(*RestoreTrash)(nil),        // 196: petal.meta.RestoreTrash
+	(*EmptyTrash)(nil),          // 197: petal.meta.EmptyTrash
+	(*FamilyFreed)(nil),         // 198: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 199: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 200: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 201: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 202: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 203: petal.meta.SetAcl
+	(*SetChap)(nil),             // 204: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 205: petal.meta.SwapReservation
+	(*Message)(nil),             // 206: petal.meta.Message
+	(*Forgot)(nil),              // 207: petal.meta.Forgot
+	(*Renew)(nil),               // 208: petal.meta.Renew
+	(*Observed)(nil),            // 209: petal.meta.Observed
+	(*Finding)(nil),             // 210: petal.meta.Finding
+	(*Grant)(nil),               // 211: petal.meta.Grant
+	(*Propose)(nil),             // 212: petal.meta.Propose
+	(*Refused)(nil),             // 213: petal.meta.Refused
+	(*Piece)(nil),               // 214: petal.meta.Piece
+	(*PieceAck)(nil),            // 215: petal.meta.PieceAck
+	(*Complaint)(nil),           // 216: petal.meta.Complaint
+	(*Release)(nil),             // 217: petal.meta.Release
+	(*Death)(nil),               // 218: petal.meta.Death
+	(*ChangeHost_Gift)(nil),     // 219: petal.meta.ChangeHost.Gift
+	(*LimitTarget_Texts)(nil),   // 220: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 221: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	8,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
@@ -21616,12 +21726,12 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	89,  // 38: petal.meta.State.restores:type_name -> petal.meta.Restore
 	42,  // 39: petal.meta.State.shards:type_name -> petal.meta.Shards
 	44,  // 40: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	150, // 41: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	151, // 41: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
 	14,  // 42: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
 	18,  // 43: petal.meta.State.people:type_name -> petal.meta.People
 	15,  // 44: petal.meta.State.destinations:type_name -> petal.meta.Destination
 	28,  // 45: petal.meta.State.troubles:type_name -> petal.meta.Trouble
-	191, // 46: petal.meta.State.trash:type_name -> petal.meta.Trash
+	192, // 46: petal.meta.State.trash:type_name -> petal.meta.Trash
 	29,  // 47: petal.meta.State.guards:type_name -> petal.meta.Guard
 	134, // 48: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
 	130, // 49: petal.meta.State.kept:type_name -> petal.meta.KeptCopies
@@ -21642,7 +21752,7 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	41,  // 64: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
 	45,  // 65: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
 	49,  // 66: petal.meta.Event.about:type_name -> petal.meta.About
-	167, // 67: petal.meta.GMap.classes:type_name -> petal.meta.Classes
+	168, // 67: petal.meta.GMap.classes:type_name -> petal.meta.Classes
 	52,  // 68: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
 	53,  // 69: petal.meta.Epoch.references:type_name -> petal.meta.Reference
 	53,  // 70: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
@@ -21672,7 +21782,7 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	58,  // 94: petal.meta.ExpiringBackups.due:type_name -> petal.meta.Deadline
 	93,  // 95: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
 	88,  // 96: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	192, // 97: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
+	193, // 97: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
 	127, // 98: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
 	88,  // 99: petal.meta.Restore.limits:type_name -> petal.meta.Limits
 	90,  // 100: petal.meta.Restore.status:type_name -> petal.meta.RestoreStatus
@@ -21682,27 +21792,27 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	95,  // 104: petal.meta.Target.luns:type_name -> petal.meta.Lun
 	96,  // 105: petal.meta.Target.chap:type_name -> petal.meta.Chap
 	100, // 106: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	218, // 107: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
+	219, // 107: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
 	96,  // 108: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	219, // 109: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	220, // 110: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	220, // 111: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	220, // 109: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	221, // 110: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	221, // 111: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
 	100, // 112: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
 	107, // 113: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
 	107, // 114: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
 	112, // 115: petal.meta.Command.init:type_name -> petal.meta.Init
 	113, // 116: petal.meta.Command.start:type_name -> petal.meta.Start
-	177, // 117: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	189, // 118: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	190, // 119: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	197, // 120: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	198, // 121: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	199, // 122: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	200, // 123: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	201, // 124: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	202, // 125: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	203, // 126: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	204, // 127: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	178, // 117: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	190, // 118: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	191, // 119: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	198, // 120: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	199, // 121: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	200, // 122: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	201, // 123: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	202, // 124: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	203, // 125: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	204, // 126: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	205, // 127: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
 	115, // 128: petal.meta.Command.join:type_name -> petal.meta.Join
 	118, // 129: petal.meta.Command.leave:type_name -> petal.meta.Leave
 	119, // 130: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
@@ -21711,169 +21821,171 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	140, // 133: petal.meta.Command.fence:type_name -> petal.meta.Fence
 	141, // 134: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
 	142, // 135: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	143, // 136: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	155, // 137: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	156, // 138: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	157, // 139: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	159, // 140: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	160, // 141: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	164, // 142: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	165, // 143: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	176, // 144: petal.meta.Command.note:type_name -> petal.meta.Note
-	174, // 145: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	175, // 146: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	144, // 147: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	145, // 148: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	152, // 149: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	154, // 150: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	153, // 151: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	120, // 152: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	123, // 153: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	124, // 154: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	125, // 155: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
-	126, // 156: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
-	121, // 157: petal.meta.Command.brick_sequences:type_name -> petal.meta.BrickSequences
-	47,  // 158: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	161, // 159: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	162, // 160: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
-	163, // 161: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
-	86,  // 162: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	180, // 163: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	181, // 164: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	188, // 165: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	187, // 166: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
-	54,  // 167: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
-	56,  // 168: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	184, // 169: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	59,  // 170: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
-	60,  // 171: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
-	61,  // 172: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
-	64,  // 173: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
-	65,  // 174: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
-	66,  // 175: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	185, // 176: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	186, // 177: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	69,  // 178: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
-	73,  // 179: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
-	74,  // 180: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
-	76,  // 181: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
-	77,  // 182: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
-	72,  // 183: petal.meta.Command.note_proof:type_name -> petal.meta.NoteProof
-	79,  // 184: petal.meta.Command.set_policy:type_name -> petal.meta.SetPolicy
-	80,  // 185: petal.meta.Command.remove_policy:type_name -> petal.meta.RemovePolicy
-	81,  // 186: petal.meta.Command.release_disks:type_name -> petal.meta.ReleaseDisks
-	82,  // 187: petal.meta.Command.backups_deleted:type_name -> petal.meta.BackupsDeleted
-	178, // 188: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	146, // 189: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	147, // 190: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	148, // 191: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	149, // 192: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	150, // 193: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	101, // 194: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	102, // 195: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	103, // 196: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	104, // 197: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	105, // 198: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	106, // 199: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
-	99,  // 200: petal.meta.Command.change_host:type_name -> petal.meta.ChangeHost
-	14,  // 201: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
-	128, // 202: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
-	134, // 203: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
-	129, // 204: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
-	28,  // 205: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
-	29,  // 206: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	171, // 207: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
-	168, // 208: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
-	169, // 209: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
-	170, // 210: petal.meta.Command.set_default_class:type_name -> petal.meta.SetDefaultClass
-	132, // 211: petal.meta.Command.salvage:type_name -> petal.meta.Salvage
-	133, // 212: petal.meta.Command.update_kept:type_name -> petal.meta.UpdateKept
-	166, // 213: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	172, // 214: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
-	22,  // 215: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
-	23,  // 216: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
-	24,  // 217: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
-	25,  // 218: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
-	26,  // 219: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
-	27,  // 220: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
-	16,  // 221: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
-	17,  // 222: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
-	89,  // 223: petal.meta.Command.start_restore:type_name -> petal.meta.Restore
-	91,  // 224: petal.meta.Command.note_restore:type_name -> petal.meta.NoteRestore
-	92,  // 225: petal.meta.Command.cancel_restore:type_name -> petal.meta.CancelRestore
-	193, // 226: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
-	194, // 227: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
-	195, // 228: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
-	30,  // 229: petal.meta.Command.recreate_rules:type_name -> petal.meta.RecreateRules
-	196, // 230: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
-	31,  // 231: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	116, // 232: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	179, // 233: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
-	111, // 234: petal.meta.Command.names:type_name -> petal.meta.BoundName
-	0,   // 235: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	114, // 236: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 237: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	115, // 238: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	117, // 239: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	114, // 240: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	122, // 241: petal.meta.BrickSequences.bricks:type_name -> petal.meta.BrickSequence
-	41,  // 242: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	131, // 243: petal.meta.KeptCopies.copies:type_name -> petal.meta.KeptCopy
-	132, // 244: petal.meta.KeptCopy.salvages:type_name -> petal.meta.Salvage
-	133, // 245: petal.meta.UpdateKept.more:type_name -> petal.meta.UpdateKept
-	135, // 246: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	136, // 247: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	137, // 248: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	139, // 249: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	140, // 250: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	141, // 251: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	142, // 252: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	143, // 253: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	144, // 254: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	145, // 255: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	41,  // 256: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	146, // 257: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	45,  // 258: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	151, // 259: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	3,   // 260: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	158, // 261: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	35,  // 262: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	173, // 263: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	114, // 264: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	49,  // 265: petal.meta.Note.about:type_name -> petal.meta.About
-	5,   // 266: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	29,  // 267: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	167, // 268: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
-	182, // 269: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	183, // 270: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	4,   // 271: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	67,  // 272: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	88,  // 273: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	58,  // 274: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
-	58,  // 275: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
-	6,   // 276: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
-	5,   // 277: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	29,  // 278: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	96,  // 279: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	207, // 280: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	210, // 281: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	211, // 282: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	212, // 283: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	213, // 284: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	214, // 285: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	215, // 286: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	216, // 287: petal.meta.Message.release:type_name -> petal.meta.Release
-	217, // 288: petal.meta.Message.death:type_name -> petal.meta.Death
-	206, // 289: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	208, // 290: petal.meta.Renew.observed:type_name -> petal.meta.Observed
-	209, // 291: petal.meta.Observed.findings:type_name -> petal.meta.Finding
-	96,  // 292: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
-	5,   // 293: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
-	294, // [294:294] is the sub-list for method output_type
-	294, // [294:294] is the sub-list for method input_type
-	294, // [294:294] is the sub-list for extension type_name
-	294, // [294:294] is the sub-list for extension extendee
-	0,   // [0:294] is the sub-list for field type_name
+	144, // 136: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	143, // 137: petal.meta.Command.diverged:type_name -> petal.meta.Diverged
+	156, // 138: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	157, // 139: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	158, // 140: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	160, // 141: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	161, // 142: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	165, // 143: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	166, // 144: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	177, // 145: petal.meta.Command.note:type_name -> petal.meta.Note
+	175, // 146: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	176, // 147: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	145, // 148: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	146, // 149: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	153, // 150: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	155, // 151: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	154, // 152: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	120, // 153: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	123, // 154: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	124, // 155: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	125, // 156: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
+	126, // 157: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
+	121, // 158: petal.meta.Command.brick_sequences:type_name -> petal.meta.BrickSequences
+	47,  // 159: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	162, // 160: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	163, // 161: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
+	164, // 162: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
+	86,  // 163: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	181, // 164: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	182, // 165: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	189, // 166: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	188, // 167: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	54,  // 168: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	56,  // 169: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	185, // 170: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	59,  // 171: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
+	60,  // 172: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
+	61,  // 173: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
+	64,  // 174: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
+	65,  // 175: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
+	66,  // 176: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	186, // 177: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	187, // 178: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	69,  // 179: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
+	73,  // 180: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
+	74,  // 181: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
+	76,  // 182: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
+	77,  // 183: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
+	72,  // 184: petal.meta.Command.note_proof:type_name -> petal.meta.NoteProof
+	79,  // 185: petal.meta.Command.set_policy:type_name -> petal.meta.SetPolicy
+	80,  // 186: petal.meta.Command.remove_policy:type_name -> petal.meta.RemovePolicy
+	81,  // 187: petal.meta.Command.release_disks:type_name -> petal.meta.ReleaseDisks
+	82,  // 188: petal.meta.Command.backups_deleted:type_name -> petal.meta.BackupsDeleted
+	179, // 189: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	147, // 190: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	148, // 191: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	149, // 192: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	150, // 193: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	151, // 194: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	101, // 195: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	102, // 196: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	103, // 197: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	104, // 198: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	105, // 199: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	106, // 200: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
+	99,  // 201: petal.meta.Command.change_host:type_name -> petal.meta.ChangeHost
+	14,  // 202: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
+	128, // 203: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
+	134, // 204: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
+	129, // 205: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
+	28,  // 206: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
+	29,  // 207: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
+	172, // 208: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
+	169, // 209: petal.meta.Command.set_brick_class:type_name -> petal.meta.SetBrickClass
+	170, // 210: petal.meta.Command.rename_class:type_name -> petal.meta.RenameClass
+	171, // 211: petal.meta.Command.set_default_class:type_name -> petal.meta.SetDefaultClass
+	132, // 212: petal.meta.Command.salvage:type_name -> petal.meta.Salvage
+	133, // 213: petal.meta.Command.update_kept:type_name -> petal.meta.UpdateKept
+	167, // 214: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	173, // 215: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	22,  // 216: petal.meta.Command.add_user:type_name -> petal.meta.AddUser
+	23,  // 217: petal.meta.Command.change_user:type_name -> petal.meta.ChangeUser
+	24,  // 218: petal.meta.Command.remove_user:type_name -> petal.meta.RemoveUser
+	25,  // 219: petal.meta.Command.create_login_link:type_name -> petal.meta.CreateLoginLink
+	26,  // 220: petal.meta.Command.use_login_link:type_name -> petal.meta.UseLoginLink
+	27,  // 221: petal.meta.Command.set_open_id:type_name -> petal.meta.SetOpenID
+	16,  // 222: petal.meta.Command.set_destination:type_name -> petal.meta.SetDestination
+	17,  // 223: petal.meta.Command.drop_destination:type_name -> petal.meta.DropDestination
+	89,  // 224: petal.meta.Command.start_restore:type_name -> petal.meta.Restore
+	91,  // 225: petal.meta.Command.note_restore:type_name -> petal.meta.NoteRestore
+	92,  // 226: petal.meta.Command.cancel_restore:type_name -> petal.meta.CancelRestore
+	194, // 227: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
+	195, // 228: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
+	196, // 229: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
+	30,  // 230: petal.meta.Command.recreate_rules:type_name -> petal.meta.RecreateRules
+	197, // 231: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
+	31,  // 232: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	116, // 233: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	180, // 234: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
+	111, // 235: petal.meta.Command.names:type_name -> petal.meta.BoundName
+	0,   // 236: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	114, // 237: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 238: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	115, // 239: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	117, // 240: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	114, // 241: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	122, // 242: petal.meta.BrickSequences.bricks:type_name -> petal.meta.BrickSequence
+	41,  // 243: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	131, // 244: petal.meta.KeptCopies.copies:type_name -> petal.meta.KeptCopy
+	132, // 245: petal.meta.KeptCopy.salvages:type_name -> petal.meta.Salvage
+	133, // 246: petal.meta.UpdateKept.more:type_name -> petal.meta.UpdateKept
+	135, // 247: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	136, // 248: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	137, // 249: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	139, // 250: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	140, // 251: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	141, // 252: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	142, // 253: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	143, // 254: petal.meta.Diverged.more:type_name -> petal.meta.Diverged
+	144, // 255: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	145, // 256: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	146, // 257: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	41,  // 258: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	147, // 259: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	45,  // 260: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	152, // 261: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	3,   // 262: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	159, // 263: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	35,  // 264: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	174, // 265: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	114, // 266: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	49,  // 267: petal.meta.Note.about:type_name -> petal.meta.About
+	5,   // 268: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	29,  // 269: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	168, // 270: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
+	183, // 271: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	184, // 272: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	4,   // 273: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	67,  // 274: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	88,  // 275: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	58,  // 276: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
+	58,  // 277: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
+	6,   // 278: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
+	5,   // 279: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	29,  // 280: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	96,  // 281: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	208, // 282: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	211, // 283: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	212, // 284: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	213, // 285: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	214, // 286: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	215, // 287: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	216, // 288: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	217, // 289: petal.meta.Message.release:type_name -> petal.meta.Release
+	218, // 290: petal.meta.Message.death:type_name -> petal.meta.Death
+	207, // 291: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	209, // 292: petal.meta.Renew.observed:type_name -> petal.meta.Observed
+	210, // 293: petal.meta.Observed.findings:type_name -> petal.meta.Finding
+	96,  // 294: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
+	5,   // 295: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
+	296, // [296:296] is the sub-list for method output_type
+	296, // [296:296] is the sub-list for method input_type
+	296, // [296:296] is the sub-list for extension type_name
+	296, // [296:296] is the sub-list for extension extendee
+	0,   // [0:296] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -21907,6 +22019,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_FenceConfirm)(nil),
 		(*Command_Rejoined)(nil),
 		(*Command_Filled)(nil),
+		(*Command_Diverged)(nil),
 		(*Command_ForceLink)(nil),
 		(*Command_BumpVver)(nil),
 		(*Command_CompleteBarrier)(nil),
@@ -22006,16 +22119,16 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_AdvanceConversion)(nil),
 	}
 	file_cluster_meta_metapb_meta_proto_msgTypes[112].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[137].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[138].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[142].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[155].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[158].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[168].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[175].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[179].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[182].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[198].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[139].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[143].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[156].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[159].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[169].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[176].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[180].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[183].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[199].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -22034,7 +22147,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   214,
+			NumMessages:   215,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

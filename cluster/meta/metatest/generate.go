@@ -234,7 +234,9 @@ func (d Drawn) serverCommand() *metapb.Command {
 func (d Drawn) LinkCommand(s *meta.State) *metapb.Command {
 	gmap, position, ver := d.link(s)
 	member := uint32(d.N(0, 3, "member"))
-	switch d.N(0, 12, "kind") {
+	switch d.N(0, 13, "kind") {
+	case 13:
+		return meta.Command(&metapb.Diverged{Gmap: gmap, Position: position, Ver: ver, Member: member, Lost: d.bool("loss")})
 	case 0, 1:
 		return meta.Command(&metapb.Reconfigure{
 			Links: []*metapb.LinkChange{{Gmap: gmap, Position: position, Ver: ver, InSync: uint32(d.N(0, 15, "insync")), Head: member, Reason: "x"}},
