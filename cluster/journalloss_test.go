@@ -1,20 +1,25 @@
 package cluster
 
 import (
+	"bytes"
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"petal/cluster/brick"
+	"petal/cluster/meta"
+	"petal/cluster/meta/disks"
+	"petal/cluster/volume/volumetest"
 	"petal/journal/record"
 	"petal/placement"
 	"petal/tools/testenv"
 )
 
-// TestJournalLoss checks that lost journal records are tolerated only if another member has them, or if the
-// administrator accepts the loss.
+// TestJournalLoss checks that lost journal records are tolerated only if the administrator accepts the loss, and that
+// it is then recorded for the links without another copy.
 func TestJournalLoss(t *testing.T) { virtual(t, journalLoss) }
 
 func journalLoss(t *testing.T) {
@@ -38,16 +43,15 @@ func journalLoss(t *testing.T) {
 		name   string
 		rec    brick.Recovery
 		accept bool
-		ok     bool
 	}{
-		{"another node has the records", brick.Recovery{Lost: lost, Gaps: []brick.Gap{{Link: both}}}, false, true},
-		{"only this node had the records", brick.Recovery{Lost: lost, Gaps: []brick.Gap{{Link: both}, {Link: alone[0].Link}}}, false, false},
-		{"a link that no longer exists", brick.Recovery{Lost: lost, Gaps: []brick.Gap{{Link: placement.LinkID{GMap: 99}}}}, false, false},
-		{"unknown records", brick.Recovery{Lost: lost, LostUnknown: 1}, false, false},
-		{"unknown records, loss accepted", brick.Recovery{Lost: lost, LostUnknown: 1}, true, true},
+		{"another node has the records", brick.Recovery{Lost: lost, Gaps: []brick.Gap{{Link: both}}}, false},
+		{"only this node had the records", brick.Recovery{Lost: lost, Gaps: []brick.Gap{{Link: both}, {Link: alone[0].Link}}}, false},
+		{"a link that no longer exists", brick.Recovery{Lost: lost, Gaps: []brick.Gap{{Link: placement.LinkID{GMap: 99}}}}, false},
+		{"unknown records", brick.Recovery{Lost: lost, LostUnknown: 1}, false},
+		{"unknown records, loss accepted", brick.Recovery{Lost: lost, LostUnknown: 1}, true},
 	} {
 		n.bricks.all()[0].AcceptLoss = x.accept
-		if err := n.checkJournalLoss(n.bricks.all()[0], 0, &x.rec); (err == nil) != x.ok {
+		if err := n.checkJournalLoss(n.bricks.all()[0], 0, &x.rec); (err == nil) != x.accept {
 			t.Errorf("%s: %v", x.name, err)
 		}
 		var given []brick.GivenUp // other nodes have the lost records of the remaining links
@@ -89,7 +93,28 @@ func refusedStartUndoesNothing(t *testing.T) {
 	l.check("before")
 	c.kill(0)
 
-	// Damage groups of this run, but none at the end, where damage would count as a torn write.
+	flips := s.middleGroups(t, 8)
+	for _, flip := range flips {
+		flip()
+	}
+	for range 2 {
+		c.open(0)
+		<-s.Ready()
+		if err := s.Status().Bricks[0].Failed; err == nil || !strings.Contains(err.Error(), "some acknowledged writes are lost") {
+			t.Fatalf("the brick is opened: %v", err)
+		}
+		c.kill(0)
+	}
+	for _, flip := range flips {
+		flip()
+	}
+	c.start(0)
+	l.check("the drive can be read again")
+}
+
+// middleGroups returns functions that flip a bit in the headers of n journal groups from the middle of the machine's last run. At the
+// end, the damage would count as a torn write.
+func (s *memMachine) middleGroups(t *testing.T, n int) (flips []func()) {
 	type group struct {
 		opening, first uint64
 		flip           func()
@@ -111,21 +136,74 @@ func refusedStartUndoesNothing(t *testing.T) {
 	}
 	slices.SortFunc(groups, func(a, b group) int { return cmp.Or(cmp.Compare(b.opening, a.opening), cmp.Compare(a.first, b.first)) })
 	last := slices.IndexFunc(append(groups, group{}), func(g group) bool { return g.opening != groups[0].opening })
-	rotten := groups[last/2 : last/2+8]
-	for _, g := range rotten {
-		g.flip()
+	for _, g := range groups[last/2:][:n] {
+		flips = append(flips, g.flip)
 	}
-	for range 2 {
-		c.open(0)
-		<-s.Ready()
-		if err := s.Status().Bricks[0].Failed; err == nil || !strings.Contains(err.Error(), "some acknowledged writes are lost") {
-			t.Fatalf("the brick is opened: %v", err)
-		}
-		c.kill(0)
+	return flips
+}
+
+// TestDamagedJournalWithoutItsPartner starts a node whose journal has lost a record while the node with the other copy is down. Even if
+// the loss is accepted, the node must not continue alone, whether or not the record's link is known.
+func TestDamagedJournalWithoutItsPartner(t *testing.T) {
+	testenv.SlowRace(t)
+	for _, known := range []bool{true, false} {
+		t.Run(fmt.Sprint("known ", known), func(t *testing.T) {
+			virtual(t, func(t *testing.T) {
+				d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
+				damaged := d.nodes[2]
+				d.kill(2)
+				usual := damaged.opt.brick
+				damaged.opt.brick = func(o *brick.Options) { usual(o); o.DestageAge = time.Hour }
+				d.start(2)
+				d.until("all copies are complete", whole)
+				s, run := d.nodes[0].State(), 0
+				var link placement.LinkID
+				for ; ; run += 1 << 20 {
+					link = s.PlacementOf(d.family).LinkOf(placement.BucketOf(d.family, placement.Chunk(run/placement.ChunkSize)))
+					if !slices.Contains(s.LinkNodes(link), 1) {
+						break
+					}
+				}
+				for i := range 4 * placement.BlocksPerChunk {
+					block := i // some buckets lose their last records, which leaves no gap in their stamps
+					if known {
+						block /= 4
+					}
+					d.write(run+block*placement.BlockSize, placement.BlockSize)
+				}
+				for i := range d.nodes {
+					d.kill(i)
+				}
+				for _, flip := range damaged.middleGroups(t, 20) {
+					flip()
+				}
+				damaged.opt.brick = usual
+				d.startTogether(0, 2)
+				if err := damaged.Status().Bricks[0].Failed; err == nil {
+					t.Fatal("the brick opens although nobody has accepted the loss")
+				}
+				d.kill(2)
+				damaged.opt.Bricks[0].AcceptLoss = true
+				d.start(2)
+				d.until("node 2 is down", func(s *meta.State) bool { return !s.Node(2).Down.IsZero() })
+				d.must(damaged.Status().Bricks[0].Failed)
+				want := d.want[run:][:4*placement.ChunkSize]
+				if r := <-volumetest.Read(d.volume(0, "data"), uint64(run), len(want)); r.Err == nil && !bytes.Equal(r.Data, want) {
+					t.Error("a read returns old data")
+				}
+				if blank := slices.DeleteFunc(s.LinksOf(3), func(l placement.LinkID) bool { return d.nodes[0].State().Link(l).Blank == 0 }); known &&
+					!slices.Equal(blank, []placement.LinkID{link}) {
+					t.Errorf("the copies of %v are given up, but only %v has lost records", blank, link)
+				}
+				d.start(1)
+				d.until("all copies are complete", whole)
+				if loss := d.nodes[0].State().Disk("data").Loss; loss != (disks.Loss{}) {
+					t.Errorf("a loss is recorded: %+v", loss)
+				}
+				d.settled()
+				d.die(1)
+				d.holds("data", d.want)
+			})
+		})
 	}
-	for _, g := range rotten {
-		g.flip()
-	}
-	c.start(0)
-	l.check("the drive can be read again")
 }

@@ -3,7 +3,6 @@ package cluster
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -15,7 +14,6 @@ import (
 	"petal/cluster/mounts"
 	"petal/cluster/replica"
 	"petal/cluster/share"
-	"petal/placement"
 )
 
 // startRetry is the pause before a step that needs other nodes is repeated.
@@ -210,67 +208,6 @@ func (n *Node) openStorage(incarnation uint64) {
 	if l := n.leaseNow(); l.until != 0 {
 		s.replica.SetLease(l.until, l.index)
 	}
-}
-
-// checkJournalLoss is called by a brick whose journal has lost acknowledged writes, before the brick's
-// recovery changes anything. If other members have those writes, the brick may open, and gets them back when
-// its links open (R10). Otherwise the brick is refused, unless the loss is accepted. If such a brick were opened, the
-// node would silently serve older data, because it is not known which blocks are affected.
-func (n *Node) checkJournalLoss(b *configuredBrick, number uint32, rec *brick.Recovery) error {
-	if b.AcceptLoss {
-		rec.GivenUp = n.soleCopies(number)
-		return n.recordJournalLoss(rec)
-	}
-	alone := 0
-	for _, g := range rec.Gaps {
-		if n.State().Link(g.Link).InSync.Len() < 2 {
-			alone++
-		}
-	}
-	if rec.LostUnknown == 0 && alone == 0 {
-		n.opt.Log.Warn("some writes in the brick's journal are damaged; no data is lost, because other nodes have all of them", "buckets", len(rec.Gaps))
-		return nil
-	}
-	return &change.Error{Kind: change.ErrInvalid, Thing: "the brick's journal",
-		Why: fmt.Sprintf("it is damaged, so some acknowledged writes are lost (records %d to %d, in %s); "+
-			"petal cannot tell which blocks they were for", rec.Lost[0].From, rec.Lost[len(rec.Lost)-1].To, strings.Join(rec.LostIn, ", ")),
-		Advice: brick.HintLoss}
-}
-
-// recordJournalLoss records in the cluster state which links have lost writes, before recovery erases the
-// evidence.
-func (n *Node) recordJournalLoss(rec *brick.Recovery) error {
-	var lost []*metapb.SeenLink
-	for _, x := range rec.GivenUp {
-		if rec.LostUnknown > 0 || slices.ContainsFunc(rec.Gaps, func(g brick.Gap) bool { return g.Link == x.Link }) {
-			lost = append(lost, &metapb.SeenLink{Gmap: x.Link.GMap, Position: x.Link.Position})
-		}
-	}
-	if len(lost) == 0 {
-		return nil
-	}
-	name := n.State().NameOf(n.self)
-	text := "node " + name + " has lost acknowledged writes that no other node had: its journal is damaged, and the loss was accepted"
-	if !n.State().Supports(change.LossRecords) {
-		lost = nil
-	}
-	cmd := change.Note(change.JournalLoss, change.AboutNode(n.self), text)
-	cmd.GetNote().Lost, cmd.GetNote().LastWrites = lost, n.State().Supports(change.LastWrites)
-	_, err := n.Propose(n.ctx, cmd)
-	return err
-}
-
-// soleCopies returns the links whose only member in sync is on the given brick of this node.
-func (n *Node) soleCopies(number uint32) (links []brick.GivenUp) {
-	s := n.State()
-	for _, id := range s.LinksOn(n.self, number) {
-		m, _ := s.MemberOn(id, placement.Brick{Server: n.self, Number: number})
-		l, self := s.Link(id), placement.Members(0).With(m)
-		if l.InSync == self {
-			links = append(links, brick.GivenUp{Link: id, Ver: l.Ver, Lacking: l.Slots &^ self})
-		}
-	}
-	return links
 }
 
 // destageEvery is how often a Manual node destages. It is also the age that a record must reach before it is

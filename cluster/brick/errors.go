@@ -61,8 +61,8 @@ func journalError(err error) error {
 }
 
 // HintLoss is the advice for a damaged brick that can still be opened.
-const HintLoss = defect.HintRefill + "otherwise restore the disks from a backup, " +
-	"or run `petal node serve --accept-loss` on this brick to continue without the lost writes; the affected blocks then have their older contents"
+const HintLoss = "bring back any other node that is down, stop this one, and start it once with `petal node serve --accept-loss-of PATH`: " +
+	"the brick gets the affected data from other nodes; disks without another copy lose the writes, and those blocks have their older contents"
 
 // MediumError reports blocks of a chunk that cannot be read, because of a checksum mismatch or a read error.
 // The other blocks of the chunk are not affected.

@@ -100,8 +100,8 @@ func (b *Brick) bridgeDestaged(prepared []*Record) {
 }
 
 // findLost finds the acknowledged records whose headers are lost, so that it is unknown which blocks they
-// wrote. The brick must not serve the older contents of those blocks unless another member of the link can
-// restore them or the administrator accepts the loss.
+// wrote. The brick must not serve the older contents of those blocks unless Options.OnLost allows it or the
+// administrator accepts the loss.
 //
 // A record with an intact header is not lost in this sense: its blocks are known, and reading them returns a
 // medium error.
@@ -110,10 +110,14 @@ func (b *Brick) findLost(applied journal.LSN, jr *journal.Recovery, log []logged
 	for i := range log {
 		known[log[i].lsn] = true
 	}
-	count := 0
+	count, destaged := 0, 0
 	for _, r := range jr.Rotten {
-		for l := max(r.From, applied+1); l <= r.To; l++ {
+		for l := r.From; l <= r.To; l++ {
 			if known[l] {
+				continue
+			}
+			if l <= applied {
+				destaged++
 				continue
 			}
 			count++
@@ -131,7 +135,10 @@ func (b *Brick) findLost(applied journal.LSN, jr *journal.Recovery, log []logged
 	b.o.Log.Error("acknowledged writes are lost because their journal records are corrupt",
 		"records", count, "ranges", rec.Lost, "in", jr.Where, "gone", jr.Gone, "accepted", b.o.AcceptLoss)
 	if b.o.HoldPrepared {
-		rec.LostUnknown = max(0, count-b.findGaps(log, rec)) + len(jr.Gone)
+		// Destaged records, which are not lost, leave gaps too, and a lost sync point leaves a large one. Such gaps could hide a record
+		// that has left none, so the numbers must agree exactly.
+		unexplained := count + destaged - b.findGaps(log, rec)
+		rec.LostUnknown = min(count, max(unexplained, -unexplained)) + len(jr.Gone)
 		if ask := b.o.OnLost; ask != nil {
 			if err := ask(rec); err != nil {
 				return err
@@ -150,8 +157,8 @@ func (b *Brick) findLost(applied journal.LSN, jr *journal.Recovery, log []logged
 		Advice: HintLoss}
 }
 
-// findGaps deduces the stamps of lost records from the records that remain, and returns a lower bound on
-// their number. It relies on two facts:
+// findGaps deduces the stamps of lost records from the records that remain, and returns the number of
+// these stamps. It relies on two facts:
 //   - The sequence numbers of a link version start at 1 and are consecutive.
 //   - The map stores each bucket's last committed stamp, which may be later than the stamps left in the
 //     journal.
