@@ -12,6 +12,7 @@ import (
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
 	"petal/tools/testenv"
@@ -172,6 +173,39 @@ func TestReplacedCopyIsKept(t *testing.T) {
 		d.until("node 3 has only the copies of its links", func(s *meta.State) bool {
 			return !slices.ContainsFunc(d.nodes[2].brickAt(0).Links(), func(id placement.LinkID) bool { return !slices.Contains(s.LinksOf(3), id) })
 		})
+		d.holds("data", d.want)
+	})
+}
+
+// TestEmptyDriveSparesAKeptCopy puts an empty drive in place of the last current copy, while another node keeps an older one. Accepting
+// the loss at the start would leave no gap, so the older copy would be erased.
+func TestEmptyDriveSparesAKeptCopy(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, func(t *testing.T) {
+		d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
+		<-time.After(sequenceWait)
+		revert := d.nodes[2].image()
+		d.must(<-volumetest.Write(d.volume(0, "data"), 0, d.want, false)) // the image becomes old, but has the right data
+		<-time.After(sequenceWait)
+		for i := range d.nodes {
+			d.kill(i)
+		}
+		revert()
+		d.startTogether(0, 2)
+		d.until("the older copy is kept", func(s *meta.State) bool { return len(s.Kept()) > 0 && !s.Node(2).Down.IsZero() })
+		empty := newMemDisk()
+		d.nodes[1].disk, d.nodes[1].maps, d.nodes[1].opt.Bricks[0].AcceptLoss = empty.disk, empty.maps, true
+		d.open(1)
+		<-d.nodes[1].Ready()
+		if err := d.nodes[1].Failed(); !errors.Is(err, change.ErrOld) {
+			t.Fatalf("the empty drive is not refused: %v", err)
+		}
+		d.kill(1)
+		d.nodes[1].opt.Bricks[0].AcceptLoss = false
+		d.start(1)
+		d.reportedFailed(2, 0, true)
+		d.must(d.replaceOnly(1, BrickReplacement{Old: "/brick", New: "/brick", AcceptLoss: true}))
+		d.useOlderData()
 		d.holds("data", d.want)
 	})
 }

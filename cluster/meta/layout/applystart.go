@@ -152,6 +152,14 @@ func (n Edit) BlankCopies(node *Node, brick uint32, past BrickHistory) (only []p
 				others[who] = append(others[who], id)
 			}
 		}
+		if at, kept := n.keptElsewhere(id, placement.Brick{Server: node.ID, Number: brick}); kept && past == EmptyBrick && was == self {
+			// Without a gap, nothing would show that the kept copy is needed, and it would be erased.
+			return nil, nil, change.Refuse(change.ErrOld, "the bricks of node "+n.NameOf(node.ID),
+				fmt.Sprintf("they are empty, and node %s keeps an older copy of some of their data, which would be discarded too", n.NameOf(at.Server)),
+				"put back the original drive; otherwise empty the new directory again, start the node without accepting the loss, "+
+					"and run `petal drive replace "+cmp.Or(node.Brick(brick).Path, "PATH")+" --accept-loss`; "+
+					"`petal disk set NAME --clear-loss` then fills the lost blocks from that copy")
+		}
 		if past != EmptyBrick && !l.Blank.Has(m) && was != self {
 			interrupted = append(interrupted, n.keep(id, placement.Brick{Server: node.ID, Number: brick}, false)...)
 		}
