@@ -11,6 +11,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 	"petal/placement"
 )
 
@@ -22,7 +23,7 @@ func (n *Node) checkJournalLoss(b *configuredBrick, number uint32, rec *brick.Re
 		return &change.Error{Kind: change.ErrInvalid, Thing: "the brick's journal",
 			Why: fmt.Sprintf("it is damaged, so some acknowledged writes are lost (records %d to %d, in %s); "+
 				"petal cannot tell which blocks they were for", rec.Lost[0].From, rec.Lost[len(rec.Lost)-1].To, strings.Join(rec.LostIn, ", ")),
-			Advice: brick.HintLoss}
+			Advice: strings.Replace(brick.HintLoss, "PATH", phrase.ShellWord(b.Path), 1)}
 	}
 	for {
 		s := n.State()

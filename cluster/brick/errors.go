@@ -61,7 +61,7 @@ func journalError(err error) error {
 }
 
 // HintLoss is the advice for a damaged brick that can still be opened.
-const HintLoss = "bring back any other node that is down, stop this one, and start it once with `petal node serve --accept-loss-of PATH`: " +
+const HintLoss = "bring back the nodes that are down; then stop the brick's node, and start it once with `petal node serve --accept-loss-of PATH`: " +
 	"the brick gets the affected data from other nodes; disks without another copy lose the writes, and those blocks have their older contents"
 
 // MediumError reports blocks of a chunk that cannot be read, because of a checksum mismatch or a read error.

@@ -29,8 +29,8 @@ type lostLog struct {
 	asked time.Duration
 }
 
-// lostLogTimeout is how long the node waits for the leader's help, in multiples of Times.Lease. A leader that
-// runs petal 0.1 never helps.
+// lostLogTimeout is how long the node waits for the leader's help, in multiples of Times.Lease. A leader cannot
+// help without a majority of other voters, or if it runs petal 0.1.
 const lostLogTimeout = 10
 
 // logShorterThanKnown handles a heartbeat which shows that this node once had an entry that its log lacks.
@@ -47,7 +47,7 @@ func (g *Group) logShorterThanKnown(leader placement.NodeID, had uint64) {
 		why := fmt.Sprintf("it ends at change %d, but once reached change %d; "+
 			"the node's directory was lost or restored from an older backup", g.lastIndex(), had)
 		g.fail(refuse(change.ErrOld, fmt.Sprintf("the cluster state on node %d", g.cfg.Self), why,
-			"the other nodes run a version of petal that cannot repair this: upgrade them, then start this node again"))
+			"the other nodes repair this if they form a majority and run petal 0.2 or later: start or upgrade them, then start this node again"))
 	case f.asked == 0 || now-f.asked >= g.cfg.Times.Election:
 		f.asked = now
 		g.send(leader, &metapb.Message{Kind: &metapb.Message_Forgot{Forgot: &metapb.Forgot{Last: g.lastIndex()}}})

@@ -133,7 +133,7 @@ func (n edit) diverged(first *metapb.Diverged) (refusal error) {
 			n.DisksOn(lost), n.NameOf(node), change.SomeOf(slices.Compact(heads)))
 	}
 	n.LogOnce("link.diverged", change.AboutNode(node),
-		"some data on node %s may differ from the current copies, for example because a journal was damaged: it will be copied again", n.NameOf(node))
+		"some data on node %s may differ from the current copies: it will be copied again from other nodes", n.NameOf(node))
 	return nil
 }
 
