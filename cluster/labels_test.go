@@ -39,10 +39,11 @@ func (d *modelled) hasLabels(want int) {
 
 // TestOrphanedShards checks that the shards which survive the loss of all members of their link are hidden like an outdated
 // copy, and are served after the loss is cleared. The labels of the shards may be older than a merge, or may have been added to
-// stripes that had none, like those of petal 0.2. A merge in a degraded link may have replaced newer stripes by older ones.
+// stripes that had none, like those of petal 0.2. A merge in a degraded link may have replaced newer stripes by older ones. The lost nodes
+// are given up, or start with empty drives.
 func TestOrphanedShards(t *testing.T) {
 	testenv.SlowRace(t)
-	for _, history := range []string{"merged", "unlabelled", "degraded"} {
+	for _, history := range []string{"merged", "unlabelled", "degraded", "emptied"} {
 		t.Run(history, func(t *testing.T) { virtual(t, func(t *testing.T) { orphanedShards(t, history) }) })
 	}
 }
@@ -100,14 +101,20 @@ func orphanedShards(t *testing.T, history string) {
 	}
 	d.die(int(dead[1]) - 1)
 	d.until("both nodes are down", func(s *meta.State) bool { return len(s.AwaitedBricks()) == 2 })
-	d.acceptLoss(dead...)
+	if history == "emptied" {
+		for _, id := range dead {
+			d.startEmpty(int(id) - 1)
+		}
+	} else {
+		d.acceptLoss(dead...)
+	}
 	d.until("the seals are restored", func(s *meta.State) bool { return s.Family(d.family).Orphaned == placement.Positions{} })
 	<-time.After(10 * time.Second) // a tally would delete the shards to which no seal refers
 
 	var orphans []int // chunks that are hidden, and whose shard has survived
 	for c := range size / chunk {
 		id := g.LinkOf(placement.BucketOf(d.family, placement.Chunk(c)))
-		if d.nodes[0].State().Disk("data").Gaps.In(id.Position) != nil && !slices.Contains(dead, before.Shards(id).Places[c%k].At.Server) {
+		if slices.Equal(slices.Sorted(slices.Values(before.LinkNodes(id))), dead) && !slices.Contains(dead, before.Shards(id).Places[c%k].At.Server) {
 			orphans = append(orphans, c)
 		}
 	}

@@ -177,35 +177,49 @@ func TestReplacedCopyIsKept(t *testing.T) {
 	})
 }
 
-// TestEmptyDriveSparesAKeptCopy puts an empty drive in place of the last current copy, while another node keeps an older one. Accepting
-// the loss at the start would leave no gap, so the older copy would be erased.
+// startEmpty gives a node that is down an empty first drive, and starts it with the loss accepted.
+func (c *memCluster) startEmpty(i int) {
+	c.t.Helper()
+	m, empty := c.nodes[i], newMemDisk()
+	m.disk, m.maps, m.opt.Bricks[0].AcceptLoss = empty.disk, empty.maps, true
+	c.start(i)
+}
+
+// TestEmptyDriveSparesAKeptCopy starts an empty drive in place of the last current copy, while another node keeps an older one. That copy
+// must fill the lost blocks, even if its node was given up and returns later.
 func TestEmptyDriveSparesAKeptCopy(t *testing.T) {
 	testenv.SlowRace(t)
-	virtual(t, func(t *testing.T) {
-		d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
-		<-time.After(sequenceWait)
-		revert := d.nodes[2].image()
-		d.must(<-volumetest.Write(d.volume(0, "data"), 0, d.want, false)) // the image becomes old, but has the right data
-		<-time.After(sequenceWait)
-		for i := range d.nodes {
-			d.kill(i)
-		}
-		revert()
-		d.startTogether(0, 2)
-		d.until("the older copy is kept", func(s *meta.State) bool { return len(s.Kept()) > 0 && !s.Node(2).Down.IsZero() })
-		empty := newMemDisk()
-		d.nodes[1].disk, d.nodes[1].maps, d.nodes[1].opt.Bricks[0].AcceptLoss = empty.disk, empty.maps, true
-		d.open(1)
-		<-d.nodes[1].Ready()
-		if err := d.nodes[1].Failed(); !errors.Is(err, change.ErrOld) {
-			t.Fatalf("the empty drive is not refused: %v", err)
-		}
-		d.kill(1)
-		d.nodes[1].opt.Bricks[0].AcceptLoss = false
-		d.start(1)
-		d.reportedFailed(2, 0, true)
-		d.must(d.replaceOnly(1, BrickReplacement{Old: "/brick", New: "/brick", AcceptLoss: true}))
-		d.useOlderData()
-		d.holds("data", d.want)
-	})
+	for _, history := range []string{"reverted", "given up"} {
+		t.Run(history, func(t *testing.T) {
+			virtual(t, func(t *testing.T) {
+				d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
+				if history == "reverted" {
+					<-time.After(sequenceWait)
+					revert := d.nodes[2].image()
+					d.must(<-volumetest.Write(d.volume(0, "data"), 0, d.want, false)) // the image becomes old, but has the right data
+					<-time.After(sequenceWait)
+					for i := range d.nodes {
+						d.kill(i)
+					}
+					revert()
+					d.startTogether(0, 2)
+					d.until("the older copy is kept", func(s *meta.State) bool { return len(s.Kept()) > 0 && !s.Node(2).Down.IsZero() })
+					d.startEmpty(1)
+				} else {
+					<-time.After(time.Minute) // the journals are destaged
+					d.die(2)
+					d.propose(layout.AcceptLoss([]placement.Brick{{Server: 3}}))
+					d.kill(1)
+					d.startEmpty(1)
+					d.start(2)
+				}
+				<-time.After(time.Minute) // enough to erase a copy
+				if _, blocks := d.unreadable("data", d.want); blocks == 0 {
+					t.Error("no block is lost")
+				}
+				d.useOlderData()
+				d.holds("data", d.want)
+			})
+		})
+	}
 }

@@ -40,9 +40,14 @@ func (n edit) giveUp(bricks []placement.Brick, replaced bool) error {
 	if err != nil {
 		return err
 	}
+	n.loseLinks(unknown, empty)
+	return nil
+}
+
+// loseLinks gives gaps to the disks in some links; see disks.Edit.LoseLinks.
+func (n edit) loseLinks(unknown, empty []placement.LinkID) {
 	n.restartWork(unknown)
 	n.disks().LoseLinks(unknown, empty)
-	return nil
 }
 
 // recordLoss records in the disks that links have lost writes; see disks.Edit.MarkLost.
@@ -70,12 +75,24 @@ func (n edit) restartWork(links []placement.LinkID) {
 
 // blankBrick invalidates the data on a brick that was replaced or restored to an older state. If disks would lose
 // acknowledged writes, it fails unless acceptLoss is set.
+//
+// Hosts then read what the brick has, as in earlier versions. But if the brick is empty and other bricks may have some of a link's data,
+// the link gets a gap. Nothing else would show that this data is needed, so it would be erased.
 func (n edit) blankBrick(node *layout.Node, brick uint32, past layout.BrickHistory, acceptLoss bool) error {
+	at := placement.Brick{Server: node.ID, Number: brick}
+	var gaps, empty []placement.LinkID
+	if past == layout.EmptyBrick && acceptLoss && n.Supports(change.KeptCopies) {
+		gaps, empty = n.Salvageable(at)
+	}
 	only, interrupted, err := n.layout().BlankCopies(node, brick, past)
 	if err != nil {
 		return err
 	}
 	n.disks().ReportInterrupted(interrupted)
+	if len(gaps) > 0 {
+		n.loseLinks(gaps, empty)
+		only = slices.DeleteFunc(only, func(id placement.LinkID) bool { return slices.Contains(gaps, id) })
+	}
 	thing := fmt.Sprintf("the bricks of node %s", n.NameOf(node.ID))
 	switch {
 	case len(only) > 0 && !acceptLoss:
@@ -98,7 +115,7 @@ func (n edit) blankBrick(node *layout.Node, brick uint32, past layout.BrickHisto
 	}
 	n.Log("link.discarded", change.AboutNode(node.ID),
 		"a brick of node %s was replaced or restored from an older backup: its data will be copied again from other nodes", n.NameOf(node.ID))
-	return n.blankShards(placement.Brick{Server: node.ID, Number: brick}, acceptLoss)
+	return n.blankShards(at, acceptLoss)
 }
 
 // LossDiverged is the event for acknowledged writes that a node had lost, and that a returning node has revealed.

@@ -137,7 +137,7 @@ func (s *Layout) checkNotOlderThanBrick(node *Node, witnessed uint64, links []*m
 
 // BlankCopies invalidates the copies on a brick that was replaced or restored to an older state. The brick is excluded
 // from every link that has another complete member. The result lists the other links, which lose acknowledged writes.
-// BlankCopies fails if an empty brick would become the valid copy while another node still has a copy, however old.
+// BlankCopies fails if an empty brick would become the valid copy while a member on another node has a copy, however old.
 func (n Edit) BlankCopies(node *Node, brick uint32, past BrickHistory) (only []placement.LinkID, interrupted Interrupted, _ error) {
 	old, others := 0, map[placement.NodeID][]placement.LinkID{} // links of which other nodes have an older copy
 	for _, id := range n.LinksOn(node.ID, brick) {
@@ -151,14 +151,6 @@ func (n Edit) BlankCopies(node *Node, brick uint32, past BrickHistory) (only []p
 				who := l.Nodes[have.First()]
 				others[who] = append(others[who], id)
 			}
-		}
-		if at, kept := n.keptElsewhere(id, placement.Brick{Server: node.ID, Number: brick}); kept && past == EmptyBrick && was == self {
-			// Without a gap, nothing would show that the kept copy is needed, and it would be erased.
-			return nil, nil, change.Refuse(change.ErrOld, "the bricks of node "+n.NameOf(node.ID),
-				fmt.Sprintf("they are empty, and node %s keeps an older copy of some of their data, which would be discarded too", n.NameOf(at.Server)),
-				"put back the original drive; otherwise empty the new directory again, start the node without accepting the loss, "+
-					"and run `petal drive replace "+cmp.Or(node.Brick(brick).Path, "PATH")+" --accept-loss`; "+
-					"`petal disk set NAME --clear-loss` then fills the lost blocks from that copy")
 		}
 		if past != EmptyBrick && !l.Blank.Has(m) && was != self {
 			interrupted = append(interrupted, n.keep(id, placement.Brick{Server: node.ID, Number: brick}, false)...)
@@ -201,6 +193,22 @@ func (n Edit) BlankCopies(node *Node, brick uint32, past BrickHistory) (only []p
 		fmt.Sprintf("they are empty, and other nodes have only older or incomplete copies of some of their data (%d links); "+
 			"starting this node now would discard those copies too", old),
 		"to keep those copies, run the following on a node that is up, and then start this node: "+strings.Join(take, ", "))
+}
+
+// Salvageable returns the links whose only current copy is on brick b, and whose data may survive in kept copies or shards. The
+// results are those that GiveUp would have for these links.
+func (s *Layout) Salvageable(b placement.Brick) (unknown, empty []placement.LinkID) {
+	for _, id := range s.LinksOn(b.Server, b.Number) {
+		l := s.LinkInfo(id)
+		left := l.Remainder(l.MembersOn([]placement.Brick{b}))
+		if left < OutdatedCopy || len(s.KeptOf(id)) == 0 && !s.GMap(id.GMap).Scheme.Seals() {
+			continue
+		}
+		if unknown = append(unknown, id); left == NoCopy {
+			empty = append(empty, id)
+		}
+	}
+	return unknown, empty
 }
 
 // reopenLinks gives new versions to those of the links in which a node is in sync. If all is true, it gives

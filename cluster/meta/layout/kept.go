@@ -99,16 +99,6 @@ func (s *Layout) Keeps(id placement.LinkID, b placement.Brick) bool {
 	})
 }
 
-// keptElsewhere returns a brick other than b that keeps a copy of a link. It ignores bricks that were given up and have not returned.
-func (s *Layout) keptElsewhere(id placement.LinkID, b placement.Brick) (placement.Brick, bool) {
-	for _, k := range s.kept.Get(id) {
-		if at, ok := s.KeptAt(k); ok && at != b && (!k.GivenUp || s.Serves(at)) {
-			return at, true
-		}
-	}
-	return placement.Brick{}, false
-}
-
 // Unchecked returns the IDs of the bricks whose kept copies wait for a scrub of the link.
 func (s *Layout) Unchecked(id placement.LinkID) (bricks [][]byte) {
 	for _, k := range s.kept.Get(id) {
