@@ -96,6 +96,9 @@ func (j *Journal) accept(scans []*scan, a *analysis) error {
 		return fmt.Errorf("%w: %s", ErrGone, strings.Join(losses, "; "))
 	}
 	a.Gone, j.broken = losses, broken
+	if len(losses) > 0 && j.opts.OnGone != nil {
+		return j.opts.OnGone()
+	}
 	return nil
 }
 

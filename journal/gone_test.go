@@ -61,3 +61,41 @@ func TestSegmentGone(t *testing.T) {
 		}
 	}
 }
+
+// TestEndGoneAcrossOpenings zeroes the log from a record of an earlier opening onward. The header of a spare segment accounts for the
+// records of that opening, but only Options.Known shows that more have followed.
+func TestEndGoneAcrossOpenings(t *testing.T) {
+	m := vfs.NewMemory(64 << 20)
+	o := Options{FS: m, Dir: "journal", UUID: testUUID, Segment: 1 << 20, Capacity: 8 << 20, Manual: true, Create: true}
+	var records []*Record
+	for range 2 {
+		j, _ := mustOpen(t, o)
+		j.prepareOne()
+		for range 2 {
+			r := fill(new(Record), uint64(len(records)+1))
+			r.Done = func(*Record, error) {}
+			j.Append(r)
+			j.Commit()
+			records = append(records, r)
+		}
+		if err := j.Close(); err != nil {
+			t.Fatal(err)
+		}
+		o.Create = false
+	}
+	from := int64(records[1].Position.Block-1) * BlockSize
+	if err := m.Damage("journal/"+segmentName(0), from, func(p []byte) { clear(p) }, int(o.Segment-from)); err != nil {
+		t.Fatal(err)
+	}
+	o.Known = records[2].LSN
+	if _, rec, err := Open(o); !errors.Is(err, ErrGone) {
+		t.Fatalf("%+v, %v", rec, err)
+	}
+	for _, o.AcceptLoss = range []bool{true, false} {
+		j, _ := mustOpen(t, o)
+		j.prepareOne()
+		if err := j.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}

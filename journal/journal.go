@@ -141,6 +141,9 @@ type Options struct {
 
 	Known      LSN  // highest LSN that the owner knows to have been durable; 0 if unknown. A new journal begins after it.
 	AcceptLoss bool // open the journal despite ErrGone; Recovery.Gone describes the loss
+	// OnGone, if set, is called before Open accepts a loss that Recovery.Gone will describe. The owner should record the loss
+	// there, because a later Open may not find it again. If OnGone fails, Open returns its error and leaves the log unchanged.
+	OnGone func() error
 
 	// LazyInterval is how long Lazy records may wait, default 100 ms.
 	LazyInterval time.Duration

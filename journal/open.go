@@ -77,7 +77,7 @@ func (o *Options) defaults() error {
 // Open opens or creates a journal and reports its contents. It writes at most one block, and only after
 // everything else has succeeded. The caller must ensure exclusive access (vfs.FS.Lock).
 //
-// The error is fs.ErrExist, fs.ErrNotExist, ErrGone, ErrForeign, ErrUnreadable, a file system error, or
+// The error is fs.ErrExist, fs.ErrNotExist, ErrGone, ErrForeign, ErrUnreadable, that of OnGone, a file system error, or
 // record.ErrVersion if a newer petal wrote the journal. Corrupt data is not an error; see Recovery.
 func Open(opts Options) (*Journal, *Recovery, error) {
 	if err := opts.defaults(); err != nil {

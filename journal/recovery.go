@@ -19,7 +19,7 @@ type analysis struct {
 	generation    uint64  // highest generation in any header
 	known         LSN     // the highest LSN that is known to have been durable
 	last          *scan   // the segment with the last group kept; nil if there is none
-	endsBefore    LSN     // if not 0, the first LSN that the log lacks at its end; only Options.Known shows that it was durable
+	endsBefore    LSN     // if not 0, the first LSN that the log lacks at its end; only Options.Known shows how far the log went
 	headless      LSN     // the highest LSN that was durable and whose group was not found
 	files         int     // number of segments according to the headers
 	headerOpening uint64  // highest opening number in a segment header
@@ -38,7 +38,7 @@ func analyze(scans []*scan, known LSN) (*analysis, error) {
 		return nil, err
 	}
 	err = a.findEnd(scans, discardFrom)
-	if a.endsBefore <= recorded { // a group proves that the missing records were durable, so they are in Rotten
+	if known <= recorded { // a header proves that all missing records were durable, so they are in Rotten
 		a.endsBefore = 0
 	}
 	return a, err

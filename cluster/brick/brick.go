@@ -68,8 +68,8 @@ type Options struct {
 
 	// OnLost decides whether to open a brick whose journal has lost acknowledged records. It is used only
 	// with HoldPrepared. Open calls it before it acts on the loss, with the fields Lost, Gaps and LostUnknown
-	// of the Recovery filled in. If OnLost returns an error, Open returns that error and leaves the brick
-	// unchanged. If OnLost is nil, the brick is opened.
+	// of the Recovery filled in. If AcceptLoss is set and the end of the journal may be lost, only LostUnknown is.
+	// If OnLost returns an error, Open fails with it and leaves the brick unchanged. If OnLost is nil, the brick is opened.
 	OnLost func(*Recovery) error
 
 	// AcceptLoss opens the brick even if a damaged journal has lost acknowledged writes to unknown blocks.

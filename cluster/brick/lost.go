@@ -139,8 +139,8 @@ func (b *Brick) findLost(applied journal.LSN, jr *journal.Recovery, log []logged
 		// that has left none, so the numbers must agree exactly.
 		unexplained := count + destaged - b.findGaps(log, rec)
 		rec.LostUnknown = min(count, max(unexplained, -unexplained)) + len(jr.Gone)
-		if ask := b.o.OnLost; ask != nil {
-			if err := ask(rec); err != nil {
+		if len(jr.Gone) == 0 { // otherwise the journal has asked before it opened
+			if err := b.askOnLost(rec); err != nil {
 				return err
 			}
 		}
@@ -155,6 +155,14 @@ func (b *Brick) findLost(applied journal.LSN, jr *journal.Recovery, log []logged
 			"petal cannot tell which blocks they were for",
 			count, rec.Lost[0].From, rec.Lost[len(rec.Lost)-1].To, strings.Join(jr.Where, ", ")),
 		Advice: HintLoss}
+}
+
+// askOnLost calls Options.OnLost, if that applies.
+func (b *Brick) askOnLost(rec *Recovery) error {
+	if !b.o.HoldPrepared || b.o.OnLost == nil {
+		return nil
+	}
+	return b.o.OnLost(rec)
 }
 
 // findGaps deduces the stamps of lost records from the records that remain, and returns the number of

@@ -1,6 +1,7 @@
 package brick
 
 import (
+	"errors"
 	"testing"
 
 	"petal/placement"
@@ -67,6 +68,49 @@ func TestLostStamps(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestLostEndOutlastsARefusal cuts a journal off before the last record that the map has. Continuing such a journal erases the evidence, so
+// that must wait until OnLost has succeeded.
+func TestLostEndOutlastsARefusal(t *testing.T) {
+	g := startMember(t, 3)
+	put := func(seq uint64) *memberOp {
+		return g.put(t, placement.Key{Family: 1, Node: 1}, 1<<seq, placement.Stamp{Ver: 1, Seq: seq}, true)
+	}
+	put(1)
+	end := int64(put(2).r.Position.Block-1) * placement.BlockSize
+	if err := errors.Join(g.b.drain(), g.b.StepFlushMap()); err != nil {
+		t.Fatal(err)
+	}
+	lost := int(put(3).r.Position.Block+2)*placement.BlockSize - int(end)
+	g.crash()
+	if err := g.crashed.mem.Damage("journal/000000.seg", end, func(p []byte) { clear(p) }, lost); err != nil {
+		t.Fatal(err)
+	}
+	answer, asked := errors.New("the start is interrupted"), 0
+	err := g.reopen(func(o *Options) {
+		hold(o)
+		o.AcceptLoss, o.Manual = true, false // the journal then prepares its next segment at once
+		o.OnLost = func(rec *Recovery) error {
+			if asked++; rec.LostUnknown == 0 {
+				t.Error("the lost records count as known")
+			}
+			return answer
+		}
+	})
+	if !errors.Is(err, answer) {
+		t.Fatalf("the first opening: %v", err)
+	}
+	g.o.AcceptLoss, answer = false, nil
+	if _, _, err := Open(g.o); !errors.Is(err, ErrCorrupt) {
+		t.Fatalf("an opening that accepts no loss: %v", err)
+	}
+	g.o.AcceptLoss = true
+	b, _, err := Open(g.o)
+	if err != nil || asked != 2 {
+		t.Fatalf("two openings have reported the loss %d times: %v", asked, err)
+	}
+	b.Close()
 }
 
 // TestGivenUp gives up a bucket's lost records. It checks that later records are kept if this member alone

@@ -173,6 +173,10 @@ func (b *Brick) open(rec *Recovery) (err error) {
 	var jr *journal.Recovery
 	o := b.journalOptions()
 	o.Known, o.AcceptLoss = applied, b.o.AcceptLoss
+	o.OnGone = func() error {
+		rec.LostUnknown = 1
+		return b.askOnLost(rec)
+	}
 	b.makeRoom(o)
 	if b.journal, jr, err = journal.Open(o); err != nil {
 		return journalError(err)
