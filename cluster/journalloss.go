@@ -19,22 +19,23 @@ import (
 // Nobody knows which blocks are affected, so the brick would silently serve older data. It is refused unless the loss is accepted. It
 // then gives up the affected copies that other members can replace, and the disks of the remaining ones record the loss.
 func (n *Node) checkJournalLoss(b *configuredBrick, number uint32, rec *brick.Recovery) error {
-	if !b.AcceptLoss {
-		return &change.Error{Kind: change.ErrInvalid, Thing: "the brick's journal",
-			Why: fmt.Sprintf("it is damaged, so some acknowledged writes are lost (records %d to %d, in %s); "+
-				"petal cannot tell which blocks they were for", rec.Lost[0].From, rec.Lost[len(rec.Lost)-1].To, strings.Join(rec.LostIn, ", ")),
-			Advice: strings.Replace(brick.HintLoss, "PATH", phrase.ShellWord(b.Path), 1)}
-	}
 	for {
-		s := n.State()
-		replaceable, lost := damagedCopies(s, placement.Brick{Server: n.self, Number: number}, rec)
-		if len(replaceable) == 0 || !s.Supports(change.DivergedCopies) { // beside petal 0.3 the copies stay in sync, and rely on R10
+		replaceable, lost, err := damagedCopies(n.State(), placement.Brick{Server: n.self, Number: number}, rec)
+		switch {
+		case err != nil:
+			return err
+		case !b.AcceptLoss:
+			return change.Refuse(change.ErrInvalid, "the brick's journal",
+				fmt.Sprintf("it is damaged, so some acknowledged writes are lost (records %d to %d, in %s); petal cannot tell which blocks they were for",
+					rec.Lost[0].From, rec.Lost[len(rec.Lost)-1].To, strings.Join(rec.LostIn, ", ")),
+				strings.Replace(brick.HintLoss, "PATH", phrase.ShellWord(b.Path), 1))
+		case len(replaceable) == 0:
 			rec.GivenUp = n.soleCopies(number)
 			return n.recordJournalLoss(lost)
 		}
 		cmd := replaceable[0]
 		cmd.More = replaceable[1:min(len(replaceable), linkChangesMax)]
-		_, err := job.Wait(n.ctx, func(done func(*meta.State, error)) { n.proposeUntilDecided(meta.Command(cmd), done) })
+		_, err = job.Wait(n.ctx, func(done func(*meta.State, error)) { n.proposeUntilDecided(meta.Command(cmd), done) })
 		if err != nil && !errors.Is(err, change.ErrStale) && !errors.Is(err, change.ErrNotFound) { // these mean that the links have changed
 			return err
 		}
@@ -42,19 +43,24 @@ func (n *Node) checkJournalLoss(b *configuredBrick, number uint32, rec *brick.Re
 }
 
 // damagedCopies examines the valid copies on a brick that its lost records may belong to. It returns the commands that give up those
-// which another member has in full, and the links of the others.
-func damagedCopies(s *meta.State, at placement.Brick, rec *brick.Recovery) (replaceable []*metapb.Diverged, lost []*metapb.SeenLink) {
+// which another member has in full, and the links of the others. It fails if an older node does not know these commands.
+func damagedCopies(s *meta.State, at placement.Brick, rec *brick.Recovery) (replaceable []*metapb.Diverged, lost []*metapb.SeenLink, _ error) {
 	for _, id := range s.LinksOn(at.Server, at.Number) {
 		l := s.LinkInfo(id)
 		switch m, _ := l.MemberOn(at); {
 		case l.Blank.Has(m) || rec.LostUnknown == 0 && !slices.ContainsFunc(rec.Gaps, func(g brick.Gap) bool { return g.Link == id }):
-		case l.Whole().Without(m) != 0:
-			replaceable = append(replaceable, &metapb.Diverged{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, Member: uint32(m)})
-		default:
+		case l.Whole().Without(m) == 0:
 			lost = append(lost, &metapb.SeenLink{Gmap: id.GMap, Position: id.Position})
+		case s.Supports(change.DivergedCopies):
+			replaceable = append(replaceable, &metapb.Diverged{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, Member: uint32(m)})
+		default: // the copy would stay in sync, and could continue alone
+			return nil, nil, change.Refuse(change.ErrNotYet, "the brick's journal",
+				"it is damaged, and has lost writes that other nodes have; that loss can be accepted only after all nodes are upgraded",
+				"replace the drive with an empty one (`petal drive replace`); if that would lose data, "+
+					"upgrade the other nodes or remove those that are lost, and then restart this node")
 		}
 	}
-	return replaceable, lost
+	return replaceable, lost, nil
 }
 
 // recordJournalLoss records in the cluster state which links have lost writes.

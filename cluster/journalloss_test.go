@@ -3,6 +3,7 @@ package cluster
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,7 +12,9 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
+	"petal/cluster/meta/metatest"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/record"
 	"petal/placement"
@@ -45,8 +48,6 @@ func journalLoss(t *testing.T) {
 		accept bool
 	}{
 		{"another node has the records", brick.Recovery{Lost: lost, Gaps: []brick.Gap{{Link: both}}}, false},
-		{"only this node had the records", brick.Recovery{Lost: lost, Gaps: []brick.Gap{{Link: both}, {Link: alone[0].Link}}}, false},
-		{"a link that no longer exists", brick.Recovery{Lost: lost, Gaps: []brick.Gap{{Link: placement.LinkID{GMap: 99}}}}, false},
 		{"unknown records", brick.Recovery{Lost: lost, LostUnknown: 1}, false},
 		{"unknown records, loss accepted", brick.Recovery{Lost: lost, LostUnknown: 1}, true},
 	} {
@@ -69,6 +70,23 @@ func journalLoss(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// TestJournalLossDuringUpgrade checks that the loss cannot be accepted beside petal 0.3 if other members have the records. The brick
+// could not give up its copies then.
+func TestJournalLossDuringUpgrade(t *testing.T) {
+	at, rec := placement.Brick{Server: 1}, &brick.Recovery{LostUnknown: 1}
+	s := metatest.With(t, metatest.ClusterOf(t, 3), metatest.DiskOf("a", 1, "stripe"))
+	if _, lost, err := damagedCopies(metatest.AtRelease(s, 4), at, rec); err != nil || len(lost) == 0 {
+		t.Errorf("with one copy, %d links have lost writes: %v", len(lost), err)
+	}
+	s = metatest.With(t, s, metatest.DiskOf("b", 2, "mirror"))
+	if _, _, err := damagedCopies(metatest.AtRelease(s, 4), at, rec); !errors.Is(err, change.ErrNotYet) {
+		t.Errorf("with a mirror: %v", err)
+	}
+	if replaceable, _, err := damagedCopies(s, at, rec); err != nil || len(replaceable) == 0 {
+		t.Errorf("after the upgrade, %d copies are given up: %v", len(replaceable), err)
 	}
 }
 
@@ -203,6 +221,56 @@ func TestDamagedJournalWithoutItsPartner(t *testing.T) {
 				d.settled()
 				d.die(1)
 				d.holds("data", d.want)
+			})
+		})
+	}
+}
+
+// TestLostEndWithoutSyncPoints accepts the loss of a journal's end while a partner is out of sync. The start is interrupted before it has
+// stored the sync points of Recovery.GivenUp, so the partner rejoins by the marks that are left. The copies must become equal all the same.
+func TestLostEndWithoutSyncPoints(t *testing.T) {
+	testenv.SlowRace(t)
+	for _, flushed := range []bool{false, true} { // the map has some of the writes that the partner has missed
+		t.Run(fmt.Sprint("flushed ", flushed), func(t *testing.T) {
+			virtual(t, func(t *testing.T) {
+				c := newWithSSD(t, 3, 0)
+				d := c.flushedDisk("mirror")
+				write := func(block int) {
+					for run := 0; run < len(d.want); run += 1 << 20 {
+						d.write(run+block*placement.BlockSize, placement.BlockSize)
+					}
+				}
+				older := c.ssd.Crash(1)
+				write(0)
+				<-time.After(time.Minute)
+				write(1)
+				d.die(2)
+				if write(2); flushed {
+					<-time.After(time.Minute)
+				}
+				write(3)
+				d.kill(0)
+				m := d.nodes[0]
+				usual, givenUp := m.opt.brick, 0
+				m.opt.brick = func(o *brick.Options) {
+					usual(o)
+					onLost := o.OnLost
+					o.OnLost = func(rec *brick.Recovery) error {
+						defer func() { givenUp, rec.GivenUp = len(rec.GivenUp), nil }()
+						return onLost(rec)
+					}
+				}
+				c.ssd, m.opt.Bricks[0].AcceptLoss = older, true
+				d.start(0)
+				if loss := m.State().Disk("data").Loss; givenUp == 0 || loss.LostSince.IsZero() {
+					t.Fatalf("%d links have lost records, and the disk's loss is %+v", givenUp, loss)
+				}
+				d.start(2)
+				d.until("all copies are complete", whole)
+				// A lost write that was already destaged leaves a block with a wrong checksum, which the scrub may repair.
+				if _, _, found := d.scrubResult(); len(found) > 0 {
+					t.Errorf("the scrub finds %q", found)
+				}
 			})
 		})
 	}

@@ -61,23 +61,29 @@ func (d *modelled) link() placement.LinkID {
 // scrub scrubs all links, and checks the number of repairs and the findings.
 func (d *modelled) scrub(repaired uint64, found ...string) (bytes uint64) {
 	d.t.Helper()
+	bytes, blocks, got := d.scrubResult()
+	if blocks != repaired || !slices.Equal(got, found) {
+		d.t.Fatalf("%d blocks were repaired and the findings are %q, want %d and %q", blocks, got, repaired, found)
+	}
+	return bytes
+}
+
+// scrubResult scrubs all links, and returns the bytes that were read, the number of repaired blocks, and the findings.
+func (d *modelled) scrubResult() (bytes, repaired uint64, got []string) {
+	d.t.Helper()
 	asked := d.propose(&metapb.SetScrub{Now: true}).Scrub().Asked
 	eventually(d.t, d.nodes[0].Node, func(s *meta.State) bool {
 		return !slices.ContainsFunc(s.Links(), func(id placement.LinkID) bool { return s.Scrubbed(id).Asked < asked })
 	})
-	var got []string
 	s := d.nodes[0].State()
 	for _, id := range s.Links() {
 		x := s.Scrubbed(id)
-		bytes, repaired = bytes+x.Bytes, repaired-x.Repaired
+		bytes, repaired = bytes+x.Bytes, repaired+x.Repaired
 		for _, f := range x.Findings {
 			got = append(got, fmt.Sprintf("%v chunk %d blocks %v", f.Kind, f.Chunk, slices.Collect(f.Mask.All())))
 		}
 	}
-	if repaired != 0 || !slices.Equal(got, found) {
-		d.t.Fatalf("%d blocks too few were repaired, and the findings are %q, not %q", int64(repaired), got, found)
-	}
-	return bytes
+	return bytes, repaired, got
 }
 
 func TestScrubOfCopies(t *testing.T) { virtual(t, scrubOfCopies) }
