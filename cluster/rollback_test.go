@@ -149,13 +149,15 @@ func TestMachineSetBackWithoutItsPartner(t *testing.T) {
 }
 
 // TestRecentImageWithoutItsPartner reverts a node to an image that is too recent to be recognized, and lets it continue alone. Its partner
-// returns with committed writes that the node lacks. The loss must be recorded, and the copies must become equal.
+// returns with committed writes that the node lacks. The loss must be recorded, also for the node's parts of a disk with one copy,
+// and the copies must become equal.
 func TestRecentImageWithoutItsPartner(t *testing.T) {
 	testenv.SlowRace(t)
 	for _, writes := range []bool{false, true} {
 		t.Run(fmt.Sprint("later writes ", writes), func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
 				d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
+				d.propose(&metapb.CreateDisk{Id: []byte{15: 2}, Name: "single", Size: 1 << 30, BlockSize: 512, Scheme: "stripe", Links: modelledLinks})
 				stale := d.continueWithRecentImage()
 				for off := 0; writes && off < len(d.want); off += 1 << 20 {
 					d.write(off, placement.BlockSize)
@@ -166,6 +168,12 @@ func TestRecentImageWithoutItsPartner(t *testing.T) {
 				s := d.nodes[0].State()
 				if lost := s.Disk("data").Lost; lost != stale || lost == (placement.Positions{}) {
 					t.Errorf("the loss is recorded for the links %x, but hosts have read old data in %x", lost, stale)
+				}
+				single := s.Disk("single")
+				for _, id := range s.LinksIn(s.PlacementOf(single.Family).ID) {
+					if lost := single.Lost.Has(id.Position); lost != slices.Contains(s.LinkNodes(id), 3) {
+						t.Errorf("a link with one copy, on node %v, has lost writes: %t", s.LinkNodes(id), lost)
+					}
 				}
 				if !slices.ContainsFunc(s.Events(), func(e *change.Event) bool { return e.Code == meta.LossDiverged && e.Node == 2 }) {
 					t.Error("no event reports the loss")

@@ -126,7 +126,7 @@ const LossDiverged change.EventCode = "loss.diverged"
 func (n edit) diverged(first *metapb.Diverged) (refusal error) {
 	var node placement.NodeID
 	var lost []placement.LinkID
-	var heads []string
+	var heads []placement.Brick
 	for _, c := range append([]*metapb.Diverged{first}, first.More...) {
 		l, interrupted, err := n.layout().BlankDiverged(c)
 		if err != nil {
@@ -135,19 +135,27 @@ func (n edit) diverged(first *metapb.Diverged) (refusal error) {
 		}
 		n.disks().ReportInterrupted(interrupted)
 		if node = l.Nodes[c.Member]; c.Lost {
-			lost, heads = append(lost, l.ID), append(heads, n.NameOf(l.Nodes[l.Head]))
+			lost, heads = append(lost, l.ID), append(heads, n.LinkBricks(l.ID)[l.Head])
 		}
 	}
 	if node == 0 {
 		return refusal
 	}
 	if len(lost) > 0 {
+		var names []string
+		for _, b := range layout.SortedBricks(heads) {
+			names = append(names, n.NameOf(b.Server))
+			for _, id := range n.LinksOn(b.Server, b.Number) {
+				if n.Link(id).Slots.Len() == 1 { // no other copy can show whether this one has lost writes too
+					lost = append(lost, id)
+				}
+			}
+		}
 		n.recordLoss(false, lost...)
-		slices.Sort(heads)
 		n.LogOnce(LossDiverged, change.AboutNode(node),
 			"writes to %s are lost: node %s has returned with acknowledged writes that are missing on %s, and hosts may have read older data since; "+
 				"check for a machine that was reverted, or a drive that loses its write cache in a power failure",
-			n.DisksOn(lost), n.NameOf(node), change.SomeOf(slices.Compact(heads)))
+			n.DisksOn(lost), n.NameOf(node), change.SomeOf(slices.Compact(names)))
 	}
 	n.LogOnce("link.diverged", change.AboutNode(node),
 		"some data on node %s may differ from the current copies: it will be copied again from other nodes", n.NameOf(node))
