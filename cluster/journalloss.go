@@ -57,7 +57,7 @@ func damagedCopies(s *meta.State, at placement.Brick, rec *brick.Recovery) (repl
 			return nil, nil, change.Refuse(change.ErrNotYet, "the brick's journal",
 				"it is damaged, and has lost writes that other nodes have; that loss can be accepted only after all nodes are upgraded",
 				"replace the drive with an empty one (`petal drive replace`); if that would lose data, "+
-					"upgrade the other nodes or remove those that are lost, and then restart this node")
+					"upgrade the other nodes or remove those that are lost, and then start this node once with --accept-loss-of")
 		}
 	}
 	return replaceable, lost, nil
