@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"net"
 	"os"
 	"path"
 	"path/filepath"
@@ -69,9 +70,9 @@ const (
 	damageBlock = 4096
 )
 
-func damageOptions(t *testing.T, dir string, log *bytes.Buffer) Options {
+func damageOptions(l net.Listener, dir string, log *bytes.Buffer) Options {
 	return Options{Dir: filepath.Join(dir, "node"), Name: "n1", CacheBytes: 1 << 20, MemoryBytes: 32 << 20, Times: longTimes(),
-		Listener: listen(t, 0), Log: slog.New(slog.NewTextHandler(log, nil)),
+		Listener: l, Log: slog.New(slog.NewTextHandler(log, nil)),
 		Bricks: []BrickOptions{{Path: filepath.Join(dir, "brick"), Journal: 8 << 20, Capacity: 64 << 20}},
 		brick:  func(o *brick.Options) { o.SegmentBytes, o.DestageAge = 1<<20, time.Hour }}
 }
@@ -81,13 +82,13 @@ func damageOptions(t *testing.T, dir string, log *bytes.Buffer) Options {
 func newDamageRig(t *testing.T) *damageRig {
 	r := &damageRig{left: map[string]map[string][]byte{}, want: map[int][]byte{}}
 	dir := t.TempDir()
-	if err := Init(t.Context(), damageOptions(t, dir, new(bytes.Buffer)), "test"); err != nil {
+	if err := Init(t.Context(), damageOptions(listen(t, 0), dir, new(bytes.Buffer)), "test"); err != nil {
 		t.Fatal(err)
 	}
 	var n *Node
 	open := func() {
 		var err error
-		if n, err = Open(damageOptions(t, dir, new(bytes.Buffer))); err != nil {
+		if n, err = Open(damageOptions(listen(t, 0), dir, new(bytes.Buffer))); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -262,7 +263,8 @@ func (r *damageRig) judge(t *testing.T, dir, name, what string, row int) {
 			kind.older != "" && what == "copy: before" && strings.Contains(text, kind.older) ||
 			what == "directory deleted" && strings.Contains(text, path.Base(path.Dir(name)))
 	}
-	n, err := openWhole(damageOptions(t, dir, &log))
+	// The copies of the node run on another address. If one of them got the recorded address and port, the others would refuse to start.
+	n, err := openWhole(damageOptions(listen(t, 1), dir, &log))
 	if err != nil {
 		t.Logf("refused: %v\nhint: %s", err, phrase.HintOf(err))
 		if kind.harmless && what != "directory deleted" || !names(err.Error()+phrase.HintOf(err)) || phrase.HintOf(err) == "" {

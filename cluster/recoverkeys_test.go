@@ -29,7 +29,7 @@ func TestRecoverKeys(t *testing.T) {
 				}
 			}
 			dir, ctx := t.TempDir(), t.Context()
-			options := func() Options { return damageOptions(t, dir, new(bytes.Buffer)) }
+			options := func() Options { return damageOptions(listen(t, 0), dir, new(bytes.Buffer)) }
 			must(Init(ctx, options(), "test"))
 			n, err := Open(options())
 			must(err)
