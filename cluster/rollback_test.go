@@ -69,11 +69,11 @@ func reportsOldBrick(s *meta.State, node placement.NodeID) bool {
 // sequenceWait exceeds the time in which a node of a small cluster reports the sequence number of a brick that was written.
 const sequenceWait = 35 * time.Second
 
-// revertLastNode takes an image of the last machine while its node runs, and then writes to every link. After the given time it writes
-// again, kills some nodes and reverts the last machine. The image has the node's last incarnation and the current versions of its links.
-func (d *modelled) revertLastNode(after time.Duration, dead ...int) {
+// revertThirdNode takes an image of the third machine while its node runs, and then writes to every link. After the given time it writes
+// again, kills some nodes and reverts the machine. The image has the node's last incarnation and the current versions of its links.
+func (d *modelled) revertThirdNode(after time.Duration, dead ...int) {
 	<-time.After(sequenceWait) // so that the image also has the first reported number
-	s := d.nodes[len(d.nodes)-1]
+	s := d.nodes[2]
 	dir, revert := s.dir.Crash(1), s.image()
 	for off := 0; off < len(d.want); off += 1 << 20 {
 		d.write(off, placement.ChunkSize+placement.BlockSize)
@@ -108,7 +108,7 @@ func TestMachineSetBackWithinAStart(t *testing.T) {
 			t.Run(fmt.Sprint(name, " after ", age), func(t *testing.T) {
 				virtual(t, func(t *testing.T) {
 					d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
-					d.revertLastNode(age, dead...)
+					d.revertThirdNode(age, dead...)
 					d.startTogether(dead...)
 					d.holds("data", d.want)
 					d.until("all copies are complete", whole)
@@ -130,7 +130,7 @@ func TestMachineSetBackWithoutItsPartner(t *testing.T) {
 	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
-		d.revertLastNode(sequenceWait, 0, 1, 2)
+		d.revertThirdNode(sequenceWait, 0, 1, 2)
 		d.startTogether(0, 2)
 		d.until("node 2 is down", func(s *meta.State) bool { return !s.Node(2).Down.IsZero() })
 		for off := 0; off < len(d.want); off += 1 << 20 {
@@ -166,15 +166,7 @@ func TestRecentImageWithoutItsPartner(t *testing.T) {
 				d.start(1)
 				d.until("all copies are complete", whole)
 				s := d.nodes[0].State()
-				if lost := s.Disk("data").Lost; lost != stale || lost == (placement.Positions{}) {
-					t.Errorf("the loss is recorded for the links %x, but hosts have read old data in %x", lost, stale)
-				}
-				single := s.Disk("single")
-				for _, id := range s.LinksIn(s.PlacementOf(single.Family).ID) {
-					if lost := single.Lost.Has(id.Position); lost != slices.Contains(s.LinkNodes(id), 3) {
-						t.Errorf("a link with one copy, on node %v, has lost writes: %t", s.LinkNodes(id), lost)
-					}
-				}
+				checkLossOfThirdNode(t, s, stale)
 				if !slices.ContainsFunc(s.Events(), func(e *change.Event) bool { return e.Code == meta.LossDiverged && e.Node == 2 }) {
 					t.Error("no event reports the loss")
 				}
@@ -183,6 +175,46 @@ func TestRecentImageWithoutItsPartner(t *testing.T) {
 				d.holds("data", d.want)
 			})
 		})
+	}
+}
+
+// TestRecentImageOfTheOnlyCurrentCopy reverts a node of which one partner had left before the lost writes, and returns without
+// revealing their loss. When the other partner reveals it, the loss must be recorded for the links of both.
+func TestRecentImageOfTheOnlyCurrentCopy(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, func(t *testing.T) {
+		d := newModelled(t, 5, "mirror", modelledLinks<<20, 0)
+		s := d.nodes[0].State()
+		d.die(3)
+		stale := d.continueWithRecentImage()
+		if !slices.ContainsFunc(s.LinksOf(4), func(l placement.LinkID) bool { return stale.Has(l.Position) }) {
+			t.Fatal("no link of the partner that left first has lost writes")
+		}
+		d.start(3)
+		d.until("node 4 has its copies again", func(s *meta.State) bool {
+			return !slices.ContainsFunc(s.LinksOf(4), func(l placement.LinkID) bool { return s.Link(l).InSync.Len() < 2 || s.LinkInfo(l).Filling != 0 })
+		})
+		d.start(1)
+		d.until("all copies are complete", whole)
+		checkLossOfThirdNode(t, d.nodes[0].State(), stale)
+		d.holds("data", d.want)
+	})
+}
+
+// checkLossOfThirdNode checks that every disk has a loss in exactly the links of that node. They must include the stale links, in which
+// hosts have read old data of the disk "data".
+func checkLossOfThirdNode(t *testing.T, s *meta.State, stale placement.Positions) {
+	t.Helper()
+	if stale == (placement.Positions{}) {
+		t.Error("hosts have read no old data")
+	}
+	for _, disk := range s.AllDisks() {
+		for _, id := range s.LinksIn(s.PlacementOf(disk.Family).ID) {
+			lost, old := disk.Lost.Has(id.Position), disk.Name == "data" && stale.Has(id.Position)
+			if lost != slices.Contains(s.LinkNodes(id), 3) || old && !lost {
+				t.Errorf("disk %s, on nodes %v: a loss is recorded: %t; hosts have read old data: %t", disk.Name, s.LinkNodes(id), lost, old)
+			}
+		}
 	}
 }
 
@@ -211,10 +243,10 @@ func TestDivergedCopyIsKept(t *testing.T) {
 	})
 }
 
-// continueWithRecentImage stops all three nodes, and starts all but the second. The third lacks the last writes. The model then has
+// continueWithRecentImage stops the first three nodes, and starts all but the second. The third lacks the last writes. The model then has
 // what hosts read, and the result lists the links in which that is not what they wrote.
 func (d *modelled) continueWithRecentImage() (stale placement.Positions) {
-	d.revertLastNode(10*time.Second, 0, 1, 2) // by then the other nodes have destaged the writes, which shows that they are committed
+	d.revertThirdNode(10*time.Second, 0, 1, 2) // by then the other nodes have destaged the writes, which shows that they are committed
 	d.startTogether(0, 2)
 	d.until("node 2 is down", func(s *meta.State) bool { return !s.Node(2).Down.IsZero() })
 	g := d.nodes[0].State().PlacementOf(d.family)
@@ -233,7 +265,7 @@ func TestOnlyCopySetBack(t *testing.T) {
 	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 3, "stripe", modelledLinks<<20, 0)
-		d.revertLastNode(sequenceWait, 2)
+		d.revertThirdNode(sequenceWait, 2)
 		d.until("node 3 is down", func(s *meta.State) bool { return !s.Node(3).Down.IsZero() })
 		m := d.nodes[2]
 		r, err := PlanReplacement(m.opt, d.env(m), d.nodes[0].State().ClusterID(), "n3")

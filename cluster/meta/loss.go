@@ -142,18 +142,17 @@ func (n edit) diverged(first *metapb.Diverged) (refusal error) {
 		return refusal
 	}
 	if len(lost) > 0 {
+		// Any link on these bricks may have lost writes. Its other members cannot reveal that if they never had the writes, and
+		// they may have been filled from the brick since.
 		var names []string
+		var suspect []placement.LinkID
 		for _, b := range layout.SortedBricks(heads) {
-			names = append(names, n.NameOf(b.Server))
-			for _, id := range n.LinksOn(b.Server, b.Number) {
-				if n.Link(id).Slots.Len() == 1 { // no other copy can show whether this one has lost writes too
-					lost = append(lost, id)
-				}
-			}
+			names, suspect = append(names, n.NameOf(b.Server)), append(suspect, n.LinksOn(b.Server, b.Number)...)
 		}
-		n.recordLoss(false, lost...)
+		n.recordLoss(false, suspect...)
 		n.LogOnce(LossDiverged, change.AboutNode(node),
 			"writes to %s are lost: node %s has returned with acknowledged writes that are missing on %s, and hosts may have read older data since; "+
+				"other disks on the same drive may lack writes too; "+
 				"check for a machine that was reverted, or a drive that loses its write cache in a power failure",
 			n.DisksOn(lost), n.NameOf(node), change.SomeOf(slices.Compact(names)))
 	}
