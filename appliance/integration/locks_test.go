@@ -3,6 +3,7 @@ package integration
 import (
 	"bytes"
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -37,12 +38,22 @@ func TestLocks(t *testing.T) {
 	token := d.well("access", "create", "stolen", "--role", "admin")
 	d.play("kill", 1)
 	fill("encrypted")
-	eventually(t, healLimit, "the alarm is raised", func() bool {
+	// The node that takes over the examination may raise the alarm while the writes are in progress. The alarm then
+	// keeps the share of that moment. The history follows the rest, except for a growth of less than 1%.
+	var auto *api.AutoLock
+	eventually(t, healLimit, "the whole disk counts as overwritten", func() bool {
 		_, _ = second.CreateSnapshots(ctx, api.NewSnapshots{Disks: []string{"demo"}}) // each snapshot starts an examination
 		all, err := second.Locks(ctx)
-		return err == nil && all.Disks[0].Auto.Alarm != ""
+		if err != nil {
+			return false
+		}
+		auto = all.Disks[0].Auto
+		return auto.Rewritten > 0.99
 	})
-	h.await(t, "ATTENTION: disk demo may be under attack by ransomware: 100% of its data was overwritten or discarded since snapshot good")
+	if !regexp.MustCompile(`^([5-9]\d|100)% of its data was overwritten or discarded since snapshot good`).MatchString(auto.Alarm) {
+		t.Fatalf("the alarm is %q", auto.Alarm)
+	}
+	h.await(t, "ATTENTION: disk demo may be under attack by ransomware: "+auto.Alarm)
 
 	stolen, err := api.NewRemoteClient(d.dashboard(2), token)
 	if err != nil {
