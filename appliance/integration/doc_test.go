@@ -236,9 +236,12 @@ func (d *demo) logOf(node int) string {
 // stop ends the demo as Ctrl-C does.
 func (d *demo) stop() {
 	d.once.Do(func() {
-		if d.t.Failed() { // the logs do not show which copies were current
-			events, _ := exec.Command(binary, "events", "--last", "40", "--admin", filepath.Join(d.dir, "n1", "admin.sock")).CombinedOutput()
-			d.t.Logf("the last events:\n%s", events)
+		for i := 1; d.t.Failed() && d.logOf(i) != ""; i++ { // the logs do not show which copies were current
+			events, err := exec.Command(binary, "events", "--last", "40", "--admin", filepath.Join(d.dir, fmt.Sprintf("n%d", i), "admin.sock")).Output()
+			if err == nil {
+				d.t.Logf("the last events, from node %d:\n%s", i, events)
+				break
+			}
 		}
 		d.cmd.Process.Signal(syscall.SIGTERM)
 		select {
