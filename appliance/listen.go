@@ -22,28 +22,6 @@ import (
 	"petal/target"
 )
 
-// listeners holds the sockets of the portals, in the order of the portals.
-type listeners []net.Listener
-
-func (ls listeners) close() {
-	for _, l := range ls {
-		l.Close()
-	}
-}
-
-// bindPortals opens all portals or none. The kernel queues connections until the portals are served.
-func bindPortals(portals []config.Portal) (ls listeners, err error) {
-	for i, p := range portals {
-		l, err := target.ListenTCP(p.Listen)
-		if err != nil {
-			ls.close()
-			return nil, listenProblem(fmt.Sprintf("portal[%d]", i), p.Listen, err)
-		}
-		ls = append(ls, l)
-	}
-	return ls, nil
-}
-
 func listenProblem(key, address string, err error) error {
 	host, port, _ := net.SplitHostPort(address)
 	advice := "choose another address"

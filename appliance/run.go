@@ -118,7 +118,7 @@ type appliance struct {
 	live      atomic.Pointer[config.Config] // the configuration that is in effect
 	rejected  atomic.Pointer[string]        // why the cluster rejects a setting of this node; nil if it rejects none
 	refused   atomic.Pointer[string]        // why the last reload was refused; nil if it succeeded
-	portals   listeners                     // opened at start, and kept until they are served
+	portals   listeners                     // bound at start, and kept until the target takes over their addresses
 	admin     adminListeners
 	peers     net.Listener // nil without cluster.listen
 	loops     *loop.Group
@@ -207,7 +207,7 @@ func (a *appliance) process() admin.Process {
 	return p
 }
 
-// bind opens all listening addresses, so that a conflict is found before anything is written.
+// bind binds all listening addresses, so that a conflict is found before anything is written.
 func (a *appliance) bind() (err error) {
 	if a.portals, err = bindPortals(a.conf.Portals); err != nil {
 		return err

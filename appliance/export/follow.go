@@ -12,8 +12,9 @@ import (
 	"petal/target"
 )
 
-// Start serves the portals of Config on the given listeners, which must be in the same order as the portals.
-// It then applies the current state. The portals stay closed while the node has no lease.
+// Start serves the portals of Config at the addresses of the given listeners, which must be in the same order as the
+// portals. It closes the listeners without accepting from them, and then applies the current state. The portals stay
+// closed while the node has no lease.
 func (e *Exporter) Start(listeners []net.Listener) {
 	e.node.Sessions.Serve(e.SessionCounts, e.loginsTo)
 	e.server.Suspend()

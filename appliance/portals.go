@@ -1,0 +1,77 @@
+package appliance
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"strconv"
+
+	"golang.org/x/sys/unix"
+
+	"petal/appliance/config"
+)
+
+// listeners holds the sockets of the portals, in the order of the portals.
+type listeners []net.Listener
+
+func (ls listeners) close() {
+	for _, l := range ls {
+		l.Close()
+	}
+}
+
+// bindPortals binds the addresses of all portals or of none. The sockets do not listen, so hosts are refused until the
+// node has a lease and the target opens its own sockets. Connections in the queue of a listening socket would be reset
+// before that, and open-iscsi before version 2.1.9 may never log in again after such a reset.
+func bindPortals(portals []config.Portal) (ls listeners, err error) {
+	for i, p := range portals {
+		l, err := bindTCP(p.Listen)
+		if err != nil {
+			ls.close()
+			return nil, listenProblem(fmt.Sprintf("portal[%d]", i), p.Listen, err)
+		}
+		ls = append(ls, l)
+	}
+	return ls, nil
+}
+
+// bindTCP is like target.ListenTCP, but omits listen(2). Only the methods Addr and Close of the result work.
+func bindTCP(address string) (net.Listener, error) {
+	at, err := net.ResolveTCPAddr("tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	if ip := at.IP.To4(); ip != nil {
+		return bindSocket(unix.AF_INET, &unix.SockaddrInet4{Port: at.Port, Addr: [4]byte(ip)})
+	}
+	zone, _ := strconv.Atoi(at.Zone)
+	if device, err := net.InterfaceByName(at.Zone); err == nil {
+		zone = device.Index
+	}
+	local := &unix.SockaddrInet6{Port: at.Port, ZoneId: uint32(zone)}
+	copy(local.Addr[:], at.IP)
+	l, err := bindSocket(unix.AF_INET6, local)
+	if errors.Is(err, unix.EAFNOSUPPORT) && local.Addr == [16]byte{} { // all addresses of a machine without IPv6
+		return bindSocket(unix.AF_INET, &unix.SockaddrInet4{Port: at.Port})
+	}
+	return l, err
+}
+
+// bindSocket binds a TCP socket with the options that package net gives to a listener.
+func bindSocket(family int, at unix.Sockaddr) (net.Listener, error) {
+	fd, err := unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, err
+	}
+	f := os.NewFile(uintptr(fd), "portal")
+	defer f.Close() // the listener has a copy of the descriptor
+	if family == unix.AF_INET6 {
+		err = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_V6ONLY, 0)
+	}
+	if err := cmp.Or(err, unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1), unix.Bind(fd, at)); err != nil {
+		return nil, err
+	}
+	return net.FileListener(f)
+}
