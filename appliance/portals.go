@@ -59,7 +59,7 @@ func bindTCP(address string) (net.Listener, error) {
 	return l, err
 }
 
-// bindSocket binds a TCP socket with the options that package net gives to a listener.
+// bindSocket binds a TCP socket. The unspecified IPv6 address includes all IPv4 addresses.
 func bindSocket(family int, at unix.Sockaddr) (net.Listener, error) {
 	fd, err := unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -70,7 +70,9 @@ func bindSocket(family int, at unix.Sockaddr) (net.Listener, error) {
 	if family == unix.AF_INET6 {
 		err = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_V6ONLY, 0)
 	}
-	if err := cmp.Or(err, unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1), unix.Bind(fd, at)); err != nil {
+	// The option lets bind ignore the connections of an earlier process. If it stayed on, another program could take the address.
+	reuse := func(on int) error { return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, on) }
+	if err := cmp.Or(err, reuse(1), unix.Bind(fd, at), reuse(0)); err != nil {
 		return nil, err
 	}
 	return net.FileListener(f)

@@ -36,6 +36,9 @@ func TestBindTCP(t *testing.T) {
 		if got := bound.Addr().(*net.TCPAddr); got.IP.String() != ip || got.Port == 0 {
 			t.Errorf("%s is bound at %v, want %s", host, got, ip)
 		}
+		if _, err := target.ListenTCP(bound.Addr().String()); !errors.Is(err, syscall.EADDRINUSE) {
+			t.Errorf("listening at the bound address %v: %v", bound.Addr(), err)
+		}
 		if !net.ParseIP(ip).IsLoopback() { // the machine allows binding to foreign addresses
 			continue
 		}

@@ -2,7 +2,6 @@ package integration
 
 import (
 	"errors"
-	"io"
 	"strconv"
 	"syscall"
 	"testing"
@@ -31,8 +30,8 @@ func TestStartResetsNoConnection(t *testing.T) {
 			}
 		}()
 		d = startDemo(t, d.dir, "--size", "1MiB", "--port", strconv.Itoa(d.port))
-		if err := <-first; errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, io.EOF) {
-			t.Fatalf("the node has dropped its first connection: %v", err)
+		if err := <-first; err != nil && !errors.As(err, new(*initiator.LoginError)) {
+			t.Fatalf("the node has not answered its first connection: %v", err)
 		}
 	}
 }
