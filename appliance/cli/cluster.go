@@ -125,6 +125,9 @@ func (r *clusterReport) obstacle(ignore []string) string {
 	if i := slices.IndexFunc(r.Nodes, func(n api.Node) bool { return n.State == api.NodeDown }); i >= 0 {
 		return "node " + r.Nodes[i].Name + " is down"
 	}
+	if i := slices.IndexFunc(r.Nodes, func(n api.Node) bool { return n.SetAside }); i >= 0 { // it will be down in a few seconds
+		return "node " + r.Nodes[i].Name + " is set aside"
+	}
 	for i, text := range r.Problems {
 		if i >= len(r.Conditions) { // petal 0.2 has no codes
 			return text

@@ -49,6 +49,7 @@ func TestClusterWait(t *testing.T) {
 		refused  = phase{"/v1/sync": `{"kind":"unauthorized","message":"unknown token"}`}
 		down     = phase{"/v1/nodes": `[{"name":"n2","state":"down"}]`}
 		silent   = phase{"/v1/nodes": `[{"name":"n2","state":"up","silent":true}]`}
+		aside    = phase{"/v1/nodes": `[{"name":"n2","state":"up","set_aside":true}]`}
 		degraded = phase{"/v1/disks": `[{"name":"d","health":{"state":"degraded"}}]`}
 		problem  = phase{"/v1/status": `{"problems":["two nodes"],"conditions":[{"code":"no-witness","message":"two nodes"}]}`}
 	)
@@ -65,6 +66,7 @@ func TestClusterWait(t *testing.T) {
 		{"--timeout 5s", []phase{off}, exitUnreachable, 5 * time.Second, "not healthy after 5s: no node answers"},
 		{"--timeout 15s", []phase{off, noQuorum}, exitFailed, 15 * time.Second, "not healthy after 15s: no quorum"},
 		{"--timeout 5s", []phase{down}, exitFailed, 5 * time.Second, "node n2 is down"},
+		{"", []phase{aside, down}, exitOK, 20 * time.Second, "waiting: node n2 is set aside"},
 		{"--timeout -5s", nil, exitUsage, 0, "negative"},
 		{"", []phase{refused}, exitRefused, 0, "unknown token"},
 	} {

@@ -199,13 +199,13 @@ func (j *judge) during(name string, happen func(*judge, int)) {
 
 func (j *judge) awaitWell() {
 	j.t.Helper()
-	var o outcome
 	for began := time.Now(); ; backOff(began) {
-		if o = j.d.petal("cluster", "status"); o.status == 0 {
+		o := j.d.petal("cluster", "wait", "--timeout", "30s") // the status of a node that has just paused may be out of date
+		if o.status == 0 {
 			return
 		}
 		if time.Since(began) > healLimit {
-			j.t.Fatalf("the cluster is not well within %v:\n%s%s", healLimit, o.stdout, o.stderr)
+			j.t.Fatalf("the cluster is not well within %v:\n%s%s", healLimit, o.stderr, j.d.petal("cluster", "status").stdout)
 		}
 	}
 }
