@@ -14,7 +14,7 @@ if [ $# = 0 ]; then
 fi
 
 root=$(mktemp -d "${TMPDIR:-/tmp}/petal-bare.XXXXXX")
-trap 'rm -rf --one-file-system "$root"' EXIT
+trap 'kill -KILL $(jobs -pr) 2>/dev/null || true; rm -rf --one-file-system "$root"' EXIT # unshare ignores SIGTERM
 tools/test/debian.sh "$root" git,make,ca-certificates
 mkdir -p "$root/usr/local/go" "$root/root/go/pkg/mod" "$root/bare" # trial.sh checks for /bare
 git clone -q . "$root/petal"
