@@ -70,7 +70,7 @@ func bindSocket(family int, at unix.Sockaddr) (net.Listener, error) {
 	if family == unix.AF_INET6 {
 		err = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_V6ONLY, 0)
 	}
-	// The option lets bind ignore the connections of an earlier process. If it stayed on, another program could take the address.
+	// SO_REUSEADDR lets bind ignore the connections of an earlier process. If it stayed on, another program could listen at the address.
 	reuse := func(on int) error { return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, on) }
 	if err := cmp.Or(err, reuse(1), unix.Bind(fd, at), reuse(0)); err != nil {
 		return nil, err

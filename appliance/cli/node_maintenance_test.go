@@ -24,6 +24,8 @@ func TestMaintenanceWaits(t *testing.T) {
 		noQuorum = phase{"/v1/sync": `{"kind":"unavailable","message":"no quorum"}`}
 		down     = nodes(`"state":"down","maintenance":true`)
 		silent   = nodes(`"state":"up","silent":true`)
+		aside    = nodes(`"state":"up","set_aside":true`)
+		voting   = phase{"/v1/nodes": `[{"name":"n1","state":"down","set_aside":true,"vote":"voter","needed":true},{"name":"w","state":"down","vote":"voter"}]`}
 		copying  = disk("degraded", "node-catching-up", "n1")
 		inUse    = phase{"/v1/cluster/sessions": `[{"target":"t","initiator":"iqn.web"}]`}
 		busy     = phase{"/v1/nodes": down["/v1/nodes"], "/v1/cluster/sessions": inUse["/v1/cluster/sessions"]}
@@ -42,6 +44,12 @@ func TestMaintenanceWaits(t *testing.T) {
 		{"n1 on --timeout 5s", []phase{down}, exitFailed, 5 * time.Second, "has not begun after 5s: node n2 is down, so the quorum depends on n1"},
 		{"n1 on --no-wait", []phase{copying}, exitOK, 0, "reason: n2 is copying"},
 		{"n2 on", []phase{down}, exitOK, 0, "is in maintenance"},
+
+		// A node that is set aside is up for a few more seconds. Then it is down, but still votes.
+		{"n1 on", []phase{aside, dead}, exitOK, 20 * time.Second, "waiting: node n2 is set aside\n"},
+		{"n2 on", []phase{aside}, exitOK, 0, "is in maintenance"},
+		{"n1 on", []phase{voting}, exitOK, 10 * time.Second, "waiting: node w is down, so the quorum depends on n1"},
+		{"n2 off --wait", []phase{aside}, exitOK, 10 * time.Second, "has ended"},
 
 		// Scripts for petal 0.3 do not hang if a node is dead, or while they power the cluster off.
 		{"n1 on", for20m(dead), exitOK, 15 * time.Minute, "is in maintenance"},

@@ -18,8 +18,8 @@ import (
 var statusCommand = spec{
 	name: "status", usage: "show the state, problems and active jobs; find out why something is slow",
 	description: `Shows this node, the cluster's active jobs, and each problem with its fix. The exit status is 1
-if a problem is listed or a disk is not healthy, and with --cluster also if a node is down. The
-page troubleshooting.md of the manual explains the codes in brackets.
+if a problem is listed or a disk is not healthy, and with --cluster also if a node is down or
+set aside. The page troubleshooting.md of the manual explains the codes in brackets.
 
 If a host or a virtual machine is slow, top shows where the commands of each disk spend their
 time, history shows since when, and doctor checks the machines and the network.`,

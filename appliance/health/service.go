@@ -18,15 +18,17 @@ type Service struct {
 // WhyNeeded reports why hosts would lose a disk if Nodes[i] stopped now, although they might not later. It ignores what
 // waiting cannot change: a disk that has one copy by design, and running nodes that are in maintenance.
 func (s Service) WhyNeeded(i int) string {
-	if i < 0 || absence(s.Nodes[i]) != "" {
+	if i < 0 || absence(s.Nodes[i]) != "" && !s.Nodes[i].SetAside { // a node that is set aside still votes
 		return ""
 	}
 	node := s.Nodes[i]
-	for _, n := range s.Nodes {
-		if n.Silent { // it may just have stopped, which the health of the disks does not show yet
-			return absence(n)
-		} else if node.Needed && n.Vote == "voter" && absence(n) != "" {
-			return absence(n) + ", so the quorum depends on " + node.Name
+	for j, n := range s.Nodes {
+		switch why := absence(n); {
+		case why == "" || j == i:
+		case n.State == api.NodeUp: // it may be about to go down, which the health of the disks does not show yet
+			return why
+		case node.Needed && n.Vote == "voter":
+			return why + ", so the quorum depends on " + node.Name
 		}
 	}
 	for _, d := range s.Unwell {
@@ -92,13 +94,15 @@ func (s Service) WhyNotServing() string {
 	return ""
 }
 
-// absence says that a node has stopped, or returns "". A node that has never started, or is leaving, is not missed.
+// absence says that a node is out of service or about to be, or returns "". A node that has never started, or is leaving, is not missed.
 func absence(n api.Node) string {
 	switch {
 	case n.State == api.NodeDown:
 		return "node " + n.Name + " is down"
 	case n.State == api.NodeUnheard || n.Silent:
 		return "node " + n.Name + " does not answer"
+	case n.State == api.NodeUp && n.SetAside:
+		return "node " + n.Name + " is set aside"
 	}
 	return ""
 }

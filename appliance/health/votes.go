@@ -22,6 +22,8 @@ type voteView struct {
 	aside       bool // it votes, but cannot be relied on
 }
 
+func (v voteView) votes() bool { return !v.down || v.aside }
+
 // viewVotes returns the voters. A node that runs alone has none, because it needs no agreement.
 func viewVotes(s *meta.State) []voteView { return viewVotesOf(s, s.Conf().Voters) }
 
@@ -53,25 +55,25 @@ func pivotal(votes []voteView) []string {
 	return up
 }
 
-// stopsWithout reports whether the voters have a majority at present, but would have none without the named node and those in
-// maintenance.
+// stopsWithout reports whether the voters have a majority at present, but would have none without the named node and those that
+// are in maintenance or set aside.
 func stopsWithout(votes []voteView, name string) bool {
 	up, left := 0, 0
 	for _, v := range votes {
-		if v.down {
+		if !v.votes() {
 			continue
 		}
-		if up++; v.name != name && !v.maintenance {
+		if up++; v.name != name && !v.maintenance && !v.aside {
 			left++
 		}
 	}
 	return up > len(votes)/2 && left <= len(votes)/2
 }
 
-// needed returns the voters that are up, and for which stopsWithout is true.
+// needed returns the voters that vote at present, and for which stopsWithout is true.
 func needed(votes []voteView) (names []string) {
 	for _, v := range votes {
-		if !v.down && stopsWithout(votes, v.name) {
+		if v.votes() && stopsWithout(votes, v.name) {
 			names = append(names, v.name)
 		}
 	}

@@ -17,6 +17,7 @@ func TestVotes(t *testing.T) {
 		}
 		return out
 	}
+	aside := voteView{name: "n3", down: true, aside: true}
 	for _, c := range []struct {
 		name    string
 		votes   []voteView
@@ -32,6 +33,8 @@ func TestVotes(t *testing.T) {
 			"only 2 of the 3 voters are up: the loss of n1 or n2"},
 		{"one of five down", voters("n3", "n1", "n2", "n3", "n4", "n5"), true, "n2 25 lost", ""},
 		{"one voter", voters("", "n1"), true, "n1 100 majority; n2 25 lost", "only n1 is a voter"},
+		{"one set aside", append(voters("", "n1", "n2"), aside), true, "n1 100 majority; n2 100 majority lost", "the loss of n1 or n2"},
+		{"one set aside and one down", append(voters("n2", "n1", "n2"), aside), true, "n1 100 majority; n2 25 lost; n3 100 majority", ""},
 		{"no majority", voters("n2 n3", "n1", "n2", "n3"), true, "n2 25 lost", ""},
 	} {
 		var got []string
