@@ -101,15 +101,15 @@ func (n *Node) release() error {
 	if n.net != nil {
 		err = n.net.Close()
 	}
+	if n.group != nil { // its callbacks use the other parts
+		err = errors.Join(err, n.group.Close())
+	}
 	if st != nil {
 		st.replica.Close()
 		st.shards.Close()
 	}
 	if n.coord != nil {
 		n.coord.Close()
-	}
-	if n.group != nil {
-		err = errors.Join(err, n.group.Close())
 	}
 	if st != nil {
 		err = errors.Join(err, n.bricks.closeAll(st.bricks))

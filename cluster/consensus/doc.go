@@ -6,7 +6,8 @@
 //	Propose --> leader checks it --> log of each voter --> meta.State.ApplyEntry --> watchers --> proposer
 //	Renew   --> leader           --> quorum round      --> Grant --> node applies the log up to the grant's index --> Config.OnLease
 //
-//	group.go        the Group, its lock and its callbacks
+//	group.go        the Group and its messages
+//	callbacks.go    its lock, and the callbacks that run without it
 //	raft.go         raft's Ready loop, elections, and applying entries
 //	propose.go      proposals, each of which takes effect once; linearizable reads
 //	lease.go        a node's side of its lease (R5 of the protocol)

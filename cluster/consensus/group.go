@@ -88,10 +88,10 @@ type Config struct {
 	survivor          bool  // see OpenSurvivor
 }
 
-// Group is one node's raft instance, together with the cluster state and the node's lease. It has no
-// goroutine of its own. Its code runs in the goroutines of its callers, of the clock's timers and of the
-// log's committer. Its methods are safe for concurrent use. Callbacks run one at a time, in order, and never
-// under the group's lock. They may call the group, but must not wait for it.
+// Group is one node's raft instance, together with the cluster state and the node's lease. Raft runs in the
+// goroutines of the group's callers, of the clock's timers and of the log's committer. Its methods are safe for
+// concurrent use. Callbacks run one at a time, in order, and never under the group's lock. They may call the
+// group, but must not wait for it. Raft continues while they run, unless they take longer than Times.Lease.
 type Group struct {
 	cfg   Config
 	begun time.Duration // when the process started, by Config.Clock
@@ -100,18 +100,15 @@ type Group struct {
 
 	state atomic.Pointer[meta.State]
 
-	mu           sync.Mutex
-	rn           *raft.RawNode
-	storage      *storage
-	view         *meta.State // the applied state; it is copied to the field state just before the watchers are called
-	failed       error
-	closed       bool
-	out          []func() // callbacks to run in order, without mu
-	draining     bool
-	watchers     []func(*meta.State)
-	lastNotified *meta.State // the last view that was passed to the watchers
-	answers      []func()    // answers to proposers, which run after the watchers
-	timer        times.Timer
+	mu      sync.Mutex
+	rn      *raft.RawNode
+	storage *storage
+	view    *meta.State // the applied state; it is copied to the field state just before the watchers are called
+	failed  error
+	closed  bool
+	timer   times.Timer
+
+	callbacks
 
 	wal         wal
 	election    election
@@ -245,13 +242,13 @@ func await(ctx context.Context, begin func(done func(*meta.State, error))) (*met
 	}
 }
 
-// Receive handles a message from another node's group. It keeps body.
+// Receive handles a message from another node's group. It keeps body. It runs callbacks only if the group is Manual.
 func (g *Group) Receive(from placement.NodeID, body []byte) {
 	var m metapb.Message
 	if len(body) > MaxMessage || proto.Unmarshal(body, &m) != nil {
 		return
 	}
-	g.enter(func() {
+	g.enterBriefly(func() {
 		if !g.ignores(from, m.Generation) {
 			g.heard[from] = g.now()
 			g.receive(from, &m)
@@ -280,6 +277,7 @@ func (g *Group) Close() error {
 	g.timer.Stop()
 	g.fail(errClosed)
 	g.runAndUnlock()
+	g.background.Wait()
 	g.wal.encoder.running.Wait()
 	return errors.Join(g.log.Close(), g.lock.Close())
 }
@@ -288,41 +286,6 @@ var errClosed = errors.New("this node no longer accepts changes of the cluster s
 
 // Fail stops the group permanently. It then casts no votes, and neither grants nor holds a lease.
 func (g *Group) Fail(why error) { g.enter(func() { g.fail(why) }) }
-
-// enter runs f under the lock unless the group has failed, and then does all the work that results.
-func (g *Group) enter(f func()) {
-	g.mu.Lock()
-	if g.failed == nil {
-		f()
-	}
-	g.runAndUnlock()
-}
-
-// runAndUnlock does raft's pending work, releases the lock and runs the pending callbacks. Only one caller at
-// a time runs callbacks, which preserves their order.
-func (g *Group) runAndUnlock() {
-	g.processReady()
-	if g.draining {
-		g.mu.Unlock()
-		return
-	}
-	g.draining = true
-	for len(g.out) > 0 {
-		batch := g.out
-		g.out = nil
-		g.mu.Unlock()
-		for _, f := range batch {
-			f()
-		}
-		g.mu.Lock()
-		g.processReady()
-	}
-	g.draining = false
-	g.mu.Unlock()
-}
-
-// later schedules f to run without the lock, after all earlier callbacks.
-func (g *Group) later(f func()) { g.out = append(g.out, f) }
 
 // fail stops the group permanently and returns the first reason.
 func (g *Group) fail(err error) error {
@@ -341,9 +304,9 @@ func (g *Group) fail(err error) error {
 	return err
 }
 
-// send schedules a message to be passed to the transport.
+// send passes a message to the transport. The message overtakes all pending callbacks.
 func (g *Group) send(to placement.NodeID, m *metapb.Message) {
-	if g.hasSuccessor() {
+	if g.hasSuccessor() || g.callbacksHang() {
 		return
 	}
 	m.Generation = g.cfg.Generation
@@ -352,7 +315,7 @@ func (g *Group) send(to placement.NodeID, m *metapb.Message) {
 		g.cfg.Log.Error("cannot send a message to another node", "to", to, "bytes", len(body), "error", err)
 		return
 	}
-	g.later(func() { g.cfg.Transport.Send(to, body) })
+	g.cfg.Transport.Send(to, body)
 }
 
 // deliver sends m to a node, or handles m directly if the recipient is this node. It drops m if the recipient

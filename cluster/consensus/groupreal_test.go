@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -95,6 +96,7 @@ type realGroups struct {
 	groups map[placement.NodeID]*Group
 	leased chan placement.NodeID
 	clock  bubbleClock
+	lapses atomic.Int32 // how often a lease has ended before OnLease has reported the next
 }
 
 func (r *realGroups) of(id placement.NodeID) *Group {
@@ -113,9 +115,17 @@ func (r *realGroups) open(id placement.NodeID) *Group {
 			f()
 		}
 	})
+	var end time.Duration // of the lease, as OnLease knows it
 	g, err := Open(Config{FS: vfs.NewMemory(64 << 20), Dir: "meta", Self: id, Clock: r.clock, Times: times.Default(), Transport: port{r.wires, id, r.of},
 		Rand: rand.New(rand.NewPCG(uint64(id), 1)), Wall: time.Now, Background: func(f func()) { go f() },
-		OnLease: func(until time.Duration, _ uint64) {
+		OnLease: func(until time.Duration, index uint64) {
+			if g := r.of(id); g != nil && g.State().Index() < index {
+				r.t.Errorf("node %d has a lease for entry %d, but its watchers are at %d (M15)", id, index, g.State().Index())
+			}
+			if until == 0 || end > 0 && end <= r.clock.Now() {
+				r.lapses.Add(1)
+			}
+			end = until
 			select {
 			case r.leased <- id:
 			default:
@@ -226,9 +236,10 @@ func TestLargeStateIsEncodedAside(t *testing.T) {
 	})
 }
 
-func groupsForReal(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
+// newRealGroups opens a cluster of three groups with the disk "a". The groups request no leases yet.
+func newRealGroups(t *testing.T) *realGroups {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
+	t.Cleanup(cancel)
 	r := &realGroups{t: t, ctx: ctx, wires: &wires{boxes: map[placement.NodeID]chan func(){}}, groups: map[placement.NodeID]*Group{},
 		leased: make(chan placement.NodeID, 100), clock: bubbleClock{time.Now().Add(-time.Hour)}}
 	g := r.open(1)
@@ -245,6 +256,12 @@ func groupsForReal(t *testing.T) {
 	if _, err := g.Propose(ctx, disk("a", 1)); err != nil {
 		t.Fatal(err)
 	}
+	return r
+}
+
+func groupsForReal(t *testing.T) {
+	r := newRealGroups(t)
+	ctx, g := r.ctx, r.of(1)
 	var callers sync.WaitGroup
 	for n := placement.NodeID(1); n <= 3; n++ {
 		member := r.ready(n)

@@ -32,7 +32,7 @@ import (
 type ownLease struct {
 	incarnation uint64 // of this process; 0 until Serve is called
 	released    bool   // the node requests no more leases
-	gaveUp      bool   // GiveUp has been called
+	gaveUp      bool   // GiveUp has taken effect, so the leader may be told
 	setBack     bool   // Config.SetBack has returned true
 	renewed     time.Duration
 	asked       bool             // this process has requested a lease, so the field "renewed" is valid
@@ -63,11 +63,19 @@ func (g *Group) GiveUp() {
 		if g.lease.released {
 			return
 		}
-		g.lease.released, g.lease.gaveUp, g.lease.renewed = true, true, g.now()
+		g.lease.released = true
 		g.dropLease()
-		g.sendRelease()
-		g.handOver()
+		g.later(func() { g.enter(g.announceRelease) }) // the links serve other nodes until OnLease has returned (R6)
 	})
+}
+
+func (g *Group) announceRelease() {
+	if !g.lease.released {
+		return // Serve has been called meanwhile
+	}
+	g.lease.gaveUp, g.lease.renewed = true, g.now()
+	g.sendRelease()
+	g.handOver()
 }
 
 func (g *Group) sendRelease() {
@@ -163,16 +171,14 @@ func (g *Group) receiveGrant(from placement.NodeID, m *metapb.Grant) {
 	g.leaseApplied()
 }
 
-// leaseApplied puts the latest grant into effect if its index is applied (M15). If the previous lease has
+// leaseApplied puts the latest grant into effect if the watchers are given its index first (M15). If the previous lease has
 // expired, the node's links must get new versions first (R5, M16).
 func (g *Group) leaseApplied() {
 	l := &g.lease
-	l.setBack = l.setBack || g.cfg.SetBack != nil && g.cfg.SetBack(g.view)
-	if node := g.view.Node(g.cfg.Self); l.incarnation > 0 && (node == nil || node.Incarnation > l.incarnation || l.setBack) {
-		g.superseded()
+	if g.checkSuperseded() {
 		return
 	}
-	if l.granted <= l.until || l.granted <= g.now() || l.index > g.view.Index() || g.view.Node(g.cfg.Self).Incarnation != l.incarnation {
+	if l.granted <= l.until || l.granted <= g.now() || l.index > g.lastNotified.Index() || g.view.Node(g.cfg.Self).Incarnation != l.incarnation {
 		return
 	}
 	if l.until > 0 && g.now() >= l.until {
@@ -192,16 +198,21 @@ func (g *Group) leaseApplied() {
 	g.reportLease(l.until, l.index)
 }
 
-// superseded ends the lease permanently, because the node has been started elsewhere, reverted with its memory, or
-// removed from the cluster.
-func (g *Group) superseded() {
-	if g.lease.released {
-		return
+// checkSuperseded reports whether the node has been started elsewhere, reverted with its memory, or removed from the cluster. If so,
+// it ends the lease permanently.
+func (g *Group) checkSuperseded() bool {
+	l := &g.lease
+	l.setBack = l.setBack || g.cfg.SetBack != nil && g.cfg.SetBack(g.view)
+	if node := g.view.Node(g.cfg.Self); l.incarnation == 0 || node != nil && node.Incarnation <= l.incarnation && !l.setBack {
+		return false
 	}
-	g.cfg.Log.Error("this process stops serving disks, because the node was started elsewhere, reverted to a snapshot, or removed from the cluster",
-		"process", g.lease.incarnation)
-	g.lease.released = true
-	g.dropLease()
+	if !l.released {
+		g.cfg.Log.Error("this process stops serving disks, because the node was started elsewhere, reverted to a snapshot, or removed from the cluster",
+			"process", l.incarnation)
+		l.released = true
+		g.dropLease()
+	}
+	return true
 }
 
 // reopen proposes new versions for this node's links after its lease has expired.

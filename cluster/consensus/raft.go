@@ -181,7 +181,7 @@ func (g *Group) validMessage(from placement.NodeID, m *raftpb.Message) bool {
 	return false
 }
 
-// processReady does all of raft's pending work, and then schedules the watchers and the answers to proposers.
+// processReady does all of raft's pending work.
 func (g *Group) processReady() {
 	for g.failed == nil && g.rn.HasReady() {
 		var rd raft.Ready
@@ -200,7 +200,6 @@ func (g *Group) processReady() {
 			g.dispatch(m)
 		}
 	}
-	g.notifyWatchers()
 }
 
 // dispatch routes a message from raft to the log, the state machine or another node.
@@ -307,25 +306,6 @@ func (g *Group) adoptState(s *meta.State) {
 	g.view = s
 	g.followScale()
 	g.proposalsAfterState()
-}
-
-// notifyWatchers schedules the watchers with the newest state, and after them the pending answers.
-func (g *Group) notifyWatchers() {
-	if g.lastNotified != g.view {
-		s, watchers := g.view, g.watchers
-		g.lastNotified = s
-		g.later(func() {
-			g.state.Store(s)
-			for _, f := range watchers {
-				f(s)
-			}
-		})
-		g.checkSession()
-		g.leaseApplied()
-		g.readsApplied()
-	}
-	g.out = append(g.out, g.answers...)
-	g.answers = nil
 }
 
 // raftLogger forwards raft's log to slog. Panic and Fatal both panic, and Group.raft recovers from that.

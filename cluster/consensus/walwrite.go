@@ -132,7 +132,7 @@ func (g *Group) appendRecord(m *metapb.Record, durable func()) journal.LSN {
 		return 0
 	}
 	rec := &journal.Record{Head: head, Done: func(_ *journal.Record, err error) {
-		g.enter(func() {
+		g.enterBriefly(func() {
 			if err != nil {
 				g.fail(fmt.Errorf("cluster log: %w", err))
 				return
