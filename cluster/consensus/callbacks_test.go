@@ -20,7 +20,7 @@ func withVoters(t *testing.T, f func(t *testing.T, r *realGroups, leader *Group)
 		for n := placement.NodeID(1); n <= 3; n++ {
 			r.ready(n)
 		}
-		time.Sleep(5 * times.Default().Lease)
+		<-time.After(5 * times.Default().Lease)
 		if conf := r.of(1).State().Conf(); len(conf.Voters) != 3 || conf.Joint() {
 			t.Fatalf("the voters are %v", conf)
 		}
@@ -43,13 +43,13 @@ func TestSlowWatchers(t *testing.T) {
 		slow := 3 * times.Default().Election / 2
 		term := leader.State().Term()
 		for n := placement.NodeID(1); n <= 3; n++ {
-			r.of(n).Watch(func(*meta.State) { time.Sleep(slow) })
+			r.of(n).Watch(func(*meta.State) { <-time.After(slow) })
 		}
 		for range changes {
 			bump(leader)
-			time.Sleep(slow / 10)
+			<-time.After(slow / 10)
 		}
-		time.Sleep(2 * slow)
+		<-time.After(2 * slow)
 		for n := placement.NodeID(1); n <= 3; n++ {
 			if s := r.of(n).State(); s.Term() != term || s.Disk("a").Resets != changes {
 				t.Errorf("node %d has seen %d of %d changes, and term %d instead of %d", n, s.Disk("a").Resets, changes, s.Term(), term)
@@ -74,7 +74,7 @@ func TestHangingWatcher(t *testing.T) {
 	withVoters(t, func(t *testing.T, r *realGroups, leader *Group) {
 		defer hang(leader)()
 		tm, self := times.Default(), leader.cfg.Self
-		time.Sleep(tm.Lease + 4*tm.Election + tm.Guard)
+		<-time.After(tm.Lease + 4*tm.Election + tm.Guard)
 		if other := r.of(self%3 + 1); other.Status().Leader == self || other.State().Node(self).Down.IsZero() {
 			t.Errorf("node %d hangs, but the leader is %d, and the node is down since %v", self, other.Status().Leader, other.State().Node(self).Down)
 		}
@@ -92,12 +92,12 @@ func TestReleaseFollowsOnLease(t *testing.T) {
 			resume := hang(r.of(self))
 			synctest.Wait()
 			r.of(self).GiveUp()
-			time.Sleep(times.Default().Lease / 2)
+			<-time.After(times.Default().Lease / 2)
 			if down.Load() {
 				t.Errorf("node %d is down before its OnLease has run", self)
 			}
 			resume()
-			time.Sleep(times.Default().Lease / 2)
+			<-time.After(times.Default().Lease / 2)
 			if step > 0 && !down.Load() { // a new leader must wait for the guard time, unless the release reaches it
 				t.Errorf("node %d is not down, although it has released its lease", self)
 			}
