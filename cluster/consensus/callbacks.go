@@ -15,8 +15,8 @@ import (
 type callbacks struct {
 	out          []func() // in order
 	draining     bool
-	batchBegan   time.Duration  // when drain last took the contents of out
-	background   sync.WaitGroup // the goroutine that enterBriefly has started
+	drained      sync.Cond     // signalled when drain ends; its lock is Group.mu
+	batchBegan   time.Duration // when drain last took the contents of out
 	watchers     []func(*meta.State)
 	lastNotified *meta.State // the last view for which the watchers were scheduled
 	answers      []func()    // answers to proposers, which run after the watchers
@@ -48,11 +48,11 @@ func (g *Group) enterBriefly(f func()) {
 	}
 	f()
 	if g.beginDraining() {
-		g.background.Go(func() {
+		go func() {
 			g.mu.Lock()
 			g.drain()
 			g.mu.Unlock()
-		})
+		}()
 	}
 }
 
@@ -92,6 +92,16 @@ func (g *Group) drain() {
 		g.mu.Lock()
 		g.draining = false
 	}
+	g.drained.Broadcast()
+}
+
+// awaitCallbacks waits until no goroutine runs callbacks. A Manual group has only the caller's goroutine.
+func (g *Group) awaitCallbacks() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for g.draining && !g.cfg.Manual {
+		g.drained.Wait()
+	}
 }
 
 // callbacksHang reports whether the current callbacks have run for longer than a lease. The node then serves nothing, and its
@@ -101,10 +111,13 @@ func (g *Group) callbacksHang() bool { return g.draining && g.now()-g.batchBegan
 // notifyWatchers schedules the watchers with the newest state, and after them the pending answers.
 func (g *Group) notifyWatchers() {
 	if g.lastNotified != g.view {
-		s, watchers := g.view, g.watchers
+		s := g.view
 		g.lastNotified = s
 		g.later(func() {
+			g.mu.Lock() // a new watcher is either in the list, or finds s in Group.State
 			g.state.Store(s)
+			watchers := g.watchers
+			g.mu.Unlock()
 			for _, f := range watchers {
 				f(s)
 			}

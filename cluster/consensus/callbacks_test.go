@@ -104,3 +104,115 @@ func TestReleaseFollowsOnLease(t *testing.T) {
 		})
 	}
 }
+
+// inWatcher runs f inside a watcher of a follower in a new cluster. The world continues while f runs it, so the follower's other
+// callbacks wait for f.
+func inWatcher(t *testing.T, f func(w *world, follower *host)) (*world, *host) {
+	w := clusterWorld(t, 1, 3)
+	h, called := w.hosts[w.leader()%3+1], false
+	h.group.Watch(func(*meta.State) {
+		if !called {
+			called = true
+			f(w, h)
+		}
+	})
+	w.must(w.leader(), disk("a", 1))
+	w.until(time.Second, "the watcher has run", func() bool { return called })
+	return w, h
+}
+
+// TestReadDuringWatchers checks that a read does not report a lost quorum because the watchers are slow. The follower's drive is
+// slow too, so the follower learns the read's index before it has applied that entry.
+func TestReadDuringWatchers(t *testing.T) {
+	answered := false
+	inWatcher(t, func(w *world, h *host) {
+		h.slow = w.times.Election / 2
+		w.run(w.times.Tick) // the current write is still fast
+		w.must(w.leader(), disk("b", 2))
+		h.group.ReadIndexAsync(func(s *meta.State, err error) {
+			answered = true
+			if err != nil || s.Disk("b") == nil || h.group.State().Disk("b") == nil {
+				t.Errorf("the read failed, or it preceded the watchers' state: %v", err)
+			}
+		})
+		w.run(w.times.Lease)
+	})
+	if !answered {
+		t.Error("the read has no answer")
+	}
+}
+
+// TestSetBackDuringWatchers checks that a reverted process loses its lease even if the watchers skip the only state that shows it.
+func TestSetBackDuringWatchers(t *testing.T) {
+	w, h := inWatcher(t, func(w *world, h *host) {
+		h.group.cfg.SetBack = func(s *meta.State) bool { return s.Disk("b") != nil && s.Disk("c") == nil }
+		w.mute = func(_ placement.NodeID, m *metapb.Message) bool { return m.GetGrant() != nil } // a grant would cause a check too
+		for i, name := range []string{"b", "c"} {
+			w.must(w.leader(), disk(name, byte(2+i)))
+			w.run(w.times.Tick)
+		}
+		w.mute = nil
+	})
+	w.run(w.times.Renewal)
+	if h.leased() {
+		t.Error("the reverted process still has a lease")
+	}
+}
+
+// TestServeAfterGiveUp checks that a release which waits for the watchers is not announced once the node serves again.
+func TestServeAfterGiveUp(t *testing.T) {
+	w, h := inWatcher(t, func(w *world, h *host) {
+		w.mute = func(from placement.NodeID, m *metapb.Message) bool {
+			if m.GetRelease() != nil {
+				t.Errorf("node %d releases its lease", from)
+			}
+			return false
+		}
+		h.group.GiveUp()
+		h.group.Serve(h.incarnation)
+	})
+	w.run(w.times.Lease)
+	if !h.leased() {
+		t.Error("the node has no lease")
+	}
+}
+
+// TestLateWatcher registers a watcher when a state has been scheduled for the watchers, but not yet passed to them. A starting node
+// that missed this state would take its bricks for newer than its cluster state, and refuse to start.
+func TestLateWatcher(t *testing.T) {
+	var known *meta.State
+	inWatcher(t, func(w *world, h *host) {
+		g := h.group
+		g.enter(func() {
+			g.later(func() {
+				g.Watch(func(s *meta.State) { known = s })
+				known = g.State()
+			})
+		})
+		w.must(w.leader(), disk("b", 2))
+		w.run(w.times.Tick)
+	})
+	if known.Disk("b") == nil {
+		t.Error("neither State nor the watcher has shown the change")
+	}
+}
+
+// TestCloseAwaitsCallbacks closes a group while a caller's goroutine runs a callback, which may use any part of the node.
+func TestCloseAwaitsCallbacks(t *testing.T) {
+	withVoters(t, func(t *testing.T, _ *realGroups, g *Group) {
+		resume := make(chan struct{})
+		synctest.Wait()
+		go g.enter(func() { g.later(func() { <-resume }) })
+		synctest.Wait()
+		closed := make(chan error, 1)
+		go func() { closed <- g.Close() }()
+		synctest.Wait()
+		if len(closed) > 0 {
+			t.Error("Close has returned while a callback runs")
+		}
+		close(resume)
+		if err := <-closed; err != nil {
+			t.Error(err)
+		}
+	})
+}

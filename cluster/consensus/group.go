@@ -133,6 +133,7 @@ func Open(cfg Config) (*Group, error) {
 		return nil, err
 	}
 	g := &Group{cfg: cfg, begun: cfg.Clock.Now(), dead: map[placement.NodeID]uint64{}, heard: map[placement.NodeID]time.Duration{}}
+	g.drained.L = &g.mu
 	if err := g.load(); err != nil {
 		return nil, explain(err)
 	}
@@ -200,6 +201,7 @@ func (g *Group) Bootstrap(c *metapb.Init) error {
 func (g *Group) State() *meta.State { return g.state.Load() }
 
 // Watch registers f to be called with the newest state after each change. One call may cover several changes.
+// A caller that reads State after Watch misses no change.
 func (g *Group) Watch(f func(*meta.State)) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -266,7 +268,7 @@ func (g *Group) Err() error {
 	return g.failed
 }
 
-// Close fails all pending proposals and releases the directory. No callback runs afterwards.
+// Close fails all pending proposals, waits for the callbacks and releases the directory. A callback must not call it.
 func (g *Group) Close() error {
 	g.mu.Lock()
 	if g.closed {
@@ -277,7 +279,7 @@ func (g *Group) Close() error {
 	g.timer.Stop()
 	g.fail(errClosed)
 	g.runAndUnlock()
-	g.background.Wait()
+	g.awaitCallbacks()
 	g.wal.encoder.running.Wait()
 	return errors.Join(g.log.Close(), g.lock.Close())
 }
