@@ -367,6 +367,9 @@ func (l *linkMember) setConfig(v *linkView, index uint64) {
 		if !v.config.InSync.Has(l.self) && (l.ver == 0 || l.m.Config().InSync.Has(l.self)) {
 			l.leftFilling = l.store.MissingCount(l.id) > 0
 		}
+		if l.ver == 0 || l.m.Config().InSync&^v.config.InSync != 0 {
+			l.lastLeft = l.s.now()
+		}
 		l.ver, l.verSince = v.config.Ver, l.s.now()
 		l.avail = [placement.MaxSlots]space{}
 		l.dropFetches()

@@ -275,12 +275,19 @@ func (x *blockReader) complete(lost placement.Mask) {
 	x.readSource()
 }
 
-// endIncomplete fails a read with unavailable blocks. The status is a medium error only if every member that
-// may hold the blocks has reported that it does not. Any member in sync may hold them. If the blocks are
-// missing here, rather than damaged, a member that is out of sync and not blank may hold them too.
+// awaitsReturn reports whether the read should wait for a member that is out of sync. Missing blocks wait as long as it may return.
+// Damaged blocks wait only if it has just left: a host treats a medium error as final, but one bad sector must not hold up a
+// host for as long as a node is dead. Jobs get the error at once, because they report what they are waiting for.
+func (x *blockReader) awaitsReturn() bool {
+	ever, soon := x.t.l.mayReturn()
+	return ever && x.lacking&x.rd.Missing != 0 || soon && x.lacking&^x.rd.Seals.Mask != 0 && !x.t.op.Job
+}
+
+// endIncomplete fails a read with unavailable blocks. The status is a medium error only if every member in sync has reported
+// that it does not hold the blocks, and the read awaits no other member.
 func (x *blockReader) endIncomplete() {
 	t := x.t
-	if x.unanswered || t.l.memberUnreachable() || x.rd.Missing&x.lacking != 0 && t.l.mayReturn() {
+	if x.unanswered || t.l.memberUnreachable() || x.awaitsReturn() {
 		t.reply(wire.NotReady)
 		return
 	}

@@ -114,6 +114,48 @@ func TestBlockBadOnAllCopies(t *testing.T) {
 	w.want(w.nodes[0], c, 8192, a[:4096])
 }
 
+// TestBadBlockWhilePartnerIsAway checks that a host gets no final error for a block whose good copy is away for a moment. Jobs
+// get the error at once, and hosts get it if the partner stays away.
+func TestBadBlockWhilePartnerIsAway(t *testing.T) {
+	for _, returns := range []bool{true, false} {
+		w := newWorld(t, 1, 2, placement.Mirror)
+		w.opened()
+		n, c, a := w.nodes[0], w.chunkOf(0, 0), pattern(1, 65536)
+		patience := n.s.c.Times.Current().Replace
+		w.ok(w.write(n, c, 0, a))
+		w.run(patience) // the wait must count from the partner's exclusion
+		n.destage()
+		n.corrupt(t, a[8192:8192+64])
+		w.continueAlone()
+		expect := func(what string, x *try, want wire.Status) {
+			t.Helper()
+			if w.done(x); x.Status != want {
+				t.Errorf("%s ends with %v, want %v", what, x.Status, want)
+			}
+		}
+		expect("a read", w.read(n, c, 0, 65536), wire.NotReady)
+		expect("a write of a part of the block", w.write(n, c, 8192, a[:512]), wire.NotReady)
+		w.want(n, c, 12288, a[12288:])
+		job := w.op(n, Read, c, 0, 65536)
+		job.Job = true
+		n.s.Do(&job.Op)
+		expect("a job's read", job, wire.Medium)
+		if returns {
+			w.nodes[1].start()
+			w.healed()
+			w.want(w.head(c), c, 0, a)
+			continue
+		}
+		w.run(patience - time.Minute)
+		w.link(link10).config.Ver++ // a new version does not prolong the wait
+		w.apply()
+		w.opened()
+		expect("a later read", w.read(n, c, 0, 65536), wire.NotReady)
+		w.run(time.Minute)
+		expect("the last read", w.read(n, c, 0, 65536), wire.Medium)
+	}
+}
+
 // corrupt finds the given bytes on the node's drive and changes one of them.
 func (n *node) corrupt(t *testing.T, what []byte) {
 	t.Helper()

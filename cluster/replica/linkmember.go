@@ -40,6 +40,7 @@ type linkMember struct {
 	linkView       linkView          // the configuration last passed to the state machine
 	ver            uint64            // version of that configuration
 	verSince       time.Duration     // time at which ver was applied
+	lastLeft       time.Duration     // time at which a member last fell out of sync, or at which the first configuration was applied
 	filling        placement.Members // members in sync that have missing blocks
 	peers          placement.Members // connected members
 	avail          [placement.MaxSlots]space

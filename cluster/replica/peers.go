@@ -83,11 +83,13 @@ func (l *linkMember) memberUnreachable() bool {
 
 // mayReturn reports whether a member out of sync may return with the blocks that are missing here. A blank member
 // cannot supply them, because its data is invalid (R14). A member is blank, for example, after an administrator
-// has accepted the loss of its data.
-func (l *linkMember) mayReturn() bool {
+// has accepted the loss of its data. The result "soon" also requires that a member has left within Times.Replace,
+// which is the time that a node gets to restart.
+func (l *linkMember) mayReturn() (ever, soon bool) {
 	l.lock()
 	defer l.unlockAndRun()
-	return l.awaited() != 0
+	ever = l.awaited() != 0
+	return ever, ever && l.s.now()-l.lastLeft < l.s.c.Times.Current().Replace
 }
 
 // awaited returns the members out of sync that are not blank (see mayReturn). The mutex is held.
