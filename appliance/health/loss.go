@@ -58,7 +58,7 @@ func (c *checker) checkAwaited() {
 		return
 	}
 	who := c.s.BrickNames(bricks)
-	c.add(copyAwaited, wholeCluster, fmt.Sprintf("only %s may have a good copy of some damaged data (%s): hosts get an I/O error when they read that data, "+
+	c.add(copyAwaited, wholeCluster, fmt.Sprintf("only %s may have a good copy of some damaged data (%s): hosts that read it must wait or get an I/O error, "+
 		"and rebuilds and drains cannot finish", phrase.Or(who), phrase.Size(blocks*placement.BlockSize)),
 		fix("bring "+phrase.Or(who)+" back into service", ""), acceptLoss(c.s, bricks))
 }

@@ -34,7 +34,7 @@ type blockReader struct {
 	head       bool              // this member was the head at that time
 	lacking    placement.Mask    // blocks still to be fetched from other members
 	toAsk      placement.Members // members that have not been asked yet
-	unanswered bool              // a member that was asked has not answered
+	unanswered bool              // a member in sync is disconnected, or has not answered
 	fetched    shard.Blocks      // blocks from other members and from shards; DriveFailed is set if a drive has failed to read others
 	reference  *disks.Reference  // the chunk's reference, or nil
 	inGap      bool              // the chunk lies in a gap, so blocks that no epoch of rd.Lineage holds are lost
@@ -171,7 +171,7 @@ func (x *blockReader) read() {
 		t.reply(wire.Redirect)
 		return
 	}
-	x.toAsk = t.l.others()
+	x.toAsk, x.unanswered = t.l.others()
 	x.fetch()
 }
 
@@ -275,19 +275,20 @@ func (x *blockReader) complete(lost placement.Mask) {
 	x.readSource()
 }
 
-// awaitsReturn reports whether the read should wait for a member that is out of sync. Missing blocks wait as long as it may return.
-// Damaged blocks wait only if it has just left: a host treats a medium error as final, but one bad sector must not hold up a
-// host for as long as a node is dead. Jobs get the error at once, because they report what they are waiting for.
-func (x *blockReader) awaitsReturn() bool {
-	ever, soon := x.t.l.mayReturn()
-	return ever && x.lacking&x.rd.Missing != 0 || soon && x.lacking&^x.rd.Seals.Mask != 0 && !x.t.op.Job
-}
-
 // endIncomplete fails a read with unavailable blocks. The status is a medium error only if every member in sync has reported
-// that it does not hold the blocks, and the read awaits no other member.
+// that it does not hold the blocks. A member that is out of sync and not blank may hold them too:
+//   - Missing blocks wait as long as that member may return.
+//   - Damaged blocks wait only if it has just left. A host treats a medium error as final, but one bad sector must not hold up
+//     a host for as long as a node is dead. Jobs get the error at once, because they report what they are waiting for.
 func (x *blockReader) endIncomplete() {
-	t := x.t
-	if x.unanswered || t.l.memberUnreachable() || x.awaitsReturn() {
+	t, l, key := x.t, x.t.l, x.t.op.Key
+	mayReturn, soon := l.mayReturn()
+	if x.unanswered || mayReturn && x.lacking&x.rd.Missing != 0 || l.verNow.Load() != x.ver { // a new version may have a member that was not asked
+		t.reply(wire.NotReady)
+		return
+	}
+	l.runLocked(func() { l.suspicions.add(l, key) })
+	if soon && x.lacking&^x.rd.Seals.Mask != 0 && !t.op.Job {
 		t.reply(wire.NotReady)
 		return
 	}
@@ -295,8 +296,6 @@ func (x *blockReader) endIncomplete() {
 	if x.rd.DriveFailed() || x.fetched.DriveFailed {
 		t.op.Cause = DriveError
 	}
-	l, key := t.l, t.op.Key
-	l.runLocked(func() { l.suspicions.add(l, key) })
 	if t.op.Kind == Read {
 		x.merge()
 		t.replyData(wire.Medium)

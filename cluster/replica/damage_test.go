@@ -2,6 +2,7 @@ package replica
 
 import (
 	"bytes"
+	"slices"
 	"testing"
 	"time"
 
@@ -133,7 +134,13 @@ func TestBadBlockWhilePartnerIsAway(t *testing.T) {
 				t.Errorf("%s ends with %v, want %v", what, x.Status, want)
 			}
 		}
+		for _, h := range n.s.Heads() {
+			h.ResetLosses()
+		}
 		expect("a read", w.read(n, c, 0, 65536), wire.NotReady)
+		if !slices.ContainsFunc(n.s.Heads(), Head.LossChanged) {
+			t.Error("no scrub is requested, so nobody would be told")
+		}
 		expect("a write of a part of the block", w.write(n, c, 8192, a[:512]), wire.NotReady)
 		w.want(n, c, 12288, a[12288:])
 		job := w.op(n, Read, c, 0, 65536)
@@ -154,6 +161,27 @@ func TestBadBlockWhilePartnerIsAway(t *testing.T) {
 		w.run(time.Minute)
 		expect("the last read", w.read(n, c, 0, 65536), wire.Medium)
 	}
+}
+
+// TestGoodCopyReconnectsDuringRead checks that a block does not count as lost if the member with its good copy was never asked.
+func TestGoodCopyReconnectsDuringRead(t *testing.T) {
+	w := newWorld(t, 1, 3, placement.Mirror3)
+	w.opened()
+	c, a := w.chunkOf(0, 0), pattern(1, 65536)
+	w.ok(w.write(w.nodes[0], c, 0, a))
+	w.run(10 * time.Millisecond)
+	for _, n := range w.nodes[:2] {
+		n.destage()
+		n.corrupt(t, a[8192:8192+64])
+	}
+	w.partition(1, 3)
+	x := w.read(w.nodes[0], c, 0, 65536)
+	w.until("the second member is asked", time.Second, func() bool { return w.sent[wire.Fetch] > 0 })
+	w.heal(1, 3)
+	if w.done(x); x.Status != wire.NotReady {
+		t.Errorf("the read ends with %v", x.Status)
+	}
+	w.want(w.nodes[0], c, 0, a)
 }
 
 // corrupt finds the given bytes on the node's drive and changes one of them.

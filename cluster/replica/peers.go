@@ -62,23 +62,15 @@ func (l *linkMember) peer(m placement.Member, up bool) {
 }
 
 // others returns the other members that are in sync and connected. Callers that hold the mutex use sources
-// instead.
-func (l *linkMember) others() placement.Members {
+// instead. If another member in sync is unreachable, blocks that it may hold must not be considered lost.
+func (l *linkMember) others() (connected placement.Members, unreachable bool) {
 	l.lock()
 	defer l.unlockAndRun()
-	return l.sources()
+	return l.sources(), l.m.Config().InSync.Without(l.self)&^l.peers != 0
 }
 
 func (l *linkMember) sources() placement.Members {
 	return l.m.Config().InSync.Without(l.self) & l.peers
-}
-
-// memberUnreachable reports whether any member in sync is disconnected. If so, blocks that it may hold must
-// not be considered lost.
-func (l *linkMember) memberUnreachable() bool {
-	l.lock()
-	defer l.unlockAndRun()
-	return l.m.Config().InSync.Without(l.self)&^l.peers != 0
 }
 
 // mayReturn reports whether a member out of sync may return with the blocks that are missing here. A blank member
