@@ -154,3 +154,51 @@ func TestAcceptLoss(t *testing.T) {
 	l.finish()
 	eventually(t, healLimit, "all disks are healthy", func() bool { return len(d.status().Unhealthy) == 0 })
 }
+
+// TestSendWhileGoodCopyIsAway damages a block next to one that a scrub has found lost, and stops the node with its good copy. A stream
+// must not mark that block as lost, because it would stay lost at the receiver.
+func TestSendWhileGoodCopyIsAway(t *testing.T) {
+	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--unsupervised")
+	d.well("disk", "create", "data", "--size", "1MiB", "--scheme", "mirror", "--open")
+	lost, damaged := bytes.Repeat([]byte("is lost "), 512), bytes.Repeat([]byte("damaged "), 512)
+	if err := d.diskNamed(1, "data").Write(t.Context(), 0, slices.Concat(lost, damaged)); err != nil {
+		t.Fatal(err)
+	}
+	d.well("snapshot", "create", "data", "--name", "s")
+	dataDir := func(node int) string { return filepath.Join(d.dir, fmt.Sprint("n", node), "brick", "data") }
+	var holders []int
+	eventually(t, healLimit, "both copies are in the data files", func() bool {
+		holders = slices.DeleteFunc(others(3), func(node int) bool {
+			text, _ := os.ReadFile(filepath.Join(dataDir(node), "00000000"))
+			return !bytes.Contains(text, damaged)
+		})
+		return len(holders) == 2
+	})
+	stop := func(node int) {
+		pid := d.pidOf(node)
+		syscall.Kill(pid, syscall.SIGTERM)
+		eventually(t, healLimit, "a node stops", func() bool { return syscall.Kill(pid, 0) != nil })
+	}
+	damage := func(block []byte, nodes ...int) {
+		for _, node := range nodes {
+			stop(node) // it forgets its cache
+			flipBit(t, dataDir(node), block)
+		}
+		d.play("start", nodes...)
+		d.awaitHealthyAt(nodes[0])
+	}
+	damage(lost, holders...)
+	d.at(1, "cluster", "scrub", "now", "--wait")
+	d.awaitLoss("the scrub has found the loss", func(r lossReport) bool { return r.Scrub.Lost > 0 && r.Scrub.Awaited == 0 })
+	damage(damaged, holders[0])
+
+	stop(holders[1])
+	file := filepath.Join(t.TempDir(), "stream")
+	d.refuses(holders[0], 1, []string{"they are damaged", "bring it back"}, "snapshot", "send", "data@s", "--output", file)
+	d.play("start", holders[1])
+	eventually(t, healLimit, "the snapshot is sent", func() bool { return d.at(1, "snapshot", "send", "data@s", "--output", file).status == 0 })
+	d.well("snapshot", "receive", file, "received", "--open")
+	if received := d.diskNamed(1, "received"); !isMediumError(t, received, 0) || isMediumError(t, received, 4096) {
+		t.Error("the received disk must lack the first block, and have the second")
+	}
+}

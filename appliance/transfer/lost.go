@@ -121,19 +121,20 @@ func keptForLoss[T any](list []T, labelled func(T) bool, age func(T) time.Durati
 
 // extentsAround reads ranges that contain unreadable blocks, and marks those blocks as lost in the result. It fails
 // if sendsAsLost does not allow one of those blocks to be marked.
-func (c *contents) extentsAround(ranges ...api.Range) (list []stream.Extent, _ error) {
+func (c *contents) extentsAround(ctx context.Context, ranges ...api.Range) (list []stream.Extent, _ error) {
 	for _, r := range ranges {
 		for r.Length > 0 {
+			began := c.node.State()
 			data, err := c.read(nil, r)
 			if err == nil {
 				list = slices.AppendSeq(list, stream.Split(r.Offset, data))
 				break
 			}
 			bad, ok := errors.AsType[*volume.MediumError](err)
-			if !ok || !c.sendsAsLost(bad) {
+			if !ok || !c.sendsAsLost(ctx, began, bad) {
 				return nil, err
 			}
-			before, err := c.extentsAround(api.Range{Offset: r.Offset, Length: bad.Off - r.Offset})
+			before, err := c.extentsAround(ctx, api.Range{Offset: r.Offset, Length: bad.Off - r.Offset})
 			if err != nil {
 				return nil, err
 			}
@@ -149,10 +150,12 @@ func (c *contents) extentsAround(ranges ...api.Range) (list []stream.Extent, _ e
 // stay lost at the receiver, even if it was unreadable here only for a moment. The loss must therefore be certain:
 // either it is recorded as final, or a scrub has confirmed it. If the loss is not final and a drive has failed to
 // read the data, the failure may be temporary, so the scrub must also have ended at least Times.Replace ago.
+// Blocks that the scrub has not listed one by one may have been damaged since, so every copy must have been in service during
+// the read, which has started in the state began.
 //
 // An incremental stream never marks a gap as lost, because the receiver may have the only good copy of that
 // data.
-func (c *contents) sendsAsLost(bad *volume.MediumError) bool {
+func (c *contents) sendsAsLost(ctx context.Context, began *meta.State, bad *volume.MediumError) bool {
 	s := c.node.State()
 	x := s.Snapshot(c.disk.ID, c.snapshot.Name)
 	if bad.Offline || x == nil {
@@ -164,11 +167,22 @@ func (c *contents) sendsAsLost(bad *volume.MediumError) bool {
 		return c.since == nil || !x.Gaps.In(link.Position).Covers(chunk)
 	}
 	last := s.Scrubbed(link)
-	listed := slices.ContainsFunc(last.Findings, func(f layout.Finding) bool {
-		return f.Kind == layout.FoundLost && f.Family == x.Family && f.Chunk == chunk
-	})
+	var listed placement.Mask
+	for _, f := range last.Findings {
+		if f.Kind == layout.FoundLost && f.Family == x.Family && f.Chunk == chunk {
+			listed |= f.Mask
+		}
+	}
 	lasting := !bad.Drive || time.Since(last.Ended).Abs() >= c.node.Times().Current().Replace
-	return lasting && last.Awaited == 0 && (listed || last.Lost > 0 && len(last.Findings) == layout.MaxFindings)
+	if !lasting || last.Awaited > 0 || listed == 0 && (last.Lost == 0 || len(last.Findings) < layout.MaxFindings) {
+		return false
+	}
+	from := int(bad.Off % placement.ChunkSize)
+	first, end := from/placement.BlockSize, (from+int(bad.N)-1)/placement.BlockSize+1
+	if placement.Span(first, end-first)&^listed == 0 {
+		return true
+	}
+	return !began.AwaitsCopies(link.GMap) && c.node.Sync(ctx) == nil && c.node.State().Versions(link.GMap) == began.Versions(link.GMap)
 }
 
 // errCannotLose refuses a stream with lost blocks if some node of this cluster is too old to mark blocks as

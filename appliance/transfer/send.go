@@ -139,7 +139,14 @@ func unreadable(c *contents, bad *volume.MediumError) error {
 			Advice: "`petal status` lists the lost ranges; overwrite them from a host, then send a new snapshot; " +
 				"`petal backup now --full` backs up the rest"}
 	}
-	return &api.Error{Kind: api.Internal, Message: what + ": they are damaged, and no node that is up has a good copy",
+	what += ": they are damaged, and no node that is up has a good copy"
+	s := c.node.State()
+	family, _ := c.location(s)
+	if f := s.Family(family); f != nil && s.AwaitsCopies(f.GMap) {
+		return &api.Error{Kind: api.Internal, Message: what,
+			Advice: "a node or drive that is out of service may have one; `petal status --cluster` names it; bring it back, and try again"}
+	}
+	return &api.Error{Kind: api.Internal, Message: what,
 		Advice: "`petal cluster scrub now --wait` lists all damaged blocks; overwrite them from a host, " +
 			"and repeat the command with the disk or a new snapshot. " +
 			"Alternatively, try again after `petal status` lists the blocks as lost: petal then marks them as unreadable and sends the remaining data"}
@@ -189,7 +196,7 @@ func (c *contents) pack(ctx context.Context, batch []api.Range) (*packedFrame, e
 		list = nil
 		data, err := c.read(plain[:], batch...)
 		if _, unreadable := errors.AsType[*volume.MediumError](err); unreadable {
-			list, err = c.extentsAround(batch...)
+			list, err = c.extentsAround(ctx, batch...)
 			return err
 		}
 		for i := 0; err == nil && i < len(batch); i++ {
