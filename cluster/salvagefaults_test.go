@@ -85,6 +85,29 @@ func TestSalvageOutlastsReadErrors(t *testing.T) {
 	})
 }
 
+// TestSalvageSparesNeighbourOfBadSector lets the drive with the current data fail for a moment during a salvage. A block that a host has
+// written since the loss must not get older data because a scrub has listed the block before it.
+func TestSalvageSparesNeighbourOfBadSector(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, func(t *testing.T) {
+		d, _ := newSalvageable(t)
+		const sector = placement.ChunkSize + 3*placement.BlockSize // see spoil
+		d.write(placement.ChunkSize, placement.ChunkSize)
+		<-time.After(time.Second) // the data is destaged
+		head := d.members()[0]
+		d.spoil(head)
+		d.propose(&metapb.SetScrub{Now: true})
+		<-time.After(head.opt.Times.GiveUp() + time.Minute)
+		if got := head.State().Scrubbed(d.link()).LostIn(d.family, 1); got != placement.Span(3, 1) {
+			t.Fatalf("the scrub lists the blocks %#x", got)
+		}
+		d.outage(5*time.Second, []*memMachine{head}, d.beginSalvage)
+		d.salvageEnds()
+		d.write(sector, placement.BlockSize)
+		d.holds("data", d.want)
+	})
+}
+
 // TestSalvageReplyIsLost checks that the second run of lost blocks in a chunk is filled, if the write of the first is resent.
 func TestSalvageReplyIsLost(t *testing.T) {
 	virtual(t, func(t *testing.T) {

@@ -280,6 +280,7 @@ func (x *blockReader) complete(lost placement.Mask) {
 //   - Missing blocks wait as long as that member may return.
 //   - Damaged blocks wait only if it has just left. A host treats a medium error as final, but one bad sector must not hold up
 //     a host for as long as a node is dead. Jobs get the error at once, because they report what they are waiting for.
+//   - A write with IfLost always waits, because it would replace the good copy with older data.
 func (x *blockReader) endIncomplete() {
 	t, l, key := x.t, x.t.l, x.t.op.Key
 	mayReturn, soon := l.mayReturn()
@@ -288,7 +289,7 @@ func (x *blockReader) endIncomplete() {
 		return
 	}
 	l.runLocked(func() { l.suspicions.add(l, key) })
-	if soon && x.lacking&^x.rd.Seals.Mask != 0 && !t.op.Job {
+	if x.lacking&^x.rd.Seals.Mask != 0 && (soon && !t.op.Job || mayReturn && t.op.IfLost) {
 		t.reply(wire.NotReady)
 		return
 	}

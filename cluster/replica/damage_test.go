@@ -116,7 +116,7 @@ func TestBlockBadOnAllCopies(t *testing.T) {
 }
 
 // TestBadBlockWhilePartnerIsAway checks that a host gets no final error for a block whose good copy is away for a moment. Jobs
-// get the error at once, and hosts get it if the partner stays away.
+// get the error at once, and hosts get it if the partner stays away. A salvage never replaces the block.
 func TestBadBlockWhilePartnerIsAway(t *testing.T) {
 	for _, returns := range []bool{true, false} {
 		w := newWorld(t, 1, 2, placement.Mirror)
@@ -160,6 +160,14 @@ func TestBadBlockWhilePartnerIsAway(t *testing.T) {
 		expect("a later read", w.read(n, c, 0, 65536), wire.NotReady)
 		w.run(time.Minute)
 		expect("the last read", w.read(n, c, 0, 65536), wire.Medium)
+		salvage := w.op(n, Write, c, 8192, 12288)
+		fillBuf(n.pool, &salvage.Op, pattern(2, 4096))
+		salvage.Job, salvage.IfLost = true, true
+		n.s.Do(&salvage.Op)
+		expect("a write of older data", salvage, wire.NotReady)
+		w.nodes[1].start()
+		w.healed()
+		w.want(w.head(c), c, 0, a)
 	}
 }
 

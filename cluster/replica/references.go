@@ -125,6 +125,8 @@ func (x *blockReader) sourceFailed(err error, absent, later placement.Mask) {
 	lost, cause := lostBlocks(err, x.reference.OffsetOf(x.t.op.Key.Chunk))
 	before := absent & (lost&-lost - 1)
 	switch {
+	case x.t.op.IfLost && cause != Declared && x.t.s.view.Load().state.AwaitsCopies(x.t.l.id.GMap): // see endIncomplete
+		x.t.reply(wire.NotReady)
 	case lost&absent != 0:
 		x.t.op.Bad, x.t.op.Cause = lost&absent, cause
 		x.t.reply(wire.Medium)

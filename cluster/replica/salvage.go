@@ -40,12 +40,11 @@ func (t *task) replaceLost() {
 
 // lostBlocks returns those of the unreadable blocks that may be replaced. It leaves out the blocks that a gap merely
 // hides, because they are newer than a kept copy, unless that is the copy whose loss made the gap. It also leaves out the
-// blocks for which a drive has returned an error, unless the last scrub has failed to read them too.
+// blocks for which a drive has returned an error, unless the last scrub lists them as lost.
 func (t *task) lostBlocks() (placement.Mask, error) {
 	op, lost, s := t.op, t.op.Bad, t.s.view.Load().state
-	if found := s.Scrubbed(t.l.id).Findings; op.Cause == DriveError && len(found) < layout.MaxFindings &&
-		!slices.ContainsFunc(found, func(f layout.Finding) bool { return f.Family == op.Key.Family && f.Chunk == op.Key.Chunk }) {
-		return 0, nil
+	if op.Cause == DriveError {
+		lost &= s.Scrubbed(t.l.id).LostIn(op.Key.Family, op.Key.Chunk)
 	}
 	above, inGap := t.d.gapAt(op.Key.Family, op.Key.Chunk)
 	if !inGap || slices.ContainsFunc(s.KeptOf(t.l.id), func(k layout.KeptCopy) bool { return k.Latest && s.KeptReadable(k) }) {

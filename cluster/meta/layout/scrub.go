@@ -43,6 +43,16 @@ type LinkScrub struct {
 	Findings                              []Finding
 }
 
+// LostIn returns the blocks of a chunk that the scrub lists as lost, in any epoch of the family.
+func (x LinkScrub) LostIn(family placement.Family, chunk placement.Chunk) (lost placement.Mask) {
+	for _, f := range x.Findings {
+		if f.Kind == FoundLost && f.Family == family && f.Chunk == chunk {
+			lost |= f.Mask
+		}
+	}
+	return lost
+}
+
 // Finding describes damaged blocks of a chunk that a scrub did not repair.
 type Finding struct {
 	Kind metapb.ScrubFindingKind
