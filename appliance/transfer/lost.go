@@ -148,10 +148,8 @@ func (c *contents) extentsAround(ctx context.Context, ranges ...api.Range) (list
 
 // sendsAsLost reports whether a stream should mark an unreadable range as lost and continue. The range would then
 // stay lost at the receiver, even if it was unreadable here only for a moment. The loss must therefore be certain:
-// either it is recorded as final, or a scrub has confirmed it. If the loss is not final and a drive has failed to
-// read the data, the failure may be temporary, so the scrub must also have ended at least Times.Replace ago.
-// Blocks that the scrub has not listed one by one may have been damaged since, so every copy must have been in service during
-// the read, which has started in the state began.
+// either it is recorded as final, or a scrub has confirmed it. The blocks may have been rewritten and damaged again since
+// that scrub, so every copy must also have been in service during the read, which has started in the state began.
 //
 // An incremental stream never marks a gap as lost, because the receiver may have the only good copy of that
 // data.
@@ -166,23 +164,24 @@ func (c *contents) sendsAsLost(ctx context.Context, began *meta.State, bad *volu
 	if bad.Final {
 		return c.since == nil || !x.Gaps.In(link.Position).Covers(chunk)
 	}
-	last := s.Scrubbed(link)
-	var listed placement.Mask
-	for _, f := range last.Findings {
-		if f.Kind == layout.FoundLost && f.Family == x.Family && f.Chunk == chunk {
-			listed |= f.Mask
-		}
-	}
-	lasting := !bad.Drive || time.Since(last.Ended).Abs() >= c.node.Times().Current().Replace
-	if !lasting || last.Awaited > 0 || listed == 0 && (last.Lost == 0 || len(last.Findings) < layout.MaxFindings) {
-		return false
-	}
-	from := int(bad.Off % placement.ChunkSize)
+	return scrubConfirms(s.Scrubbed(link), x.Family, bad, c.node.Times().Current().Replace) &&
+		!began.AwaitsCopies(link.GMap) && c.node.Sync(ctx) == nil && c.node.State().Versions(link.GMap) == began.Versions(link.GMap)
+}
+
+// scrubConfirms reports whether the last scrub of a link has found an unreadable range of a family lost. If the scrub had more findings
+// than it can list, a wrong checksum counts as confirmed. A drive's read error may be temporary, so it counts only in listed
+// blocks, and only if the scrub has ended at least the time "patience" ago.
+func scrubConfirms(last layout.LinkScrub, family placement.Family, bad *volume.MediumError, patience time.Duration) bool {
+	chunk, from := placement.Chunk(bad.Off/placement.ChunkSize), int(bad.Off%placement.ChunkSize)
 	first, end := from/placement.BlockSize, (from+int(bad.N)-1)/placement.BlockSize+1
-	if placement.Span(first, end-first)&^listed == 0 {
-		return true
+	unlisted := placement.Span(first, end-first) &^ last.LostIn(family, chunk)
+	switch {
+	case last.Awaited > 0:
+		return false
+	case bad.Drive:
+		return unlisted == 0 && time.Since(last.Ended).Abs() >= patience
 	}
-	return !began.AwaitsCopies(link.GMap) && c.node.Sync(ctx) == nil && c.node.State().Versions(link.GMap) == began.Versions(link.GMap)
+	return unlisted == 0 || last.Lost > 0 && len(last.Findings) == layout.MaxFindings
 }
 
 // errCannotLose refuses a stream with lost blocks if some node of this cluster is too old to mark blocks as
