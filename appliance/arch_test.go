@@ -41,6 +41,7 @@ placement/erasure         > placement
 cluster/times
 cluster/slab
 cluster/loop
+cluster/badsector         > placement
 cluster/job               > cluster/times
 cluster/qos               > cluster/times
 cluster/waits             > cluster/times, placement
@@ -84,7 +85,7 @@ cluster/consensus         > cluster/grey, cluster/meta, cluster/meta/metapb, clu
 cluster/shard             > cluster/brick, cluster/cache, cluster/meta, cluster/slab, cluster/times, cluster/wire, placement, placement/erasure
                           > cluster/share, cluster/waits
 cluster/replica           > cluster/blocklock, cluster/brick, cluster/cache, cluster/link, cluster/meta, cluster/shard, cluster/slab
-                          > cluster/share, cluster/times, cluster/waits, cluster/wire, placement
+                          > cluster/badsector, cluster/share, cluster/times, cluster/waits, cluster/wire, placement
 cluster/keeper            > cluster/brick, cluster/job, cluster/meta, cluster/meta/metapb, cluster/replica, cluster/shard, cluster/slab
                           > cluster/times, cluster/wire, placement
 cluster/volume            > cluster/blocklock, cluster/meta, cluster/replica, cluster/slab, cluster/times, cluster/waits, cluster/wire, placement
@@ -93,11 +94,12 @@ cluster/waits/cause       > cluster/meta, cluster/waits, placement
 cluster/query             > cluster/job, cluster/meta, cluster/qos, cluster/times, cluster/waits, cluster/wire, placement
 cluster/barrier           > cluster/meta, cluster/meta/metapb, cluster/query, cluster/replica, cluster/wire, placement
 cluster/snapshot          > cluster/barrier, cluster/job, cluster/meta, cluster/meta/metapb, cluster/replica, cluster/times, cluster/volume, placement
+                          > cluster/badsector
 cluster                   > cluster/barrier, cluster/query, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper
                           > cluster/shard, cluster/meta, cluster/meta/metapb, cluster/peer, cluster/peer/pki, cluster/qos, cluster/replica
                           > cluster/slab, cluster/times, cluster/volume, cluster/wire, journal, journal/vfs, placement, cluster/snapshot, cluster/loop
                           > cluster/credential, cluster/dmcrypt, cluster/mounts, cluster/atomicfile, cluster/share, cluster/waits, cluster/waits/cause
-                          > cluster/grey
+                          > cluster/grey, cluster/badsector
 cluster/sim               > cluster, cluster/volume, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper, cluster/link
                           > cluster/meta, cluster/meta/metapb, cluster/replica, cluster/slab, cluster/times, cluster/wire, journal, journal/vfs
                           > placement, placement/erasure, cluster/grey
@@ -136,7 +138,7 @@ appliance/telemetry       > cluster, cluster/job, cluster/meta, cluster/query, p
                           > appliance/export, appliance/health, appliance/apierr, appliance/audit, appliance/history, appliance/bounded
 appliance/transfer        > cluster, cluster/job, cluster/meta, cluster/volume, placement, appliance/api, appliance/apierr, appliance/health
                           > appliance/stream, appliance/backup, cluster/meta/metapb, cluster/query, cluster/waits/cause
-                          > appliance/rebuild
+                          > appliance/rebuild, cluster/badsector
 appliance/admin           > cluster, cluster/job, cluster/meta, cluster/meta/metapb, cluster/query, cluster/snapshot, cluster/times, placement, target
                           > appliance/people
                           > target/lun, appliance/api, appliance/api/server, appliance/apierr, appliance/config, appliance/export, appliance/health

@@ -23,6 +23,12 @@ import (
 type badRange struct {
 	prefix   string
 	from, to int64
+	more     *badRange
+}
+
+// fails reports whether an operation touches one of the ranges. x may be nil.
+func (x *badRange) fails(op vfs.Op) bool {
+	return x != nil && (strings.HasPrefix(op.Name, x.prefix) && op.Off < x.to && op.Off+op.Len > x.from || x.more.fails(op))
 }
 
 // flaky is a cluster with a filled disk, whose bricks fail reads on demand.
@@ -41,7 +47,7 @@ func newFlaky(t *testing.T, nodes int, scheme string) *flaky {
 			usual(o)
 			fault := vfs.NewFault(o.FS, nil, 1)
 			fault.OnOp = func(op vfs.Op) error {
-				if x := d.bad[i].Load(); x != nil && op.Kind == vfs.OpRead && strings.HasPrefix(op.Name, x.prefix) && op.Off < x.to && op.Off+op.Len > x.from {
+				if op.Kind == vfs.OpRead && d.bad[i].Load().fails(op) {
 					return syscall.EIO
 				}
 				return nil
@@ -68,7 +74,7 @@ func (d *flaky) members() (all []*memMachine) {
 // outage makes all reads of the data files fail on some nodes, calls begin, and lets the drives recover after a time.
 func (d *flaky) outage(lasts time.Duration, nodes []*memMachine, begin func()) {
 	for _, s := range nodes {
-		d.bad[s.id-1].Store(&badRange{"data/", 0, math.MaxInt64})
+		d.bad[s.id-1].Store(&badRange{"data/", 0, math.MaxInt64, nil})
 		defer d.bad[s.id-1].Store(nil)
 	}
 	begin()
@@ -78,7 +84,7 @@ func (d *flaky) outage(lasts time.Duration, nodes []*memMachine, begin func()) {
 // spoil makes the sector with block 3 of chunk 1 unreadable for good.
 func (d *flaky) spoil(s *memMachine) {
 	at := d.find(s, d.block(1, 3))
-	d.bad[s.id-1].Store(&badRange{"data/", at, at + 512})
+	d.bad[s.id-1].Store(&badRange{"data/", at, at + 512, nil})
 }
 
 func (d *flaky) drain(s *memMachine) { d.propose(&metapb.Drain{Name: s.opt.Name}) }
@@ -205,7 +211,7 @@ func TestBadSectors(t *testing.T) {
 	}
 	// spoilJournal makes a write of the block unreadable in the journal of a node. The segments' headers stay readable.
 	spoilJournal := func(d *flaky, s *memMachine) {
-		d.bad[s.id-1].Store(&badRange{"journal/", placement.BlockSize, math.MaxInt64})
+		d.bad[s.id-1].Store(&badRange{"journal/", placement.BlockSize, math.MaxInt64, nil})
 		d.write(chunk1Block3*placement.BlockSize, placement.BlockSize)
 	}
 	for name, test := range map[string]func(*testing.T){
@@ -229,6 +235,19 @@ func TestBadSectors(t *testing.T) {
 			lacksOneBlock(d, "copy")
 			d.reports(change.CopyLoss)
 		},
+		"copy with two in a chunk": func(t *testing.T) {
+			d := newFlaky(t, 1, "stripe")
+			d.snapshot("one")
+			second := d.find(d.nodes[0], d.block(1, 9))
+			d.spoil(d.nodes[0])
+			d.bad[0].Store(&badRange{"data/", second, second + 512, d.bad[0].Load()})
+			d.startCopy("copy")
+			<-time.After(10 * time.Minute)
+			d.copied()
+			if runs, _ := d.unreadable("copy", d.want); !slices.Equal(runs, []disks.Run{{First: chunk1Block3, Count: 1}, {First: chunk1Block3 + 6, Count: 1}}) {
+				t.Errorf("%v cannot be read", runs)
+			}
+		},
 		"journal": func(t *testing.T) {
 			d := newFlaky(t, 1, "stripe")
 			spoilJournal(d, d.nodes[0])
@@ -247,7 +266,7 @@ func TestDestagerUsesAnotherCopy(t *testing.T) { virtual(t, destagerUsesAnotherC
 func destagerUsesAnotherCopy(t *testing.T) {
 	d := newFlaky(t, 2, "mirror")
 	s := d.nodes[1]
-	d.bad[1].Store(&badRange{"journal/", 0, math.MaxInt64})
+	d.bad[1].Store(&badRange{"journal/", 0, math.MaxInt64, nil})
 	d.write(0, placement.BlockSize)
 	d.reaches("repairs", 1, func(x *memMachine) int { return int(min(1, x.storage.Load().replica.Repaired())) })
 	d.bad[1].Store(nil)

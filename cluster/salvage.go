@@ -7,8 +7,10 @@ import (
 	"math/bits"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"petal/cluster/badsector"
 	"petal/cluster/brick"
 	"petal/cluster/job"
 	"petal/cluster/meta"
@@ -16,7 +18,6 @@ import (
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/layout"
 	"petal/cluster/shard"
-	"petal/cluster/times"
 	"petal/cluster/volume"
 	"petal/placement"
 )
@@ -69,6 +70,9 @@ type salvage struct {
 	disk    *disks.Disk
 	family  *disks.Family
 	lineage []placement.Epoch
+
+	readErrors badsector.Errors // of the kept copy
+	reported   atomic.Bool      // an event has reported bad sectors of the kept copy
 
 	mu        sync.Mutex
 	postponed []source // chunks with read errors, and the older sources of these chunks, in order
@@ -198,13 +202,14 @@ func (x *salvage) shards(t *job.Task, scheme placement.Scheme, position uint32) 
 // postponedMax is the number of postponed chunks at which the salvage waits for them.
 const postponedMax = 1024
 
-// try fills the disk from a chunk, or postpones the chunk if the drive fails to read it or a newer source of it.
+// try fills the disk from a chunk, or postpones the chunk if it or a newer source of it waits for the end of read errors.
 func (x *salvage) try(t *job.Task, c source) (err error) {
 	x.mu.Lock()
 	wait := slices.ContainsFunc(x.postponed, func(o source) bool { return o.chunk == c.chunk })
 	x.mu.Unlock()
 	if !wait {
-		wait, err = x.fill(t, c)
+		c.blocks, err = x.fill(t, c)
+		wait = c.blocks != 0
 	}
 	if wait {
 		x.mu.Lock()
@@ -214,15 +219,13 @@ func (x *salvage) try(t *job.Task, c source) (err error) {
 	return err
 }
 
-// retry repeats the postponed chunks, if there are more than the given number. The brick erases its copy after the salvage,
-// so a block is left out only if it stays unreadable (see times.Outage).
+// retry repeats the postponed chunks until none is left, if there are more than the given number.
 func (x *salvage) retry(t *job.Task, most int) error {
 	if len(x.postponed) <= most {
 		return nil
 	}
-	var outage times.Outage
-	for began := t.Now(); outage.Passing(len(x.postponed) > 0, t.Now(), x.n.times.Current()); {
-		if err := t.Sleep(max(time.Second, (t.Now()-began)/8)); err != nil {
+	for began := t.Now(); len(x.postponed) > 0; {
+		if err := t.Sleep(badsector.Pause(t.Now()-began, x.n.times.Current().GiveUp())); err != nil {
 			return err
 		}
 		again := x.postponed
@@ -233,33 +236,32 @@ func (x *salvage) retry(t *job.Task, most int) error {
 			}
 		}
 	}
-	return x.giveUp(t)
+	return nil
 }
 
-// giveUp fills the disk from the readable blocks of the postponed chunks, and reports the others.
-func (x *salvage) giveUp(t *job.Task) error {
-	if len(x.postponed) == 0 {
-		return nil
+// waitsFor records the blocks of a chunk that the drive with the kept copy has failed to read, and returns those that must be read
+// again. The brick erases its copy after the salvage, so a block is left out only if it stays unreadable. An event reports that.
+func (x *salvage) waitsFor(t *job.Task, c source, failed placement.Mask) (again placement.Mask, _ error) {
+	if failed != 0 {
+		again = failed &^ x.readErrors.Lasting(c.read, nil, failed, t.Now(), x.n.times.Current().GiveUp())
 	}
-	for _, c := range x.postponed {
-		if _, err := x.fill(t, c); err != nil {
-			return err
-		}
+	if x.readErrors.End(c.read, ^again); again == failed || x.reported.Swap(true) {
+		return again, nil
 	}
 	text := fmt.Sprintf("some blocks of the older copy of disk %s on node %s are unreadable, for example near offset %d; "+
-		"they are not used to fill lost blocks", x.disk.Name, x.n.State().NameOf(x.n.self), uint64(x.postponed[0].chunk)*placement.ChunkSize)
-	x.postponed = nil
+		"they are not used to fill lost blocks", x.disk.Name, x.n.State().NameOf(x.n.self), uint64(c.chunk)*placement.ChunkSize)
 	_, err := job.Call(t, func(done func(*meta.State, error)) {
 		x.n.ProposeAsync(change.Note("loss.salvage", disks.AboutDisk(x.disk), text), done)
 	})
-	return err
+	return again, err
 }
 
-// fill reads a chunk from the brick, and offers its intact blocks to the disk. It reports whether the drive has failed to read others.
-func (x *salvage) fill(t *job.Task, c source) (driveFailed bool, err error) {
+// fill reads a chunk from the brick, and offers its intact blocks to the disk. It returns the blocks that must be tried again,
+// because this drive or that with the current copy has read errors that may pass.
+func (x *salvage) fill(t *job.Task, c source) (again placement.Mask, err error) {
 	op := &brick.ReadOp{Family: c.read.Family, Lineage: c.epochs, Chunk: c.read.Chunk, Count: placement.BlocksPerChunk, Raw: true, Job: true}
 	if err := t.Await(func(done func(error)) { op.Done = func(*brick.ReadOp) { done(nil) }; x.from.Read(op) }); err != nil {
-		return false, err
+		return 0, err
 	}
 	var data []byte
 	for _, r := range op.Bufs {
@@ -281,11 +283,22 @@ func (x *salvage) fill(t *job.Task, c source) (driveFailed bool, err error) {
 		}
 		run := data[first*placement.BlockSize:][:min(uint64(count)*placement.BlockSize, x.disk.Size-off)]
 		if err := x.current(); err != nil {
-			return false, err
+			return 0, err
 		}
 		var settled placement.Mask
 		settled, err = job.Call(t, func(done func(placement.Mask, error)) { x.to.ForJob("salvage").WriteIfLost(off, run, done) })
+		if failing, ok := errors.AsType[*volume.MediumError](err); ok && failing.Drive {
+			settled, err = placement.Span(first, count), nil
+			again |= settled
+		}
 		left &^= settled
 	}
-	return op.DriveFailed() && bad&c.blocks != 0, err
+	if err != nil {
+		return 0, err
+	}
+	if !op.DriveFailed() {
+		bad = 0
+	}
+	waits, err := x.waitsFor(t, c, bad&c.blocks)
+	return again | waits, err
 }

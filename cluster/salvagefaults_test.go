@@ -85,14 +85,15 @@ func TestSalvageOutlastsReadErrors(t *testing.T) {
 	})
 }
 
-// TestSalvageSparesNeighbourOfBadSector lets the drive with the current data fail for a moment during a salvage. A block that a host has
-// written since the loss must not get older data because a scrub has listed the block before it.
-func TestSalvageSparesNeighbourOfBadSector(t *testing.T) {
+// TestSalvageSparesCurrentBlocks lets the drive with the current data fail for a moment during a salvage. Blocks that a host has written
+// since the loss must not get older data because of a bad sector nearby, or because their earlier version lies in one.
+func TestSalvageSparesCurrentBlocks(t *testing.T) {
 	testenv.SlowRace(t)
-	virtual(t, func(t *testing.T) {
+	const sector = placement.ChunkSize + 3*placement.BlockSize // see spoil
+	withBadSector := func(t *testing.T) (*flaky, *memMachine) {
 		d, _ := newSalvageable(t)
-		const sector = placement.ChunkSize + 3*placement.BlockSize // see spoil
-		d.write(placement.ChunkSize, placement.ChunkSize)
+		d.write(0, len(d.want))
+		d.snapshot("two")
 		<-time.After(time.Second) // the data is destaged
 		head := d.members()[0]
 		d.spoil(head)
@@ -101,9 +102,57 @@ func TestSalvageSparesNeighbourOfBadSector(t *testing.T) {
 		if got := head.State().Scrubbed(d.link()).LostIn(d.family, 1); got != placement.Span(3, 1) {
 			t.Fatalf("the scrub lists the blocks %#x", got)
 		}
-		d.outage(5*time.Second, []*memMachine{head}, d.beginSalvage)
-		d.salvageEnds()
+		return d, head
+	}
+	rewrite := func(d *flaky) {
 		d.write(sector, placement.BlockSize)
+		<-time.After(time.Second) // the data is destaged
+	}
+	t.Run("neighbours", func(t *testing.T) {
+		virtual(t, func(t *testing.T) {
+			d, head := withBadSector(t)
+			d.outage(5*time.Second, []*memMachine{head}, d.beginSalvage)
+			d.salvageEnds()
+			rewrite(d)
+			d.holds("data", d.want)
+		})
+	})
+	t.Run("rewritten before", func(t *testing.T) {
+		virtual(t, func(t *testing.T) {
+			d, head := withBadSector(t)
+			rewrite(d)
+			d.outage(5*time.Second, []*memMachine{head}, d.beginSalvage)
+			d.salvageEnds()
+			d.holds("data", d.want)
+		})
+	})
+	t.Run("rewritten during the wait", func(t *testing.T) {
+		virtual(t, func(t *testing.T) {
+			d, head := withBadSector(t)
+			d.beginSalvage()
+			<-time.After(head.opt.Times.GiveUp() - 20*time.Second)
+			d.outage(100*time.Second, []*memMachine{head}, func() { rewrite(d) })
+			d.salvageEnds()
+			d.holds("data", d.want)
+		})
+	})
+}
+
+// TestSalvageFillsBadSector checks that a block whose read errors last gets the older data, although no scrub has listed it.
+func TestSalvageFillsBadSector(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, func(t *testing.T) {
+		d, _ := newSalvageable(t)
+		older := slices.Clone(d.block(1, 3))
+		d.write(placement.ChunkSize, placement.ChunkSize)
+		d.snapshot("two")
+		<-time.After(time.Second) // the data is destaged
+		head := d.members()[0]
+		d.spoil(head)
+		d.beginSalvage()
+		<-time.After(head.opt.Times.GiveUp())
+		d.salvageEnds()
+		copy(d.block(1, 3), older)
 		d.holds("data", d.want)
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petal/cluster/badsector"
 	"petal/cluster/brick"
 	"petal/cluster/link"
 	"petal/cluster/times"
@@ -60,6 +61,7 @@ type linkMember struct {
 	fetchRun       fetchRun
 	watches        []*Watch
 	losses         losses
+	readErrors     badsector.Errors // of the writes with IfLost; not guarded by the mutex
 	marked         markedFamilies
 	suspicions     suspicions
 	commits        uint64                       // see Head.Commits

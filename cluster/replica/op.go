@@ -57,6 +57,8 @@ type Op struct {
 	Lazy bool
 	// IfLost makes a Write replace only the first run of its blocks that no copy can supply. Result.Bad lists the blocks
 	// that need not be offered again: that run, or blocks that stay as they are. It may be empty if the op was resent.
+	// Blocks that a drive fails to read are replaced only if such ops have found them failing for Times.GiveUp. Until then, the
+	// status is Medium, and the caller must offer them again later.
 	// From must be the start of a block.
 	IfLost bool
 	// Job is set if the op is for a background job. It then waits for its turn at the drive (package share).

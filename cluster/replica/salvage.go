@@ -16,6 +16,7 @@ import (
 // nothingLost ends a Write with IfLost whose blocks are all readable.
 func (t *task) nothingLost() {
 	t.op.Bad = t.op.mask()
+	t.l.readErrors.End(t.op.Key, t.op.Bad)
 	t.reply(wire.OK)
 }
 
@@ -27,9 +28,16 @@ func (t *task) replaceLost() {
 		t.reply(t.s.statusOf(err))
 		return
 	}
+	if op.Cause == DriveError {
+		if lost = t.badSectors(lost); lost == 0 {
+			t.end(wire.Medium)
+			return
+		}
+	}
 	first := bits.TrailingZeros16(uint16(lost))
 	count := bits.TrailingZeros16(^uint16(lost >> first))
 	op.Bad, t.buf = placement.Span(first, count), t.s.c.Pool.Get(count*bs)
+	t.l.readErrors.End(op.Key, op.Bad)
 	mem, skip := t.buf.Bytes(), (first-op.first())*bs
 	clear(mem[copy(mem, op.Buf.Bytes()[skip:op.bytes()]):]) // a disk may end inside a block
 	t.sum(mem)
@@ -39,13 +47,9 @@ func (t *task) replaceLost() {
 }
 
 // lostBlocks returns those of the unreadable blocks that may be replaced. It leaves out the blocks that a gap merely
-// hides, because they are newer than a kept copy, unless that is the copy whose loss made the gap. It also leaves out the
-// blocks for which a drive has returned an error, unless the last scrub lists them as lost.
+// hides, because they are newer than a kept copy, unless that is the copy whose loss made the gap.
 func (t *task) lostBlocks() (placement.Mask, error) {
 	op, lost, s := t.op, t.op.Bad, t.s.view.Load().state
-	if op.Cause == DriveError {
-		lost &= s.Scrubbed(t.l.id).LostIn(op.Key.Family, op.Key.Chunk)
-	}
 	above, inGap := t.d.gapAt(op.Key.Family, op.Key.Chunk)
 	if !inGap || slices.ContainsFunc(s.KeptOf(t.l.id), func(k layout.KeptCopy) bool { return k.Latest && s.KeptReadable(k) }) {
 		return lost, nil
@@ -56,6 +60,18 @@ func (t *task) lostBlocks() (placement.Mask, error) {
 	}
 	written, err := t.l.store.Provisioned(op.Key.Family, above, op.Key.Chunk, true)
 	return lost &^ (hidden &^ written), err
+}
+
+// badSectors returns those of some blocks that the drive has failed to read for Times.GiveUp. The time starts over whenever a
+// block may have got new contents. This head sees its own writes (see submit), but not those of another head, a rollback or a reference.
+func (t *task) badSectors(failed placement.Mask) placement.Mask {
+	type contents struct {
+		link, revoked uint64
+		floor         placement.Epoch
+	}
+	op := t.op
+	t.l.readErrors.End(op.Key, op.mask()&^op.Bad)
+	return t.l.readErrors.Lasting(op.Key, contents{t.reader.ver, t.d.revoked, t.reader.floor()}, failed, t.s.now(), t.s.c.Times.Current().GiveUp())
 }
 
 // keeps reports whether a brick of this node must not erase its former copy of a link.

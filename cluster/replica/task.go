@@ -107,6 +107,11 @@ func (t *task) reply(st wire.Status) {
 		t.replaceLost()
 		return
 	}
+	t.end(st)
+}
+
+// end is reply without the continuation of a Write with IfLost.
+func (t *task) end(st wire.Status) {
 	t.release()
 	t.answer(st)
 	t.recycle()
@@ -201,6 +206,7 @@ func (t *task) locked() {
 func (t *task) submit(kind brick.Kind, buf *slab.Buf) {
 	op, r := t.op, t.rec
 	t.buf = buf
+	t.l.readErrors.End(op.Key, op.mask())
 	r.Kind, r.Buf, r.Key, r.Mask, r.Link, r.Bucket, r.Op = kind, buf, op.Key, op.mask(), t.l.id, t.bucket, op.ID
 	r.Key.Node, r.Merge = t.d.target(), t.d.merges && change.MovingMerges.In(t.s.view.Load().release)
 	r.Ahead = t.aheadOnBrick()

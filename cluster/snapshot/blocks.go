@@ -67,8 +67,11 @@ const unreadable = "a block cannot be read, and a node or drive that is down may
 type blockCopier struct {
 	m        *Manager
 	from, to *volume.Volume
-	family   placement.Family // of the source volume
-	gmap     uint32           // of that family
+	gmap     uint32 // of the source volume
+
+	// These identify the work in Manager.readErrors, which outlives an attempt.
+	into     placement.Key // the destination, without a chunk
+	contents any           // the merge, or the pass of a disk copy; the data that it reads never changes
 
 	// onLoss is called after blocks were marked as lost. The blocks are treated as copied only
 	// if onLoss succeeds.
@@ -94,7 +97,7 @@ func (c *blockCopier) copy(t *job.Task, r *blockRun) error {
 		case bad.Final:
 			err = c.lose(t, r, bad)
 		case !s.Supports(change.MovingMerges) || s.AwaitsCopies(c.gmap):
-		case !bad.Drive || !c.m.driveErrors.passing(failingBlock{c.family, bad.Off}, bad.N, t.Now(), c.m.c.Times.Current()):
+		case !bad.Drive || c.lasts(t, r, bad):
 			err = c.confirmLoss(t, s, r, bad)
 		}
 		if err != nil {
@@ -102,6 +105,26 @@ func (c *blockCopier) copy(t *job.Task, r *blockRun) error {
 		}
 	}
 	return nil
+}
+
+// lasts records a read error of the first blocks of a run, and reports whether they have all been failing for Times.GiveUp. The
+// times of blocks that were given up are kept, because the next attempt may have to pass them again to reach another bad sector.
+func (c *blockCopier) lasts(t *job.Task, r *blockRun, bad *volume.MediumError) bool {
+	_, failed := bad.Blocks()
+	key, all := c.blocksOf(r.off, r.len)
+	if c.m.readErrors.Lasting(key, c.contents, failed, t.Now(), c.m.c.Times.Current().GiveUp()) == failed {
+		return true
+	}
+	c.m.readErrors.End(key, all&^failed) // the error does not tell whether these still fail
+	return false
+}
+
+// blocksOf returns what identifies n bytes at the start of a block in Manager.readErrors.
+func (c *blockCopier) blocksOf(off uint64, n int) (placement.Key, placement.Mask) {
+	whole := blockRun{off, n + placement.BlockSize - 1} // a disk may end inside a block
+	key, at := c.into, whole.chunk()
+	key.Chunk = at.Chunk
+	return key, at.Mask
 }
 
 // confirmLoss handles a run whose first block was unreadable; the arguments "before" and "first" are the cluster state
@@ -168,7 +191,7 @@ func (c *blockCopier) copyPrefix(t *job.Task, r *blockRun) error {
 		})
 	})
 	if err == nil {
-		c.m.driveErrors.ended(failingBlock{c.family, r.off}, n)
+		c.m.readErrors.End(c.blocksOf(r.off, n))
 		r.advance(n)
 	}
 	return err

@@ -294,7 +294,8 @@ func (c *copier) open(pass uint32) (*blockCopier, error) {
 	if !c.hurries {
 		from, to = from.ForJob(CopyJob), to.ForJob(CopyJob)
 	}
-	return &blockCopier{m: c.m, from: from, to: to, family: snap.Family, gmap: s.Family(snap.Family).GMap, onLoss: c.reportLoss}, nil
+	return &blockCopier{m: c.m, from: from, to: to, into: placement.Key{Family: to.Family()}, gmap: s.Family(snap.Family).GMap,
+		contents: pass, onLoss: c.reportLoss}, nil
 }
 
 // list returns the next chunks of a pass.

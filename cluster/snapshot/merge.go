@@ -172,7 +172,8 @@ func (m *Manager) newMerge(t *job.Task, s *meta.State, at *mergePosition) (*merg
 	}
 	v, gmap := v.ForJob(MergeJob), s.Family(at.Family).GMap
 	x := &merge{mergePosition: at, task: t, sealed: s.GMap(gmap).Scheme.Seals()}
-	x.blockCopier = blockCopier{m: m, from: v, to: v, family: at.Family, gmap: gmap, onLoss: x.reportLoss}
+	x.blockCopier = blockCopier{m: m, from: v, to: v, into: placement.Key{Family: at.Family, Node: at.Into}, contents: at.Merge,
+		gmap: gmap, onLoss: x.reportLoss}
 	return x, nil
 }
 

@@ -26,6 +26,7 @@ import (
 	"sync"
 	"time"
 
+	"petal/cluster/badsector"
 	"petal/cluster/barrier"
 	"petal/cluster/job"
 	"petal/cluster/meta"
@@ -83,7 +84,7 @@ type Manager struct {
 	// ending holds the merges that have processed all their blocks. It is used only by the merge that is running.
 	ending map[disks.Merge]*checkpoint
 
-	driveErrors driveErrors
+	readErrors badsector.Errors // of the sources of merges and disk copies
 
 	mu         sync.Mutex
 	sourceCuts map[meta.ID][]func() // for each disk, the offloaded copies that wait for a new snapshot to read from

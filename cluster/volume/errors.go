@@ -6,6 +6,7 @@ import (
 
 	"petal/cluster/replica"
 	"petal/cluster/wire"
+	"petal/placement"
 )
 
 // ErrClosed is the error of every command after Close.
@@ -55,6 +56,12 @@ func (e *MediumError) Temporary() bool { return false }
 
 // BadRange returns the first unreadable byte range of the disk.
 func (e *MediumError) BadRange() (off, n uint64) { return e.Off, e.N }
+
+// Blocks returns the chunk in which the range begins, and the blocks of that chunk that the range touches.
+func (e *MediumError) Blocks() (placement.Chunk, placement.Mask) {
+	from := e.Off % placement.ChunkSize
+	return placement.Chunk(e.Off / placement.ChunkSize), span{from: int(from), to: int(min(from+e.N, placement.ChunkSize))}.mask()
+}
 
 // Cause returns why the range is unreadable. Package replica calls it when a read of a reference's source has
 // failed, and passes the cause on.

@@ -1,0 +1,46 @@
+package badsector
+
+import (
+	"testing"
+	"time"
+
+	"petal/placement"
+)
+
+// TestErrorsMustLast checks which blocks count as bad sectors after a series of attempts. The patience is 10 minutes.
+func TestErrorsMustLast(t *testing.T) {
+	type attempt struct {
+		minute       time.Duration
+		contents     int
+		failed, read placement.Mask
+	}
+	var nineMinutes []attempt
+	for minute := range time.Duration(10) {
+		nineMinutes = append(nineMinutes, attempt{minute: minute, failed: 0b01})
+	}
+	for name, c := range map[string]struct {
+		before, then []attempt
+		want         placement.Mask
+	}{
+		"nine minutes":      {nineMinutes, nil, 0},
+		"ten minutes":       {nineMinutes, []attempt{{minute: 10, failed: 0b01}}, 0b01},
+		"a new neighbour":   {nineMinutes, []attempt{{minute: 10, failed: 0b11}}, 0b01},
+		"a read neighbour":  {nineMinutes, []attempt{{minute: 10, read: 0b10, failed: 0b01}}, 0b01},
+		"a read in between": {nineMinutes, []attempt{{minute: 9, failed: 0b10}, {minute: 10, read: 0b01, failed: 0b01}}, 0},
+		"other contents":    {nineMinutes, []attempt{{minute: 10, contents: 1, failed: 0b01}}, 0},
+		"days later":        {nineMinutes, []attempt{{minute: 3000, failed: 0b01}}, 0},
+		"two short outages": {nil, []attempt{{minute: 0, failed: 0b01}, {minute: 30, failed: 0b01}}, 0},
+	} {
+		var x Errors
+		var got placement.Mask
+		for _, list := range [][]attempt{c.before, c.then} {
+			for _, a := range list {
+				x.End(placement.Key{}, a.read)
+				got = x.Lasting(placement.Key{}, a.contents, a.failed, a.minute*time.Minute, 10*time.Minute)
+			}
+		}
+		if got != c.want {
+			t.Errorf("%s: the bad sectors are %#b, and should be %#b", name, got, c.want)
+		}
+	}
+}
