@@ -14,7 +14,16 @@ import (
 
 	"petal/appliance/api"
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
+
+// stopNode shuts down a node of an unsupervised demo, which makes the node forget its cache.
+func (d *demo) stopNode(node int) {
+	d.t.Helper()
+	pid := d.pidOf(node)
+	syscall.Kill(pid, syscall.SIGTERM)
+	eventually(d.t, healLimit, "a node stops", func() bool { return syscall.Kill(pid, 0) != nil })
+}
 
 // isMediumError reports whether a read of 4 KiB at an offset fails with MEDIUM ERROR.
 func isMediumError(t *testing.T, disk *initiator.Disk, offset uint64) bool {
@@ -75,9 +84,7 @@ func TestAcceptLoss(t *testing.T) {
 		}
 		return len(slices.Concat(stored[:]...)) == 2*size/every
 	})
-	pid := d.pidOf(2)
-	syscall.Kill(pid, syscall.SIGTERM) // it forgets its cache
-	eventually(t, healLimit, "n2 stops", func() bool { return syscall.Kill(pid, 0) != nil })
+	d.stopNode(2)
 	for _, offset := range stored[1] { // those that n1 does not have stay lost
 		flipBit(t, filepath.Join(d.dir, "n2", "brick", "data"), content(offset))
 		damaged = append(damaged, api.LostRange{Offset: offset, Length: 4096})
@@ -174,14 +181,9 @@ func TestSendWhileGoodCopyIsAway(t *testing.T) {
 		})
 		return len(holders) == 2
 	})
-	stop := func(node int) {
-		pid := d.pidOf(node)
-		syscall.Kill(pid, syscall.SIGTERM)
-		eventually(t, healLimit, "a node stops", func() bool { return syscall.Kill(pid, 0) != nil })
-	}
 	damage := func(block []byte, nodes ...int) {
 		for _, node := range nodes {
-			stop(node) // it forgets its cache
+			d.stopNode(node)
 			flipBit(t, dataDir(node), block)
 		}
 		d.play("start", nodes...)
@@ -192,7 +194,7 @@ func TestSendWhileGoodCopyIsAway(t *testing.T) {
 	d.awaitLoss("the scrub has found the loss", func(r lossReport) bool { return r.Scrub.Lost > 0 && r.Scrub.Awaited == 0 })
 	damage(damaged, holders[0])
 
-	stop(holders[1])
+	d.stopNode(holders[1])
 	file := filepath.Join(t.TempDir(), "stream")
 	d.refuses(holders[0], 1, []string{"they are damaged", "bring it back"}, "snapshot", "send", "data@s", "--output", file)
 	d.play("start", holders[1])
@@ -200,5 +202,100 @@ func TestSendWhileGoodCopyIsAway(t *testing.T) {
 	d.well("snapshot", "receive", file, "received", "--open")
 	if received := d.diskNamed(1, "received"); !isMediumError(t, received, 0) || isMediumError(t, received, 4096) {
 		t.Error("the received disk must lack the first block, and have the second")
+	}
+}
+
+// TestSendOutlastsReadErrors overwrites a block that a scrub has found lost, and lets the drive fail for a moment while the new version
+// is sent. The scrub's finding concerns only the older snapshot, so the stream must not mark the block as lost.
+func TestSendOutlastsReadErrors(t *testing.T) {
+	withoutAsyncIO(t)
+	d := startDemo(t, t.TempDir(), "--size", "1MiB")
+	d.well("disk", "create", "data", "--size", "1MiB", "--open")
+	dataDir := filepath.Join(d.dir, "n1", "brick", "data")
+	dataFile := filepath.Join(dataDir, "00000000")
+	storeAndStop := func(snapshot string, block []byte) {
+		if err := d.diskNamed(1, "data").Write(t.Context(), 0, block); err != nil {
+			t.Fatal(err)
+		}
+		d.well("snapshot", "create", "data", "--name", snapshot)
+		eventually(t, healLimit, "the block is in the data file", func() bool {
+			text, _ := os.ReadFile(dataFile)
+			return bytes.Contains(text, block)
+		})
+		d.stop() // the node forgets its cache
+	}
+	lost, rewritten := bytes.Repeat([]byte("is lost "), 512), bytes.Repeat([]byte("is whole"), 512)
+	storeAndStop("old", lost)
+	flipBit(t, dataDir, lost)
+	d = startDemo(t, d.dir)
+	d.at(1, "cluster", "scrub", "now", "--wait")
+	d.awaitLoss("the scrub has found the loss", func(r lossReport) bool { return r.Scrub.Lost > 0 })
+	storeAndStop("new", rewritten)
+	d = startDemo(t, d.dir)
+
+	endOutage := inject(t, d.pidOf(1), "pread64,preadv,preadv2", "error=EIO", dataFile)
+	file, sent := filepath.Join(t.TempDir(), "stream"), make(chan outcome, 1)
+	go func() { sent <- d.at(1, "snapshot", "send", "data@new", "--output", file) }()
+	eventually(t, healLimit, "the block is read repeatedly", func() bool { return len(sent) > 0 || d.status().Bricks[0].ChecksumErrors >= 4 })
+	endOutage()
+	if got := <-sent; got.status != 0 {
+		t.Fatalf("the stream has failed: %+v", got)
+	}
+	d.well("snapshot", "receive", file, "received", "--open")
+	got := make([]byte, len(rewritten))
+	if err := d.diskNamed(1, "received").Read(t.Context(), 0, got); err != nil || !bytes.Equal(got, rewritten) {
+		t.Errorf("the received disk lacks the block: %v", err)
+	}
+}
+
+// TestSendSkipsBadSectors checks that a stream gives up the blocks whose read errors last, and that it waits for all of them together. If
+// it waited for each in turn, its receiver would time out. Reads beyond the end of a shortened data file stand in for bad sectors.
+func TestSendSkipsBadSectors(t *testing.T) {
+	testenv.Long(t)
+	const size = 16 << 20
+	args := []string{"--size", "1MiB", "--set", `time.replace="1m"`}
+	d := startDemo(t, t.TempDir(), args...)
+	d.well("disk", "create", "data", "--size", "16MiB", "--open")
+	dataDir := filepath.Join(d.dir, "n1", "brick", "data")
+	dataFile := filepath.Join(dataDir, "00000000")
+	store := func(offset uint64, data []byte) (at int64) {
+		if err := d.diskNamed(1, "data").Write(t.Context(), offset/512, data); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, healLimit, "the block is in the data file", func() bool {
+			text, _ := os.ReadFile(dataFile)
+			at = int64(bytes.Index(text, data))
+			return at >= 0
+		})
+		return at
+	}
+	store(1<<20, bytes.Repeat([]byte("is whole"), 1<<17))
+	offsets, cut := []uint64{0, 2 << 16, size - 4096}, int64(size<<10)
+	content := func(offset uint64) []byte { return bytes.Repeat(fmt.Appendf(nil, "%16d", offset), 256) }
+	for _, offset := range offsets {
+		cut = min(cut, store(offset, content(offset)))
+	}
+	d.well("snapshot", "create", "data", "--name", "s")
+	d.stop()
+	for _, offset := range offsets {
+		flipBit(t, dataDir, content(offset))
+	}
+	d = startDemo(t, d.dir, args...)
+	d.at(1, "cluster", "scrub", "now", "--wait")
+	d.awaitLoss("the scrub has found the loss", func(r lossReport) bool { return r.Scrub.Lost == 3*4096 })
+
+	whole := good(os.Stat(dataFile))(t).Size()
+	good(0, os.Truncate(dataFile, cut))(t)
+	file, began := filepath.Join(t.TempDir(), "stream"), time.Now()
+	if got := d.at(1, "snapshot", "send", "data@s", "--output", file); got.status != 0 || time.Since(began) < 3*time.Minute {
+		t.Fatalf("the stream has ended after %v: %+v", time.Since(began), got)
+	}
+	good(0, os.Truncate(dataFile, whole))(t)
+	d.well("snapshot", "receive", file, "received", "--open")
+	received := d.diskNamed(1, "received")
+	for _, offset := range append(offsets, 1<<20) {
+		if lost := isMediumError(t, received, offset); lost != slices.Contains(offsets, offset) {
+			t.Errorf("the block at %d is lost: %v", offset, lost)
+		}
 	}
 }

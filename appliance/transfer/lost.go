@@ -120,19 +120,27 @@ func keptForLoss[T any](list []T, labelled func(T) bool, age func(T) time.Durati
 }
 
 // extentsAround reads ranges that contain unreadable blocks, and marks those blocks as lost in the result. It fails
-// if sendsAsLost does not allow one of those blocks to be marked.
+// if sendsAsLost does not allow one of those blocks to be marked. It waits until read errors have ended or lasted.
 func (c *contents) extentsAround(ctx context.Context, ranges ...api.Range) (list []stream.Extent, _ error) {
 	for _, r := range ranges {
-		for r.Length > 0 {
+		for first := time.Now(); r.Length > 0; {
 			began := c.node.State()
 			data, err := c.read(nil, r)
 			if err == nil {
 				list = slices.AppendSeq(list, stream.Split(r.Offset, data))
+				c.wasRead(r)
 				break
 			}
 			bad, ok := errors.AsType[*volume.MediumError](err)
 			if !ok || !c.sendsAsLost(ctx, began, bad) {
 				return nil, err
+			}
+			if bad.Drive && !c.lasts(bad) {
+				c.wasRead(api.Range{Offset: r.Offset, Length: bad.Off - r.Offset})
+				if err := c.awaitSector(ctx, bad, time.Since(first)); err != nil {
+					return nil, err
+				}
+				continue
 			}
 			before, err := c.extentsAround(ctx, api.Range{Offset: r.Offset, Length: bad.Off - r.Offset})
 			if err != nil {
@@ -149,7 +157,8 @@ func (c *contents) extentsAround(ctx context.Context, ranges ...api.Range) (list
 // sendsAsLost reports whether a stream should mark an unreadable range as lost and continue. The range would then
 // stay lost at the receiver, even if it was unreadable here only for a moment. The loss must therefore be certain:
 // either it is recorded as final, or a scrub has confirmed it. The blocks may have been rewritten and damaged again since
-// that scrub, so every copy must also have been in service during the read, which has started in the state began.
+// that scrub, so every copy must also have been in service during the read, which has started in the state began. A read error of a
+// drive must last in addition; the caller checks that.
 //
 // An incremental stream never marks a gap as lost, because the receiver may have the only good copy of that
 // data.
@@ -159,29 +168,20 @@ func (c *contents) sendsAsLost(ctx context.Context, began *meta.State, bad *volu
 	if bad.Offline || x == nil {
 		return false
 	}
-	chunk := placement.Chunk(bad.Off / placement.ChunkSize)
+	chunk, _ := bad.Blocks()
 	link := s.PlacementOf(x.Family).LinkOf(placement.BucketOf(x.Family, chunk))
 	if bad.Final {
 		return c.since == nil || !x.Gaps.In(link.Position).Covers(chunk)
 	}
-	return scrubConfirms(s.Scrubbed(link), x.Family, bad, c.node.Times().Current().Replace) &&
+	return scrubConfirms(s.Scrubbed(link), x.Family, bad) &&
 		!began.AwaitsCopies(link.GMap) && c.node.Sync(ctx) == nil && c.node.State().Versions(link.GMap) == began.Versions(link.GMap)
 }
 
-// scrubConfirms reports whether the last scrub of a link has found an unreadable range of a family lost. If the scrub had more findings
-// than it can list, a wrong checksum counts as confirmed. A drive's read error may be temporary, so it counts only in listed
-// blocks, and only if the scrub has ended at least the time "patience" ago.
-func scrubConfirms(last layout.LinkScrub, family placement.Family, bad *volume.MediumError, patience time.Duration) bool {
-	chunk, from := placement.Chunk(bad.Off/placement.ChunkSize), int(bad.Off%placement.ChunkSize)
-	first, end := from/placement.BlockSize, (from+int(bad.N)-1)/placement.BlockSize+1
-	unlisted := placement.Span(first, end-first) &^ last.LostIn(family, chunk)
-	switch {
-	case last.Awaited > 0:
-		return false
-	case bad.Drive:
-		return unlisted == 0 && time.Since(last.Ended).Abs() >= patience
-	}
-	return unlisted == 0 || last.Lost > 0 && len(last.Findings) == layout.MaxFindings
+// scrubConfirms reports whether the last scrub of a link has found an unreadable range of a family lost, or has had more findings
+// than it can list.
+func scrubConfirms(last layout.LinkScrub, family placement.Family, bad *volume.MediumError) bool {
+	chunk, blocks := bad.Blocks()
+	return last.Awaited == 0 && (blocks&^last.LostIn(family, chunk) == 0 || last.Lost > 0 && len(last.Findings) == layout.MaxFindings)
 }
 
 // errCannotLose refuses a stream with lost blocks if some node of this cluster is too old to mark blocks as

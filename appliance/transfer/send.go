@@ -144,7 +144,8 @@ func unreadable(c *contents, bad *volume.MediumError) error {
 	family, _ := c.location(s)
 	if f := s.Family(family); f != nil && s.AwaitsCopies(f.GMap) {
 		return &api.Error{Kind: api.Internal, Message: what,
-			Advice: "a node or drive that is out of service may have one; `petal status --cluster` names it; bring it back, and try again"}
+			Advice: "a node or drive that is out of service may have one; `petal status --cluster` names it; bring it back, and try again. " +
+				"If it will never return, give it up with `petal cluster accept-loss NODE`"}
 	}
 	return &api.Error{Kind: api.Internal, Message: what,
 		Advice: "`petal cluster scrub now --wait` lists all damaged blocks; overwrite them from a host, " +
@@ -200,10 +201,14 @@ func (c *contents) pack(ctx context.Context, batch []api.Range) (*packedFrame, e
 			list, err = c.extentsAround(ctx, batch...)
 			return err
 		}
-		for i := 0; err == nil && i < len(batch); i++ {
-			list, data = slices.AppendSeq(list, stream.Split(batch[i].Offset, data[:batch[i].Length])), data[batch[i].Length:]
+		if err != nil {
+			return err
 		}
-		return err
+		c.wasRead(batch...)
+		for _, r := range batch {
+			list, data = slices.AppendSeq(list, stream.Split(r.Offset, data[:r.Length])), data[r.Length:]
+		}
+		return nil
 	})
 	if err != nil {
 		return nil, err
