@@ -248,6 +248,23 @@ func TestBadSectors(t *testing.T) {
 				t.Errorf("%v cannot be read", runs)
 			}
 		},
+		"conversion of a rewritten block": func(t *testing.T) { // its new version fails until a minute after the old one is given up
+			d := newFlaky(t, 1, "stripe")
+			d.snapshot("one")
+			d.spoil(d.nodes[0])
+			old := d.bad[0].Swap(nil)
+			d.write(chunk1Block3*placement.BlockSize, placement.BlockSize)
+			<-time.After(time.Second) // the data is destaged
+			at := d.find(d.nodes[0], d.block(1, 3))
+			d.bad[0].Store(&badRange{"data/", at, at + 512, old})
+			_, err := d.nodes[0].CreateDisk(t.Context(), DiskSpec{Name: "to", FromDisk: "data", Copy: true, Replaces: true, Scheme: "stripe"})
+			d.must(err)
+			<-time.After(6 * time.Minute)
+			d.bad[0].Store(old)
+			d.copied()
+			d.holds("data", d.want)
+			d.reports(change.CopyLoss)
+		},
 		"journal": func(t *testing.T) {
 			d := newFlaky(t, 1, "stripe")
 			spoilJournal(d, d.nodes[0])

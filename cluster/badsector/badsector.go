@@ -12,8 +12,9 @@ import (
 )
 
 const (
-	chunksMax = 4096           // chunks; the errors of further chunks are not timed until others have ended
-	kept      = 24 * time.Hour // after the last attempt
+	chunksMax  = 4096           // chunks; the errors of further chunks are not timed until others have ended
+	kept       = 24 * time.Hour // after the last attempt
+	keptIfFull = time.Hour      // the same, while there are chunksMax
 	// steps is the least number of repeated attempts that must fail before a block is given up. Without it, two short
 	// outages would look like a long one if nothing read the block between them.
 	steps = 8
@@ -46,7 +47,11 @@ func (x *Errors) Lasting(k placement.Key, contents any, failed placement.Mask, n
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	defer x.publishSize()
-	maps.DeleteFunc(x.chunks, func(_ placement.Key, c *failingChunk) bool { return now-c.touched > kept })
+	oldest := now - kept
+	if len(x.chunks) == chunksMax {
+		oldest = now - keptIfFull
+	}
+	maps.DeleteFunc(x.chunks, func(_ placement.Key, c *failingChunk) bool { return c.touched < oldest })
 	c := x.chunks[k]
 	if c == nil && len(x.chunks) == chunksMax {
 		return 0

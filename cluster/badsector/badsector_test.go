@@ -44,3 +44,17 @@ func TestErrorsMustLast(t *testing.T) {
 		}
 	}
 }
+
+// TestFullTable checks that the errors of abandoned work keep others from being timed only for a while.
+func TestFullTable(t *testing.T) {
+	var x Errors
+	for chunk := range placement.Chunk(chunksMax) {
+		x.Lasting(placement.Key{Chunk: chunk}, nil, 1, 0, time.Minute)
+	}
+	now := time.Duration(0)
+	for ; x.Lasting(placement.Key{Chunk: chunksMax}, nil, 1, now, 8*time.Minute) == 0; now += time.Minute {
+		if len(x.chunks) > chunksMax || now > 2*time.Hour {
+			t.Fatalf("after %v, %d chunks are timed, and the new one has not lasted", now, len(x.chunks))
+		}
+	}
+}

@@ -71,7 +71,7 @@ type blockCopier struct {
 
 	// These identify the work in Manager.readErrors, which outlives an attempt.
 	into     placement.Key // the destination, without a chunk
-	contents any           // the merge, or the pass of a disk copy; the data that it reads never changes
+	contents any           // the merge, or the cut of the snapshot that is copied; the data of either never changes
 
 	// onLoss is called after blocks were marked as lost. The blocks are treated as copied only
 	// if onLoss succeeds.
@@ -112,11 +112,8 @@ func (c *blockCopier) copy(t *job.Task, r *blockRun) error {
 func (c *blockCopier) lasts(t *job.Task, r *blockRun, bad *volume.MediumError) bool {
 	_, failed := bad.Blocks()
 	key, all := c.blocksOf(r.off, r.len)
-	if c.m.readErrors.Lasting(key, c.contents, failed, t.Now(), c.m.c.Times.Current().GiveUp()) == failed {
-		return true
-	}
-	c.m.readErrors.End(key, all&^failed) // the error does not tell whether these still fail
-	return false
+	c.m.readErrors.End(key, all&(failed<<1)&^failed) // the next block was readable, so the wait starts over if the error spreads to it
+	return c.m.readErrors.Lasting(key, c.contents, failed, t.Now(), c.m.c.Times.Current().GiveUp()) == failed
 }
 
 // blocksOf returns what identifies n bytes at the start of a block in Manager.readErrors.

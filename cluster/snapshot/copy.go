@@ -295,7 +295,7 @@ func (c *copier) open(pass uint32) (*blockCopier, error) {
 		from, to = from.ForJob(CopyJob), to.ForJob(CopyJob)
 	}
 	return &blockCopier{m: c.m, from: from, to: to, into: placement.Key{Family: to.Family()}, gmap: s.Family(snap.Family).GMap,
-		contents: pass, onLoss: c.reportLoss}, nil
+		contents: snap.Cut, onLoss: c.reportLoss}, nil
 }
 
 // list returns the next chunks of a pass.
