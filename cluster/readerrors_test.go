@@ -248,6 +248,37 @@ func TestBadSectors(t *testing.T) {
 				t.Errorf("%v cannot be read", runs)
 			}
 		},
+		"copy with a neighbour behind a reference": func(t *testing.T) { // a read that fails at the first block does not try the second
+			d := newFlaky(t, 1, "stripe")
+			d.byMap("data")
+			second := d.find(d.nodes[0], d.block(2, 4))
+			d.copyByMap(2*placement.ChunkSize, placement.ChunkSize, placement.ChunkSize)
+			d.write(chunk1Block3*placement.BlockSize, placement.BlockSize)
+			d.snapshot("one")
+			<-time.After(time.Second) // the data is destaged
+			d.spoil(d.nodes[0])
+			d.bad[0].Store(&badRange{"data/", second, second + 512, d.bad[0].Load()})
+			d.startCopy("copy")
+			<-time.After(20 * time.Minute)
+			d.copied()
+			want := []disks.Run{{First: chunk1Block3, Count: 2}, {First: 2*placement.BlocksPerChunk + 4, Count: 1}}
+			if runs, _ := d.unreadable("copy", d.want); !slices.Equal(runs, want) {
+				t.Errorf("%v cannot be read", runs)
+			}
+		},
+		"switch that leaves the snapshots behind": func(t *testing.T) { // only the last pass meets the sector
+			d := newFlaky(t, 1, "stripe")
+			d.propose(&metapb.SetTimeScale{Permille: 2000}) // the snapshot of a failed switch is deleted before the next attempt
+			d.outage(time.Second, d.nodes, func() {
+				d.propose(&metapb.CreateDisk{Id: append(make([]byte, 15), 't'), Name: "to", FromDisk: "data", Copy: true, Replaces: true, Scheme: "stripe"})
+				d.until("the first pass waits", func(s *meta.State) bool { return s.Disk("to").Copy.Waits != "" })
+				d.write(chunk1Block3*placement.BlockSize, placement.BlockSize)
+			})
+			d.spoil(d.nodes[0])
+			<-time.After(15 * time.Minute)
+			d.copied()
+			lacksOneBlock(d, "data")
+		},
 		"conversion of a rewritten block": func(t *testing.T) { // its new version fails until a minute after the old one is given up
 			d := newFlaky(t, 1, "stripe")
 			d.snapshot("one")

@@ -11,7 +11,7 @@ import (
 )
 
 // A Write with Op.IfLost first reads its blocks under the block lock, and replaces only those that are lost. It can
-// therefore never overwrite what a host has written. See docs/internals/protocol.md, Kept copies.
+// therefore never overwrite data that can still be read. See docs/internals/protocol.md, Kept copies.
 
 // nothingLost ends a Write with IfLost whose blocks are all readable.
 func (t *task) nothingLost() {

@@ -112,8 +112,11 @@ func (c *blockCopier) copy(t *job.Task, r *blockRun) error {
 func (c *blockCopier) lasts(t *job.Task, r *blockRun, bad *volume.MediumError) bool {
 	_, failed := bad.Blocks()
 	key, all := c.blocksOf(r.off, r.len)
-	c.m.readErrors.End(key, all&(failed<<1)&^failed) // the next block was readable, so the wait starts over if the error spreads to it
-	return c.m.readErrors.Lasting(key, c.contents, failed, t.Now(), c.m.c.Times.Current().GiveUp()) == failed
+	if c.m.readErrors.Lasting(key, c.contents, failed, t.Now(), c.m.c.Times.Current().GiveUp()) == failed {
+		return true // the next block is read by itself now; it keeps its time, because it may be a bad sector behind a reference
+	}
+	c.m.readErrors.End(key, all&(failed<<1)&^failed) // the next block has not failed, so the wait starts over if the error spreads to it
+	return false
 }
 
 // blocksOf returns what identifies n bytes at the start of a block in Manager.readErrors.

@@ -162,8 +162,9 @@ func (c *copier) copyDisk(t *job.Task) error {
 		copied, slowed := c.copied.Load(), source.Slowed
 		littleChanged := c.m.c.Wall().Sub(snap.Created) < c.m.c.Times.Current().Admission/4 || copied < fewBytes && d.Copy.At == 0
 		if littleChanged || slowed >= disks.MaxSlowed {
-			// The switch may fail after it has taken its snapshot. The next pass then uses that snapshot.
-			if err := c.switchDisk(t, d, source); !job.Temporary(err) && !errors.Is(err, change.ErrExists) {
+			// The switch may fail after it has taken its snapshot. The next pass then uses that snapshot, and can wait
+			// for an unreadable block without holding up hosts.
+			if err := c.switchDisk(t, d, source); !job.Temporary(err) && !errors.Is(err, change.ErrExists) && !isUnreadable(err) {
 				return err
 			}
 			// the failed switch has delayed hosts, so back off
