@@ -240,6 +240,28 @@ func TestOtherFilesAreRefused(t *testing.T) {
 	wantRefusal(t, err, "only an extent")
 }
 
+// TestDescriptorEndsAtZero checks the descriptors that qemu-img writes when its random CID is short, and one with a zeroed line.
+func TestDescriptorEndsAtZero(t *testing.T) {
+	disk := sample()[:2*sectorSize]
+	t.Chdir(filepath.Dir(saved(t, "flat", disk)))
+	const first, second = "RW 1 FLAT \"flat\" 0\n", "RW 1 FLAT \"flat\" 1\n"
+	descriptor := func(cid, extents string) string {
+		return "# Disk DescriptorFile\nversion=1\nCID=" + cid + "\nparentCID=ffffffff\ncreateType=\"monolithicFlat\"\n" + extents
+	}
+	for digits := 1; digits <= 8; digits++ {
+		text := make([]byte, sectorSize)
+		copy(text, descriptor("12345678", first+second))
+		copy(text, descriptor("12345678"[:digits], first+second)+"\x00")
+		check(t, os.WriteFile("d.vmdk", text, 0o600))
+		if got, err := imported(t, "d.vmdk", ""); err != nil || !bytes.Equal(got, disk) {
+			t.Errorf("a CID of %d digits gives %d bytes: %v", digits, len(got), err)
+		}
+	}
+	check(t, os.WriteFile("d.vmdk", []byte(descriptor("1", first+"\x00"+second[1:])), 0o600))
+	_, err := imported(t, "d.vmdk", "")
+	wantRefusal(t, err, "damaged or incomplete")
+}
+
 // TestLookalikes checks that the contents of a file alone never decide its format.
 func TestLookalikes(t *testing.T) {
 	at := func(offset int, magic string) []byte {

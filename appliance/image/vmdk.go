@@ -12,7 +12,12 @@ import (
 	"strings"
 )
 
-const maxDescriptor = 1 << 20 // bytes, as in QEMU
+const (
+	maxDescriptor = 1 << 20 // bytes, as in QEMU
+	// maxLeftover is the number of bytes that may follow the zero byte that ends a descriptor, apart from padding. QEMU writes a random
+	// CID of 1 to 8 digits in place, so the end of the former text can remain. A longer rest shows that a part of the file was zeroed.
+	maxLeftover = 6
+)
 
 // openVMDK opens an image that is one sparse file, or a descriptor that lists files with extents.
 func openVMDK(ctx context.Context, f file) (*Source, error) {
@@ -33,7 +38,11 @@ func openVMDK(ctx context.Context, f file) (*Source, error) {
 	if err != nil {
 		return nil, err
 	}
-	extents, err := parseDescriptor(f.name, string(bytes.TrimRight(text, "\x00")))
+	text, rest, _ := bytes.Cut(text, []byte{0})
+	if len(bytes.TrimRight(rest, "\x00")) > maxLeftover {
+		return nil, damaged(f.name, "it is neither a sparse VMDK file nor a complete descriptor")
+	}
+	extents, err := parseDescriptor(f.name, string(text))
 	if err != nil {
 		return nil, err
 	}
