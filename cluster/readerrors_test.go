@@ -81,11 +81,14 @@ func (d *flaky) outage(lasts time.Duration, nodes []*memMachine, begin func()) {
 	<-time.After(lasts)
 }
 
-// spoil makes the sector with block 3 of chunk 1 unreadable for good.
-func (d *flaky) spoil(s *memMachine) {
-	at := d.find(s, d.block(1, 3))
-	d.bad[s.id-1].Store(&badRange{"data/", at, at + 512, nil})
+// sector returns the sector of a node that holds a block's present contents, followed by more ranges.
+func (d *flaky) sector(s *memMachine, chunk, block int, more *badRange) *badRange {
+	at := d.find(s, d.block(chunk, block))
+	return &badRange{"data/", at, at + 512, more}
 }
+
+// spoil makes the sector with block 3 of chunk 1 unreadable for good.
+func (d *flaky) spoil(s *memMachine) { d.bad[s.id-1].Store(d.sector(s, 1, 3, nil)) }
 
 func (d *flaky) drain(s *memMachine) { d.propose(&metapb.Drain{Name: s.opt.Name}) }
 
@@ -230,6 +233,9 @@ func TestBadSectors(t *testing.T) {
 			d.snapshot("one")
 			d.spoil(d.nodes[0])
 			d.startCopy("copy")
+			d.until("the copy blames the drive", func(s *meta.State) bool {
+				return strings.Contains(s.Disk("copy").Copy.Waits, "a drive reports read errors")
+			})
 			<-time.After(5 * time.Minute)
 			d.copied()
 			lacksOneBlock(d, "copy")
@@ -238,9 +244,7 @@ func TestBadSectors(t *testing.T) {
 		"copy with two in a chunk": func(t *testing.T) {
 			d := newFlaky(t, 1, "stripe")
 			d.snapshot("one")
-			second := d.find(d.nodes[0], d.block(1, 9))
-			d.spoil(d.nodes[0])
-			d.bad[0].Store(&badRange{"data/", second, second + 512, d.bad[0].Load()})
+			d.bad[0].Store(d.sector(d.nodes[0], 1, 3, d.sector(d.nodes[0], 1, 9, nil)))
 			d.startCopy("copy")
 			<-time.After(10 * time.Minute)
 			d.copied()
@@ -248,16 +252,32 @@ func TestBadSectors(t *testing.T) {
 				t.Errorf("%v cannot be read", runs)
 			}
 		},
+		"copy with neighbours that recover and fail again": func(t *testing.T) { // for more than 5 minutes in all
+			d := newFlaky(t, 1, "stripe")
+			d.snapshot("one")
+			s := d.nodes[0]
+			first := d.sector(s, 1, 3, nil)
+			last := d.sector(s, 1, 5, first)
+			d.bad[0].Store(d.sector(s, 1, 4, last))
+			d.startCopy("copy")
+			<-time.After(4 * time.Minute)
+			d.bad[0].Store(first)
+			<-time.After(45 * time.Second)
+			d.bad[0].Store(last)
+			<-time.After(3 * time.Minute)
+			d.bad[0].Store(first)
+			d.copied()
+			lacksOneBlock(d, "copy")
+		},
 		"copy with a neighbour behind a reference": func(t *testing.T) { // a read that fails at the first block does not try the second
 			d := newFlaky(t, 1, "stripe")
 			d.byMap("data")
-			second := d.find(d.nodes[0], d.block(2, 4))
+			second := d.sector(d.nodes[0], 2, 4, nil)
 			d.copyByMap(2*placement.ChunkSize, placement.ChunkSize, placement.ChunkSize)
 			d.write(chunk1Block3*placement.BlockSize, placement.BlockSize)
 			d.snapshot("one")
 			<-time.After(time.Second) // the data is destaged
-			d.spoil(d.nodes[0])
-			d.bad[0].Store(&badRange{"data/", second, second + 512, d.bad[0].Load()})
+			d.bad[0].Store(d.sector(d.nodes[0], 1, 3, second))
 			d.startCopy("copy")
 			<-time.After(20 * time.Minute)
 			d.copied()
@@ -282,12 +302,10 @@ func TestBadSectors(t *testing.T) {
 		"conversion of a rewritten block": func(t *testing.T) { // its new version fails until a minute after the old one is given up
 			d := newFlaky(t, 1, "stripe")
 			d.snapshot("one")
-			d.spoil(d.nodes[0])
-			old := d.bad[0].Swap(nil)
+			old := d.sector(d.nodes[0], 1, 3, nil)
 			d.write(chunk1Block3*placement.BlockSize, placement.BlockSize)
 			<-time.After(time.Second) // the data is destaged
-			at := d.find(d.nodes[0], d.block(1, 3))
-			d.bad[0].Store(&badRange{"data/", at, at + 512, old})
+			d.bad[0].Store(d.sector(d.nodes[0], 1, 3, old))
 			_, err := d.nodes[0].CreateDisk(t.Context(), DiskSpec{Name: "to", FromDisk: "data", Copy: true, Replaces: true, Scheme: "stripe"})
 			d.must(err)
 			<-time.After(6 * time.Minute)

@@ -53,12 +53,16 @@ func (c *contents) lasts(bad *volume.MediumError) bool {
 }
 
 // awaitSector waits between two attempts to read a range that has been failing for the given time. Meanwhile it reads the later blocks
-// that the scrubs list as lost, so that their times run concurrently, and the stream does not wait for each in turn.
+// that the scrubs list as lost, so that their times run concurrently, and the stream does not wait for each in turn. It also reads those
+// of the same chunk that have failed before, because a scrub's list can be incomplete, and their times must end if they have recovered.
 func (c *contents) awaitSector(ctx context.Context, bad *volume.MediumError, waited time.Duration) error {
 	pause, cancel := context.WithTimeout(ctx, badsector.Pause(waited, c.sectorPatience()))
 	defer cancel()
-	size := c.volume.Size()
-	for _, at := range listedLost(c.node.State(), c.volume.Family()) {
+	size, others := c.volume.Size(), listedLost(c.node.State(), c.volume.Family())
+	chunk, _ := bad.Blocks()
+	others = appendOffsets(others, chunk, c.readErrors().Failing(placement.Key{Chunk: chunk}))
+	slices.Sort(others)
+	for _, at := range slices.Compact(others) {
 		if at < bad.Off+bad.N || at >= size || pause.Err() != nil {
 			continue
 		}
@@ -88,7 +92,7 @@ func (c *contents) wasRead(ranges ...api.Range) {
 	}
 }
 
-// listedLost returns the sorted offsets of the blocks that the last scrubs list as lost in any epoch of a family.
+// listedLost returns the offsets of the blocks that the last scrubs list as lost in any epoch of a family.
 func listedLost(s *meta.State, family placement.Family) (offsets []uint64) {
 	f := s.Family(family)
 	if f == nil {
@@ -96,14 +100,18 @@ func listedLost(s *meta.State, family placement.Family) (offsets []uint64) {
 	}
 	for _, link := range s.LinksIn(f.GMap) {
 		for _, x := range s.Scrubbed(link).Findings {
-			if x.Kind != layout.FoundLost || x.Family != family {
-				continue
-			}
-			for i := range x.Mask.All() {
-				offsets = append(offsets, uint64(x.Chunk)*placement.ChunkSize+uint64(i)*placement.BlockSize)
+			if x.Kind == layout.FoundLost && x.Family == family {
+				offsets = appendOffsets(offsets, x.Chunk, x.Mask)
 			}
 		}
 	}
-	slices.Sort(offsets)
-	return slices.Compact(offsets)
+	return offsets
+}
+
+// appendOffsets appends the offsets, in bytes, of some blocks of a chunk.
+func appendOffsets(offsets []uint64, chunk placement.Chunk, blocks placement.Mask) []uint64 {
+	for i := range blocks.All() {
+		offsets = append(offsets, uint64(chunk)*placement.ChunkSize+uint64(i)*placement.BlockSize)
+	}
+	return offsets
 }

@@ -76,6 +76,16 @@ func (x *Errors) Lasting(k placement.Key, contents any, failed placement.Mask, n
 	return lasting
 }
 
+// Failing returns the blocks of a chunk whose errors have not ended.
+func (x *Errors) Failing(k placement.Key) placement.Mask {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if c := x.chunks[k]; c != nil {
+		return c.blocks
+	}
+	return 0
+}
+
 // End forgets the errors of blocks that have been read, overwritten or given up.
 func (x *Errors) End(k placement.Key, blocks placement.Mask) {
 	if x.size.Load() == 0 {

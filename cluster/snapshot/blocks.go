@@ -60,8 +60,15 @@ func isUnreadable(err error) bool {
 	return is
 }
 
-// unreadable is the message for a block that blockCopier cannot read and must not mark as lost.
-const unreadable = "a block cannot be read, and a node or drive that is down may have a good copy"
+// explainUnreadable describes the error of a block that blockCopier cannot read and must not mark as lost.
+func explainUnreadable(err error) error {
+	if bad, ok := errors.AsType[*volume.MediumError](err); ok && bad.Drive {
+		return job.Explain(err, "a drive reports read errors for a block, which is marked as lost if they last for several minutes",
+			"check that drive; if a node or drive that is down may have a good copy, bring it back, or remove it from the cluster")
+	}
+	return job.Explain(err, "a block cannot be read, and a node or drive that is down may have a good copy",
+		"bring back that node or drive, or remove it from the cluster")
+}
 
 // blockCopier copies blocks from one volume to the same offsets of another one.
 type blockCopier struct {
@@ -112,11 +119,16 @@ func (c *blockCopier) copy(t *job.Task, r *blockRun) error {
 func (c *blockCopier) lasts(t *job.Task, r *blockRun, bad *volume.MediumError) bool {
 	_, failed := bad.Blocks()
 	key, all := c.blocksOf(r.off, r.len)
-	if c.m.readErrors.Lasting(key, c.contents, failed, t.Now(), c.m.c.Times.Current().GiveUp()) == failed {
-		return true // the next block is read by itself now; it keeps its time, because it may be a bad sector behind a reference
+	lasting := c.m.readErrors.Lasting(key, c.contents, failed, t.Now(), c.m.c.Times.Current().GiveUp())
+	// The error does not tell whether the later blocks were readable. Those that have failed before start over if they are.
+	for i := range (c.m.readErrors.Failing(key) & all &^ failed).All() {
+		off := uint64(key.Chunk)*placement.ChunkSize + uint64(i)*placement.BlockSize
+		block := make([]byte, min(placement.BlockSize, r.off+uint64(r.len)-off))
+		if t.Await(func(done func(error)) { read(c.from, off, block, done) }) == nil {
+			c.m.readErrors.End(key, 1<<i)
+		}
 	}
-	c.m.readErrors.End(key, all&(failed<<1)&^failed) // the next block has not failed, so the wait starts over if the error spreads to it
-	return false
+	return lasting == failed
 }
 
 // blocksOf returns what identifies n bytes at the start of a block in Manager.readErrors.

@@ -51,7 +51,7 @@ func explainCopy(err error) error {
 	case errors.Is(err, syscall.ENOSPC):
 		return job.NoSpace("a brick is nearly full, and its remaining space is reserved for writes from hosts")
 	case isUnreadable(err):
-		return job.Explain(err, unreadable, "bring back that node or drive, or remove it from the cluster")
+		return explainUnreadable(err)
 	}
 	return err
 }

@@ -92,7 +92,7 @@ func explainMerge(x disks.Merge, err error) error {
 	case errors.Is(err, syscall.ENOSPC):
 		return job.Explain(err, "the file system of a brick is completely full", "free a few MiB in that file system, delete or discard data, or add space")
 	case isUnreadable(err):
-		return job.Explain(err, unreadable, "bring back that node or drive, or remove it from the cluster")
+		return explainUnreadable(err)
 	}
 	return err
 }
