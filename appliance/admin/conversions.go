@@ -119,7 +119,7 @@ func (a diskService) checkSnapshotsMove(ctx context.Context, s *meta.State, d *d
 	states, stored := health.NewDisks(s, true), sizeOf(d.Family, d.Epoch)
 	for _, x := range moving {
 		stored += sizeOf(x.Family, x.Epoch)
-		if state := states.OfSnapshot(x); x.Family != d.Family && (state == api.DiskUnavailable || state == api.SnapshotLost) {
+		if state := states.OfParts(x); x.Family != d.Family && (state == api.DiskUnavailable || state == api.SnapshotLost) {
 			return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q cannot be converted: its snapshot %s is %s", d.Name, x.Name, state),
 				Advice: "`petal status --cluster` shows how to restore or delete the snapshot"}
 		}

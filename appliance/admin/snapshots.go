@@ -208,7 +208,8 @@ func (a snapshots) RollBack(ctx context.Context, disk string, r api.Rollback) (a
 		return api.Disk{}, apierr.NoDisk(disk)
 	}
 	ctx = meta.BindNames(ctx, d)
-	if x := state.Snapshot(d.ID, r.Snapshot); x != nil { // another one may take its name during the wait for hosts
+	x := state.Snapshot(d.ID, r.Snapshot)
+	if x != nil { // another one may take its name during the wait for hosts
 		ctx = meta.BindSnapshot(ctx, d, x)
 	}
 	err := state.CheckCut(d, r.KeepAs, r.Snapshot)
@@ -230,6 +231,9 @@ func (a snapshots) RollBack(ctx context.Context, disk string, r api.Rollback) (a
 		return api.Disk{}, err
 	}
 	a.log.Info("disk rolled back", "disk", disk, "snapshot", r.Snapshot, "kept as", r.KeepAs, "force", r.Force)
+	if x != nil && health.NewDisks(state, true).OfSnapshot(x) == api.SnapshotLost {
+		api.Warn(ctx, fmt.Sprintf("snapshot %s@%s has lost data, which the disk now lacks too; `petal status` describes the loss", disk, x.Name))
+	}
 	a.api.trash.warnTrashed(ctx, state, d.ID)
 	return a.api.diskNamed(ctx, disk)
 }

@@ -164,7 +164,7 @@ type DiskChange struct {
 	Scheme    *string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"converted in the background; see copied_to"`
 	Home      *string `json:"home,omitempty" scope:"-" doc:"the name of a node, auto, follow or none; converted in the background; see copied_to"`
 	Flatten   bool    `json:"flatten,omitempty" doc:"make a clone independent of its origin, in the background"`
-	ClearLoss bool    `json:"clear_loss,omitempty" doc:"stop reporting lost data; where it was not restored, hosts then read zeros or older data without an error"`
+	ClearLoss bool    `json:"clear_loss,omitempty" doc:"stop reporting lost data; hosts then read zeros or older data in the lost blocks, without an error"`
 
 	Class       *string `json:"class,omitempty" scope:"-" doc:"class of the bricks for its data; converted in the background; see copied_to"`
 	SealedClass *string `json:"sealed_class,omitempty" scope:"-" doc:"for a disk with parity, the class to which sealing moves the data; converted in the background"`

@@ -29,7 +29,7 @@ var diskSetCommand = spec{
 		labelFlag(),
 		unlabelFlag(),
 		noWaitFlag,
-		&cli.BoolFlag{Name: "clear-loss", Usage: "stop reporting lost data; where it was not restored, hosts then read zeros or older data without an error"},
+		&cli.BoolFlag{Name: "clear-loss", Usage: "stop reporting lost data; hosts then read zeros or older data in the lost blocks, without an error"},
 	}, limitFlags()...)...),
 	run: runDiskSet,
 }

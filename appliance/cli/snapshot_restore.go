@@ -82,6 +82,9 @@ func runSnapshotRollback(c *call) error {
 		if err != nil {
 			return err
 		}
+		if s.Health == api.SnapshotLost {
+			c.say("petal: warning: snapshot %s has lost data, which the disk would lack too; `petal status` describes the loss", s)
+		}
 		what := "is lost"
 		if keep != "" {
 			what = "is kept as " + disk + "@" + keep

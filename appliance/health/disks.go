@@ -30,7 +30,7 @@ type Disks struct {
 	s      *meta.State
 	quorum bool
 	seen   map[uint32]assessment // by gmap
-	lost   func() map[meta.ID]uint64
+	lost   func() map[contents]uint64
 	shares map[diskPart]int // results of shareOf, which the clones of a template have in common
 }
 
@@ -56,7 +56,7 @@ func NewDisks(s *meta.State, quorum bool) Disks {
 
 // Of returns the health of a disk.
 func (j Disks) Of(d *disks.Disk) api.Health {
-	lost := j.lost()[d.ID]
+	lost := j.lost()[contents{disk: d.ID}]
 	a := j.fitted(j.placed(j.gmapOf(d.Family)), d).withLoss(j.s, d).withGaps(j.s, d, lost).withLostBlocks(d, lost)
 	return a.health(subjectOf(j.s, disks.AboutDisk(d)), j.quorum)
 }

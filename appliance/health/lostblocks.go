@@ -11,13 +11,23 @@ import (
 	"petal/placement"
 )
 
-// finalLosses returns a function that computes, on its first call, how many blocks of each disk are permanently lost.
-func finalLosses(s *meta.State) func() map[meta.ID]uint64 {
-	return sync.OnceValue(func() map[meta.ID]uint64 {
-		blocks := map[meta.ID]uint64{}
+// contents identifies a snapshot by its disk and its name. Without a name, it identifies the disk itself.
+type contents struct {
+	disk     meta.ID
+	snapshot string
+}
+
+// finalLosses returns a function that computes, on its first call, how many blocks of each disk and snapshot are permanently lost.
+func finalLosses(s *meta.State) func() map[contents]uint64 {
+	return sync.OnceValue(func() map[contents]uint64 {
+		blocks := map[contents]uint64{}
 		for _, x := range s.ListLost() {
-			if x.Snapshot == nil && len(x.Awaited) == 0 {
-				blocks[x.Disk.ID] = x.Blocks
+			of := contents{disk: x.Disk.ID}
+			if x.Snapshot != nil {
+				of.snapshot = x.Snapshot.Name
+			}
+			if len(x.Awaited) == 0 {
+				blocks[of] = x.Blocks
 			}
 		}
 		return blocks

@@ -22,6 +22,14 @@ import (
 
 // OfSnapshot returns the value of api.Snapshot.Health.
 func (j Disks) OfSnapshot(x *disks.Snapshot) string {
+	if j.lost()[contents{x.Disk, x.Name}] > 0 {
+		return api.SnapshotLost
+	}
+	return j.OfParts(x)
+}
+
+// OfParts is like OfSnapshot, but ignores single lost blocks. These have their own condition, and do not prevent a copy.
+func (j Disks) OfParts(x *disks.Snapshot) string {
 	a := j.placed(j.gmapOf(x.Family))
 	switch {
 	case x.Loss != disks.Loss{} || slices.ContainsFunc(a.findings, func(f finding) bool { return Code(f.Code) == diskPartLost }):
@@ -169,7 +177,7 @@ func (c *checker) checkSnapshots() {
 	for rest := all; len(rest) > 0; {
 		d, byState := c.s.DiskByID(rest[0].Disk), map[string]snapshotSet{}
 		for ; len(rest) > 0 && rest[0].Disk == d.ID; rest = rest[1:] {
-			state := j.OfSnapshot(rest[0])
+			state := j.OfParts(rest[0])
 			byState[state] = append(byState[state], rest[0])
 		}
 		for _, state := range []string{api.SnapshotLost, api.DiskUnavailable, api.DiskDegraded} {

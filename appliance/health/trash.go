@@ -17,7 +17,7 @@ func checkTrash(c *checker) {
 	}
 	j := NewDisks(c.s, true)
 	damaged := func(x *disks.Snapshot) bool {
-		state := j.OfSnapshot(x)
+		state := j.OfParts(x)
 		return state == api.SnapshotLost || state == api.DiskUnavailable
 	}
 	for _, d := range c.s.Trash() {

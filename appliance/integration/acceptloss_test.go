@@ -142,6 +142,12 @@ func TestAcceptLoss(t *testing.T) {
 		return slices.ContainsFunc(r.Lost, func(x api.LostData) bool { return x.Disk == "received" && x.Snapshot == "" })
 	})
 	d.refuses(1, 5, []string{"nothing was changed"}, "disk", "set", "received", "--clear-loss")
+	eventually(t, healLimit, "the received snapshot is shown as lost", func() bool {
+		return strings.Contains(d.well("snapshot", "show", "received@lossy", "--json"), `"lost"`)
+	})
+	if o := d.at(1, "snapshot", "rollback", "received@lossy", "--force"); o.status != 0 || !strings.Contains(o.stderr, "which the disk now lacks too") {
+		t.Errorf("the rollback does not warn of the loss: %+v", o)
+	}
 	d.well("disk", "delete", "received", "--snapshots", "--force")
 	d.well("snapshot", "delete", "data@lossy")
 

@@ -150,7 +150,8 @@ func unreadable(c *contents, bad *volume.MediumError) error {
 	return &api.Error{Kind: api.Internal, Message: what,
 		Advice: "`petal cluster scrub now --wait` lists all damaged blocks; overwrite them from a host, " +
 			"and repeat the command with the disk or a new snapshot. " +
-			"Alternatively, try again after `petal status` lists the blocks as lost: petal then marks them as unreadable and sends the remaining data. " +
+			"Alternatively, try again after `petal status` lists the blocks as lost: petal then marks them as unreadable and sends the remaining data; " +
+			"an export needs --zero-lost for that. " +
 			"If that fails too, make a `petal disk copy`, and use the copy"}
 }
 
