@@ -169,7 +169,7 @@ var diskRows = []row{
 		done:  "The sealing of {disk} has begun."},
 	{name: "clear-loss", route: changeDisk, label: "Clear the loss", title: "Stop reporting the lost data of {disk}", when: "health.lost_links",
 		command: "petal disk set {disk} --clear-loss", fixed: map[string]string{"clear_loss": "yes"}, confirm: "{disk}",
-		about: "Where the data was not restored, hosts then read zeros or older data without an error.", done: "The loss of {disk} was cleared."},
+		about: "Hosts then read zeros or older data in the lost blocks, without an error.", done: "The loss of {disk} was cleared."},
 	{name: "delete-disk", route: "DELETE /v1/disks/{name}", label: "Delete", title: "Delete {disk}", primary: true,
 		command: "petal disk delete {disk}", confirm: "{disk}", about: "This deletes {disk} ({.size}).\nAll data is {fate}. Clones keep their data.",
 		fields: []field{{key: "snapshots", label: "With its snapshots", help: "A disk that has snapshots is deleted only if this is ticked."}, forceField},
