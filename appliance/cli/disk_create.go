@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -114,7 +115,8 @@ func (c *call) createDisk(req api.NewDisk) (err error) {
 			c.reportCopyLoss(d)
 		}
 	}
-	if err == nil && isLossy(d) {
+	// The status lists single lost blocks of a clone only a moment later.
+	if disk, snapshot, _ := strings.Cut(req.From, "@"); err == nil && (isLossy(d) || snapshot != "" && !req.Copy && hasLostData(c, disk, snapshot)) {
 		c.say("petal: warning: disk %s lacks the data that %s has lost; `petal status` describes the loss", d.Name, req.From)
 	}
 	return c.showMade(d, err, req.Host)

@@ -141,8 +141,9 @@ func (x *export) write(p *checkedStream, out *destination) error {
 		}
 		for _, extent := range list {
 			if extent.Lost && !x.c.Bool("zero-lost") {
-				return &api.Error{Kind: api.Internal, Advice: "overwrite them from a host, or add --zero-lost to export zeros in their place",
-					Message: fmt.Sprintf("%d bytes at offset %d of disk %q cannot be read: they are permanently lost", extent.Length, extent.Offset, x.disk)}
+				return &api.Error{Kind: api.Internal,
+					Message: fmt.Sprintf("%d bytes at offset %d of %s cannot be read: they are permanently lost", extent.Length, extent.Offset, x.c.arg(0)),
+					Advice:  "add --zero-lost to export zeros in their place; or overwrite them from a host, and export the disk or a new snapshot"}
 			}
 			if extent.Lost {
 				zeroed.add(extent.Offset, extent.Length)

@@ -131,6 +131,9 @@ func TestPrintedDeletionsWork(t *testing.T) {
 		if !strings.Contains(fmt.Sprint(fixes), "`petal backup plan set one --store nas --every 1h --keep 24h`") {
 			t.Errorf("the fixes do not say how to restore the plan: %v", fixes)
 		}
+		if !strings.Contains(fmt.Sprint(fixes), "replaces snapshot one@based: `petal backup now one --store nas`") {
+			t.Errorf("the fixes do not say how to keep the plan: %v", fixes)
+		}
 		if left := s.Snapshots(s.Disk("one").ID); len(left) != 1 || !strings.Contains(fmt.Sprint(fixes), "one@locked can be deleted only after") {
 			t.Errorf("%d snapshots are left after the fixes %v", len(left), fixes)
 		}

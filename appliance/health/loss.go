@@ -97,7 +97,7 @@ func lossFixes(s *meta.State, lost []api.LostData, command string) (fixes []api.
 	if len(damaged) == 0 || lost[0].Snapshot == "" {
 		fixes = append(fixes, overwrite(command))
 	}
-	return append(fixes, damaged.deletion(s, "a snapshot cannot be overwritten: save what you need, then delete ")...)
+	return slices.Concat(fixes, damaged.nextBackups(s), damaged.deletion(s, "a snapshot cannot be overwritten: save what you need, then delete "))
 }
 
 func overwrite(command string) api.Fix {

@@ -140,6 +140,24 @@ func (all snapshotSet) deletion(s *meta.State, why string) (fixes []api.Fix) {
 	return fixes
 }
 
+// nextBackups returns the fixes that replace the snapshots which backup plans hold, and leave the plans running. It omits the plans of
+// policies, for which deletion has a fix.
+func (all snapshotSet) nextBackups(s *meta.State) (fixes []api.Fix) {
+	var pins plans.Pins
+	for i, x := range all {
+		if i == 0 || x.Disk != all[i-1].Disk {
+			pins = s.Pins(x.Disk)
+		}
+		for _, pin := range pins.On(x, plans.PinBackup) {
+			if pin.Plan.Policy == "" && !s.AwaitsFull(pin.Plan, x) && len(fixes) < mostNamed {
+				fixes = append(fixes, look("once the disk is repaired, the next backup replaces snapshot "+snapshotSet{x}.names(s)[0],
+					fmt.Sprintf("petal backup now %s --store %s", s.DiskByID(x.Disk).Name, pin.Plan.Store)))
+			}
+		}
+	}
+	return fixes
+}
+
 // forcedDeletion returns the fix that deletes snapshots on which replications or backups depend, together with those.
 func (all snapshotSet) forcedDeletion(s *meta.State, why string) api.Fix {
 	var commands []string

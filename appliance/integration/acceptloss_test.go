@@ -145,6 +145,11 @@ func TestAcceptLoss(t *testing.T) {
 	eventually(t, healLimit, "the received snapshot is shown as lost", func() bool {
 		return strings.Contains(d.well("snapshot", "show", "received@lossy", "--json"), `"lost"`)
 	})
+	d.refuses(1, 1, []string{"of received@lossy cannot be read"}, "disk", "export", "received@lossy", filepath.Join(t.TempDir(), "lossy.img"))
+	if o := d.at(1, "snapshot", "clone", "received@lossy", "clone"); o.status != 0 || !strings.Contains(o.stderr, "the data that received@lossy has lost") {
+		t.Errorf("the clone is made without a warning: %+v", o)
+	}
+	d.well("disk", "delete", "clone", "--force")
 	if o := d.at(1, "snapshot", "rollback", "received@lossy", "--force"); o.status != 0 || !strings.Contains(o.stderr, "which the disk now lacks too") {
 		t.Errorf("the rollback does not warn of the loss: %+v", o)
 	}
