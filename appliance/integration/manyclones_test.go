@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	endian "encoding/binary"
-	"encoding/json"
 	"fmt"
 	"io/fs"
 	"math/rand/v2"
@@ -41,14 +40,15 @@ func TestManyClones(t *testing.T) {
 	}
 	g.awaitHealthy()
 	g.wantQuickCommands()
+	limit := g.listLimit(time.Second)
 	for _, args := range []string{"status", "cluster status", "disk list", "disk show vm-1000", "target list", "link list",
 		"snapshot list vm-1000", "snapshot show vm-1000@s12", "snapshot show template@gold"} {
-		g.wantWithin(time.Second, "petal "+args, 3, func(int) { g.well(strings.Fields(args)...) })
+		g.wantWithin(limit, "petal "+args, 3, func(int) { g.well(strings.Fields(args)...) })
 	}
 	if testenv.Soaking() { // on a busy machine this list can take longer than the client waits, which no slack can make up for
-		g.wantWithin(g.listLimit(), "petal snapshot list", 3, func(int) { g.well("snapshot", "list") })
+		g.wantWithin(limit, "petal snapshot list", 3, func(int) { g.well("snapshot", "list") })
 	}
-	g.wantWithin(time.Second, "GET /metrics", 3, func(int) { g.fetch("/metrics") })
+	g.wantWithin(limit, "GET /metrics", 3, func(int) { g.fetch("/metrics") })
 	g.wantFastReads()
 
 	const idle = 6 * time.Second // the measurement period
@@ -72,21 +72,6 @@ func TestManyClones(t *testing.T) {
 			t.Errorf("%s begins with %q", manyName(i), got[:16])
 		}
 	}
-}
-
-// listLimit returns the time limit for the list of all snapshots. That is a second, or on a slow processor three times as long as it takes
-// to encode and decode the list's 14 MB.
-func (g gauged) listLimit() time.Duration {
-	list, err := g.client().Snapshots(g.t.Context(), "")
-	if err != nil {
-		g.t.Fatal(err)
-	}
-	coding := g.timed(func() (any, error) {
-		text, err := json.Marshal(list)
-		return nil, cmp.Or(err, json.Unmarshal(text, new([]api.Snapshot)))
-	})
-	g.t.Logf("encoding and decoding the list of all snapshots takes %v", coding)
-	return max(time.Second, 3*coding)
 }
 
 // populate creates the disk plain, the template, its clones and their snapshots. Every clone writes its first

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net"
@@ -135,8 +136,8 @@ func (d *demo) useDisks(disks int) {
 	})
 }
 
-// TestManyDisks runs three nodes with 1,000 disks in use and 10,000 snapshots. Every list must take under 200
-// ms, idle nodes must use little CPU, and a node must restart quickly. With PETAL_MANY=DIR the cluster is
+// TestManyDisks runs three nodes with 1,000 disks in use and 10,000 snapshots. Every list must stay within
+// listLimit, idle nodes must use little CPU, and a node must restart quickly. With PETAL_MANY=DIR the cluster is
 // kept in DIR, for the next run and for `petal demo --dir DIR`.
 func TestManyDisks(t *testing.T) {
 	testenv.Timed(t)
@@ -154,22 +155,24 @@ func TestManyDisks(t *testing.T) {
 	}
 	d.awaitHealthy()
 	d.useDisks(disks)
+	const quick = 200 * time.Millisecond
+	limit := d.listLimit(quick)
 	for _, path := range []string{"/v1/status", "/v1/disks", "/v1/disks/vm-0500", "/v1/snapshots", "/v1/targets", "/v1/nodes", "/v1/links", "/v1/events",
 		"/v1/sessions", "/v1/cluster/sessions", "/v1/space", "/v1/moves", "/v1/activity", "/metrics"} {
-		d.wantQuick("GET "+path, func() int { return d.fetch(path) })
+		d.wantQuick(limit, "GET "+path, func() int { return d.fetch(path) })
 	}
 	for _, args := range [][]string{{"status"}, {"cluster", "status"}, {"disk", "list"},
 		{"snapshot", "list"}, {"snapshot", "list", "--json"}, {"target", "list"},
 		{"node", "list"}, {"link", "list"}, {"events"}, {"session", "list", "--all"}, {"top"}} {
-		d.wantQuick("petal "+strings.Join(args, " "), func() int { return len(d.well(args...)) })
+		d.wantQuick(limit, "petal "+strings.Join(args, " "), func() int { return len(d.well(args...)) })
 	}
 	t.Run("dashboard", d.wantQuickPages)
 
 	const idle = 10 * time.Second // the measurement period
 	before := d.processorTime()
 	time.Sleep(idle)
-	share := float64(d.processorTime()-before) / float64(idle) / 3
-	if t.Logf("an idle node takes %.1f %% of a processor", 100*share); share > 0.1 || share > 0.03 && testenv.Soaking() {
+	share, slowness := float64(d.processorTime()-before)/float64(idle)/3, float64(limit)/float64(quick)
+	if t.Logf("an idle node takes %.1f %% of a processor", 100*share); share > 0.1 || share > 0.03*slowness && testenv.Soaking() {
 		t.Error("that is not idle")
 	}
 
@@ -182,8 +185,32 @@ func TestManyDisks(t *testing.T) {
 	}
 }
 
-// wantQuick logs the median time of f, which returns the number of bytes that it received.
-func (d *demo) wantQuick(what string, f func() int) {
+// listLimit returns the time limit for the lists of a large cluster. These times are mostly processor time, so on a slow processor the
+// limit grows from "least" to four times what it takes to encode and decode the list of all snapshots. Only make soak measures that.
+func (d *demo) listLimit(least time.Duration) time.Duration {
+	if !testenv.Soaking() {
+		return least
+	}
+	list, err := d.client().Snapshots(d.t.Context(), "")
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	var times []time.Duration
+	for range 5 {
+		began := time.Now()
+		text, err := json.Marshal(list)
+		if err := cmp.Or(err, json.Unmarshal(text, new([]api.Snapshot))); err != nil {
+			d.t.Fatal(err)
+		}
+		times = append(times, time.Since(began))
+	}
+	slices.Sort(times)
+	d.t.Logf("encoding and decoding the list of all snapshots takes %v", times[2])
+	return max(least, 4*times[2])
+}
+
+// wantQuick checks the median time of f, which returns the number of bytes that it received.
+func (d *demo) wantQuick(limit time.Duration, what string, f func() int) {
 	d.t.Helper()
 	var times []time.Duration
 	length := 0
@@ -194,8 +221,8 @@ func (d *demo) wantQuick(what string, f func() int) {
 	}
 	slices.Sort(times)
 	d.t.Logf("%-32s median %8v, best %8v, %7d bytes", what, times[4], times[0], length)
-	if times[4] > within(200*time.Millisecond) {
-		d.t.Errorf("%s takes more than 200 ms", what)
+	if times[4] > within(limit) {
+		d.t.Errorf("%s takes more than %v", what, limit)
 	}
 }
 
