@@ -62,11 +62,20 @@ func upgradeAll(t *testing.T, from testenv.Tool, end func(*demo, int), leaderFir
 	url := "iscsi://" + d.portal(1) + "/" + target + "/0"
 	access := []string{"--initiator", host, "--user", "host", "--secret-file", secret}
 	state := filepath.Join(t.TempDir(), "state")
-	options := []string{"--portals", d.portal(2) + "," + d.portal(3) + "," + d.portal(4), "--sessions", "4", "--new", "--state", state}
+	options := []string{"--portals", d.portal(2) + "," + d.portal(3) + "," + d.portal(4), "--sessions", "4", "--state", state}
 	if !testenv.Soaking() { // on a busy machine, an unlimited load changes the disk nearly as fast as it is copied to its home
 		options = append(options, lightLoad)
 	}
-	l := loadAtOnce(t, url, append(options, access...)...)
+	options = append(options, access...)
+	l := loadAtOnce(t, url, append(options, "--new")...)
+	finish := func(phase string) {
+		l.flows()
+		r := l.finish()
+		t.Logf("%s: longest stall %v, %d reconnects", phase, stall(r), r.Disks[0].Reconnects)
+		if stall(r) > within(killStall) {
+			t.Errorf("%s: longest stall %v, want %v at most", phase, stall(r), killStall)
+		}
+	}
 	restart := func(node int) {
 		end(d, node)
 		d.play("start", node)
@@ -106,15 +115,11 @@ func upgradeAll(t *testing.T, from testenv.Tool, end func(*demo, int), leaderFir
 			}
 		}
 	}
-	l.flows()
+	finish("upgrade")
+	l = loadAtOnce(t, url, options...)
 	d.want(1, "", "disk", "set", "locked", "--home", "n4")
 	d.want(1, `"acting_home": "n4"`, "disk", "show", "locked", "--json")
-	l.flows()
-	r := l.finish()
-	t.Logf("longest stall %v, %d reconnects", stall(r), r.Disks[0].Reconnects)
-	if stall(r) > within(killStall) {
-		t.Errorf("longest stall %v, want %v at most", stall(r), killStall)
-	}
+	finish("conversion")
 	if o := d.at(1, "cluster", "status"); strings.Contains(o.stdout, "upgrade") {
 		t.Errorf("all nodes are upgraded, and the status says\n%s", o.stdout)
 	}
