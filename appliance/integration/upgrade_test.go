@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"petal/appliance/api"
 	"petal/target/initiator"
@@ -68,17 +69,21 @@ func upgradeAll(t *testing.T, from testenv.Tool, end func(*demo, int), leaderFir
 	}
 	options = append(options, access...)
 	l := loadAtOnce(t, url, append(options, "--new")...)
-	finish := func(phase string) {
+	finish := func(phase string, limit time.Duration) {
 		l.flows()
 		r := l.finish()
 		t.Logf("%s: longest stall %v, %d reconnects", phase, stall(r), r.Disks[0].Reconnects)
-		if stall(r) > within(killStall) {
-			t.Errorf("%s: longest stall %v, want %v at most", phase, stall(r), killStall)
+		if stall(r) > within(limit) {
+			t.Errorf("%s: longest stall %v, want %v at most", phase, stall(r), limit)
 		}
 	}
+	var away time.Duration // the longest time for which a node took no logins
 	restart := func(node int) {
+		began := time.Now()
 		end(d, node)
 		d.play("start", node)
+		awaitLogin(t, d.urlAt(node))
+		away = max(away, time.Since(began))
 		eventually(t, healLimit, "petal status --cluster is well", func() bool { return d.at(node, "cluster", "status").status == 0 })
 	}
 	for i, node := range order {
@@ -115,11 +120,13 @@ func upgradeAll(t *testing.T, from testenv.Tool, end func(*demo, int), leaderFir
 			}
 		}
 	}
-	finish("upgrade")
+	// Every upgrade ends the leader. A session also waits for its own node to return, until it may try another portal.
+	t.Logf("the longest restart took %v", away)
+	finish("upgrade", max(leaderStall, min(away, initiator.DefaultPathDelay)+superviseTook))
 	l = loadAtOnce(t, url, options...)
 	d.want(1, "", "disk", "set", "locked", "--home", "n4")
 	d.want(1, `"acting_home": "n4"`, "disk", "show", "locked", "--json")
-	finish("conversion")
+	finish("conversion", killStall)
 	if o := d.at(1, "cluster", "status"); strings.Contains(o.stdout, "upgrade") {
 		t.Errorf("all nodes are upgraded, and the status says\n%s", o.stdout)
 	}
