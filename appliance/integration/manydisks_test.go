@@ -162,10 +162,12 @@ func TestManyDisks(t *testing.T) {
 		d.wantQuick(limit, "GET "+path, func() int { return d.fetch(path) })
 	}
 	for _, args := range [][]string{{"status"}, {"cluster", "status"}, {"disk", "list"},
-		{"snapshot", "list"}, {"snapshot", "list", "--json"}, {"target", "list"},
+		{"snapshot", "list"}, {"target", "list"},
 		{"node", "list"}, {"link", "list"}, {"events"}, {"session", "list", "--all"}, {"top"}} {
 		d.wantQuick(limit, "petal "+strings.Join(args, " "), func() int { return len(d.well(args...)) })
 	}
+	// This command encodes the list a second time.
+	d.wantQuick(limit*3/2, "petal snapshot list --json", func() int { return len(d.well("snapshot", "list", "--json")) })
 	t.Run("dashboard", d.wantQuickPages)
 
 	const idle = 10 * time.Second // the measurement period
