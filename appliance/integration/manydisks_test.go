@@ -155,8 +155,7 @@ func TestManyDisks(t *testing.T) {
 	}
 	d.awaitHealthy()
 	d.useDisks(disks)
-	const quick = 200 * time.Millisecond
-	limit := d.listLimit(quick)
+	limit := d.listLimit(200 * time.Millisecond)
 	for _, path := range []string{"/v1/status", "/v1/disks", "/v1/disks/vm-0500", "/v1/snapshots", "/v1/targets", "/v1/nodes", "/v1/links", "/v1/events",
 		"/v1/sessions", "/v1/cluster/sessions", "/v1/space", "/v1/moves", "/v1/activity", "/metrics"} {
 		d.wantQuick(limit, "GET "+path, func() int { return d.fetch(path) })
@@ -173,8 +172,8 @@ func TestManyDisks(t *testing.T) {
 	const idle = 10 * time.Second // the measurement period
 	before := d.processorTime()
 	time.Sleep(idle)
-	share, slowness := float64(d.processorTime()-before)/float64(idle)/3, float64(limit)/float64(quick)
-	if t.Logf("an idle node takes %.1f %% of a processor", 100*share); share > 0.1 || share > 0.03*slowness && testenv.Soaking() {
+	share := float64(d.processorTime()-before) / float64(idle) / 3
+	if t.Logf("an idle node takes %.1f %% of a processor", 100*share); share > 0.1 || share > 0.05 && testenv.Soaking() {
 		t.Error("that is not idle")
 	}
 
