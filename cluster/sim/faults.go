@@ -347,6 +347,9 @@ func (n *nemesis) heal() {
 		}
 		for _, b := range m.bricks() {
 			b.speed, b.busyUntil = [2]time.Duration{}, 0
+			if !m.alive() { // otherwise the brick would be missing at a start after the faults
+				b.away = nil
+			}
 		}
 		switch {
 		case m.node.hurt || slices.ContainsFunc(m.bricks(), func(b *store) bool { return b.hurt || b.mapFault.hurt() }):
