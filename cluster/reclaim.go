@@ -88,7 +88,33 @@ func (r *reclaimer) missedDrop(then, now *disks.Family) bool {
 func (r *reclaimer) resume() {
 	s := r.State()
 	r.freeDropped(s, &meta.State{})
+	r.dropAgain(s)
 	r.freeForgotten(s)
+}
+
+// dropAgain repeats the drops that this node has reported and other nodes have not. Those nodes still have the data, and send
+// it with any link that this node copies. A brick ignores such data only if it has seen the drop since it was opened.
+func (r *reclaimer) dropAgain(s *meta.State) {
+	st := r.storage.Load()
+	if st == nil {
+		return
+	}
+	again := func(what placement.Key, freed []placement.NodeID) {
+		for _, b := range st.bricks {
+			if slices.Contains(freed, r.self) && !b.HasDropped(what) {
+				r.drop(&b, what, func(error) {}) // a brick that fails is opened again, which repeats this
+			}
+		}
+	}
+	s.DroppedSince(&disks.Catalog{}, func(f *disks.Family) {
+		if f.Dropped {
+			again(placement.Key{Family: f.ID}, f.Freed)
+			return
+		}
+		for x := range f.DroppedEpochs() {
+			again(placement.Key{Family: f.ID, Node: x.ID}, x.Freed)
+		}
+	})
 }
 
 // restart begins all freeing again, because some of it may be waiting for a brick that has been removed.

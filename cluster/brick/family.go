@@ -127,8 +127,9 @@ func (b *Brick) dropPiece(f placement.Family) {
 	})
 }
 
-// isDropped reports whether a chunk's family or epoch was dropped since the brick was opened.
-func (b *Brick) isDropped(k placement.Key) bool {
+// HasDropped reports whether a chunk's family or epoch was dropped since the brick was opened. Its records then leave
+// no data, but the erasure may still be in progress. It is safe for concurrent use.
+func (b *Brick) HasDropped(k placement.Key) bool {
 	b.usageMu.Lock()
 	defer b.usageMu.Unlock()
 	return b.dropped.has(k)

@@ -170,7 +170,7 @@ type heldDrop struct {
 func (g *moveGate) enter(b *Brick, parent, child placement.Key) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.dropping[epochOf(parent)] || g.dropping[epochOf(child)] || b.isDropped(parent) || b.isDropped(child) {
+	if g.dropping[epochOf(parent)] || g.dropping[epochOf(child)] || b.HasDropped(parent) || b.HasDropped(child) {
 		return false
 	}
 	g.count(parent, child, moves{all: 1})

@@ -56,7 +56,7 @@ func (m movePlan) plan() error {
 		return err
 	}
 	// The move is planned as usual even if its family was dropped, because destaging the drop erases the entries.
-	m.dropped, m.child.dropped = m.b.isDropped(m.key), m.b.isDropped(m.key)
+	m.dropped, m.child.dropped = m.b.HasDropped(m.key), m.b.HasDropped(m.key)
 	moved := m.records[0].mask & (child.Held() | child.Zero)
 	*e = pmap.Entry{
 		Valid:   m.before.Valid&^moved | child.Valid&moved,

@@ -88,7 +88,7 @@ func (p *chunkPlan) applyRecords(b *Brick) error {
 	for i, r := range p.records {
 		p.apply(r, p.bufs[i])
 	}
-	if p.dropped = b.isDropped(p.key); p.dropped {
+	if p.dropped = b.HasDropped(p.key); p.dropped {
 		p.after.Valid, p.after.Zero, p.after.Missing, p.after.Sealed, p.src = 0, 0, 0, 0, [placement.BlocksPerChunk]source{}
 	}
 	var absent placement.Mask

@@ -261,7 +261,7 @@ func (b *Brick) saveProgressAhead(batch *pebble.Batch, done []*pendingRecord, ap
 		if p.LSN() <= applied {
 			continue
 		}
-		if p.LSN() != p.origin() || p.typ == typeDiscard || p.typ == typeMove || !p.typ.control() && b.isDropped(p.key) {
+		if p.LSN() != p.origin() || p.typ == typeDiscard || p.typ == typeMove || !p.typ.control() && b.HasDropped(p.key) {
 			if err := batch.Set(relocatedKey(p.LSN()), nil, nil); err != nil {
 				return err
 			}
