@@ -99,3 +99,23 @@ func missedDropIsFreed(t *testing.T) {
 	d.whole(0)
 	d.holds("data", first)
 }
+
+// TestDropOutlastsARestart restarts a node that has freed a deleted disk, while a node that is down still has the data and
+// could send it later. The brick must ignore such data as it did before the restart. The simulator has a seed for an epoch.
+func TestDropOutlastsARestart(t *testing.T) { virtual(t, dropOutlastsARestart) }
+
+func dropOutlastsARestart(t *testing.T) {
+	d := newModelled(t, 3, "mirror3", 1<<20, 0)
+	d.kill(2)
+	d.without(2)
+	d.propose(&metapb.DeleteDisk{Name: "data"})
+	eventually(t, d.nodes[0].Node, func(s *meta.State) bool { return len(s.Family(d.family).Freed) == 2 })
+	d.kill(1)
+	d.start(1)
+	d.reaches("bricks that ignore the deleted disk", 2, func(s *memMachine) int {
+		if s.storage.Load().bricks[0].HasDropped(placement.Key{Family: d.family}) {
+			return 1
+		}
+		return 0
+	})
+}
