@@ -87,34 +87,48 @@ func (r *reclaimer) missedDrop(then, now *disks.Family) bool {
 // resume continues the freeing that a crash interrupted or that had to wait for a brick.
 func (r *reclaimer) resume() {
 	s := r.State()
+	r.dropAgain(s) // first, because it would repeat the drops that freeDropped begins
 	r.freeDropped(s, &meta.State{})
-	r.dropAgain(s)
 	r.freeForgotten(s)
 }
 
-// dropAgain repeats the drops that this node has reported and other nodes have not. Those nodes still have the data, and send
-// it with any link that this node copies. A brick ignores such data only if it has seen the drop since it was opened.
+// dropAgain repeats the drops that this node has begun or reported, and that the cluster state still lists. Other nodes may still have
+// that data, and send it with any link that this node copies. A brick ignores it only if it has seen the drop since it was opened.
 func (r *reclaimer) dropAgain(s *meta.State) {
 	st := r.storage.Load()
 	if st == nil {
 		return
 	}
-	again := func(what placement.Key, freed []placement.NodeID) {
-		for _, b := range st.bricks {
-			if slices.Contains(freed, r.self) && !b.HasDropped(what) {
-				r.drop(&b, what, func(error) {}) // a brick that fails is opened again, which repeats this
-			}
+	var drops []placement.Key
+	add := func(what placement.Key, freed []placement.NodeID) {
+		if r.freeing[what] || slices.Contains(freed, r.self) {
+			drops = append(drops, what)
 		}
 	}
+	r.mu.Lock()
 	s.DroppedSince(&disks.Catalog{}, func(f *disks.Family) {
 		if f.Dropped {
-			again(placement.Key{Family: f.ID}, f.Freed)
+			add(placement.Key{Family: f.ID}, f.Freed)
 			return
 		}
 		for x := range f.DroppedEpochs() {
-			again(placement.Key{Family: f.ID, Node: x.ID}, x.Freed)
+			add(placement.Key{Family: f.ID, Node: x.ID}, x.Freed)
 		}
 	})
+	r.mu.Unlock()
+	for _, b := range st.bricks {
+		r.dropInTurn(&b, drops)
+	}
+}
+
+// dropInTurn drops whatever the brick has not dropped yet. It drops one at a time, because thousands may be listed, and the
+// writes of hosts would be destaged behind them. It gives up if the brick fails, because the work is repeated when the brick returns.
+func (r *reclaimer) dropInTurn(b *openBrick, drops []placement.Key) {
+	i := slices.IndexFunc(drops, func(what placement.Key) bool { return !b.HasDropped(what) })
+	if i < 0 || b.Failed() != nil {
+		return
+	}
+	r.drop(b, drops[i], func(error) { r.run(func() { r.dropInTurn(b, drops[i+1:]) }) })
 }
 
 // restart begins all freeing again, because some of it may be waiting for a brick that has been removed.
