@@ -12,6 +12,7 @@ import (
 	"petal/appliance/api"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/meta/plans"
@@ -136,6 +137,21 @@ func TestPrintedDeletionsWork(t *testing.T) {
 		}
 		if left := s.Snapshots(s.Disk("one").ID); len(left) != 1 || !strings.Contains(fmt.Sprint(fixes), "one@locked can be deleted only after") {
 			t.Errorf("%d snapshots are left after the fixes %v", len(left), fixes)
+		}
+	})
+}
+
+// TestNoBackupNowForReplicas checks that the advice for a plan of replicas avoids `petal backup now`, which refuses such a plan.
+func TestNoBackupNowForReplicas(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agree := agreeing(t)
+		replica := create("one", 1, "stripe")
+		replica.GetCreateDisk().Replica = true
+		s := agree(start(1), replica)
+		disk := s.Disk("one").ID
+		plan := &plans.BackupPlan{Store: "nas", Schedule: &plans.Schedule{Disks: []meta.ID{disk}}}
+		if got := backupCommand(s, plan, &disks.Snapshot{Disk: disk}, " --full"); got != "petal backup plan list" {
+			t.Errorf("the command is %q", got)
 		}
 	})
 }

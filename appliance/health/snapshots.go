@@ -117,7 +117,7 @@ func (all snapshotSet) deletion(s *meta.State, why string) (fixes []api.Fix) {
 			copied = append(copied, x)
 		case policyPlan >= 0: // it cannot be stopped, but a full backup needs no base
 			fixes = append(fixes, look("snapshot "+snapshotSet{x}.names(s)[0]+" expires after the next backup",
-				fmt.Sprintf("petal backup now %s --store %s --full", s.DiskByID(x.Disk).Name, backups[policyPlan].Plan.Store)))
+				backupCommand(s, backups[policyPlan].Plan, x, " --full")))
 		case pins.Has(x, plans.PinReplication|plans.PinBackup):
 			needed = append(needed, x)
 		default:
@@ -151,11 +151,20 @@ func (all snapshotSet) nextBackups(s *meta.State) (fixes []api.Fix) {
 		for _, pin := range pins.On(x, plans.PinBackup) {
 			if pin.Plan.Policy == "" && !s.AwaitsFull(pin.Plan, x) && len(fixes) < mostNamed {
 				fixes = append(fixes, look("once the disk is repaired, the next backup replaces snapshot "+snapshotSet{x}.names(s)[0],
-					fmt.Sprintf("petal backup now %s --store %s", s.DiskByID(x.Disk).Name, pin.Plan.Store)))
+					backupCommand(s, pin.Plan, x, "")))
 			}
 		}
 	}
 	return fixes
+}
+
+// backupCommand returns the command that starts the plan's next backup of the snapshot's disk. A plan of replicas has to wait for
+// a snapshot to arrive, so the command then only shows the plans.
+func backupCommand(s *meta.State, plan *plans.BackupPlan, x *disks.Snapshot, flags string) string {
+	if s.PlanFollows(plan) {
+		return "petal backup plan list"
+	}
+	return fmt.Sprintf("petal backup now %s --store %s%s", s.DiskByID(x.Disk).Name, plan.Store, flags)
 }
 
 // forcedDeletion returns the fix that deletes snapshots on which replications or backups depend, together with those.
