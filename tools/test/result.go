@@ -41,11 +41,18 @@ var (
 	switchLine = regexp.MustCompile(marker + `=== (?:RUN|CONT|NAME) +(\S+)`)
 	endLine    = regexp.MustCompile(marker + ` *--- (PASS|FAIL|SKIP): (\S+) \((\S+)\)`)
 	logLine    = regexp.MustCompile(`^ +(\w+\.go):(\d+): (.*)`)
+
+	// fuzzTimeUp matches the whole output of a fuzzer that has found nothing, and that Go 1.26 fails by chance when its time
+	// is up (go.dev/issue/75804). A fuzzer that was minimizing a failing input can end with the same error, but says so before.
+	fuzzTimeUp = regexp.MustCompile(`^=== RUN .*\n(fuzz: elapsed: .*\n)+--- FAIL: .*\n +context deadline exceeded\n=== NAME`)
 )
 
 // interpret returns the results of a job from the output and the error of its process. If the process has crashed,
 // rest has the tests that it did not reach. There is always at least one result.
 func interpret(j job, output string, err error) (results []*result, rest job) {
+	if text := strings.ReplaceAll(output, marker, ""); fuzzTimeUp.MatchString(text) {
+		return []*result{{test: j[0], outcome: passed, log: text}}, j[1:]
+	}
 	transcripts := split(output)
 	for _, t := range j {
 		if s := transcripts[t.name]; s != nil {

@@ -154,6 +154,26 @@ func TestMissingTool(t *testing.T) {
 	}
 }
 
+// TestFuzzerAtItsDeadline checks that the deadline alone does not fail a fuzzer, and that it hides no finding.
+func TestFuzzerAtItsDeadline(t *testing.T) {
+	const progress, deadline = "fuzz: elapsed: 8s, execs: 163469 (14862/sec)\n", "    context deadline exceeded\n"
+	for _, c := range []struct {
+		before, message string
+		want            outcome
+	}{
+		{progress, deadline, passed},
+		{progress + "fuzz: minimizing 31-byte failing input file\nfuzz: elapsed: 8s, minimizing\n", deadline, failed},
+		{progress, "    x_test.go:9: context deadline exceeded\n", failed},
+		{progress, deadline + "    no space left on device\n", failed},
+	} {
+		output := marker + "=== RUN   FuzzA\n" + c.before + marker + "--- FAIL: FuzzA (8.13s)\n" + c.message + marker + "=== NAME  \n"
+		results, _ := interpret(job{{suite: &suite{}, name: "FuzzA"}}, output, os.ErrClosed)
+		if got := results[0].outcome; got != c.want {
+			t.Errorf("the outcome is %s, want %s:\n%s", got, c.want, output)
+		}
+	}
+}
+
 // FuzzInterpret checks that every test gets a result or another try, whatever it prints, and that a failed process
 // fails a test.
 func FuzzInterpret(f *testing.F) {
