@@ -85,3 +85,36 @@ func TestSmall(t *testing.T) {
 		})
 	}
 }
+
+// TestLateProposal lets a former head propose a rejoin under its old version, while the proposal of the present
+// head is pending. Raft refuses only the old one, so all members must end up in sync.
+func TestLateProposal(t *testing.T) {
+	const a, b, c = 0, 1, 2
+	k := three(Healthy, maxVers-1, Budget{})
+	s := newState(&k)
+	s.begin()
+	s.all(move{kind: mvFence, a: c}, move{kind: mvDisconnect, a: a, b: c}, move{kind: mvExclude, a: c})
+
+	// B and C apply A's restart, and then its exclusion. A does not learn of the exclusion.
+	for _, mv := range []move{
+		{kind: mvCrash, a: a}, {kind: mvDisconnect, a: a, b: b}, {kind: mvRestart, a: a}, {kind: mvApply, a: b}, {kind: mvApply, a: c},
+		{kind: mvExclude, a: a}, {kind: mvApply, a: b}, {kind: mvApply, a: c},
+	} {
+		s.do(mv)
+	}
+	// C's request reaches B first. A then opens with B's old Summary, and gets C's old request.
+	for _, mv := range []move{{kind: mvDeliver, a: c, b: b}, {kind: mvDeliver, a: b, b: a}, {kind: mvDeliver, a: c, b: a}} {
+		for s.w.q[mv.a][mv.b].n > 0 {
+			s.do(mv)
+		}
+	}
+	if !s.m[a].Joining() || !s.m[b].Joining() {
+		t.Fatal("A and B do not both let C rejoin")
+	}
+	for s.all(move{kind: mvGrant, a: a}); s.w.rejoin.ver != 0; {
+		s.all(move{kind: mvRejoined})
+	}
+	if bad := s.stuck(); bad != "" {
+		t.Error(bad)
+	}
+}

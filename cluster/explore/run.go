@@ -121,7 +121,11 @@ func (s *state) propose(x int, e *link.Effect) {
 	c := w.current()
 	switch {
 	case e.What == link.ProposeRejoined:
-		w.rejoin.member, w.rejoin.ver = uint8(e.Member), uint8(e.Ver)
+		// The model holds one proposal, and a head need not repeat it. A former head's proposal, which raft would
+		// refuse, must therefore not displace that of a later version.
+		if uint8(e.Ver) >= w.rejoin.ver {
+			w.rejoin.member, w.rejoin.ver = uint8(e.Member), uint8(e.Ver)
+		}
 	case !w.nodes[x].raft || uint8(e.Ver) != c.ver:
 	case e.What == link.ProposeReopen:
 		s.full = s.full || !w.reconfigure(c.insync, int(c.head), s.k)
