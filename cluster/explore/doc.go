@@ -70,7 +70,7 @@
 //	move-early              r = 1, it copies while it is blank         33,466     88,841   37
 //	move-early-cut          the same, 1 disconnect                    161,592    470,629   42
 //	added                   r = 2, a third joins, 2 writes              9,888     31,722   30
-//	added-crash             the same, 1 crash                         145,874    583,994   33
+//	added-crash             the same, 1 crash                         145,386    582,646   33
 //	added-lost              the third is lost permanently                 854      2,784   18
 //	dropped                 r = 2, one of three leaves, 2 writes        3,996     14,393   25
 //	dropped-crash           the same, 1 crash                         201,406    848,680   34
