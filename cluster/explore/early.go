@@ -74,6 +74,10 @@ func (s *state) storeMarks(x int, p *packet) {
 	v, bucket, blocks := &s.w.nodes[x], p.bucket, p.marks
 	for m, lacks := range p.others {
 		if lacks != 0 {
+			if v.brick.ntodo+2 > maxTodo { // this update, and the node's own marks
+				s.full = true
+				return
+			}
 			v.brick.later(todo{kind: todoHandover, blocks: lacks, members: placement.Members(0).With(placement.Member(m))})
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/link"
 	"petal/tools/testenv"
 )
 
@@ -116,5 +117,18 @@ func TestLateProposal(t *testing.T) {
 	}
 	if bad := s.stuck(); bad != "" {
 		t.Error(bad)
+	}
+}
+
+// TestSyncPointExceedsBound checks that a sync point whose marks do not fit into the brick's queue is skipped, like
+// any other move that exceeds a bound.
+func TestSyncPointExceedsBound(t *testing.T) {
+	for free, full := range map[uint8]bool{2: true, 3: false} {
+		s := newState(&Case{Members: 3})
+		s.w.nodes[0].brick.ntodo = maxTodo - free
+		s.inHand = &packet{marks: 1, others: [maxMembers]uint8{1: 1, 2: 1}}
+		if s.effect(0, &link.Effect{Kind: link.EffectStoreSyncPoint}); s.full != full {
+			t.Errorf("three updates, and room for %d: full is %v", free, s.full)
+		}
 	}
 }
