@@ -1,6 +1,9 @@
 package explore
 
 import (
+	"cmp"
+	"flag"
+	"fmt"
 	"math/rand/v2"
 	"strings"
 	"testing"
@@ -9,16 +12,23 @@ import (
 	"petal/tools/testenv"
 )
 
+var seedFlag = flag.Uint64("seed", 0, "of TestWalks: the seed of the first walk of each case")
+
 // TestWalks checks cases that are too large to search, by random walks to a final state. The walks go deeper
-// than any search, but cover few paths.
+// than any search, but cover few paths. In make soak they have fresh seeds.
 func TestWalks(t *testing.T) {
 	const cases = 13
 	walks, each := testenv.Scale(500, 5000), max(0, time.Until(testenv.Search(t, 10)))/cases
+	seed := cmp.Or(*seedFlag, 1)
+	if testenv.Soaking() {
+		seed = cmp.Or(*seedFlag, uint64(time.Now().UnixMicro()))
+	}
+	t.Logf("first seed %d", seed)
 	starts := []Start{Healthy, Degraded, TwoOut, SourceDownOfThree, CommitUnheard, Remembered, HeadWithTailOfThree}
 	for i, name := range []string{"healthy", "degraded", "two-out", "source-down", "commit-unheard", "remembered", "head-with-tail"} {
 		k := three(starts[i], maxVers-1, Budget{Reads: 20, Crashes: 3, Disconnects: 2, Lapses: 1, Fences: 1, Fetches: 3, Aborts: 1})
 		t.Run(name, func(t *testing.T) {
-			if v := walk(&k, walks, each); v != "" {
+			if v := walk(&k, seed, walks, each); v != "" {
 				t.Error(v)
 			}
 		})
@@ -28,7 +38,7 @@ func TestWalks(t *testing.T) {
 		k := moving(moves[i])
 		k.Early = strings.HasPrefix(name, "early")
 		t.Run(name, func(t *testing.T) {
-			if v := walk(&k, walks, each); v != "" {
+			if v := walk(&k, seed, walks, each); v != "" {
 				t.Error(v)
 			}
 		})
@@ -51,18 +61,25 @@ func moving(at Start) Case {
 func TestWalksFind(t *testing.T) {
 	k := three(SourceDownOfThree, 9, Budget{Reads: 20})
 	k.Broken = NoHandover
-	if walk(&k, 20_000, 0) == "" {
+	if walk(&k, 1, 20_000, 0) == "" {
 		t.Error("marks that are not handed on are not found")
 	}
 }
 
-// walk makes random walks and returns the first violation with its trace.
-func walk(k *Case, walks int, length time.Duration) string {
+// walk makes random walks and returns the first violation with its trace. Each walk has its own seed, counted
+// from the given one, so that it can be repeated without the walks before it.
+func walk(k *Case, seed uint64, walks int, length time.Duration) string {
 	first := newState(k)
 	first.begin()
 	from := first.encode(nil)
-	s, rng := newState(k), rand.New(rand.NewPCG(1, 2))
-	for until := time.Now().Add(length); walks > 0 || time.Now().Before(until); walks-- {
+	s := newState(k)
+	defer func() {
+		if p := recover(); p != nil {
+			panic(fmt.Sprintf("seed %d: %v", seed, p))
+		}
+	}()
+	for until := time.Now().Add(length); walks > 0 || time.Now().Before(until); walks, seed = walks-1, seed+1 {
+		rng := rand.New(rand.NewPCG(seed, 2))
 		s.decode(from)
 		var way []string
 		for {
@@ -87,7 +104,7 @@ func walk(k *Case, walks int, length time.Duration) string {
 				bad = s.stuck()
 			}
 			if bad != "" {
-				return (&Result{Violation: bad, Trace: way}).String()
+				return fmt.Sprintf("seed %d: %s\n\t%s", seed, bad, strings.Join(way, "\n\t"))
 			}
 			if !went {
 				break
