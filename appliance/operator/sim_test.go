@@ -82,7 +82,7 @@ func TestSeeds(t *testing.T) {
 		}
 		return
 	}
-	for _, seed := range []uint64{1, 2, 6, 24, 74, 120, 369, 734, HomesFrom} {
+	for _, seed := range []uint64{1, 2, 6, 24, 74, 120, 369, 734, 843, HomesFrom} {
 		if r := simulate(t, NewPlan(seed, Kinds), nil); r.Error != "" {
 			t.Errorf("%s\n%s", strings.Join(r.Log, "\n"), r.Error)
 		}

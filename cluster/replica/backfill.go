@@ -8,6 +8,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/link"
+	"petal/cluster/meta/disks"
 	"petal/cluster/share"
 	"petal/cluster/times"
 	"petal/cluster/wire"
@@ -47,6 +48,8 @@ type backfill struct {
 	pausedUntil   time.Duration // no fetch is sent before this time
 	driveFailed   bool          // a read error is the reason why some blocks of this pass are absent
 	outage        times.Outage  // of the passes under the link version lastAbsentVer
+
+	families []placement.Family // those of the blocks that the latest pass has listed
 
 	lastFill uint64 // the LSN for which awaitsCheckpoint waits; 0 if it does not
 
@@ -206,6 +209,7 @@ func (p *backfill) listMissing() {
 		if err == nil && ver == l.ver {
 			p.list = list
 			p.countLeft(first, stored)
+			p.noteFamilies(first)
 		}
 		switch {
 		case ver != l.ver: // a sync point may have made more blocks missing
@@ -238,6 +242,18 @@ func (p *backfill) countLeft(first bool, stored uint64) {
 		p.left = listed
 	default:
 		p.left = max(stored, listed)
+	}
+}
+
+// noteFamilies updates p.families from the new listing in p.list, which may be the first of its pass. The mutex is held.
+func (p *backfill) noteFamilies(first bool) {
+	if first {
+		p.families = p.families[:0]
+	}
+	for _, m := range p.list {
+		if at, found := slices.BinarySearch(p.families, m.Key.Family); !found {
+			p.families = slices.Insert(p.families, at, m.Key.Family)
+		}
 	}
 }
 
@@ -284,10 +300,18 @@ func (p *backfill) endPass() {
 // The blocks stay missing. A read of them returns a medium error, and backfill keeps requesting them
 // periodically. The mutex is held.
 func (p *backfill) proposeDespiteLoss() {
-	if p.l.awaited() == 0 {
-		p.l.suspicions.add(p.l, placement.Key{})
-		p.proposeFilled()
+	if p.l.awaited() != 0 {
+		return
 	}
+	p.l.suspicions.add(p.l, placement.Key{})
+	// If the blocks belong to a copy that is to replace its source, the member stays incomplete until that copy is
+	// deleted. That prevents the switch, which would free the good blocks of the source.
+	lacked := func(d *disks.Disk) bool { return d.Copy.Replaces && slices.Contains(p.families, d.Family) }
+	if slices.ContainsFunc(p.l.s.State().Copies(), lacked) {
+		p.sleep(backfillRetry)
+		return
+	}
+	p.proposeFilled()
 }
 
 // resetBackoff ends the backoff because there is a new member to ask. The mutex is held.

@@ -139,6 +139,11 @@ func (c *copier) copyDisk(t *job.Task) error {
 		if err != nil {
 			return err
 		}
+		if d.Copy.Pass > 1 && !c.redundant(d) { // further passes are of no use until the switch is possible
+			return job.Explain(nil, "the new data lacks copies or shards, so the disk keeps its present data",
+				"bring back or replace the node or drive that is out of service; "+
+					"if blocks of the new data are lost, run `petal disk delete "+d.Name+"`, and start again")
+		}
 		snap, err := c.takeSnapshot(t, d)
 		if err != nil {
 			return err
@@ -161,7 +166,7 @@ func (c *copier) copyDisk(t *job.Task) error {
 		}
 		copied, slowed := c.copied.Load(), source.Slowed
 		littleChanged := c.m.c.Wall().Sub(snap.Created) < c.m.c.Times.Current().Admission/4 || copied < fewBytes && d.Copy.At == 0
-		if littleChanged || slowed >= disks.MaxSlowed {
+		if (littleChanged || slowed >= disks.MaxSlowed) && c.redundant(d) {
 			// The switch may fail after it has taken its snapshot. The next pass then uses that snapshot, and can wait
 			// for an unreadable block without holding up hosts.
 			if err := c.switchDisk(t, d, source); !job.Temporary(err) && !errors.Is(err, change.ErrExists) && !isUnreadable(err) {
@@ -184,6 +189,14 @@ func (c *copier) copyDisk(t *job.Task) error {
 		}
 		previous = copied
 	}
+}
+
+// redundant reports whether the copy d has the full redundancy of its scheme. The source must not be switched sooner,
+// because the switch frees its data: one more fault would then destroy blocks of which the source had good copies.
+func (c *copier) redundant(d *disks.Disk) bool {
+	s := c.m.c.State()
+	f := s.Family(d.Family)
+	return f != nil && s.FullyRedundant(f.GMap)
 }
 
 // switchDisk copies the last changes while hosts wait, and then switches the source disk over to the copy.
