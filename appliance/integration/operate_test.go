@@ -428,8 +428,13 @@ func TestThreeCopies(t *testing.T) {
 			return err == nil && slices.ContainsFunc(disks, func(x api.Disk) bool { return x.Copy != nil && x.Copy.Percent > 0 })
 		})
 		d.play("kill", 1)
+		eventually(t, healLimit, "another node has copied the rest, and the switch waits for n1", func() bool {
+			disks, err := d.clientOf(3).Disks(context.Background())
+			return err == nil && slices.ContainsFunc(disks, func(x api.Disk) bool { return x.Copy != nil && strings.Contains(x.Copy.Waits, "lacks copies") })
+		})
+		d.well("node", "throttle", "100MiB")
+		d.play("start", 1)
 	})
-	d.play("start", 1)
 	bench := func(node int, args ...string) {
 		t.Helper()
 		url := "iscsi://" + d.portal(node) + "/iqn.2026-11.petal:three/0"

@@ -34,6 +34,7 @@ type scrub struct {
 	regular bool        // the round is shared with other links
 
 	driveFailed bool // a drive has returned an error during the current check of a run
+	damaged     bool // that check has found a lost block that has no lost seal
 	badSectors  bool // such errors have not passed, so this scrub does not wait for further ones
 }
 
@@ -274,6 +275,11 @@ func (x *scrub) step(f placement.Family, look func() (findings, error)) error {
 			x.result.Unrepaired += blocks
 		}
 	}
+	if x.damaged && slices.ContainsFunc(found, func(one *metapb.ScrubFinding) bool { return one.Kind == layout.FoundLost && !one.Awaited }) {
+		if err := x.cancelReplacement(f); err != nil {
+			return err
+		}
+	}
 	x.result.Findings = append(x.result.Findings, found[:min(len(found), findingsMax-len(x.result.Findings))]...)
 	return x.pace()
 }
@@ -283,7 +289,7 @@ func (x *scrub) step(f placement.Family, look func() (findings, error)) error {
 func (x *scrub) watched(f placement.Family, look func() (findings, error)) (findings, error) {
 	watch := x.head.Watch(f)
 	defer watch.Stop()
-	x.driveFailed = false
+	x.driveFailed, x.damaged = false, false
 	found, err := look()
 	return slices.DeleteFunc(found, func(one *metapb.ScrubFinding) bool {
 		k := placement.Key{Family: f, Node: placement.Epoch(one.Epoch), Chunk: placement.Chunk(one.Chunk)}
@@ -359,6 +365,7 @@ func (x *scrub) lookAtCopies(at []placement.Brick, run []wire.Mark) (left findin
 		switch absent, returning := x.outOfSync(); {
 		case !absent && !returning:
 			left.add(layout.FoundLost, m.Key, ^good, at...)
+			x.damaged = x.damaged || ^good&^marked != 0
 		case !returning && x.state.Supports(change.ExactLoss):
 			left.add(layout.FoundLost, m.Key, ^good&marked, at...)
 			left.addAwaited(m.Key, ^good&^marked, at...)

@@ -139,6 +139,7 @@ func (x *scrub) judge(left *findings, g group, s *shard.Stripe, found *checkedSt
 			}
 		}
 		left.add(metapb.ScrubFindingKind_LOST, c.Key, lost, at...)
+		x.damaged = x.damaged || lost != 0
 		left.addAwaited(c.Key, unread&short.awaited&^lost, at...)
 		left.add(metapb.ScrubFindingKind_DIFFERS, c.Key, differ, x.here(), x.Shards.Places[i].At)
 		exposed := named & weak &^ lost &^ short.awaited &^ short.lost

@@ -34,7 +34,8 @@ type tally struct {
 	waits    shard.Holders // holders that lack shards which can be rebuilt only when other holders answer
 	failure  error         // the first reason why a holder has failed
 
-	driveFailed bool // read errors, which may pass, are the reason why some shards cannot be rebuilt
+	driveFailed bool               // read errors, which may pass, are the reason why some shards cannot be rebuilt
+	lossy       []placement.Family // the families of those shards, in ascending order
 
 	// These describe the current family.
 	named  []named         // in ascending order
@@ -71,6 +72,12 @@ func (w *work) tallyAll() error {
 	}
 	if !t.acceptsLoss() {
 		t.fail(t.lost, errLost)
+		t.lossy = nil
+	}
+	for _, f := range t.lossy { // before the places count as complete, which allows a switch
+		if err := w.cancelReplacement(f); err != nil {
+			return err
+		}
 	}
 	_, up := w.Holders()
 	var c metapb.ShardsChecked
@@ -321,6 +328,7 @@ func (t *tally) rebuildRun(f placement.Family, due []int, to []shard.Holders) (s
 			}
 			if x.Sure {
 				t.lost, t.driveFailed = t.lost|h.Bit, t.driveFailed || x.DriveFailed()
+				t.lossy = slices.Compact(append(t.lossy, f))
 			} else {
 				t.waits |= h.Bit
 				t.scrubOnce()

@@ -304,8 +304,8 @@ func (p *backfill) proposeDespiteLoss() {
 		return
 	}
 	p.l.suspicions.add(p.l, placement.Key{})
-	// If the blocks belong to a copy that is to replace its source, the member stays incomplete until that copy is
-	// deleted. That prevents the switch, which would free the good blocks of the source.
+	// If the blocks belong to a copy that is to replace its source, the member stays incomplete until the scrub has
+	// deleted that copy. That prevents the switch, which would free the good blocks of the source.
 	lacked := func(d *disks.Disk) bool { return d.Copy.Replaces && slices.Contains(p.families, d.Family) }
 	if slices.ContainsFunc(p.l.s.State().Copies(), lacked) {
 		p.sleep(backfillRetry)

@@ -31,6 +31,9 @@ const (
 	copyPauseLeases   = 5  // lease times to pause after such a failure, and after a switch that took too long
 )
 
+var errNotRedundant = job.Explain(nil, "the new data lacks copies or shards, so the disk keeps its present data until a node has caught up or a rebuild has ended",
+	"if a node or drive is out of service, bring it back or replace it; the conversion then continues by itself")
+
 // copyItems lists the disks that are being copied (see disks.DiskCopy). If two nodes work on one copy for a moment, the
 // cluster accepts writes only from the node that began last.
 func (m *Manager) copyItems() (items []job.Item) {
@@ -140,9 +143,7 @@ func (c *copier) copyDisk(t *job.Task) error {
 			return err
 		}
 		if d.Copy.Pass > 1 && !c.redundant(d) { // further passes are of no use until the switch is possible
-			return job.Explain(nil, "the new data lacks copies or shards, so the disk keeps its present data",
-				"bring back or replace the node or drive that is out of service; "+
-					"if blocks of the new data are lost, run `petal disk delete "+d.Name+"`, and start again")
+			return errNotRedundant
 		}
 		snap, err := c.takeSnapshot(t, d)
 		if err != nil {
@@ -208,7 +209,9 @@ func (c *copier) switchDisk(t *job.Task, d, source *disks.Disk) error {
 	}
 	c.hurries, c.deadline = true, t.Now()+c.m.c.Times.Current().Admission
 	copied := c.pass(t, d, last, 0)
-	c.deadline = 0
+	if c.deadline = 0; copied == nil && !c.redundant(d) {
+		copied = errNotRedundant
+	}
 	return t.Await(func(done func(error)) { x.End(copied, done) })
 }
 
