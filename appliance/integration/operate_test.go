@@ -432,7 +432,6 @@ func TestThreeCopies(t *testing.T) {
 			disks, err := d.clientOf(3).Disks(context.Background())
 			return err == nil && slices.ContainsFunc(disks, func(x api.Disk) bool { return x.Copy != nil && strings.Contains(x.Copy.Waits, "lacks copies") })
 		})
-		d.well("node", "throttle", "100MiB")
 		d.play("start", 1)
 	})
 	bench := func(node int, args ...string) {
