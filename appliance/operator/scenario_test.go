@@ -208,6 +208,7 @@ var soakScenarios = []scenario{
 	{"degraded snapshots", 3, "mirror3", nil, func(s *Script, w *simWorld) {
 		leaveSnapshotsBehind(s, w)
 		s.Inject(NodeLost, "n3")
+		w.Sleep(6 * time.Minute) // a conversion waits for the rebuild, which is longer than a command may take here
 		s.Clear("snapshot-degraded", "petal disk set b --scheme")
 	}},
 	{"too small a drive", 3, "mirror3", []Failure{{Kind: NodeLost, Node: "n2"}}, func(s *Script, w *simWorld) {
