@@ -15,6 +15,9 @@ import (
 // that is to replace a disk, it deletes that copy. The disk may have the blocks intact, and a switch would free them.
 func (w *work) cancelReplacement(f placement.Family) error {
 	s := w.c.Replica.State()
+	if !s.Supports(change.BoundNames) { // the command could delete another disk that has taken the name
+		return nil
+	}
 	for _, d := range s.Copies() {
 		if d.Family != f || !d.Copy.Replaces {
 			continue
@@ -24,14 +27,16 @@ func (w *work) cancelReplacement(f placement.Family) error {
 			return err
 		}
 		if err := w.propose(cmd); err != nil {
-			if w.c.Replica.State().DiskByID(d.ID) == nil { // the head of another link has deleted it
+			if w.c.Replica.State().DiskByID(d.ID) == nil { // another head has deleted it, or the switch came first
 				return nil
 			}
 			return err
 		}
 		source := s.DiskByID(d.Copy.Of)
-		return w.propose(change.Note("disk.copy-lost", disks.AboutDisk(source), fmt.Sprintf(
-			"canceled the conversion of disk %s, because a part of its new data was damaged; the disk is unchanged, so start the conversion again", source.Name)))
+		// The event log drops a text that repeats an earlier one, so the text names the copy.
+		text := fmt.Sprintf("canceled the conversion of disk %s, because a part of its new data was damaged (copy %s); "+
+			"the disk is unchanged, so start the conversion again", source.Name, meta.UUID(d.ID))
+		return w.propose(change.Note("disk.copy-lost", disks.AboutDisk(source), text))
 	}
 	return nil
 }

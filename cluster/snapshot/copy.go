@@ -31,7 +31,8 @@ const (
 	copyPauseLeases   = 5  // lease times to pause after such a failure, and after a switch that took too long
 )
 
-var errNotRedundant = job.Explain(nil, "the new data lacks copies or shards, so the disk keeps its present data until a node has caught up or a rebuild has ended",
+var errNotRedundant = job.Explain(nil,
+	"the new data lacks copies or shards, so the disk keeps its present data until a node has caught up or a rebuild has ended",
 	"if a node or drive is out of service, bring it back or replace it; the conversion then continues by itself")
 
 // copyItems lists the disks that are being copied (see disks.DiskCopy). If two nodes work on one copy for a moment, the
