@@ -42,7 +42,7 @@ func TestSwitchAwaitsRedundancy(t *testing.T) {
 	}
 }
 
-// pauseScrubs keeps the heads from scrubbing, so that only a rebuild finds damage.
+// pauseScrubs keeps the heads from scrubbing for twelve hours, unless a scrub is requested.
 func (d *modelled) pauseScrubs() {
 	now := uint32(time.Now().Unix() % 86400)
 	d.propose(&metapb.SetScrub{Window: &metapb.ScrubWindow{FromS: (now + 12*3600) % 86400, UntilS: (now + 13*3600) % 86400}})

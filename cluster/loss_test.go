@@ -156,8 +156,7 @@ func lostLinks(t *testing.T) {
 	if got, _ := d.unreadable("after", d.want); !slices.Equal(got, runs) {
 		t.Fatalf("after the merges, %v are lost, not %v", got, runs)
 	}
-	now := time.Since(time.Now().Truncate(24 * time.Hour)) // no scrub runs for twelve hours
-	d.propose(&metapb.SetScrub{Window: &metapb.ScrubWindow{FromS: uint32(now.Seconds()+12*3600) % 86400, UntilS: uint32(now.Seconds()+13*3600) % 86400}})
+	d.pauseScrubs()
 	d.propose(&metapb.CreateDisk{Id: []byte{15: 2}, Name: "copy", FromDisk: "data", FromSnapshot: "after", Copy: true, Scheme: "mirror"})
 	d.until("the copy is complete", func(s *meta.State) bool { return len(s.Copies()) == 0 })
 	got, blocks := d.unreadable("copy", d.want)

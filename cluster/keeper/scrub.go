@@ -34,8 +34,8 @@ type scrub struct {
 	regular bool        // the round is shared with other links
 
 	driveFailed bool // a drive has returned an error during the current check of a run
-	damaged     bool // that check has found a lost block that has no lost seal
 	badSectors  bool // such errors have not passed, so this scrub does not wait for further ones
+	damaged     bool // the current check has found a lost block that has no lost seal
 }
 
 // scrubItem returns the link's item for ScrubJob.
