@@ -57,13 +57,15 @@ func (d *modelled) keptItsData() {
 	}
 	d.until("the event is logged, and all links are complete", func(s *meta.State) bool {
 		return slices.ContainsFunc(s.Events(), func(e *change.Event) bool { return e.Code == "disk.copy-lost" }) &&
-			!slices.ContainsFunc(s.GMaps(), func(g *placement.GMap) bool { return !s.FullyRedundant(g.ID) })
+			!slices.ContainsFunc(s.GMaps(), func(g *placement.GMap) bool {
+				return slices.ContainsFunc(s.LinksIn(g.ID), func(id placement.LinkID) bool { return !s.FullyRedundant(id) })
+			})
 	})
 	d.holds("data", d.want)
 }
 
 // TestNoSwitchToDamagedCopy damages blocks of which the new data has only one copy. The missing copy cannot be rebuilt, so the
-// disk must keep its present data, even if the scrub that cancels the conversion comes late.
+// disk must keep its present data.
 func TestNoSwitchToDamagedCopy(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		const size = 4 << 20
@@ -75,44 +77,151 @@ func TestNoSwitchToDamagedCopy(t *testing.T) {
 		}
 		d.nodes[0].cache.Clear()
 		d.start(2)
-		<-time.After(time.Minute) // the rebuild gives up, in virtual time
-		d.propose(&metapb.SetScrub{Window: &metapb.ScrubWindow{}})
 		d.keptItsData()
 	})
 }
 
-// TestNoSwitchToDamagedShards damages a data shard of the new data, and loses another shard of its stripe. That is found by
-// the rebuild, or by a scrub.
-func TestNoSwitchToDamagedShards(t *testing.T) {
-	for _, finder := range []string{"rebuild", "scrub"} {
-		t.Run(finder, func(t *testing.T) {
+// oldData is the size of the data in slowlyCopied. It covers links on each node, and on each pair of nodes.
+const oldData = 4 << 20
+
+// slowlyCopied returns a disk with three copies and without scrubs, in a cluster that copies slowly and seals at once.
+// Only the beginning of the disk has data.
+func slowlyCopied(t *testing.T) *modelled {
+	c := newMemClusterWith(t, 3, 1, func(_ int, o *Options) { o.ColdAfter, o.ResyncRate = time.Second, 128<<10 })
+	d := emptyModelledIn(c, "mirror3", 3*oldData)
+	d.writeRange(0, oldData)
+	d.pauseScrubs()
+	return d
+}
+
+func (d *modelled) writeRange(from, to int) {
+	for off := from; off < to; off += modelledCommand {
+		d.write(off, min(to-off, modelledCommand))
+	}
+}
+
+// beginConversion returns when the first pass has its snapshot.
+func (d *modelled) beginConversion(scheme string) {
+	d.propose(&metapb.CreateDisk{Id: []byte{15: 7}, Name: "new", FromDisk: "data", Copy: true, Replaces: true, WithSnapshots: true, Scheme: scheme, Links: 16})
+	d.until("the copy has begun", func(s *meta.State) bool { return s.Disk("new").Copy.At > 0 })
+}
+
+// damageOldData damages one block in each chunk of data, wherever the given nodes store it.
+func (d *modelled) damageOldData(data []byte, nodes ...int) {
+	for off := 0; off < len(data); off += placement.ChunkSize {
+		for _, i := range nodes {
+			d.flip(d.nodes[i], data[off:][:placement.BlockSize])
+		}
+	}
+	for _, s := range d.nodes {
+		s.cache.Clear()
+	}
+}
+
+// TestNoSwitchToUnnoticedDamage damages the new data during the first pass. No host, scrub or rebuild reads it.
+func TestNoSwitchToUnnoticedDamage(t *testing.T) {
+	for _, c := range []struct {
+		name, scheme string
+		nodes        []int
+	}{{"stripe", "stripe", []int{2}}, {"mirror", "mirror", []int{1, 2}}, {"parity", "parity:2+1", []int{1, 2}}, {"snapshot", "stripe", []int{2}}} {
+		t.Run(c.name, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
-				const size = 10 << 20
-				c := newMemClusterWith(t, 3, 1, func(_ int, o *Options) { o.ColdAfter, o.ResyncRate = time.Second, 96<<10 })
-				d := modelledIn(c, "mirror3", size)
-				d.pauseScrubs()
-				d.propose(&metapb.CreateDisk{Id: []byte{15: 7}, Name: "new", FromDisk: "data", Copy: true, Replaces: true, Scheme: "parity:2+1", Links: 16})
-				d.until("half is copied", func(s *meta.State) bool { return s.Disk("new").Copy.At >= size/2 })
-				for chunk := range 4 << 20 / placement.ChunkSize { // these links have their data shards on each pair of nodes
-					d.flip(d.nodes[2], d.block(chunk, 0))
-					if finder == "scrub" {
-						d.flip(d.nodes[1], d.block(chunk, 0))
-					}
-				}
-				if finder == "scrub" {
-					d.propose(&metapb.SetScrub{Now: true})
+				d := slowlyCopied(t)
+				old := slices.Clone(d.want[:oldData])
+				if c.name == "snapshot" { // only the snapshot has the blocks that are damaged
+					d.snapshot("old")
+					d.writeRange(0, oldData)
 				} else {
-					d.kill(1)
-					d.nodes[1].opt.ResyncRate = 0
-					d.startEmpty(1)
+					d.writeRange(oldData, 2*oldData)
 				}
-				for _, s := range d.nodes {
-					s.cache.Clear()
-				}
+				d.beginConversion(c.scheme)
+				d.until("most of the first pass is done", func(s *meta.State) bool {
+					x := s.Disk("new").Copy
+					return x.At >= oldData*3/2 || x.Conversion.Base == "old" && x.At >= oldData/2
+				})
+				d.damageOldData(old, c.nodes...)
 				d.keptItsData()
+				if c.name == "snapshot" {
+					d.propose(&metapb.CreateDisk{Id: []byte{15: 8}, Name: "clone", FromDisk: "data", FromSnapshot: "old"})
+					d.holds("clone", old)
+				}
 			})
 		})
 	}
+}
+
+// TestVerificationRepairsAndResumes damages one copy of the new data, and restarts a node during the verification. The disk
+// must switch to data that survives the loss of another node.
+func TestVerificationRepairsAndResumes(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		d := slowlyCopied(t)
+		d.writeRange(oldData, 2*oldData)
+		d.beginConversion("mirror")
+		d.until("most of the first pass is done", func(s *meta.State) bool { return s.Disk("new").Copy.At >= oldData*3/2 })
+		d.damageOldData(d.want[:oldData], 2)
+		var left int
+		d.until("the verification has begun", func(s *meta.State) bool { left = len(s.Unverified(s.Disk("new"))); return left < 16 })
+		if left == 0 {
+			t.Fatal("the verification has ended too soon")
+		}
+		d.die(1)
+		d.start(1)
+		d.until("the disk has switched", func(s *meta.State) bool {
+			if x := s.Disk("new"); x != nil && len(s.Unverified(x)) > left {
+				t.Fatal("the restart has undone the verification of a link")
+			}
+			return s.Disk("data").Family != d.family
+		})
+		d.die(1)
+		d.holds("data", d.want)
+	})
+}
+
+// TestNoSwitchToLaterDamage damages the new data after its verification, and loses the other copy or another shard. That is
+// found by the rebuild, or by a scrub.
+func TestNoSwitchToLaterDamage(t *testing.T) {
+	for _, scheme := range []string{"mirror", "parity:2+1"} {
+		for _, finder := range []string{"rebuild", "scrub"} {
+			t.Run(scheme+"/"+finder, func(t *testing.T) {
+				virtual(t, func(t *testing.T) {
+					d := slowlyCopied(t)
+					d.beginConversion(scheme)
+					d.writeRange(oldData, 3*oldData) // the second pass delays the switch
+					d.until("the second pass runs", func(s *meta.State) bool { x := s.Disk("new").Copy; return x.Pass == 2 && x.At > oldData })
+					if finder == "scrub" {
+						d.damageOldData(d.want[:oldData], 1, 2)
+						d.propose(&metapb.SetScrub{Now: true})
+					} else {
+						d.damageOldData(d.want[:oldData], 2)
+						d.kill(1)
+						d.nodes[1].opt.ResyncRate = 0
+						d.startEmpty(1)
+					}
+					d.keptItsData()
+				})
+			})
+		}
+	}
+}
+
+// TestNoSwitchAfterLossInMerge deletes a snapshot during the first pass. The merge of its twin marks a damaged block of the new
+// data as lost, which the verification cannot tell from a loss of the original.
+func TestNoSwitchAfterLossInMerge(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c := newMemClusterWith(t, 3, 1, func(_ int, o *Options) { o.ColdAfter, o.ResyncRate = time.Hour, 128<<10 })
+		d := emptyModelledIn(c, "mirror3", 3*oldData)
+		d.pauseScrubs()
+		d.writeRange(0, oldData)
+		d.snapshot("old")
+		d.writeRange(0, 3*oldData)
+		d.beginConversion("parity:2+1")
+		d.until("the twin has a child", func(s *meta.State) bool { x := s.Disk("new").Copy; return x.Conversion.Base == "old" && x.At > oldData })
+		for chunk := 0; chunk < oldData/placement.ChunkSize; chunk += 16 { // one block in each link
+			d.damageOldData(d.block(chunk, 0), 1, 2)
+		}
+		d.deleteSnapshots("old")
+		d.keptItsData()
+	})
 }
 
 // TestSwitchWithInheritedLoss checks that a block which the source has lost too does not prevent the switch.

@@ -95,7 +95,7 @@ func (c *linkChanges) command(kind replica.ProposalKind, changes []replica.Propo
 		return meta.Command(all[0])
 	case replica.Filled:
 		all := convertChanges(changes, func(p replica.Proposal) *metapb.Filled {
-			return &metapb.Filled{Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver, Member: uint32(p.Member), Incarnation: incarnation}
+			return &metapb.Filled{Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver, Member: uint32(p.Member), Incarnation: incarnation, Lost: p.Lost}
 		})
 		all[0].More = all[1:]
 		return meta.Command(all[0])

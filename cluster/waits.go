@@ -54,7 +54,7 @@ func (w *Waits) CommandRate() float64 {
 func (w *Waits) report(only meta.ID) waits.Report {
 	r := w.ledger.Report(only)
 	for _, j := range w.jobs.Status() {
-		upkeep := j.Name == keeper.ScrubJob || j.Name == keeper.SealJob || j.Name == keeper.RebuildJob
+		upkeep := j.Name == keeper.ScrubJob || j.Name == keeper.SealJob || j.Name == keeper.RebuildJob || j.Name == keeper.VerifyJob
 		if upkeep && (j.State == job.Running || j.State == job.Failing || w.Now().Sub(j.LastSuccess) < r.Span) {
 			r.Jobs = append(r.Jobs, waits.JobNote{Name: j.Name})
 		}

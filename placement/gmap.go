@@ -19,6 +19,9 @@ type Positions [MaxLinks / 8]byte
 // Add adds the link at a position below MaxLinks.
 func (s *Positions) Add(p uint32) { s[p/8] |= 1 << (p % 8) }
 
+// Remove removes the link at a position below MaxLinks.
+func (s *Positions) Remove(p uint32) { s[p/8] &^= 1 << (p % 8) }
+
 // Has reports whether the link at a position below MaxLinks is in the set.
 func (s *Positions) Has(p uint32) bool { return s[p/8]>>(p%8)&1 != 0 }
 

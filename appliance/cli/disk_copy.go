@@ -50,15 +50,17 @@ func (c *call) awaitReplacement(d api.Disk) (now, to api.Disk, err error) {
 	if !api.IsKind(err, api.NotFound) { // the temporary disk disappears once its data has replaced that of d
 		return d, to, err
 	}
-	if to.ID != "" {
-		c.reportCopyLoss(to)
+	if to.ID != "" && c.reportCopyLoss(to) {
+		return d, to, &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q is unchanged, because a part of its new data was lost", d.Name),
+			Advice: "look for a failing drive with `petal status`, and repeat the command"}
 	}
 	now, err = c.node().Disk(c.ctx(), d.Name)
 	return now, to, err
 }
 
-// reportCopyLoss prints the event about unreadable blocks in a finished copy, if there is one.
-func (c *call) reportCopyLoss(to api.Disk) {
+// reportCopyLoss prints the event about unreadable blocks in a finished copy, if there is one. It reports whether the cluster
+// has canceled the copy.
+func (c *call) reportCopyLoss(to api.Disk) (canceled bool) {
 	events, err := c.node().Events(c.ctx(), 0)
 	if err != nil {
 		c.say("petal: cannot check whether all blocks could be copied: %v; `petal status events` reports any unreadable blocks", err)
@@ -66,6 +68,7 @@ func (c *call) reportCopyLoss(to api.Disk) {
 	if i := slices.IndexFunc(events, func(e api.Event) bool { return e.Condition == string(health.CopyDamaged) && e.About.ID == to.ID }); i >= 0 {
 		c.say("petal: %s", events[i].Text)
 	}
+	return slices.ContainsFunc(events, func(e api.Event) bool { return e.Code == "disk.copy-lost" && e.About.ID == to.ID })
 }
 
 // awaitCopy shows the progress of a disk that is being copied, and returns the disk when it is complete.
@@ -99,7 +102,9 @@ func (c *call) awaitCopy(d api.Disk) (api.Disk, error) {
 
 func copyProgress(x *api.Copy) string {
 	text := fmt.Sprintf("%d%% copied", x.Percent)
-	if x.Replaces && x.Snapshot != "" {
+	if x.Verifying {
+		text = fmt.Sprintf("copied, and %d%% read back", x.Percent)
+	} else if x.Replaces && x.Snapshot != "" {
 		text += " of snapshot " + x.Snapshot
 	} else if x.Pass > 1 {
 		text += " of the changes since the previous pass"

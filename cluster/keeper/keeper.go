@@ -25,6 +25,7 @@ const (
 	RebuildJob = "rebuild"
 	ScrubJob   = "scrub"
 	LossJob    = "loss"
+	VerifyJob  = "verify"
 )
 
 // Config has the parameters of a Keeper. All are required.
@@ -80,6 +81,7 @@ func New(c Config) *Keeper {
 	k.addJob(SealJob, "erasure coding", (*work).sealItem, (*work).sealLink)
 	k.addJob(ScrubJob, "the scrub", (*work).scrubItem, (*work).scrub)
 	k.addJob(LossJob, "the listing of lost blocks", (*work).lossItem, (*work).listLosses)
+	k.addItems(VerifyJob, k.verifyItems)
 	return k
 }
 
@@ -119,6 +121,11 @@ func (k *Keeper) addJob(name, title string, describe func(*work) job.Item, run f
 		}
 		return all
 	}
+	k.addItems(name, items)
+}
+
+// addItems adds a job with the intervals that all of the keeper's jobs have.
+func (k *Keeper) addItems(name string, items func() []job.Item) {
 	lease := k.c.Times.Current().Lease
 	k.c.Jobs.Add(job.Job{Name: name, Local: true, Items: items, Scale: k.c.Times,
 		Every: lease / 2, Pause: lease / 4, MaxPause: 32 * lease,

@@ -33,9 +33,11 @@ type scrub struct {
 	round   shard.Round // see scrubpass.go
 	regular bool        // the round is shared with other links
 
+	verifies bool // the scrub covers only the copy of a disk; see verify.go
+
 	driveFailed bool // a drive has returned an error during the current check of a run
 	badSectors  bool // such errors have not passed, so this scrub does not wait for further ones
-	damaged     bool // the current check has found a lost block that has no lost seal
+	damaged     bool // the lost blocks of the current check, if any, include one without a lost seal
 }
 
 // scrubItem returns the link's item for ScrubJob.
@@ -102,22 +104,11 @@ func (w *work) scrub() error {
 	w.mu.Unlock()
 	x.result.Kept = w.keptToCheck()
 	x.chooseRound(requests > 0 || x.result.Kept != nil)
-	l := w.state.LinkInfo(w.ID)
 	x.result.Partial = w.state.ScrubLeavesOut(w.ID)
-	var copies []placement.Brick
-	for m, at := range w.state.LinkBricks(w.ID) {
-		if l.InSync.Has(placement.Member(m)) {
-			copies = append(copies, at)
-		}
-	}
 	families := w.families()
 	for i, f := range families {
 		w.task.Progress(uint64(i), uint64(len(families)))
-		err := x.copies(f.ID, copies)
-		if err == nil && w.Shards != nil {
-			err = x.shards(f.ID)
-		}
-		if err != nil && !w.c.Replica.State().FamilyGone(f.ID) {
+		if err := x.family(f.ID); err != nil && !w.c.Replica.State().FamilyGone(f.ID) {
 			return err
 		}
 	}
@@ -135,10 +126,27 @@ func (w *work) scrub() error {
 	return nil
 }
 
+// family scrubs a family's shards, and its copies on the members in sync.
+func (x *scrub) family(f placement.Family) error {
+	var copies []placement.Brick
+	for m, at := range x.state.LinkBricks(x.ID) {
+		if x.state.Link(x.ID).InSync.Has(placement.Member(m)) {
+			copies = append(copies, at)
+		}
+	}
+	if err := x.copies(f, copies); err != nil || x.Shards == nil {
+		return err
+	}
+	return x.shards(f)
+}
+
 // pace ends a step. It sleeps to keep the scrub within its configured rate and hours.
 func (x *scrub) pace() error {
 	bytes, began := x.unpaid, x.began
 	x.unpaid = 0
+	if x.verifies {
+		return x.paceVerification(bytes)
+	}
 	x.scrubbed.Add(bytes)
 	x.task.Processed(int(bytes))
 	err := x.current()
@@ -247,7 +255,7 @@ func compare[T any](x *scrub, f placement.Family, run []T, look func([]T) (findi
 // because of read errors, the check is repeated until these end or have lasted too long.
 func (x *scrub) step(f placement.Family, look func() (findings, error)) error {
 	found, err := x.watched(f, look)
-	if err == nil && len(found) > 0 && len(x.result.Findings) < findingsMax {
+	if err == nil && len(found) > 0 && (len(x.result.Findings) < findingsMax || x.condemns(found) && x.state.DamageReport(f) != nil) {
 		if err = x.task.Sleep(x.c.Times.Current().Lease); err == nil {
 			found, err = x.watched(f, look)
 		}
@@ -275,13 +283,20 @@ func (x *scrub) step(f placement.Family, look func() (findings, error)) error {
 			x.result.Unrepaired += blocks
 		}
 	}
-	if x.damaged && slices.ContainsFunc(found, func(one *metapb.ScrubFinding) bool { return one.Kind == layout.FoundLost && !one.Awaited }) {
+	if x.condemns(found) {
 		if err := x.cancelReplacement(f); err != nil {
 			return err
 		}
 	}
 	x.result.Findings = append(x.result.Findings, found[:min(len(found), findingsMax-len(x.result.Findings))]...)
 	return x.pace()
+}
+
+// condemns reports whether the findings of the current check make a family unfit to replace a disk.
+func (x *scrub) condemns(found findings) bool {
+	return slices.ContainsFunc(found, func(one *metapb.ScrubFinding) bool {
+		return one.Kind == layout.FoundLost && x.damaged && !one.Awaited || one.Kind == layout.FoundDiffering
+	})
 }
 
 // watched calls look and returns its findings. It leaves out blocks that were written during the call, and
@@ -291,6 +306,9 @@ func (x *scrub) watched(f placement.Family, look func() (findings, error)) (find
 	defer watch.Stop()
 	x.driveFailed, x.damaged = false, false
 	found, err := look()
+	if err != nil && x.verifies {
+		found, err = x.lookAgain(look)
+	}
 	return slices.DeleteFunc(found, func(one *metapb.ScrubFinding) bool {
 		k := placement.Key{Family: f, Node: placement.Epoch(one.Epoch), Chunk: placement.Chunk(one.Chunk)}
 		if one.Kind == layout.FoundLost && len(x.result.Findings) < findingsMax {
@@ -322,7 +340,7 @@ func (x *scrub) copies(f placement.Family, at []placement.Brick) error {
 		}
 		marks = slices.DeleteFunc(marks, func(m wire.Mark) bool { return placement.CompareKeys(m.Key, end) > 0 })
 		slices.SortFunc(marks, func(a, b wire.Mark) int { return placement.CompareKeys(a.Key, b.Key) })
-		for run := range slices.Chunk(slices.CompactFunc(marks, func(a, b wire.Mark) bool { return a.Key == b.Key }), x.MaxRun()) {
+		for run := range slices.Chunk(slices.CompactFunc(marks, func(a, b wire.Mark) bool { return a.Key == b.Key }), x.longestRun()) {
 			if err := compare(x, f, run, func(run []wire.Mark) (findings, error) { return x.lookAtCopies(at, run) }); err != nil {
 				return err
 			}
@@ -363,6 +381,9 @@ func (x *scrub) lookAtCopies(at []placement.Brick, run []wire.Mark) (left findin
 			}
 		}
 		switch absent, returning := x.outOfSync(); {
+		case x.verifies: // lost seals come from the original disk
+			left.add(layout.FoundLost, m.Key, ^good&^marked, at...)
+			x.damaged = true
 		case !absent && !returning:
 			left.add(layout.FoundLost, m.Key, ^good, at...)
 			x.damaged = x.damaged || ^good&^marked != 0

@@ -18,7 +18,16 @@ import (
 // Links whose last scrubs began at slightly different times can therefore still share a pass.
 const earlyShare = 8
 
-func (x *scrub) hasPasses() bool { return x.state.Supports(change.LongRuns) }
+// hasPasses reports whether the scrub uses passes. A verification does not, because a pass reads all families.
+func (x *scrub) hasPasses() bool { return !x.verifies && x.state.Supports(change.LongRuns) }
+
+// longestRun returns the number of chunks that the scrub tries to compare in one step.
+func (x *scrub) longestRun() int {
+	if x.hasPasses() {
+		return brick.LongRunChunks
+	}
+	return brick.RunChunks
+}
 
 // chooseRound decides which passes the scrub accepts. An extra scrub, such as one that damage has caused, has a round of
 // its own, so that everything is read again.

@@ -19,7 +19,7 @@ func (x *scrub) shards(f placement.Family) error {
 	for _, h := range holders {
 		unread = append(unread, h.Brick)
 	}
-	return x.work.walkBy(f, x.MaxRun(), func(g group) bool { return len(g.seals()) > 0 }, func(run []group) (int, error) {
+	return x.work.walkBy(f, x.longestRun(), func(g group) bool { return len(g.seals()) > 0 }, func(run []group) (int, error) {
 		if err := x.awaitPasses(unread, func(i int) placement.Key { return x.Key(f, 0, holders[i].Place) }); err != nil {
 			return 0, err
 		}

@@ -42,6 +42,7 @@ var ownCommands = []commandRow{
 	command.Since(2, edit.note),
 	command.Since(2, edit.reconfigure),
 	command.Since(2, edit.forceLink),
+	command.Since(2, command.Batched(edit.filled)),
 
 	command.Since(3, edit.openBrick),
 	command.Since(3, edit.removeBrick),
@@ -58,6 +59,7 @@ var ownCommands = []commandRow{
 	command.Since(4, edit.replaceNode),
 
 	command.Since(5, edit.diverged),
+	command.Since(5, edit.copyVerified),
 }
 
 // releaseOfFields returns the release that introduced the newest field which msg sets. It returns 0 if all fields
@@ -114,6 +116,8 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in5 = c.Result.GetLoss() != "" || len(c.Disks) > 0
 	case *metapb.Scrubbed:
 		in4, in5 = c.Awaited > 0, len(c.Kept) > 0
+	case *metapb.Filled:
+		in5 = c.Lost || slices.ContainsFunc(c.More, (*metapb.Filled).GetLost)
 	case *metapb.RemoveBrick:
 		in4 = c.MayBeFirst
 	case *metapb.OpenBrick:

@@ -20,6 +20,14 @@ func (n edit) reconfigure(c *metapb.Reconfigure) error {
 	return nil
 }
 
+func (n edit) filled(c *metapb.Filled) error {
+	err := n.layout().Filled(c)
+	if err == nil && c.Lost {
+		n.disks().DoubtCopies(layout.LinkID(c.Gmap, c.Position))
+	}
+	return err
+}
+
 func (n edit) dropMember(c *metapb.DropMember) error {
 	x, err := n.layout().DropMember(c)
 	if x != nil {

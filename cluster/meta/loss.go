@@ -65,12 +65,27 @@ func (n edit) restartWork(links []placement.LinkID) {
 	for _, d := range n.Copies() {
 		gmap := n.Family(d.Family).GMap
 		if slices.ContainsFunc(links, func(l placement.LinkID) bool { return l.GMap == gmap }) {
-			n.disks().DropData(d)
-			n.forgetDisk(d)
-			n.Log("disk.copy-lost", disks.AboutDisk(d), "canceled the copy to disk %s, because a part of it was lost; start the copy again", d.Name)
+			n.cancelCopy(d)
 		}
 	}
 	n.disks().RestartMoves(links)
+}
+
+// cancelCopy deletes an unfinished copy that has lost data.
+func (n edit) cancelCopy(d *disks.Disk) {
+	n.disks().DropData(d)
+	n.forgetDisk(d)
+	n.Log("disk.copy-lost", disks.AboutDisk(d), "canceled the copy to disk %s, because a part of it was lost; start the copy again", d.Name)
+}
+
+// copyVerified records that a link has read back a copy, or cancels the copy if it is damaged. The original disk may have the
+// damaged blocks intact, and the switch would free them.
+func (n edit) copyVerified(c *metapb.CopyVerified) error {
+	d, err := n.disks().MarkVerified(c)
+	if err == nil && c.Damaged {
+		n.cancelCopy(d)
+	}
+	return err
 }
 
 // blankBrick invalidates the data on a brick that was replaced or restored to an older state. If disks would lose

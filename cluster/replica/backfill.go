@@ -8,7 +8,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/link"
-	"petal/cluster/meta/disks"
+	"petal/cluster/meta/change"
 	"petal/cluster/share"
 	"petal/cluster/times"
 	"petal/cluster/wire"
@@ -48,8 +48,6 @@ type backfill struct {
 	pausedUntil   time.Duration // no fetch is sent before this time
 	driveFailed   bool          // a read error is the reason why some blocks of this pass are absent
 	outage        times.Outage  // of the passes under the link version lastAbsentVer
-
-	families []placement.Family // those of the blocks that the latest pass has listed
 
 	lastFill uint64 // the LSN for which awaitsCheckpoint waits; 0 if it does not
 
@@ -209,7 +207,6 @@ func (p *backfill) listMissing() {
 		if err == nil && ver == l.ver {
 			p.list = list
 			p.countLeft(first, stored)
-			p.noteFamilies(first)
 		}
 		switch {
 		case ver != l.ver: // a sync point may have made more blocks missing
@@ -242,18 +239,6 @@ func (p *backfill) countLeft(first bool, stored uint64) {
 		p.left = listed
 	default:
 		p.left = max(stored, listed)
-	}
-}
-
-// noteFamilies updates p.families from the new listing in p.list, which may be the first of its pass. The mutex is held.
-func (p *backfill) noteFamilies(first bool) {
-	if first {
-		p.families = p.families[:0]
-	}
-	for _, m := range p.list {
-		if at, found := slices.BinarySearch(p.families, m.Key.Family); !found {
-			p.families = slices.Insert(p.families, at, m.Key.Family)
-		}
 	}
 }
 
@@ -300,18 +285,10 @@ func (p *backfill) endPass() {
 // The blocks stay missing. A read of them returns a medium error, and backfill keeps requesting them
 // periodically. The mutex is held.
 func (p *backfill) proposeDespiteLoss() {
-	if p.l.awaited() != 0 {
-		return
+	if p.l.awaited() == 0 {
+		p.l.suspicions.add(p.l, placement.Key{})
+		p.proposeFilled(true)
 	}
-	p.l.suspicions.add(p.l, placement.Key{})
-	// If the blocks belong to a copy that is to replace its source, the member stays incomplete until the scrub has
-	// deleted that copy. That prevents the switch, which would free the good blocks of the source.
-	lacked := func(d *disks.Disk) bool { return d.Copy.Replaces && slices.Contains(p.families, d.Family) }
-	if slices.ContainsFunc(p.l.s.State().Copies(), lacked) {
-		p.sleep(backfillRetry)
-		return
-	}
-	p.proposeFilled()
 }
 
 // resetBackoff ends the backoff because there is a new member to ask. The mutex is held.
@@ -334,7 +311,7 @@ func (p *backfill) unrecoverable(missing uint64) uint64 {
 // allCopied proposes Filled, and repeats the proposal until the cluster state reflects it.
 func (p *backfill) allCopied() {
 	p.left = 0
-	if p.proposeFilled() {
+	if p.proposeFilled(false) {
 		p.sleep(backfillRetry)
 	}
 }
@@ -354,8 +331,8 @@ func (p *backfill) awaitsCheckpoint() bool {
 }
 
 // proposeFilled proposes Filled if the cluster state lists this member as filling, and reports whether it
-// does. The caller must then try again later.
-func (p *backfill) proposeFilled() bool {
+// does. The caller must then try again later. The argument lost means that some blocks are still missing.
+func (p *backfill) proposeFilled(lost bool) bool {
 	l := p.l
 	if !l.filling.Has(l.self) {
 		return false
@@ -363,7 +340,7 @@ func (p *backfill) proposeFilled() bool {
 	if p.awaitsCheckpoint() {
 		return true
 	}
-	prop := Proposal{Kind: Filled, Link: l.id, Member: l.self, By: l.self, Ver: l.ver}
+	prop := Proposal{Kind: Filled, Link: l.id, Member: l.self, By: l.self, Ver: l.ver, Lost: lost && change.VerifiedCopies.In(l.s.view.Load().release)}
 	l.afterUnlock = append(l.afterUnlock, func() { l.s.c.Propose(prop) })
 	return true
 }

@@ -113,7 +113,7 @@ type Proposal struct {
 	Member placement.Member // the member that the proposal is about
 	By     placement.Member // this node's member
 	Ver    uint64           // the link's version; the proposal is ignored if the version has changed
-	Lost   bool             // Diverged: the records were acknowledged
+	Lost   bool             // Diverged: the records were acknowledged; Filled: some blocks are still missing
 }
 
 // ProposalKind is the kind of a Proposal.

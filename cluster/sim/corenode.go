@@ -237,7 +237,8 @@ func (b *coreNode) forwardProposal(p replica.Proposal) {
 	case replica.Rejoined:
 		b.command(meta.Command(&metapb.Rejoined{Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver, Member: uint32(p.Member)}))
 	case replica.Filled:
-		b.command(meta.Command(&metapb.Filled{Gmap: p.Link.GMap, Position: p.Link.Position, Member: uint32(p.Member), Incarnation: b.incarnation, Ver: p.Ver}))
+		b.command(meta.Command(&metapb.Filled{Gmap: p.Link.GMap, Position: p.Link.Position, Member: uint32(p.Member), Incarnation: b.incarnation, Ver: p.Ver,
+			Lost: p.Lost}))
 	case replica.Fenced:
 		b.command(meta.Command(&metapb.FenceConfirm{Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver, Member: uint32(p.Member)}))
 	case replica.Reopen:

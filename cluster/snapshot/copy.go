@@ -31,10 +31,6 @@ const (
 	copyPauseLeases   = 5  // lease times to pause after such a failure, and after a switch that took too long
 )
 
-var errNotRedundant = job.Explain(nil,
-	"the new data lacks copies or shards, so the disk keeps its present data until a node has caught up or a rebuild has ended",
-	"if a node or drive is out of service, bring it back or replace it; the conversion then continues by itself")
-
 // copyItems lists the disks that are being copied (see disks.DiskCopy). If two nodes work on one copy for a moment, the
 // cluster accepts writes only from the node that began last.
 func (m *Manager) copyItems() (items []job.Item) {
@@ -143,8 +139,10 @@ func (c *copier) copyDisk(t *job.Task) error {
 		if err != nil {
 			return err
 		}
-		if d.Copy.Pass > 1 && !c.redundant(d) { // further passes are of no use until the switch is possible
-			return errNotRedundant
+		if d.Copy.Pass > 1 { // further passes are of no use until the switch is possible
+			if err := c.awaitSafety(t); err != nil {
+				return err
+			}
 		}
 		snap, err := c.takeSnapshot(t, d)
 		if err != nil {
@@ -168,7 +166,7 @@ func (c *copier) copyDisk(t *job.Task) error {
 		}
 		copied, slowed := c.copied.Load(), source.Slowed
 		littleChanged := c.m.c.Wall().Sub(snap.Created) < c.m.c.Times.Current().Admission/4 || copied < fewBytes && d.Copy.At == 0
-		if (littleChanged || slowed >= disks.MaxSlowed) && c.redundant(d) {
+		if (littleChanged || slowed >= disks.MaxSlowed) && c.checkSafety() == nil {
 			// The switch may fail after it has taken its snapshot. The next pass then uses that snapshot, and can wait
 			// for an unreadable block without holding up hosts.
 			if err := c.switchDisk(t, d, source); !job.Temporary(err) && !errors.Is(err, change.ErrExists) && !isUnreadable(err) {
@@ -193,14 +191,6 @@ func (c *copier) copyDisk(t *job.Task) error {
 	}
 }
 
-// redundant reports whether the copy d has the full redundancy of its scheme. The source must not be switched sooner,
-// because the switch frees its data: one more fault would then destroy blocks of which the source had good copies.
-func (c *copier) redundant(d *disks.Disk) bool {
-	s := c.m.c.State()
-	f := s.Family(d.Family)
-	return f != nil && s.FullyRedundant(f.GMap)
-}
-
 // switchDisk copies the last changes while hosts wait, and then switches the source disk over to the copy.
 func (c *copier) switchDisk(t *job.Task, d, source *disks.Disk) error {
 	last := d.Copy.Pass + 1
@@ -210,8 +200,8 @@ func (c *copier) switchDisk(t *job.Task, d, source *disks.Disk) error {
 	}
 	c.hurries, c.deadline = true, t.Now()+c.m.c.Times.Current().Admission
 	copied := c.pass(t, d, last, 0)
-	if c.deadline = 0; copied == nil && !c.redundant(d) {
-		copied = errNotRedundant
+	if c.deadline = 0; copied == nil {
+		copied = c.checkSafety()
 	}
 	return t.Await(func(done func(error)) { x.End(copied, done) })
 }

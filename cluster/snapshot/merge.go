@@ -234,11 +234,16 @@ func (m *Manager) hurries(x disks.Merge) bool {
 	return true
 }
 
-// reportLoss records an event if the merge has given up blocks that were not known to be lost.
+// reportLoss records an event if the merge has given up blocks that were not known to be lost. If they belong to a copy that is to
+// replace a disk, it cancels that copy instead, because the verification would take them for losses of the original.
 func (x *merge) reportLoss(t *job.Task, bad *volume.MediumError) error {
 	s := x.m.c.State()
 	if bad.Final || x.lossReported.Load() || s.Family(x.Family) == nil {
 		return nil
+	}
+	if report := s.DamageReport(x.Family); report != nil {
+		_, err := x.m.propose(t, meta.Command(report))
+		return err
 	}
 	d := s.AnyDisk(s.Family(x.Family))
 	if d == nil {

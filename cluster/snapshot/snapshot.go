@@ -9,6 +9,7 @@
 //	merge.go       job "merge": frees the space of deleted snapshots whose blocks later snapshots or disks may share
 //	copy.go        job "copy": copies disks, also to change their scheme
 //	conversion.go  the part of that job which copies a disk's snapshots
+//	safety.go      the conditions under which that job switches a disk to its copy
 //	checkpoint.go  the wait before a merge or a copy frees its source
 //	gaps.go        job "gap": makes the lost parts of disks writable
 //	cleanup.go     job "cleanup": deletes the snapshots that petal took for its own use

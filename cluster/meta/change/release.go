@@ -118,6 +118,7 @@ const (
 	RequiredCHAP     Feature = 5 // a command can give a disk to a host only with CHAP
 	BrickSequences   Feature = 5 // the state records the sequence number of each brick's superblock
 	DivergedCopies   Feature = 5 // a member reports that its copy may differ from the others
+	VerifiedCopies   Feature = 5 // the copy of a disk is read back before it replaces the disk
 )
 
 // In reports whether a release has the feature.

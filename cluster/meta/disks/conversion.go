@@ -189,8 +189,7 @@ func (n Edit) withdrawSnapshot(d *Disk, x *Snapshot) {
 	} else {
 		at.Next = kept.Name
 	}
-	d = new(*d)
-	d.Copy = new(*d.Copy)
+	d = d.withOwnCopy()
 	d.Copy.Conversion = &at
 	n.disks.Set(d.ID, d)
 }

@@ -23,6 +23,7 @@ import (
 // which reads a new snapshot:
 //
 //	pass 1   all data of the first snapshot
+//	         the links read that data back (verification.go)
 //	pass 2   the changes up to the next snapshot
 //	...      until so few changes are left that hosts can wait while they are copied
 type DiskCopy struct {
@@ -36,7 +37,8 @@ type DiskCopy struct {
 	At    uint64 // progress of the pass, as an offset in bytes
 	Waits string // why the copy is waiting; empty if it is running
 
-	Conversion *Conversion // nil if the snapshots of Of stay in their family; replaced, not modified
+	Conversion *Conversion         // nil if the snapshots of Of stay in their family; replaced, not modified
+	Verified   placement.Positions // the links that have read the copy back
 }
 
 // copyLabel is the prefix of the labels of snapshots that a copy creates.
@@ -243,7 +245,7 @@ func (n Edit) stepCopy(c *metapb.StepCopy) error {
 		}
 		x.Pass, x.At, x.Waits = max(1, c.Pass), min(c.At, d.Size), change.Truncate(c.Waits)
 		n.disks.Set(d.ID, &d)
-		if x.Pass > old.Copy.Pass || x.Waits != "" { // a waiting copy must not keep slowing hosts
+		if x.Pass > old.Copy.Pass || x.Waits != "" || len(n.Unverified(&d)) > 0 { // a waiting copy must not keep slowing hosts
 			n.slowWrites(x.Of, slowedOf(c.SlowedUs))
 		}
 	}
@@ -279,8 +281,12 @@ func (x *DiskCopy) encode() *metapb.DiskCopy {
 	if x == nil {
 		return nil
 	}
-	return &metapb.DiskCopy{Of: x.Of[:], Snapshot: x.Snapshot, Replaces: x.Replaces, ReadOnly: x.ReadOnly, Run: x.Run, Pass: x.Pass, At: x.At, Waits: x.Waits,
+	p := &metapb.DiskCopy{Of: x.Of[:], Snapshot: x.Snapshot, Replaces: x.Replaces, ReadOnly: x.ReadOnly, Run: x.Run, Pass: x.Pass, At: x.At, Waits: x.Waits,
 		Conversion: x.Conversion.encode()}
+	if x.Verified != (placement.Positions{}) {
+		p.Verified = x.Verified[:]
+	}
+	return p
 }
 
 func (n Edit) decodeCopy(d *Disk, p *metapb.DiskCopy) (err error) {
@@ -289,6 +295,7 @@ func (n Edit) decodeCopy(d *Disk, p *metapb.DiskCopy) (err error) {
 	}
 	x := &DiskCopy{Snapshot: p.Snapshot, Replaces: p.Replaces, ReadOnly: p.ReadOnly, Run: p.Run, Pass: p.Pass, At: p.At, Waits: p.Waits,
 		Conversion: conversionOf(p.Conversion)}
+	copy(x.Verified[:], p.Verified)
 	if x.Of, err = uuid.Decode(p.Of, "disk id"); err != nil {
 		return err
 	}

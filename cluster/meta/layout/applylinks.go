@@ -269,8 +269,8 @@ func (n Edit) rejoined(c *metapb.Rejoined) error {
 	return nil
 }
 
-// filled records that a member has copied all the blocks that it lacked, which completes its rejoining (R9).
-func (n Edit) filled(c *metapb.Filled) error {
+// Filled records that a member has copied all the blocks that it lacked, which completes its rejoining (R9).
+func (n Edit) Filled(c *metapb.Filled) error {
 	l, err := n.linkForChange(c.Gmap, c.Position)
 	if err != nil {
 		return err

@@ -95,21 +95,19 @@ func (s *Layout) AwaitsCopies(gmap uint32) bool {
 	})
 }
 
-// FullyRedundant reports whether every link of a placement has all the copies and shards that its scheme requires,
-// complete and on bricks in service.
-func (s *Layout) FullyRedundant(gmap uint32) bool {
-	return !slices.ContainsFunc(s.LinksIn(gmap), func(id placement.LinkID) bool {
-		l, bricks := s.LinkInfo(id), s.LinkBricks(id)
-		var good placement.Members
-		for m := range l.Members() {
-			if l.Whole().Has(m) && s.Serves(bricks[m]) {
-				good = good.With(m)
-			}
+// FullyRedundant reports whether a link has all the copies and shards that its scheme requires, complete and on bricks
+// in service.
+func (s *Layout) FullyRedundant(id placement.LinkID) bool {
+	l, bricks := s.LinkInfo(id), s.LinkBricks(id)
+	var good placement.Members
+	for m := range l.Members() {
+		if l.Whole().Has(m) && s.Serves(bricks[m]) {
+			good = good.With(m)
 		}
-		x := s.Shards(id)
-		return l.Copies(good) < s.CopiesRequired(id) ||
-			x != nil && slices.ContainsFunc(x.Places, func(p ShardPlace) bool { return p.Lacks || !s.Serves(p.At) })
-	})
+	}
+	x := s.Shards(id)
+	return l.Copies(good) >= s.CopiesRequired(id) &&
+		(x == nil || !slices.ContainsFunc(x.Places, func(p ShardPlace) bool { return p.Lacks || !s.Serves(p.At) }))
 }
 
 // Rebuildable reports whether a link has as many places in service as a stripe has data shards. It includes

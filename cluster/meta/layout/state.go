@@ -71,7 +71,6 @@ func Commands() []command.Row[Edit] {
 		command.Since(2, Edit.fence),
 		command.Since(2, command.Batched(Edit.fenceConfirm)),
 		command.Since(2, command.Batched(Edit.rejoined)),
-		command.Since(2, command.Batched(Edit.filled)),
 
 		command.Since(3, Edit.brickSpace),
 		command.Since(3, Edit.drainBrick),

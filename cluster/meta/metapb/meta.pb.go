@@ -381,7 +381,7 @@ func (x EmptyTrash_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EmptyTrash_Reason.Descriptor instead.
 func (EmptyTrash_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{190, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{191, 0}
 }
 
 // Record is one record of the log. Its parts become durable together.
@@ -8256,6 +8256,7 @@ type DiskCopy struct {
 	At            uint64                 `protobuf:"varint,7,opt,name=at,proto3" json:"at,omitempty"`                  // progress of the pass, as an offset in bytes
 	Waits         string                 `protobuf:"bytes,8,opt,name=waits,proto3" json:"waits,omitempty"`             // why the copy is waiting; empty if it is running
 	Conversion    *Conversion            `protobuf:"bytes,340,opt,name=conversion,proto3" json:"conversion,omitempty"` // present if the snapshots are copied too
+	Verified      []byte                 `protobuf:"bytes,890,opt,name=verified,proto3" json:"verified,omitempty"`     // the links that have read the copy back, one bit for each position; since petal 0.4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8349,6 +8350,13 @@ func (x *DiskCopy) GetWaits() string {
 func (x *DiskCopy) GetConversion() *Conversion {
 	if x != nil {
 		return x.Conversion
+	}
+	return nil
+}
+
+func (x *DiskCopy) GetVerified() []byte {
+	if x != nil {
+		return x.Verified
 	}
 	return nil
 }
@@ -9590,6 +9598,7 @@ type Command struct {
 	//	*Command_RenameSnapshot
 	//	*Command_ReplaceNode
 	//	*Command_AdvanceConversion
+	//	*Command_CopyVerified
 	Kind   isCommand_Kind `protobuf_oneof:"kind"`
 	UnixMs int64          `protobuf:"varint,100,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"` // time of the proposal; apply uses no other clock
 	// The requester; empty if a node proposes the command by itself. Since petal 0.3. It affects only
@@ -10718,6 +10727,15 @@ func (x *Command) GetAdvanceConversion() *AdvanceConversion {
 	return nil
 }
 
+func (x *Command) GetCopyVerified() *CopyVerified {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_CopyVerified); ok {
+			return x.CopyVerified
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetUnixMs() int64 {
 	if x != nil {
 		return x.UnixMs
@@ -11230,6 +11248,10 @@ type Command_AdvanceConversion struct {
 	AdvanceConversion *AdvanceConversion `protobuf:"bytes,340,opt,name=advance_conversion,json=advanceConversion,proto3,oneof"`
 }
 
+type Command_CopyVerified struct {
+	CopyVerified *CopyVerified `protobuf:"bytes,890,opt,name=copy_verified,json=copyVerified,proto3,oneof"`
+}
+
 func (*Command_Init) isCommand_Kind() {}
 
 func (*Command_Start) isCommand_Kind() {}
@@ -11469,6 +11491,8 @@ func (*Command_RenameSnapshot) isCommand_Kind() {}
 func (*Command_ReplaceNode) isCommand_Kind() {}
 
 func (*Command_AdvanceConversion) isCommand_Kind() {}
+
+func (*Command_CopyVerified) isCommand_Kind() {}
 
 // BoundName tells which disk, and optionally which of its snapshots, the proposer of a command means by a name.
 type BoundName struct {
@@ -14003,6 +14027,7 @@ type Filled struct {
 	Incarnation   uint64                 `protobuf:"varint,4,opt,name=incarnation,proto3" json:"incarnation,omitempty"` // of the member's node
 	Ver           uint64                 `protobuf:"varint,5,opt,name=ver,proto3" json:"ver,omitempty"`                 // link version under which nothing was missing; older releases send 0, which means any
 	More          []*Filled              `protobuf:"bytes,70,rep,name=more,proto3" json:"more,omitempty"`
+	Lost          bool                   `protobuf:"varint,890,opt,name=lost,proto3" json:"lost,omitempty"` // except for blocks that no member has; since petal 0.4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -14077,6 +14102,13 @@ func (x *Filled) GetMore() []*Filled {
 		return x.More
 	}
 	return nil
+}
+
+func (x *Filled) GetLost() bool {
+	if x != nil {
+		return x.Lost
+	}
+	return false
 }
 
 // AddMember gives a node a slot of a link. The new member starts empty and copies all data like a member that
@@ -16822,6 +16854,67 @@ func (x *AdvanceConversion) GetPass() uint32 {
 	return 0
 }
 
+// CopyVerified reports that a link has read back its part of a copy that is to replace a disk, or that the copy is damaged.
+type CopyVerified struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
+	Position      uint32                 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"` // ignored if the copy is damaged
+	Damaged       bool                   `protobuf:"varint,3,opt,name=damaged,proto3" json:"damaged,omitempty"`   // a block has no good copy, or its copies differ; the copy of the disk is deleted
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyVerified) Reset() {
+	*x = CopyVerified{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyVerified) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyVerified) ProtoMessage() {}
+
+func (x *CopyVerified) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyVerified.ProtoReflect.Descriptor instead.
+func (*CopyVerified) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{174}
+}
+
+func (x *CopyVerified) GetDisk() []byte {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
+}
+
+func (x *CopyVerified) GetPosition() uint32 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+func (x *CopyVerified) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
+}
+
 // ReleaseHold cancels a hold, so that the waiting writes continue.
 type ReleaseHold struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -16832,7 +16925,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16844,7 +16937,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[174]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16857,7 +16950,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{174}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -16882,7 +16975,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16894,7 +16987,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[175]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16907,7 +17000,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{175}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -16964,7 +17057,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16976,7 +17069,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[176]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16989,7 +17082,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{176}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -17079,7 +17172,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17091,7 +17184,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[177]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17104,7 +17197,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{177}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -17130,7 +17223,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17142,7 +17235,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[178]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17155,7 +17248,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{178}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -17174,7 +17267,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17186,7 +17279,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[179]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17199,7 +17292,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{179}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -17222,7 +17315,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17234,7 +17327,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[180]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17247,7 +17340,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{180}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -17291,7 +17384,7 @@ type MergeEpoch struct {
 
 func (x *MergeEpoch) Reset() {
 	*x = MergeEpoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17303,7 +17396,7 @@ func (x *MergeEpoch) String() string {
 func (*MergeEpoch) ProtoMessage() {}
 
 func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[181]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17316,7 +17409,7 @@ func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
 func (*MergeEpoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{181}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *MergeEpoch) GetFamily() uint32 {
@@ -17357,7 +17450,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17369,7 +17462,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[182]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17382,7 +17475,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{182}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -17420,7 +17513,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17432,7 +17525,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[183]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17445,7 +17538,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{183}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -17550,7 +17643,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17562,7 +17655,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[184]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17575,7 +17668,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{184}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -17613,7 +17706,7 @@ type Trash struct {
 
 func (x *Trash) Reset() {
 	*x = Trash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17625,7 +17718,7 @@ func (x *Trash) String() string {
 func (*Trash) ProtoMessage() {}
 
 func (x *Trash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[185]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17638,7 +17731,7 @@ func (x *Trash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trash.ProtoReflect.Descriptor instead.
 func (*Trash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{185}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *Trash) GetKeepS() uint64 {
@@ -17690,7 +17783,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17702,7 +17795,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[186]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17715,7 +17808,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{186}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *TrashEntry) GetNumber() uint64 {
@@ -17769,7 +17862,7 @@ type SetTrash struct {
 
 func (x *SetTrash) Reset() {
 	*x = SetTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17781,7 +17874,7 @@ func (x *SetTrash) String() string {
 func (*SetTrash) ProtoMessage() {}
 
 func (x *SetTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[187]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17794,7 +17887,7 @@ func (x *SetTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTrash.ProtoReflect.Descriptor instead.
 func (*SetTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{187}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *SetTrash) GetKeepS() uint64 {
@@ -17813,7 +17906,7 @@ type ShortenTrash struct {
 
 func (x *ShortenTrash) Reset() {
 	*x = ShortenTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17825,7 +17918,7 @@ func (x *ShortenTrash) String() string {
 func (*ShortenTrash) ProtoMessage() {}
 
 func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[188]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17838,7 +17931,7 @@ func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenTrash.ProtoReflect.Descriptor instead.
 func (*ShortenTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{188}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{189}
 }
 
 type RestoreTrash struct {
@@ -17852,7 +17945,7 @@ type RestoreTrash struct {
 
 func (x *RestoreTrash) Reset() {
 	*x = RestoreTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17864,7 +17957,7 @@ func (x *RestoreTrash) String() string {
 func (*RestoreTrash) ProtoMessage() {}
 
 func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[189]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17877,7 +17970,7 @@ func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrash.ProtoReflect.Descriptor instead.
 func (*RestoreTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{189}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *RestoreTrash) GetEntry() uint64 {
@@ -17912,7 +18005,7 @@ type EmptyTrash struct {
 
 func (x *EmptyTrash) Reset() {
 	*x = EmptyTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17924,7 +18017,7 @@ func (x *EmptyTrash) String() string {
 func (*EmptyTrash) ProtoMessage() {}
 
 func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[190]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17937,7 +18030,7 @@ func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyTrash.ProtoReflect.Descriptor instead.
 func (*EmptyTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{190}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *EmptyTrash) GetEntries() []uint64 {
@@ -17972,7 +18065,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17984,7 +18077,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[191]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17997,7 +18090,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{191}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -18030,7 +18123,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18042,7 +18135,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[192]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18055,7 +18148,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{192}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -18075,7 +18168,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18087,7 +18180,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[193]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18100,7 +18193,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{193}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -18134,7 +18227,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18146,7 +18239,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[194]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18159,7 +18252,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{194}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -18236,7 +18329,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18248,7 +18341,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[195]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18261,7 +18354,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{195}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -18297,7 +18390,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18309,7 +18402,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[196]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18322,7 +18415,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{196}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -18365,7 +18458,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18377,7 +18470,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[197]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18390,7 +18483,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{197}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -18419,7 +18512,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18431,7 +18524,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[198]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18444,7 +18537,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{198}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -18499,7 +18592,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18511,7 +18604,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[199]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18524,7 +18617,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{199}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -18720,7 +18813,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18732,7 +18825,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[200]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18745,7 +18838,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{200}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -18770,7 +18863,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18782,7 +18875,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[201]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18795,7 +18888,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{201}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -18852,7 +18945,7 @@ type Observed struct {
 
 func (x *Observed) Reset() {
 	*x = Observed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18864,7 +18957,7 @@ func (x *Observed) String() string {
 func (*Observed) ProtoMessage() {}
 
 func (x *Observed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[202]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18877,7 +18970,7 @@ func (x *Observed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Observed.ProtoReflect.Descriptor instead.
 func (*Observed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{202}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *Observed) GetFindings() []*Finding {
@@ -18916,7 +19009,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18928,7 +19021,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[203]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18941,7 +19034,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{203}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *Finding) GetNode() uint32 {
@@ -19003,7 +19096,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19015,7 +19108,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[204]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19028,7 +19121,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{204}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -19097,7 +19190,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19109,7 +19202,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[205]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19122,7 +19215,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{205}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -19147,7 +19240,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19159,7 +19252,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[206]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19172,7 +19265,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{206}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -19232,7 +19325,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19244,7 +19337,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[207]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19257,7 +19350,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{207}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -19312,7 +19405,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19324,7 +19417,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[208]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19337,7 +19430,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{208}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -19369,7 +19462,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19381,7 +19474,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[209]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19394,7 +19487,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{209}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -19449,7 +19542,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19461,7 +19554,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[210]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19474,7 +19567,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{210}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -19495,7 +19588,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19507,7 +19600,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[211]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19520,7 +19613,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{211}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -19550,7 +19643,7 @@ type ChangeHost_Gift struct {
 
 func (x *ChangeHost_Gift) Reset() {
 	*x = ChangeHost_Gift{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19562,7 +19655,7 @@ func (x *ChangeHost_Gift) String() string {
 func (*ChangeHost_Gift) ProtoMessage() {}
 
 func (x *ChangeHost_Gift) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[212]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19622,7 +19715,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19634,7 +19727,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[213]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19666,7 +19759,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[214]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19678,7 +19771,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[214]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20462,7 +20555,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04node\x18\x03 \x01(\rR\x04node\x121\n" +
 	"\x06status\x18\x04 \x01(\v2\x19.petal.meta.RestoreStatusR\x06status\"#\n" +
 	"\rCancelRestore\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\xf4\x01\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x91\x02\n" +
 	"\bDiskCopy\x12\x0e\n" +
 	"\x02of\x18\x01 \x01(\fR\x02of\x12\x1a\n" +
 	"\bsnapshot\x18\x02 \x01(\tR\bsnapshot\x12\x1a\n" +
@@ -20474,7 +20567,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05waits\x18\b \x01(\tR\x05waits\x127\n" +
 	"\n" +
 	"conversion\x18\xd4\x02 \x01(\v2\x16.petal.meta.ConversionR\n" +
-	"conversion\"4\n" +
+	"conversion\x12\x1b\n" +
+	"\bverified\x18\xfa\x06 \x01(\fR\bverified\"4\n" +
 	"\n" +
 	"Conversion\x12\x12\n" +
 	"\x04base\x18\x01 \x01(\tR\x04base\x12\x12\n" +
@@ -20574,7 +20668,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\x8d:\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xcf:\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -20719,7 +20813,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"emptyTrash\x12F\n" +
 	"\x0frename_snapshot\x18\x86\x02 \x01(\v2\x1a.petal.meta.RenameSnapshotH\x00R\x0erenameSnapshot\x12=\n" +
 	"\freplace_node\x18\xac\x02 \x01(\v2\x17.petal.meta.ReplaceNodeH\x00R\vreplaceNode\x12O\n" +
-	"\x12advance_conversion\x18\xd4\x02 \x01(\v2\x1d.petal.meta.AdvanceConversionH\x00R\x11advanceConversion\x12\x17\n" +
+	"\x12advance_conversion\x18\xd4\x02 \x01(\v2\x1d.petal.meta.AdvanceConversionH\x00R\x11advanceConversion\x12@\n" +
+	"\rcopy_verified\x18\xfa\x06 \x01(\v2\x18.petal.meta.CopyVerifiedH\x00R\fcopyVerified\x12\x17\n" +
 	"\aunix_ms\x18d \x01(\x03R\x06unixMs\x12\x16\n" +
 	"\x06caller\x18e \x01(\tR\x06caller\x12\x15\n" +
 	"\x05keeps\x18\xe4\x05 \x01(\bR\x05keeps\x12,\n" +
@@ -20943,14 +21038,15 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x03ver\x18\x03 \x01(\x04R\x03ver\x12\x16\n" +
 	"\x06member\x18\x04 \x01(\rR\x06member\x12\x12\n" +
 	"\x04lost\x18\x05 \x01(\bR\x04lost\x12(\n" +
-	"\x04more\x18F \x03(\v2\x14.petal.meta.DivergedR\x04more\"\xac\x01\n" +
+	"\x04more\x18F \x03(\v2\x14.petal.meta.DivergedR\x04more\"\xc1\x01\n" +
 	"\x06Filled\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x16\n" +
 	"\x06member\x18\x03 \x01(\rR\x06member\x12 \n" +
 	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\x12\x10\n" +
 	"\x03ver\x18\x05 \x01(\x04R\x03ver\x12&\n" +
-	"\x04more\x18F \x03(\v2\x12.petal.meta.FilledR\x04more\"\xb1\x01\n" +
+	"\x04more\x18F \x03(\v2\x12.petal.meta.FilledR\x04more\x12\x13\n" +
+	"\x04lost\x18\xfa\x06 \x01(\bR\x04lost\"\xb1\x01\n" +
 	"\tAddMember\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x10\n" +
@@ -21193,7 +21289,11 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x11AdvanceConversion\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x10\n" +
 	"\x03run\x18\x02 \x01(\x04R\x03run\x12\x12\n" +
-	"\x04pass\x18\x03 \x01(\rR\x04pass\"\x1f\n" +
+	"\x04pass\x18\x03 \x01(\rR\x04pass\"X\n" +
+	"\fCopyVerified\x12\x12\n" +
+	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x1a\n" +
+	"\bposition\x18\x02 \x01(\rR\bposition\x12\x18\n" +
+	"\adamaged\x18\x03 \x01(\bR\adamaged\"\x1f\n" +
 	"\vReleaseHold\x12\x10\n" +
 	"\x03cut\x18\x01 \x01(\fR\x03cut\"\xa9\x01\n" +
 	"\x03Cut\x12\x10\n" +
@@ -21459,7 +21559,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 215)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 216)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ExpiryRule)(0),             // 1: petal.meta.ExpiryRule
@@ -21642,47 +21742,48 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*CreateDisk)(nil),          // 178: petal.meta.CreateDisk
 	(*StepCopy)(nil),            // 179: petal.meta.StepCopy
 	(*AdvanceConversion)(nil),   // 180: petal.meta.AdvanceConversion
-	(*ReleaseHold)(nil),         // 181: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 182: petal.meta.Cut
-	(*CutDisk)(nil),             // 183: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 184: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 185: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 186: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 187: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 188: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 189: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 190: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 191: petal.meta.DeleteDisk
-	(*Trash)(nil),               // 192: petal.meta.Trash
-	(*TrashEntry)(nil),          // 193: petal.meta.TrashEntry
-	(*SetTrash)(nil),            // 194: petal.meta.SetTrash
-	(*ShortenTrash)(nil),        // 195: petal.meta.ShortenTrash
-	(*RestoreTrash)(nil),        // 196: petal.meta.RestoreTrash
-	(*EmptyTrash)(nil),          // 197: petal.meta.EmptyTrash
-	(*FamilyFreed)(nil),         // 198: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 199: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 200: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 201: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 202: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 203: petal.meta.SetAcl
-	(*SetChap)(nil),             // 204: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 205: petal.meta.SwapReservation
-	(*Message)(nil),             // 206: petal.meta.Message
-	(*Forgot)(nil),              // 207: petal.meta.Forgot
-	(*Renew)(nil),               // 208: petal.meta.Renew
-	(*Observed)(nil),            // 209: petal.meta.Observed
-	(*Finding)(nil),             // 210: petal.meta.Finding
-	(*Grant)(nil),               // 211: petal.meta.Grant
-	(*Propose)(nil),             // 212: petal.meta.Propose
-	(*Refused)(nil),             // 213: petal.meta.Refused
-	(*Piece)(nil),               // 214: petal.meta.Piece
-	(*PieceAck)(nil),            // 215: petal.meta.PieceAck
-	(*Complaint)(nil),           // 216: petal.meta.Complaint
-	(*Release)(nil),             // 217: petal.meta.Release
-	(*Death)(nil),               // 218: petal.meta.Death
-	(*ChangeHost_Gift)(nil),     // 219: petal.meta.ChangeHost.Gift
-	(*LimitTarget_Texts)(nil),   // 220: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 221: petal.meta.LimitTarget.Numbers
+	(*CopyVerified)(nil),        // 181: petal.meta.CopyVerified
+	(*ReleaseHold)(nil),         // 182: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 183: petal.meta.Cut
+	(*CutDisk)(nil),             // 184: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 185: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 186: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 187: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 188: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 189: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 190: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 191: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 192: petal.meta.DeleteDisk
+	(*Trash)(nil),               // 193: petal.meta.Trash
+	(*TrashEntry)(nil),          // 194: petal.meta.TrashEntry
+	(*SetTrash)(nil),            // 195: petal.meta.SetTrash
+	(*ShortenTrash)(nil),        // 196: petal.meta.ShortenTrash
+	(*RestoreTrash)(nil),        // 197: petal.meta.RestoreTrash
+	(*EmptyTrash)(nil),          // 198: petal.meta.EmptyTrash
+	(*FamilyFreed)(nil),         // 199: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 200: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 201: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 202: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 203: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 204: petal.meta.SetAcl
+	(*SetChap)(nil),             // 205: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 206: petal.meta.SwapReservation
+	(*Message)(nil),             // 207: petal.meta.Message
+	(*Forgot)(nil),              // 208: petal.meta.Forgot
+	(*Renew)(nil),               // 209: petal.meta.Renew
+	(*Observed)(nil),            // 210: petal.meta.Observed
+	(*Finding)(nil),             // 211: petal.meta.Finding
+	(*Grant)(nil),               // 212: petal.meta.Grant
+	(*Propose)(nil),             // 213: petal.meta.Propose
+	(*Refused)(nil),             // 214: petal.meta.Refused
+	(*Piece)(nil),               // 215: petal.meta.Piece
+	(*PieceAck)(nil),            // 216: petal.meta.PieceAck
+	(*Complaint)(nil),           // 217: petal.meta.Complaint
+	(*Release)(nil),             // 218: petal.meta.Release
+	(*Death)(nil),               // 219: petal.meta.Death
+	(*ChangeHost_Gift)(nil),     // 220: petal.meta.ChangeHost.Gift
+	(*LimitTarget_Texts)(nil),   // 221: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 222: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	8,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
@@ -21731,7 +21832,7 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	18,  // 43: petal.meta.State.people:type_name -> petal.meta.People
 	15,  // 44: petal.meta.State.destinations:type_name -> petal.meta.Destination
 	28,  // 45: petal.meta.State.troubles:type_name -> petal.meta.Trouble
-	192, // 46: petal.meta.State.trash:type_name -> petal.meta.Trash
+	193, // 46: petal.meta.State.trash:type_name -> petal.meta.Trash
 	29,  // 47: petal.meta.State.guards:type_name -> petal.meta.Guard
 	134, // 48: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
 	130, // 49: petal.meta.State.kept:type_name -> petal.meta.KeptCopies
@@ -21782,7 +21883,7 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	58,  // 94: petal.meta.ExpiringBackups.due:type_name -> petal.meta.Deadline
 	93,  // 95: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
 	88,  // 96: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	193, // 97: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
+	194, // 97: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
 	127, // 98: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
 	88,  // 99: petal.meta.Restore.limits:type_name -> petal.meta.Limits
 	90,  // 100: petal.meta.Restore.status:type_name -> petal.meta.RestoreStatus
@@ -21792,27 +21893,27 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	95,  // 104: petal.meta.Target.luns:type_name -> petal.meta.Lun
 	96,  // 105: petal.meta.Target.chap:type_name -> petal.meta.Chap
 	100, // 106: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	219, // 107: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
+	220, // 107: petal.meta.ChangeHost.give:type_name -> petal.meta.ChangeHost.Gift
 	96,  // 108: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	220, // 109: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	221, // 110: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	221, // 111: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	221, // 109: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	222, // 110: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	222, // 111: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
 	100, // 112: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
 	107, // 113: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
 	107, // 114: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
 	112, // 115: petal.meta.Command.init:type_name -> petal.meta.Init
 	113, // 116: petal.meta.Command.start:type_name -> petal.meta.Start
 	178, // 117: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	190, // 118: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	191, // 119: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	198, // 120: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	199, // 121: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	200, // 122: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	201, // 123: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	202, // 124: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	203, // 125: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	204, // 126: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	205, // 127: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	191, // 118: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	192, // 119: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	199, // 120: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	200, // 121: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	201, // 122: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	202, // 123: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	203, // 124: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	204, // 125: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	205, // 126: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	206, // 127: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
 	115, // 128: petal.meta.Command.join:type_name -> petal.meta.Join
 	118, // 129: petal.meta.Command.leave:type_name -> petal.meta.Leave
 	119, // 130: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
@@ -21849,21 +21950,21 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	163, // 161: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
 	164, // 162: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
 	86,  // 163: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	181, // 164: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	182, // 165: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	189, // 166: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	188, // 167: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	182, // 164: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	183, // 165: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	190, // 166: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	189, // 167: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
 	54,  // 168: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
 	56,  // 169: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	185, // 170: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	186, // 170: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
 	59,  // 171: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
 	60,  // 172: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
 	61,  // 173: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
 	64,  // 174: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
 	65,  // 175: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
 	66,  // 176: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	186, // 177: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	187, // 178: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	187, // 177: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	188, // 178: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
 	69,  // 179: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
 	73,  // 180: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
 	74,  // 181: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
@@ -21912,80 +22013,81 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	89,  // 224: petal.meta.Command.start_restore:type_name -> petal.meta.Restore
 	91,  // 225: petal.meta.Command.note_restore:type_name -> petal.meta.NoteRestore
 	92,  // 226: petal.meta.Command.cancel_restore:type_name -> petal.meta.CancelRestore
-	194, // 227: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
-	195, // 228: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
-	196, // 229: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
+	195, // 227: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
+	196, // 228: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
+	197, // 229: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
 	30,  // 230: petal.meta.Command.recreate_rules:type_name -> petal.meta.RecreateRules
-	197, // 231: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
+	198, // 231: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
 	31,  // 232: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
 	116, // 233: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
 	180, // 234: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
-	111, // 235: petal.meta.Command.names:type_name -> petal.meta.BoundName
-	0,   // 236: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	114, // 237: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 238: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	115, // 239: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	117, // 240: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	114, // 241: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	122, // 242: petal.meta.BrickSequences.bricks:type_name -> petal.meta.BrickSequence
-	41,  // 243: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	131, // 244: petal.meta.KeptCopies.copies:type_name -> petal.meta.KeptCopy
-	132, // 245: petal.meta.KeptCopy.salvages:type_name -> petal.meta.Salvage
-	133, // 246: petal.meta.UpdateKept.more:type_name -> petal.meta.UpdateKept
-	135, // 247: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	136, // 248: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	137, // 249: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	139, // 250: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	140, // 251: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	141, // 252: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	142, // 253: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	143, // 254: petal.meta.Diverged.more:type_name -> petal.meta.Diverged
-	144, // 255: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	145, // 256: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	146, // 257: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	41,  // 258: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	147, // 259: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	45,  // 260: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	152, // 261: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	3,   // 262: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	159, // 263: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	35,  // 264: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	174, // 265: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	114, // 266: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	49,  // 267: petal.meta.Note.about:type_name -> petal.meta.About
-	5,   // 268: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	29,  // 269: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	168, // 270: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
-	183, // 271: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	184, // 272: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	4,   // 273: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	67,  // 274: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	88,  // 275: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	58,  // 276: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
-	58,  // 277: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
-	6,   // 278: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
-	5,   // 279: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	29,  // 280: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	96,  // 281: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	208, // 282: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	211, // 283: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	212, // 284: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	213, // 285: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	214, // 286: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	215, // 287: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	216, // 288: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	217, // 289: petal.meta.Message.release:type_name -> petal.meta.Release
-	218, // 290: petal.meta.Message.death:type_name -> petal.meta.Death
-	207, // 291: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	209, // 292: petal.meta.Renew.observed:type_name -> petal.meta.Observed
-	210, // 293: petal.meta.Observed.findings:type_name -> petal.meta.Finding
-	96,  // 294: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
-	5,   // 295: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
-	296, // [296:296] is the sub-list for method output_type
-	296, // [296:296] is the sub-list for method input_type
-	296, // [296:296] is the sub-list for extension type_name
-	296, // [296:296] is the sub-list for extension extendee
-	0,   // [0:296] is the sub-list for field type_name
+	181, // 235: petal.meta.Command.copy_verified:type_name -> petal.meta.CopyVerified
+	111, // 236: petal.meta.Command.names:type_name -> petal.meta.BoundName
+	0,   // 237: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	114, // 238: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 239: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	115, // 240: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	117, // 241: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	114, // 242: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	122, // 243: petal.meta.BrickSequences.bricks:type_name -> petal.meta.BrickSequence
+	41,  // 244: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	131, // 245: petal.meta.KeptCopies.copies:type_name -> petal.meta.KeptCopy
+	132, // 246: petal.meta.KeptCopy.salvages:type_name -> petal.meta.Salvage
+	133, // 247: petal.meta.UpdateKept.more:type_name -> petal.meta.UpdateKept
+	135, // 248: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	136, // 249: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	137, // 250: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	139, // 251: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	140, // 252: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	141, // 253: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	142, // 254: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	143, // 255: petal.meta.Diverged.more:type_name -> petal.meta.Diverged
+	144, // 256: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	145, // 257: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	146, // 258: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	41,  // 259: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	147, // 260: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	45,  // 261: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	152, // 262: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	3,   // 263: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	159, // 264: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	35,  // 265: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	174, // 266: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	114, // 267: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	49,  // 268: petal.meta.Note.about:type_name -> petal.meta.About
+	5,   // 269: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	29,  // 270: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	168, // 271: petal.meta.CreateDisk.classes:type_name -> petal.meta.Classes
+	184, // 272: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	185, // 273: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	4,   // 274: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	67,  // 275: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	88,  // 276: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	58,  // 277: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
+	58,  // 278: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
+	6,   // 279: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
+	5,   // 280: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	29,  // 281: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	96,  // 282: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	209, // 283: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	212, // 284: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	213, // 285: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	214, // 286: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	215, // 287: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	216, // 288: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	217, // 289: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	218, // 290: petal.meta.Message.release:type_name -> petal.meta.Release
+	219, // 291: petal.meta.Message.death:type_name -> petal.meta.Death
+	208, // 292: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	210, // 293: petal.meta.Renew.observed:type_name -> petal.meta.Observed
+	211, // 294: petal.meta.Observed.findings:type_name -> petal.meta.Finding
+	96,  // 295: petal.meta.ChangeHost.Gift.chap:type_name -> petal.meta.Chap
+	5,   // 296: petal.meta.ChangeHost.Gift.lun_rule:type_name -> petal.meta.LunRule
+	297, // [297:297] is the sub-list for method output_type
+	297, // [297:297] is the sub-list for method input_type
+	297, // [297:297] is the sub-list for extension type_name
+	297, // [297:297] is the sub-list for extension extendee
+	0,   // [0:297] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -22117,6 +22219,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_RenameSnapshot)(nil),
 		(*Command_ReplaceNode)(nil),
 		(*Command_AdvanceConversion)(nil),
+		(*Command_CopyVerified)(nil),
 	}
 	file_cluster_meta_metapb_meta_proto_msgTypes[112].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[138].OneofWrappers = []any{}
@@ -22125,10 +22228,10 @@ func file_cluster_meta_metapb_meta_proto_init() {
 	file_cluster_meta_metapb_meta_proto_msgTypes[156].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[159].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[169].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[176].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[180].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[183].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[199].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[177].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[181].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[184].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[200].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -22147,7 +22250,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   215,
+			NumMessages:   216,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

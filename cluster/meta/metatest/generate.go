@@ -135,6 +135,9 @@ func (d Drawn) DiskCommand(s *meta.State) *metapb.Command {
 		if all := s.Copies(); len(all) > 0 {
 			c.Disk, c.Run = all[0].ID[:], all[0].Copy.Run-uint64(d.N(0, 9, "old")/9)
 		}
+		if c.Pass == 3 && c.Begin { // the pass is irrelevant to such a step
+			return meta.Command(&metapb.CopyVerified{Disk: c.Disk, Position: uint32(c.At / 512), Damaged: c.Whole})
+		}
 		return meta.Command(c)
 	case 5:
 		return meta.Command(&metapb.CreateTarget{Name: d.target()})

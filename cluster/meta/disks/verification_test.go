@@ -1,0 +1,54 @@
+package disks_test
+
+import (
+	"slices"
+	"testing"
+
+	"petal/cluster/meta"
+	"petal/cluster/meta/change"
+	"petal/cluster/meta/metapb"
+	. "petal/cluster/meta/metatest"
+	"petal/placement"
+)
+
+func TestVerification(t *testing.T) {
+	s := withTwin(t)
+	to := s.Disk("to")
+	links := s.LinksIn(s.Family(to.Family).GMap)
+	verified := func(position uint32) *metapb.Command {
+		return meta.Command(&metapb.CopyVerified{Disk: to.ID[:], Position: position})
+	}
+	leaves := func(when string, s *meta.State, want []placement.LinkID) {
+		t.Helper()
+		s = Reloaded(t, s)
+		if got := s.Unverified(s.Disk("to")); !slices.Equal(got, want) {
+			t.Errorf("%s, these links are not verified: %v, want %v", when, got, want)
+		}
+	}
+	Refused(t, s, verified(0), change.ErrStale)
+	if leaves("in the first pass", s, links); len(s.ToVerify(to)) > 0 {
+		t.Error("the verification begins before the first pass is complete")
+	}
+	leaves("with petal 0.3", AtRelease(s, 4), nil)
+
+	second := With(t, s, meta.Command(&metapb.StepCopy{Disk: to.ID[:], Run: to.Copy.Run, Pass: 2}))
+	Refused(t, second, verified(uint32(len(links))), change.ErrNotFound)
+	s = With(t, second, verified(0))
+	leaves("after a verification", s, links[1:])
+	leaves("in the state before it", second, links)
+
+	s = With(t, s, meta.Command(&metapb.StepCopy{Disk: to.ID[:], Run: to.Copy.Run, Pass: 3, SlowedUs: 1000}),
+		meta.Command(&metapb.StepCopy{Disk: to.ID[:], Run: to.Copy.Run, Pass: 3}))
+	if s.Disk("data").Slowed != 0 {
+		t.Error("hosts stay slowed during the verification")
+	}
+
+	if s.DamageReport(s.Disk("data").Family) != nil || AtRelease(s, 4).DamageReport(to.Family) != nil {
+		t.Error("the copy is canceled for damage to the original, or by a command that petal 0.3 lacks")
+	}
+	s = Reloaded(t, With(t, s, meta.Command(s.DamageReport(to.Family))))
+	if s.Disk("to") != nil || len(s.Snapshots(to.ID)) > 0 || s.Snapshot(to.Copy.Of, "one") == nil {
+		t.Error("damage must delete the copy and its twins, and nothing else")
+	}
+	Refused(t, s, verified(2), change.ErrStale)
+}
