@@ -160,7 +160,12 @@ func TestVerificationRepairsAndResumes(t *testing.T) {
 		d.until("most of the first pass is done", func(s *meta.State) bool { return s.Disk("new").Copy.At >= oldData*3/2 })
 		d.damageOldData(d.want[:oldData], 2)
 		var left int
-		d.until("the verification has begun", func(s *meta.State) bool { left = len(s.Unverified(s.Disk("new"))); return left < 16 })
+		d.until("the verification has begun", func(s *meta.State) bool {
+			if left = 0; s.Disk("new") != nil {
+				left = len(s.Unverified(s.Disk("new")))
+			}
+			return left < 16
+		})
 		if left == 0 {
 			t.Fatal("the verification has ended too soon")
 		}
@@ -208,18 +213,23 @@ func TestNoSwitchToLaterDamage(t *testing.T) {
 // data as lost, which the verification cannot tell from a loss of the original.
 func TestNoSwitchAfterLossInMerge(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		c := newMemClusterWith(t, 3, 1, func(_ int, o *Options) { o.ColdAfter, o.ResyncRate = time.Hour, 128<<10 })
-		d := emptyModelledIn(c, "mirror3", 3*oldData)
-		d.pauseScrubs()
+		d := slowlyCopied(t)
+		d.snapshot("parent")
 		d.writeRange(0, oldData)
-		d.snapshot("old")
-		d.writeRange(0, 3*oldData)
-		d.beginConversion("parity:2+1")
-		d.until("the twin has a child", func(s *meta.State) bool { x := s.Disk("new").Copy; return x.Conversion.Base == "old" && x.At > oldData })
-		for chunk := 0; chunk < oldData/placement.ChunkSize; chunk += 16 { // one block in each link
-			d.damageOldData(d.block(chunk, 0), 1, 2)
+		d.snapshot("child")
+		d.takes(3*2*oldData, 0)
+		var blocks [][]byte
+		for chunk := 0; chunk < oldData/placement.ChunkSize; chunk += 16 { // one chunk in each link
+			d.rot(chunk, 1) // a merge copies the blocks of a chunk that has a lost seal, instead of moving them
+			blocks = append(blocks, slices.Clone(d.block(chunk, 0)))
 		}
-		d.deleteSnapshots("old")
+		d.writeRange(0, 2*oldData)
+		d.beginConversion("stripe")
+		d.until("both twins exist", func(s *meta.State) bool { x := s.Disk("new").Copy; return x.Conversion.Base == "child" && x.At > oldData/4 })
+		for _, block := range blocks {
+			d.damageOldData(block, 2)
+		}
+		d.deleteSnapshots("parent")
 		d.keptItsData()
 	})
 }
