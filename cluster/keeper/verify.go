@@ -32,6 +32,9 @@ var errUnrepaired = job.Explain(nil, "a damaged block of the new data cannot be 
 // verifyItems returns an item for each copy and each brick whose heads must read it back.
 func (k *Keeper) verifyItems() (items []job.Item) {
 	s := k.c.Replica.State()
+	if s == nil { // the node is starting
+		return nil
+	}
 	for _, d := range s.Copies() {
 		var bricks []uint32
 		for _, h := range k.headsToVerify(s, d.ID) {

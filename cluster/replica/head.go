@@ -31,7 +31,7 @@ func (s *Server) Heads() (all []Head) {
 	return all
 }
 
-// State returns the cluster state under which this node runs operations.
+// State returns the cluster state under which this node runs operations, or nil before the first call of Apply.
 func (s *Server) State() *meta.State { return s.view.Load().state }
 
 // Leads reports whether the link is still open under h.Ver, with a lease. If so, it has been open ever since
