@@ -368,7 +368,7 @@ func describeCopy(s *meta.State, d *disks.Disk) *api.Copy {
 		Replaces: d.Copy.Replaces, Pass: int(d.Copy.Pass), Waits: d.Copy.Waits}
 	if left := s.Unverified(d); len(left) > 0 && d.Copy.Pass > 1 {
 		links := len(s.LinksIn(left[0].GMap))
-		out.Verifying, out.Percent = true, 100*(links-len(left))/links
+		out.Verifying, out.Percent, out.Verified = true, 100, 100*(links-len(left))/links
 	}
 	if x := s.Snapshot(d.Copy.Of, d.Copy.Snapshot); x != nil && !x.ForCopy() {
 		out.Snapshot = x.Name

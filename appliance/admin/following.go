@@ -139,8 +139,14 @@ func (s *Service) HomesJob() job.Job {
 }
 
 // isCalm reports whether a move may begin: the cluster has several nodes, all are in service and run
-// petal 0.4, and no disk is being copied.
+// petal 0.4, and no disk is being copied. After a copy was canceled for damage, moves wait for followAfter, because the
+// same one would begin again at once.
 func isCalm(s *meta.State) bool {
+	if slices.ContainsFunc(s.Events(), func(e *change.Event) bool {
+		return e.Code == change.CopyCanceled && time.Since(e.Time).Abs() < followAfter
+	}) {
+		return false
+	}
 	for _, v := range s.DataNodes() {
 		if !v.Down.IsZero() || v.Maintenance || v.Draining {
 			return false

@@ -81,7 +81,12 @@ func TestDueMoves(t *testing.T) {
 		}
 	}
 
-	if !isCalm(s) {
+	canceled := func(ago time.Duration) *meta.State {
+		note := change.Note(change.CopyCanceled, change.About{}, "canceled")
+		note.UnixMs = time.Now().Add(-ago).UnixMilli()
+		return metatest.With(t, s, note)
+	}
+	if !isCalm(s) || !isCalm(canceled(2*followAfter)) {
 		t.Error("no move may begin in a healthy cluster")
 	}
 	for why, busy := range map[string]*meta.State{
@@ -89,6 +94,7 @@ func TestDueMoves(t *testing.T) {
 		"a node is drained": metatest.With(t, s, metatest.DrainOf(s.NameOf(4))),
 		"a disk is copied":  metatest.With(t, s, metatest.CopyOf("copy", 99, "fixed", "mirror")),
 		"a node runs 0.3":   metatest.AtRelease(s, 4),
+		"a copy was lost":   canceled(0),
 	} {
 		if isCalm(busy) {
 			t.Errorf("a move may begin while %s", why)

@@ -92,12 +92,13 @@ func (d Disk) HostsText() string {
 type Copy struct {
 	Of       string `json:"of" scope:"other-disk" doc:"the source disk"`
 	Snapshot string `json:"snapshot,omitempty" doc:"the snapshot that is being copied; empty: the disk itself"`
-	Percent  int    `json:"percent" doc:"progress of the current pass, or of the verification"`
+	Percent  int    `json:"percent" doc:"progress of the current pass"`
 	Replaces bool   `json:"replaces,omitempty" doc:"the copied data will replace that of the source, and this disk will disappear"`
 	Pass     int    `json:"pass" doc:"number of the pass; each later pass copies the changes made during the previous one"`
 	Waits    string `json:"waits,omitempty" doc:"why the copy is waiting; it is retried"`
 
 	Verifying bool `json:"verifying,omitempty" doc:"the copied data is being read back, so that it can replace that of the source"`
+	Verified  int  `json:"verified,omitempty" doc:"progress of that, in percent"`
 }
 
 // Export is a target and a LUN at which hosts can reach a disk.

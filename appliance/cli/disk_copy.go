@@ -9,6 +9,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/health"
+	"petal/cluster/meta/change"
 )
 
 var diskCopyCommand = spec{
@@ -68,7 +69,7 @@ func (c *call) reportCopyLoss(to api.Disk) (canceled bool) {
 	if i := slices.IndexFunc(events, func(e api.Event) bool { return e.Condition == string(health.CopyDamaged) && e.About.ID == to.ID }); i >= 0 {
 		c.say("petal: %s", events[i].Text)
 	}
-	return slices.ContainsFunc(events, func(e api.Event) bool { return e.Code == "disk.copy-lost" && e.About.ID == to.ID })
+	return slices.ContainsFunc(events, func(e api.Event) bool { return e.Code == string(change.CopyCanceled) && e.About.ID == to.ID })
 }
 
 // awaitCopy shows the progress of a disk that is being copied, and returns the disk when it is complete.
@@ -103,7 +104,7 @@ func (c *call) awaitCopy(d api.Disk) (api.Disk, error) {
 func copyProgress(x *api.Copy) string {
 	text := fmt.Sprintf("%d%% copied", x.Percent)
 	if x.Verifying {
-		text = fmt.Sprintf("copied, and %d%% read back", x.Percent)
+		text += fmt.Sprintf(", and %d%% read back", x.Verified)
 	} else if x.Replaces && x.Snapshot != "" {
 		text += " of snapshot " + x.Snapshot
 	} else if x.Pass > 1 {

@@ -102,7 +102,7 @@ func diskCopyJob(d api.Disk) job {
 	j := job{Title: fmt.Sprintf("Copy of %s to %s", c.Of, d.Name), Link: link("disk", "name", d.Name), Percent: c.Percent,
 		Detail: fmt.Sprintf("pass %d", c.Pass), Trouble: c.Waits}
 	if c.Verifying {
-		j.Detail = "reading the new data back"
+		j.Percent, j.Detail = c.Verified, "reading the new data back"
 	}
 	if c.Replaces {
 		j.Title, j.Link = fmt.Sprintf("Copy of %s to the scheme %s", c.Of, d.Scheme), link("disk", "name", c.Of)

@@ -89,7 +89,7 @@ func (k *Keeper) Stats() Stats {
 	return Stats{k.sealed.Load(), k.rebuilt.Load(), k.collected.Load(), k.scrubbed.Load(), k.c.Shards.DegradedReads()}
 }
 
-// lane identifies one of a brick's two job lanes. The items of a lane run one at a time, except as described in
+// lane identifies a brick's job lane for scrubs, or that for the other jobs of addJob. The items of a lane run one at a time, except as described in
 // several.go.
 type lane struct {
 	brick uint32

@@ -45,7 +45,7 @@ func (k *Keeper) verifyItems() (items []job.Item) {
 			items = append(items, job.Item{Subject: fmt.Sprint(number), Key: d.ID, Lane: verifyLane(number),
 				Name: fmt.Sprintf("reading back the new data of disk %s on %s",
 					s.DiskByID(d.Copy.Of).Name, brickName(s, placement.Brick{Server: k.c.Self, Number: number})),
-				Run: func(t *job.Task) error { return k.verifyOnBrick(t, d, number) }})
+				Run: func(t *job.Task) error { return k.verifyOnBrick(t, d.ID, number) }})
 		}
 	}
 	return items
@@ -63,34 +63,39 @@ func (k *Keeper) headsToVerify(s *meta.State, disk meta.ID) []replica.Head {
 	return slices.DeleteFunc(k.c.Replica.Heads(), func(h replica.Head) bool { return !slices.Contains(links, h.Link) })
 }
 
-// verifyOnBrick reads a copy back in the links whose heads are on a brick, for one turn. A link that fails does not hold up the others.
-func (k *Keeper) verifyOnBrick(t *job.Task, d *disks.Disk, number uint32) (first error) {
-	end := t.Now() + turnLeases*k.c.Times.Current().Lease
-	for _, h := range k.headsToVerify(k.c.Replica.State(), d.ID) {
-		w := k.newWork(h, t)
-		if h.Brick != number || w == nil || !w.state.FullyRedundant(w.ID) {
-			continue
-		}
-		err := w.verify(d)
-		first = cmp.Or(first, err)
-		if errors.Is(err, job.ErrInterrupted) || err == nil && t.Now() > end {
+// verifyOnBrick reads a copy back in the links whose heads are on a brick, for one turn.
+func (k *Keeper) verifyOnBrick(t *job.Task, disk meta.ID, number uint32) error {
+	for end := t.Now() + turnLeases*k.c.Times.Current().Lease; t.Now() < end; {
+		s := k.c.Replica.State()
+		heads := k.headsToVerify(s, disk)
+		i := slices.IndexFunc(heads, func(h replica.Head) bool { return h.Brick == number })
+		if i < 0 {
 			break
 		}
+		w := k.workIn(s, heads[i], t)
+		if w == nil {
+			return job.ErrInterrupted
+		}
+		if err := w.verify(s.DiskByID(disk)); err != nil {
+			return err
+		}
+		t.Recovered()
 	}
-	return first
+	return nil
 }
 
 // verify reads and repairs the link's part of a copy. It then records that in the cluster state, unless it has canceled the copy.
 func (w *work) verify(d *disks.Disk) error {
 	x := scrub{work: w, verifies: true, result: &metapb.Scrubbed{}}
 	err := cmp.Or(x.family(d.Family), w.current())
-	if err == nil && w.c.Replica.State().LinkInfo(w.ID).Filling != w.state.LinkInfo(w.ID).Filling {
-		err = job.ErrInterrupted // the member may have given up on blocks that the scrub had passed
+	if w.c.Replica.State().Family(d.Family) != w.state.Family(d.Family) { // the copy is deleted, or a merge may have begun
+		return job.ErrInterrupted
 	}
 	if err == nil {
-		err = w.propose(meta.Command(&metapb.CopyVerified{Disk: d.ID[:], Position: w.ID.Position}))
+		err = w.propose(meta.Command(&metapb.CopyVerified{Disk: d.ID[:], Position: w.ID.Position, Ver: w.head.Ver,
+			Filling: uint32(w.state.LinkInfo(w.ID).Filling)}))
 	}
-	if w.c.Replica.State().DiskByID(d.ID) == nil { // any error is due to the deletion
+	if errors.Is(err, change.ErrStale) {
 		return job.ErrInterrupted
 	}
 	return err
@@ -115,8 +120,8 @@ func (x *scrub) paceVerification(bytes uint64) error {
 	return x.rest(int((bytes + placement.ChunkSize - 1) / placement.ChunkSize))
 }
 
-// cancelReplacement is called when a family has blocks without a good copy, other than lost seals. If the family is a copy
-// that is to replace a disk, it deletes that copy.
+// cancelReplacement is called when a family has blocks without a good copy, other than lost seals, or with copies that differ.
+// If the family is a copy that is to replace a disk, it deletes that copy.
 func (w *work) cancelReplacement(f placement.Family) error {
 	report := w.c.Replica.State().DamageReport(f)
 	if report == nil {

@@ -39,7 +39,12 @@ type work struct {
 
 // newWork returns nil if the link has already changed.
 func (k *Keeper) newWork(h replica.Head, t *job.Task) *work {
-	s, store := k.c.Replica.State(), k.c.Brick(h.Brick)
+	return k.workIn(k.c.Replica.State(), h, t)
+}
+
+// workIn is like newWork, for a state that the caller has obtained from the replica.
+func (k *Keeper) workIn(s *meta.State, h replica.Head, t *job.Task) *work {
+	store := k.c.Brick(h.Brick)
 	if store == nil || s.Link(h.Link).Ver != h.Ver {
 		return nil
 	}

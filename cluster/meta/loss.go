@@ -75,7 +75,7 @@ func (n edit) restartWork(links []placement.LinkID) {
 func (n edit) cancelCopy(d *disks.Disk) {
 	n.disks().DropData(d)
 	n.forgetDisk(d)
-	n.Log("disk.copy-lost", disks.AboutDisk(d), "canceled the copy to disk %s, because a part of it was lost; start the copy again", d.Name)
+	n.Log(change.CopyCanceled, disks.AboutDisk(d), "canceled the copy to disk %s, because a part of it was lost; start the copy again", d.Name)
 }
 
 // copyVerified records that a link has read back a copy, or cancels the copy if it is damaged. The original disk may have the

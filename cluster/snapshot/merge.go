@@ -243,7 +243,7 @@ func (x *merge) reportLoss(t *job.Task, bad *volume.MediumError) error {
 	}
 	if report := s.DamageReport(x.Family); report != nil {
 		_, err := x.m.propose(t, meta.Command(report))
-		return err
+		return except(change.ErrStale, err)
 	}
 	d := s.AnyDisk(s.Family(x.Family))
 	if d == nil {

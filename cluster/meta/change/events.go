@@ -72,6 +72,7 @@ const (
 	JournalLoss         EventCode = "loss.journal"
 	RangesLost          EventCode = "loss.ranges"
 	ScrubAwaitsCopy     EventCode = "scrub.awaits-copy"
+	CopyCanceled        EventCode = "disk.copy-lost"
 	CopyLoss            EventCode = "loss.copy"
 )
 

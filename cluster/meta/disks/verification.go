@@ -28,9 +28,10 @@ func (s *Catalog) Unverified(d *Disk) (links []placement.LinkID) {
 	return links
 }
 
-// ToVerify returns those results of Unverified that can read d back now.
+// ToVerify returns those results of Unverified that can read d back now. None can while a merge moves chunks of d,
+// because a scrub could miss those.
 func (s *Catalog) ToVerify(d *Disk) []placement.LinkID {
-	if d.Copy.Pass < 2 {
+	if _, moving := s.firstMove(s.Family(d.Family)); moving || d.Copy.Pass < 2 {
 		return nil
 	}
 	return slices.DeleteFunc(s.Unverified(d), func(id placement.LinkID) bool {
@@ -60,8 +61,15 @@ func (n Edit) MarkVerified(c *metapb.CopyVerified) (*Disk, error) {
 	if d == nil || d.Copy == nil || !d.Copy.Replaces || d.Copy.Pass < 2 && !c.Damaged {
 		return nil, change.Refuse(change.ErrStale, fmt.Sprintf("disk copy %x", id), "it does not wait for a verification", "")
 	}
-	if link := layout.LinkID(n.Family(d.Family).GMap, c.Position); !slices.Contains(n.LinksIn(link.GMap), link) {
-		return nil, change.Refuse(change.ErrNotFound, layout.LinkThing(link), "", "see `petal cluster link list`")
+	if c.Damaged {
+		return d, nil
+	}
+	l, err := n.LinkAt(n.Family(d.Family).GMap, c.Position, c.Ver)
+	if err != nil {
+		return nil, err
+	}
+	if uint32(l.Filling) != c.Filling { // the member may have given up on blocks that the verification had passed
+		return nil, change.Refuse(change.ErrStale, layout.LinkThing(l.ID), "a member has finished copying in the meantime", "")
 	}
 	d = d.withOwnCopy()
 	d.Copy.Verified.Add(c.Position)

@@ -16,7 +16,7 @@ func TestVerification(t *testing.T) {
 	to := s.Disk("to")
 	links := s.LinksIn(s.Family(to.Family).GMap)
 	verified := func(position uint32) *metapb.Command {
-		return meta.Command(&metapb.CopyVerified{Disk: to.ID[:], Position: position})
+		return meta.Command(&metapb.CopyVerified{Disk: to.ID[:], Position: position, Ver: s.Link(links[0]).Ver})
 	}
 	leaves := func(when string, s *meta.State, want []placement.LinkID) {
 		t.Helper()
@@ -33,6 +33,9 @@ func TestVerification(t *testing.T) {
 
 	second := With(t, s, meta.Command(&metapb.StepCopy{Disk: to.ID[:], Run: to.Copy.Run, Pass: 2}))
 	Refused(t, second, verified(uint32(len(links))), change.ErrNotFound)
+	for _, outdated := range []*metapb.CopyVerified{{Disk: to.ID[:], Ver: 99}, {Disk: to.ID[:], Ver: s.Link(links[0]).Ver, Filling: 1}} {
+		Refused(t, second, meta.Command(outdated), change.ErrStale)
+	}
 	s = With(t, second, verified(0))
 	leaves("after a verification", s, links[1:])
 	leaves("in the state before it", second, links)

@@ -16858,8 +16858,10 @@ func (x *AdvanceConversion) GetPass() uint32 {
 type CopyVerified struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
-	Position      uint32                 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"` // ignored if the copy is damaged
-	Damaged       bool                   `protobuf:"varint,3,opt,name=damaged,proto3" json:"damaged,omitempty"`   // a block has no good copy, or its copies differ; the copy of the disk is deleted
+	Damaged       bool                   `protobuf:"varint,2,opt,name=damaged,proto3" json:"damaged,omitempty"` // a block has no good copy, or its copies differ; the copy of the disk is deleted, and the other fields are ignored
+	Position      uint32                 `protobuf:"varint,3,opt,name=position,proto3" json:"position,omitempty"`
+	Ver           uint64                 `protobuf:"varint,4,opt,name=ver,proto3" json:"ver,omitempty"`         // the link must still have this version
+	Filling       uint32                 `protobuf:"varint,5,opt,name=filling,proto3" json:"filling,omitempty"` // and these members that copy missing blocks
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -16901,6 +16903,13 @@ func (x *CopyVerified) GetDisk() []byte {
 	return nil
 }
 
+func (x *CopyVerified) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
+}
+
 func (x *CopyVerified) GetPosition() uint32 {
 	if x != nil {
 		return x.Position
@@ -16908,11 +16917,18 @@ func (x *CopyVerified) GetPosition() uint32 {
 	return 0
 }
 
-func (x *CopyVerified) GetDamaged() bool {
+func (x *CopyVerified) GetVer() uint64 {
 	if x != nil {
-		return x.Damaged
+		return x.Ver
 	}
-	return false
+	return 0
+}
+
+func (x *CopyVerified) GetFilling() uint32 {
+	if x != nil {
+		return x.Filling
+	}
+	return 0
 }
 
 // ReleaseHold cancels a hold, so that the waiting writes continue.
@@ -21289,11 +21305,13 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x11AdvanceConversion\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x10\n" +
 	"\x03run\x18\x02 \x01(\x04R\x03run\x12\x12\n" +
-	"\x04pass\x18\x03 \x01(\rR\x04pass\"X\n" +
+	"\x04pass\x18\x03 \x01(\rR\x04pass\"\x84\x01\n" +
 	"\fCopyVerified\x12\x12\n" +
-	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x1a\n" +
-	"\bposition\x18\x02 \x01(\rR\bposition\x12\x18\n" +
-	"\adamaged\x18\x03 \x01(\bR\adamaged\"\x1f\n" +
+	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x18\n" +
+	"\adamaged\x18\x02 \x01(\bR\adamaged\x12\x1a\n" +
+	"\bposition\x18\x03 \x01(\rR\bposition\x12\x10\n" +
+	"\x03ver\x18\x04 \x01(\x04R\x03ver\x12\x18\n" +
+	"\afilling\x18\x05 \x01(\rR\afilling\"\x1f\n" +
 	"\vReleaseHold\x12\x10\n" +
 	"\x03cut\x18\x01 \x01(\fR\x03cut\"\xa9\x01\n" +
 	"\x03Cut\x12\x10\n" +

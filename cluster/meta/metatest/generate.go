@@ -136,7 +136,7 @@ func (d Drawn) DiskCommand(s *meta.State) *metapb.Command {
 			c.Disk, c.Run = all[0].ID[:], all[0].Copy.Run-uint64(d.N(0, 9, "old")/9)
 		}
 		if c.Pass == 3 && c.Begin { // the pass is irrelevant to such a step
-			return meta.Command(&metapb.CopyVerified{Disk: c.Disk, Position: uint32(c.At / 512), Damaged: c.Whole})
+			return meta.Command(&metapb.CopyVerified{Disk: c.Disk, Position: uint32(c.At / 512), Ver: 1, Damaged: c.Whole})
 		}
 		return meta.Command(c)
 	case 5:
