@@ -225,7 +225,10 @@ func TestNoSwitchAfterLossInMerge(t *testing.T) {
 		}
 		d.writeRange(0, 2*oldData)
 		d.beginConversion("stripe")
-		d.until("both twins exist", func(s *meta.State) bool { x := s.Disk("new").Copy; return x.Conversion.Base == "child" && x.At > oldData/4 })
+		d.until("both twins exist", func(s *meta.State) bool {
+			x := s.Disk("new").Copy
+			return x.Conversion.Base == "child" && x.At > oldData/4
+		})
 		for _, block := range blocks {
 			d.damageOldData(block, 2)
 		}
