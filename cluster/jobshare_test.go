@@ -69,6 +69,7 @@ var sharedJobs = []sharedJob{
 	{"backup", (*shareRig).beginBackup, 50, 5, 90, 100 * time.Millisecond, 1},
 	{"copy", (*shareRig).beginCopy, 45, 7, 65, 100 * time.Millisecond, 5},      // single runs differ by a factor of two, even without a load
 	{"sealing", (*shareRig).beginSealing, 50, 8, 0, 130 * time.Millisecond, 1}, // it reads from the other drives
+	{"verification", (*shareRig).beginVerification, 45, 7, 65, 100 * time.Millisecond, 1},
 }
 
 // shareRig is a cluster with the disk "data", on which the jobs work. Hosts use a disk on the same drives, or one on the others.
@@ -129,8 +130,8 @@ func (x *shareRig) beginRebuild() (func() uint64, uint64) {
 	return x.written(x.nodes[last]), 2 * x.jobChunks() / mixedNodes
 }
 
-func (x *shareRig) beginScrub() (func() uint64, uint64) {
-	x.needMirror()
+// scrubbed returns a count of the bytes that scrubs and verifications have read since the call.
+func (x *shareRig) scrubbed() func() uint64 {
 	count := func() (n uint64) {
 		for _, s := range x.nodes {
 			n += s.Upkeep().Scrubbed
@@ -138,8 +139,30 @@ func (x *shareRig) beginScrub() (func() uint64, uint64) {
 		return n
 	}
 	before := count()
+	return func() uint64 { return count() - before }
+}
+
+func (x *shareRig) beginScrub() (func() uint64, uint64) {
+	x.needMirror()
+	progress := x.scrubbed()
 	x.propose(&metapb.SetScrub{Now: true, Rate: new(int64(1 << 34))})
-	return func() uint64 { return count() - before }, uint64(2*x.jobBytes + hostBytes)
+	return progress, uint64(2*x.jobBytes + hostBytes)
+}
+
+// beginVerification converts the disk. The first pass takes no time.
+func (x *shareRig) beginVerification() (func() uint64, uint64) {
+	size := x.jobBytes / 4
+	if x.data == nil {
+		x.data = x.fill(x.create("data", "mirror", size, placement.OneClass(x.class)))
+	}
+	x.until("the end of the previous conversion", func() bool { return x.nodes[0].State().Disk("copy") == nil })
+	progress := x.scrubbed()
+	x.off.Store(true)
+	defer x.off.Store(false)
+	_, err := x.nodes[0].CreateDisk(x.t.Context(), DiskSpec{Name: "copy", FromDisk: "data", Copy: true, Replaces: true})
+	x.must(err)
+	x.until("the end of the first pass", func() bool { return x.nodes[0].State().Disk("copy").Copy.Pass > 1 })
+	return progress, uint64(2 * size)
 }
 
 // beginBackup reads the disk as a stream does.

@@ -366,9 +366,8 @@ func describeCopy(s *meta.State, d *disks.Disk) *api.Copy {
 	}
 	out := &api.Copy{Of: s.DiskByID(d.Copy.Of).Name, Percent: int(float64(d.Copy.At) * 100 / float64(d.Size)),
 		Replaces: d.Copy.Replaces, Pass: int(d.Copy.Pass), Waits: d.Copy.Waits}
-	if left := s.Unverified(d); len(left) > 0 && d.Copy.Pass > 1 {
-		links := len(s.LinksIn(left[0].GMap))
-		out.Verifying, out.Percent, out.Verified = true, 100, 100*(links-len(left))/links
+	if done, all := s.VerifiedLinks(d); done < all && d.Copy.Pass > 1 {
+		out.Verifying, out.Percent, out.Verified = true, 100, int(100*done/all)
 	}
 	if x := s.Snapshot(d.Copy.Of, d.Copy.Snapshot); x != nil && !x.ForCopy() {
 		out.Snapshot = x.Name

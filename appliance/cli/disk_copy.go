@@ -53,7 +53,7 @@ func (c *call) awaitReplacement(d api.Disk) (now, to api.Disk, err error) {
 	}
 	if to.ID != "" && c.reportCopyLoss(to) {
 		return d, to, &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q is unchanged, because a part of its new data was lost", d.Name),
-			Advice: "look for a failing drive with `petal status`, and repeat the command"}
+			Advice: "`petal status` on each node counts the read and checksum errors of its drives; replace a failing drive, and repeat the command"}
 	}
 	now, err = c.node().Disk(c.ctx(), d.Name)
 	return now, to, err

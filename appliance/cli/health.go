@@ -16,6 +16,9 @@ import (
 // diskWord returns a disk's entry in the health column: its health, or the progress of its copy.
 func diskWord(d api.Disk) string {
 	if d.Copy != nil && d.Health.State == api.DiskHealthy {
+		if d.Copy.Verifying {
+			return fmt.Sprintf("%d%% read back", d.Copy.Verified)
+		}
 		return fmt.Sprintf("%d%% copied", d.Copy.Percent)
 	}
 	return healthWord(d.Health)

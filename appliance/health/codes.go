@@ -63,6 +63,7 @@ var (
 	copyAwaited     = declare("copy-awaited", critical, byEvent)
 	copyKept        = declare("copy-kept", warning, noAlert) // a loss alerts by itself
 	CopyDamaged     = declare("copy-damaged", critical, onlyEvent)
+	copyCanceled    = declare("copy-canceled", warning, onlyEvent)
 
 	snapshotDegraded    = declare("snapshot-degraded", warning, noAlert) // the failure that caused it already alerts
 	snapshotUnavailable = declare("snapshot-unavailable", warning, recorded)

@@ -77,6 +77,7 @@ var alerts = map[change.EventCode]alert{
 	change.ScrubAwaitsCopy:     {raises, copyAwaited, ""},
 	change.RangesLost:          {raises, rangesLost, ""},
 	change.CopyLoss:            {raises, CopyDamaged, ""},
+	change.CopyCanceled:        {raises, copyCanceled, ""},
 
 	plans.ReplicaRetentionShortened: {raises, lockWeakening, ""},
 }

@@ -69,7 +69,7 @@ type Stats struct {
 	Sealed        uint64 // bytes of data that were erasure-coded
 	Rebuilt       uint64 // bytes of shards that were rebuilt or moved
 	Collected     uint64 // bytes of shards that were deleted because no seal referred to them
-	Scrubbed      uint64 // bytes that this node's scrubs have read, on all nodes
+	Scrubbed      uint64 // bytes that this node's scrubs and verifications have read, on all nodes
 	DegradedReads uint64 // reads by hosts that needed parity
 }
 

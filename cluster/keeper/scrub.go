@@ -144,10 +144,10 @@ func (x *scrub) family(f placement.Family) error {
 func (x *scrub) pace() error {
 	bytes, began := x.unpaid, x.began
 	x.unpaid = 0
+	x.scrubbed.Add(bytes)
 	if x.verifies {
 		return x.paceVerification(bytes)
 	}
-	x.scrubbed.Add(bytes)
 	x.task.Processed(int(bytes))
 	err := x.current()
 	for ; err == nil; err = cmp.Or(err, x.current()) {

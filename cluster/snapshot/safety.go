@@ -47,6 +47,10 @@ func (c *copier) awaitSafety(t *job.Task) error {
 				return err
 			}
 		}
+		s := c.m.c.State()
+		if d = s.DiskByID(c.id); d != nil {
+			t.Progress(s.VerifiedLinks(d))
+		}
 		t.Recovered()
 		if err := t.Sleep(c.m.c.Times.Current().Renewal); err != nil {
 			return err

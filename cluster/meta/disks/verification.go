@@ -28,6 +28,12 @@ func (s *Catalog) Unverified(d *Disk) (links []placement.LinkID) {
 	return links
 }
 
+// VerifiedLinks returns how many links are not among the results of Unverified, and how many d has.
+func (s *Catalog) VerifiedLinks(d *Disk) (done, all uint64) {
+	all = uint64(s.PlacementOf(d.Family).NumLinks)
+	return all - uint64(len(s.Unverified(d))), all
+}
+
 // ToVerify returns those results of Unverified that can read d back now. None can while a merge moves chunks of d,
 // because a scrub could miss those.
 func (s *Catalog) ToVerify(d *Disk) []placement.LinkID {
