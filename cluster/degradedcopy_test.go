@@ -10,6 +10,7 @@ import (
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // convertWithout converts the disk while a node is dead, and waits until the copy is ready for the switch but refuses it.
@@ -120,6 +121,7 @@ func (d *modelled) damageOldData(data []byte, nodes ...int) {
 
 // TestNoSwitchToUnnoticedDamage damages the new data during the first pass. No host, scrub or rebuild reads it.
 func TestNoSwitchToUnnoticedDamage(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, c := range []struct {
 		name, scheme string
 		nodes        []int
@@ -185,6 +187,7 @@ func TestVerificationRepairsAndResumes(t *testing.T) {
 // TestNoSwitchToLaterDamage damages the new data after its verification, and loses the other copy or another shard. That is
 // found by the rebuild, or by a scrub.
 func TestNoSwitchToLaterDamage(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, scheme := range []string{"mirror", "parity:2+1"} {
 		for _, finder := range []string{"rebuild", "scrub"} {
 			t.Run(scheme+"/"+finder, func(t *testing.T) {
