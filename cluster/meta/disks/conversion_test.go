@@ -86,6 +86,7 @@ func TestConversion(t *testing.T) {
 		t.Errorf("snapshot %s would be deleted", needless[0].Name)
 	}
 	advance(1, disks.Conversion{Base: first})
+	s = readBack(t, s, "to")
 	become := CutOf(s, "data", 14, &metapb.CutDisk{Become: to.ID[:]})
 	Refused(t, With(t, s, become[0]), become[1], change.ErrStale, "have not been copied")
 	if canceled := With(t, s, DeleteCmd("to")); canceled.Snapshot(data.ID, "one").Family != data.Family || !canceled.FamilyGone(to.Family) {

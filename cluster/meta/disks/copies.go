@@ -379,8 +379,12 @@ func (s *Catalog) CheckSwitchable(d, to *Disk, exported bool) error {
 }
 
 // BeginSwitch drops the data of d, which must be a modifiable copy, and gives d that of the second disk. The caller
-// must have checked that, and must forget the second disk before it calls FinishSwitch.
+// must have checked that, and must forget the second disk before it calls FinishSwitch. BeginSwitch fails with
+// ErrStale if a link has yet to read back the second disk.
 func (n Edit) BeginSwitch(d, to *Disk) error {
+	if to.Copy != nil && len(n.Unverified(to)) > 0 {
+		return change.Refuse(change.ErrStale, DiskThing(d.Name), "its new data has not been read back", "")
+	}
 	if to.converts(d.ID) {
 		if err := n.finishConversion(to); err != nil {
 			return err

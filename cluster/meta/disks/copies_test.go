@@ -93,10 +93,7 @@ func TestSlowedWhileCopied(t *testing.T) {
 	c := CopyOf("new", 2, "data", "mirror3")
 	c.GetCreateDisk().Replaces = true
 	s := With(t, ClusterOf(t, 3), DiskOf("data", 1, "mirror"), c)
-	s = With(t, s, step(s.Disk("new"), &metapb.StepCopy{Pass: 2}))
-	for _, id := range s.Unverified(s.Disk("new")) { // hosts are not slowed until then
-		s = With(t, s, meta.Command(&metapb.CopyVerified{Disk: s.Disk("new").ID[:], Position: id.Position, Ver: s.Link(id).Ver}))
-	}
+	s = readBack(t, s, "new") // hosts are not slowed until then
 	for pass, us := range []uint64{0, 1000, 2000, 1e9} {
 		s = With(t, s, step(s.Disk("new"), &metapb.StepCopy{Pass: uint32(pass + 2), SlowedUs: us}))
 		if got := s.Disk("data").Slowed; got != min(time.Duration(us)*time.Microsecond, disks.MaxSlowed) {

@@ -58,7 +58,7 @@ func TestDiskLabelsLast(t *testing.T) {
 
 	s = With(t, withTwin(t), label)
 	to := s.Disk("to")
-	s = With(t, s, meta.Command(&metapb.AdvanceConversion{Disk: to.ID[:], Run: 2, Pass: 1}))
+	s = readBack(t, With(t, s, meta.Command(&metapb.AdvanceConversion{Disk: to.ID[:], Run: 2, Pass: 1})), "to")
 	s = With(t, s, CutOf(s, "data", 13, &metapb.CutDisk{Become: to.ID[:]})...)
 	if s.Disk("data").Family != to.Family {
 		t.Fatal("the disk has not switched to its copy")

@@ -11,6 +11,37 @@ import (
 	"petal/placement"
 )
 
+// readBack advances a copy from its first pass to the second, and lets all links verify it.
+func readBack(t *testing.T, s *meta.State, name string) *meta.State {
+	t.Helper()
+	d := s.Disk(name)
+	if d.Copy.Pass == 1 {
+		s = With(t, s, step(d, &metapb.StepCopy{Pass: 2}))
+	}
+	for _, id := range s.Unverified(d) {
+		s = With(t, s, meta.Command(&metapb.CopyVerified{Disk: d.ID[:], Position: id.Position, Ver: s.Link(id).Ver}))
+	}
+	return s
+}
+
+// TestLossJustBeforeSwitch lets a member give up on blocks after the job has checked the copy for the last time.
+func TestLossJustBeforeSwitch(t *testing.T) {
+	create := CopyOf("to", 2, "data", "mirror3")
+	create.GetCreateDisk().Replaces = true
+	s := readBack(t, With(t, ClusterOf(t, 3), DiskOf("data", 1, "mirror"), create), "to")
+	to := s.Disk("to")
+	link := s.LinksIn(s.Family(to.Family).GMap)[0]
+	s = With(t, s, RejoinedCmd(link, s.Link(link).Ver, 1))
+	filled := FilledNow(s, link, 1)
+	filled.GetFilled().Lost = true
+	become := CutOf(s, "data", 11, &metapb.CutDisk{Become: to.ID[:]})
+	s = With(t, s, become[0], filled)
+	Refused(t, s, become[1], change.ErrStale, "has not been read back")
+	if s = With(t, readBack(t, s, "to"), become[1]); s.Disk("data").Family != to.Family {
+		t.Error("the disk has not switched after the second verification")
+	}
+}
+
 func TestVerification(t *testing.T) {
 	s := withTwin(t)
 	to := s.Disk("to")
