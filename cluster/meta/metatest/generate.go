@@ -136,7 +136,12 @@ func (d Drawn) DiskCommand(s *meta.State) *metapb.Command {
 			c.Disk, c.Run = all[0].ID[:], all[0].Copy.Run-uint64(d.N(0, 9, "old")/9)
 		}
 		if c.Pass == 3 && c.Begin { // the pass is irrelevant to such a step
-			return meta.Command(&metapb.CopyVerified{Disk: c.Disk, Position: uint32(c.At / 512), Ver: 1, Damaged: c.Whole})
+			report := &metapb.CopyVerified{Disk: c.Disk, Position: uint32(c.At / 512), Ver: 1, Damaged: c.Whole}
+			if all := s.Copies(); len(all) > 0 && len(s.Unverified(all[0])) > 0 && c.At > 0 { // a switch needs all links
+				link := s.LinkInfo(s.Unverified(all[0])[0])
+				report.Position, report.Ver, report.Filling = link.ID.Position, link.Ver, uint32(link.Filling)
+			}
+			return meta.Command(report)
 		}
 		return meta.Command(c)
 	case 5:
