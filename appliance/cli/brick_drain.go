@@ -95,9 +95,19 @@ func runBrickRemove(c *call) error {
 	return c.line(map[string]string{"removed": b.String()}, nil, "%v is removed: safe to pull%s", b, when)
 }
 
-// awaitClosed reports whether the node closes a brick within 15 seconds.
+// closeTimeout returns how long a command waits for the node to close a removed brick. The node delays that by two
+// or three seconds times the cluster's time scale, and then flushes the brick.
+func closeTimeout(ctx context.Context, node *api.Client) time.Duration {
+	scale := 1.0
+	if st, err := node.Status(ctx); err == nil && st.Cluster.TimeScale != nil {
+		scale = max(scale, st.Cluster.TimeScale.Scale, st.Cluster.TimeScale.Former)
+	}
+	return time.Duration((10 + 5*scale) * float64(time.Second))
+}
+
+// awaitClosed reports whether the node closes a brick within closeTimeout.
 func (c *call) awaitClosed(node *api.Client, path string) bool {
-	ctx, cancel := c.within(15 * time.Second)
+	ctx, cancel := c.within(closeTimeout(c.ctx(), node))
 	defer cancel()
 	err := poll(ctx, pollInterval, func() (bool, error) {
 		st, err := node.Status(ctx)

@@ -105,7 +105,7 @@ func (x *newBrick) withoutFormerJournal(remove func() error) error {
 	if err := remove(); err != nil || len(dirs) == 0 {
 		return err
 	}
-	ctx, cancel := x.c.within(15 * time.Second)
+	ctx, cancel := x.c.within(closeTimeout(x.c.ctx(), x.node))
 	defer cancel()
 	poll(ctx, pollInterval/5, func() (bool, error) { // open files keep their space; a drive that hangs is not waited for any longer
 		st, err := x.node.Status(ctx)

@@ -62,6 +62,22 @@ func TestRemoveBrick(t *testing.T) {
 	}
 }
 
+// TestRemoveBrickAtLongTimeScale lets the node close the brick after 20 seconds, which only a long time scale explains.
+func TestRemoveBrickAtLongTimeScale(t *testing.T) {
+	for scale, want := range map[int]string{1: "safe to pull when", 10: "safe to pull\n"} {
+		inVirtualTime(t, func(t *testing.T) {
+			open := map[string]string{
+				"/v1/status": fmt.Sprintf(`{"node":"n1","bricks":[{"path":"/a"}],"cluster":{"time_scale":{"scale":%d}}}`, scale),
+				"/v1/nodes":  `[{"name":"n1","self":true,"bricks":[{"number":1,"path":"/a"}]}]`,
+			}
+			var out strings.Builder
+			if RunAt(phases(open, open), strings.Fields("petal drive remove n1 /a"), nil, &out, &out); !strings.Contains(out.String(), want) {
+				t.Errorf("at scale %d, the command does not say %q:\n%s", scale, want, &out)
+			}
+		})
+	}
+}
+
 // TestReplaceBrickProgress checks that the command names a node that is down, and that it completes if the node has
 // removed the old brick by itself.
 func TestReplaceBrickProgress(t *testing.T) {
