@@ -2,6 +2,7 @@ package integration
 
 import (
 	"fmt"
+	"net"
 	"os"
 	"regexp"
 	"runtime"
@@ -62,22 +63,33 @@ func TestUnitAddresses(t *testing.T) {
 	if os.Getenv(ownNetwork) == "" {
 		testenv.Lacks(t, "a portal at all addresses needs a network namespace (root, and CAP_SYS_ADMIN)")
 	}
-	start := func(t *testing.T, families []uint32) *node {
+	start := func(t *testing.T, host string, families []uint32) *node {
 		restrictFamilies(t, families)
 		n := &node{dir: t.TempDir(), log: &syncBuffer{}}
-		n.writeConfig(t, fmt.Sprintf("[[portal]]\nlisten = \"0.0.0.0:%d\"\ngroup = 3\n[[brick]]\npath = %q\njournal = \"256MiB\"", freePort(t), n.dir+"/brick"))
+		n.writeConfig(t, fmt.Sprintf("[[portal]]\nlisten = \"%s:%d\"\ngroup = 3\n[[brick]]\npath = %q\njournal = \"256MiB\"",
+			host, freePort(t), n.dir+"/brick"))
 		n.start(t)
 		return n
 	}
+	without := func(family uint32) []uint32 {
+		return slices.DeleteFunc(unitFamilies(t), func(f uint32) bool { return f == family })
+	}
 	t.Run("shipped", func(t *testing.T) {
-		n := start(t, unitFamilies(t))
+		n := start(t, "0.0.0.0", unitFamilies(t))
 		nodes, err := n.client().Nodes(t.Context())
 		if st := n.status(t); err != nil || len(nodes[0].Portals) < 3 || len(st.Problems) > 0 {
 			t.Errorf("the nodes are %+v (%v), and the problems %q", nodes, err, st.Problems)
 		}
 	})
 	t.Run("without netlink", func(t *testing.T) {
-		n := start(t, slices.DeleteFunc(unitFamilies(t), func(f uint32) bool { return f == unix.AF_NETLINK }))
+		n := start(t, "0.0.0.0", without(unix.AF_NETLINK))
 		eventually(t, healLimit, "the status names the cause", func() bool { return strings.Contains(fmt.Sprint(n.status(t).Problems), "AF_NETLINK") })
+	})
+	t.Run("without IPv6", func(t *testing.T) { // a kernel without IPv6 gives the same error
+		n := start(t, "[::]", without(unix.AF_INET6))
+		n.createDisk(t, "data", 1<<20)
+		portals := n.status(t).Portals
+		_, port, _ := net.SplitHostPort(portals[len(portals)-1].Listen)
+		openDisk(t, "127.0.0.9:"+port, "iqn.2026-11.petal:data")
 	})
 }
