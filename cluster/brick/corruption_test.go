@@ -233,7 +233,8 @@ func TestCorruptHeaders(t *testing.T) {
 // TestFailedWriteIsPermanent checks that any failed write or sync fails the brick immediately, and that
 // nothing is acknowledged afterwards even if the drive recovers.
 func TestFailedWriteIsPermanent(t *testing.T) {
-	for _, line := range []string{"sync data/* fail EIO", "write data/* fail EIO", "write journal/* fail EIO", "write super fail EIO"} {
+	for _, line := range []string{"sync data/* fail EIO", "write data/* fail EIO", "write journal/* fail EIO", "write super fail EIO",
+		"write super fail ENOSPC"} { // a full thin pool below the file system
 		var fault *vfs.Fault
 		var failed []error
 		g := newRig(8, func(o *Options) {
