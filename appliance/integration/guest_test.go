@@ -27,6 +27,7 @@ import (
 // in 127.0.0.0/8.
 type guest struct {
 	shell
+	spare   shell // on a second console; it answers while the first shell is stuck in a script
 	cmd     *exec.Cmd
 	address net.IP // at which other guests reach it
 	again   func() // boots the kernel with the same arguments
@@ -162,6 +163,7 @@ ip route add 10.77.0.0/16 via $gateway # other guests
 modprobe -a iscsi_tcp sd_mod sg
 echo "InitiatorName=$initiator" >/etc/iscsi/initiatorname.iscsi
 iscsid
+( (stty raw -echo; echo ready; cat | bash) <>/dev/tty1 >&0 2>&0 &) # the spare shell
 mkfifo /run/never # reading it is a pause without a process, which is expensive here
 # await COMMAND: until what the kernel or a daemon brings about is there. $awaited has its output.
 await() {
@@ -198,17 +200,20 @@ func startGuest(t testing.TB, root string, number int, options ...string) *guest
 	if err := makeTap(tap, gateway); err != nil {
 		t.Fatal(err)
 	}
-	args := append([]string{"mem=320M", "rootfstype=hostfs", "rootflags=" + root, "ro", "eth0=tuntap," + tap, "con0=fd:0,fd:1", "loglevel=1"}, options...)
+	args := append([]string{"mem=320M", "rootfstype=hostfs", "rootflags=" + root, "ro", "eth0=tuntap," + tap, "loglevel=1"}, options...)
+	args = append(args, "con0=fd:0,fd:1", "con1=fd:3")
 	g.boot(t, root, nil, append(args, "init=/bin/bash", "--", "-c", `"stty raw -echo; echo; echo started; cat | bash"`)...)
 	t.Cleanup(func() {
 		if t.Failed() {
-			if _, log, err := g.do("dmesg | tail -60", time.Minute); err == nil {
-				t.Logf("the kernel of %s:\n%s", g.name, log)
-			}
+			text, err := g.describe()
+			t.Logf("the kernel and the threads of %s (error: %v):\n%s", g.name, err, text)
 		}
 		g.kill()
 	})
 	g.must(t, fmt.Sprintf("address=%v gateway=%v initiator=%s await_seconds=%.0f\n%s", address, gateway, g.name, awaitLimit.Seconds(), guestSetup))
+	if out, err := g.spare.await("ready", guestLimit); err != nil {
+		t.Fatalf("the guest's spare shell does not start: %v\n%s", err, out)
+	}
 	return g
 }
 
@@ -233,6 +238,14 @@ func (g *guest) boot(t testing.TB, root string, log io.Writer, args ...string) {
 		t.Fatal(err)
 	}
 	g.input, g.from, g.output = input, output.(*os.File), bufio.NewReader(output)
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ours, theirs := os.NewFile(uintptr(pair[0]), "console"), os.NewFile(uintptr(pair[1]), "console")
+	t.Cleanup(func() { ours.Close() })
+	defer theirs.Close()
+	g.spare, g.cmd.ExtraFiles = shell{name: g.name, input: ours, from: ours, output: bufio.NewReader(ours)}, []*os.File{theirs}
 	if err := g.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -241,6 +254,29 @@ func (g *guest) boot(t testing.TB, root string, log io.Writer, args ...string) {
 	}
 	if out, err := g.await("started", bootLimit); err != nil {
 		t.Fatalf("the guest does not start: %v\n%s", err, out)
+	}
+}
+
+// describe returns the end of the kernel's messages, and the state, CPU time and command line of each thread of a program.
+func (g *guest) describe() (string, error) {
+	_, text, err := g.spare.do(`dmesg | tail -60
+		for thread in /proc/[0-9]*/task/*; do
+			mapfile -d '' command <$thread/cmdline && ((${#command[@]})) && read -ra s <$thread/stat || continue
+			echo "${s[*]:0:3} parent=${s[3]} faults=${s[9]} user=${s[13]}0ms system=${s[14]}0ms: ${command[*]}"
+		done`, time.Minute)
+	return text, err
+}
+
+// TestStuckGuest checks that a guest tells what it is doing when a script does not end.
+func TestStuckGuest(t *testing.T) {
+	testenv.Long(t)
+	g := startGuest(t, needGuests(t), 1)
+	fmt.Fprintln(g.input, `echo -n spinner >/proc/$$/comm; echo spinning; while :; do :; done`)
+	if out, err := g.await("spinning", guestLimit); err != nil {
+		t.Fatal(out, err)
+	}
+	if text, err := g.describe(); err != nil || !strings.Contains(text, "(spinner) R") || !strings.Contains(text, "iscsi: registered transport") {
+		t.Fatalf("error %v:\n%s", err, text)
 	}
 }
 
