@@ -31,10 +31,7 @@ var (
 	offset atomic.Pointer[ahead]
 )
 
-func init() {
-	mono := time.Since(base) // read before BOOTTIME, for the reason given at renew
-	offset.Store(&ahead{boot: bootTime() - mono})
-}
+func init() { offset.Store(&ahead{boot: measureOffset(monotonic, bootTime)}) }
 
 // Now returns the equivalent of CLOCK_BOOTTIME.
 func (Real) Now() time.Duration {
@@ -43,23 +40,39 @@ func (Real) Now() time.Duration {
 	skew := time.Duration(now.UnixNano()-base.UnixNano()) - mono
 	o := offset.Load()
 	if d := skew - o.skew; d < -leapMax || d > leapMax {
-		o = o.renew(mono, skew)
+		o = o.renew(skew)
 	}
 	return mono + o.boot
 }
 
-// renew measures the offset between BOOTTIME and MONOTONIC again. The caller has read MONOTONIC (the argument
-// "mono") before renew reads BOOTTIME, so the time between the two readings is added to the offset. Real may
-// therefore be slightly ahead from then on, but never behind.
-func (o *ahead) renew(mono, skew time.Duration) *ahead {
+// renew measures the offset between BOOTTIME and MONOTONIC again. That also happens without a jump, if a thread is
+// preempted between the two readings of time.Now.
+func (o *ahead) renew(skew time.Duration) *ahead {
+	boot := measureOffset(monotonic, bootTime)
 	for {
-		n := &ahead{boot: max(o.boot, bootTime()-mono), skew: skew}
+		n := &ahead{boot: max(o.boot, boot), skew: skew}
 		if offset.CompareAndSwap(o, n) {
 			return n
 		}
 		o = offset.Load()
 	}
 }
+
+// measureOffset returns how far the clock boot is ahead of the clock mono, or slightly more.
+//
+// The time between the two readings is added to the result, and Real leaps forward by it. A leader would then
+// consider a lease expired that its holder still uses (R6). So measureOffset discards readings between which the thread
+// was stalled. Its tolerance doubles with each attempt, so that it also ends where system calls are very slow.
+func measureOffset(mono, boot func() time.Duration) time.Duration {
+	for tolerance := leapMax / 10; ; tolerance *= 2 {
+		before := mono()
+		if now := boot(); mono()-before <= tolerance {
+			return now - before
+		}
+	}
+}
+
+func monotonic() time.Duration { return time.Since(base) }
 
 func bootTime() time.Duration {
 	var ts unix.Timespec
