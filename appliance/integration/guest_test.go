@@ -205,7 +205,7 @@ func startGuest(t testing.TB, root string, number int, options ...string) *guest
 	g.boot(t, root, nil, append(args, "init=/bin/bash", "--", "-c", `"stty raw -echo; echo; echo started; cat | bash"`)...)
 	t.Cleanup(func() {
 		if t.Failed() {
-			text, err := g.describe()
+			text, err := g.describe(time.Minute)
 			t.Logf("the kernel and the threads of %s (error: %v):\n%s", g.name, err, text)
 		}
 		g.kill()
@@ -258,12 +258,12 @@ func (g *guest) boot(t testing.TB, root string, log io.Writer, args ...string) {
 }
 
 // describe returns the end of the kernel's messages, and the state, CPU time and command line of each thread of a program.
-func (g *guest) describe() (string, error) {
+func (g *guest) describe(limit time.Duration) (string, error) {
 	_, text, err := g.spare.do(`dmesg | tail -60
 		for thread in /proc/[0-9]*/task/*; do
 			mapfile -d '' command <$thread/cmdline && ((${#command[@]})) && read -ra s <$thread/stat || continue
 			echo "${s[*]:0:3} parent=${s[3]} faults=${s[9]} user=${s[13]}0ms system=${s[14]}0ms: ${command[*]}"
-		done`, time.Minute)
+		done`, limit)
 	return text, err
 }
 
@@ -275,7 +275,7 @@ func TestStuckGuest(t *testing.T) {
 	if out, err := g.await("spinning", guestLimit); err != nil {
 		t.Fatal(out, err)
 	}
-	if text, err := g.describe(); err != nil || !strings.Contains(text, "(spinner) R") || !strings.Contains(text, "iscsi: registered transport") {
+	if text, err := g.describe(guestLimit); err != nil || !strings.Contains(text, "(spinner) R") || !strings.Contains(text, "iscsi: registered transport") {
 		t.Fatalf("error %v:\n%s", err, text)
 	}
 }
