@@ -47,8 +47,9 @@ func (l *lastLease) record(leased bool) {
 func (l *lastLease) write() {
 	l.writing.Lock()
 	defer l.writing.Unlock()
+	wall := l.env.Wall()                                          // read first, so that a stall makes the result earlier
 	over := max(0, l.env.Clock.Now()-time.Duration(l.end.Load())) // time since the lease ended; a node that was suspended notices the end late
-	text := l.env.Wall().Add(-over).UTC().AppendFormat(nil, time.RFC3339)
+	text := wall.Add(-over).UTC().AppendFormat(nil, time.RFC3339)
 	if err := atomicfile.WriteFS(l.env.FS, lastLeaseName, text); err != nil && l.ctx.Err() == nil {
 		l.opt.Log.Info("could not record when this node last took part in the cluster", "error", err)
 	}

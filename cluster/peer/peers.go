@@ -212,8 +212,8 @@ func (p *Peers) addrs(id placement.NodeID) []string {
 	return addrs
 }
 
-// Send queues m for a node and never blocks. It returns false if the node is not connected or m cannot be
-// sent; m is then never sent. The caller may reuse m immediately, but must not modify the memory that Data
+// Send queues m for a node and never blocks. It returns false if the node is not connected, m.SendBy has passed, or m
+// cannot be sent; m is then never sent. The caller may reuse m immediately, but must not modify the memory that Data
 // refers to until the data has been written to the connection.
 func (p *Peers) Send(to placement.NodeID, m *wire.Message) bool {
 	peer := (*p.table.Load())[to]
@@ -225,7 +225,9 @@ func (p *Peers) Send(to placement.NodeID, m *wire.Message) bool {
 		p.opt.Log.Error("message not sent", "to", to, "err", err)
 		return false
 	}
-	m.Sent = p.opt.Clock.Now()
+	if m.Sent = p.opt.Clock.Now(); m.SendBy != 0 && m.Sent > m.SendBy {
+		return false
+	}
 	return peer.bundle[bundleOf[class]].send(class, m)
 }
 

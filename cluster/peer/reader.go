@@ -166,7 +166,7 @@ func (r *reader) deliver(bytes int) error {
 		return fmt.Errorf("the other node sent more than its flow-control credit of %d bytes", c.window)
 	}
 	c.counters.recvMessages.Add(1)
-	m.Age = c.offsets.age(m.Sent, now)
+	m.Age, m.Arrived = c.offsets.age(m.Sent, now), now
 	m.Room = wire.Room{From: c, Bytes: bytes}
 	c.busy.Store(true)
 	c.bundle.opt().Handler.Receive(c.bundle.peer.id, c.incarnation, m)

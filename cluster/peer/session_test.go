@@ -473,6 +473,7 @@ func TestSendRefuses(t *testing.T) {
 		"to itself":         {1, wire.Message{Kind: wire.Cancel}},
 		"to nobody":         {9, wire.Message{Kind: wire.Cancel}},
 		"ping":              {2, wire.Message{Kind: wire.Ping}},
+		"too late":          {2, wire.Message{Kind: wire.Cancel, SendBy: 1}},
 		"unknown kind":      {2, wire.Message{Kind: 255}},
 		"body too long":     {2, wire.Message{Kind: wire.Raft, Body: make([]byte, wire.MaxBody+1)}},
 		"data of a read":    {2, wire.Message{Kind: wire.Read, To: 512, Bucket: placement.Buckets}},

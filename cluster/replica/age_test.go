@@ -13,12 +13,15 @@ import (
 func TestAgeCountsAtTheHead(t *testing.T) {
 	for _, c := range []struct {
 		age, wait time.Duration
+		deadline  time.Duration // if set, the op is from the head's own coordinator
 		want      wire.Status
 	}{
-		{0, 900 * time.Millisecond, wire.OK},
-		{0, 1100 * time.Millisecond, wire.TooOld},
-		{600 * time.Millisecond, 300 * time.Millisecond, wire.OK},
-		{600 * time.Millisecond, 500 * time.Millisecond, wire.TooOld},
+		{0, 900 * time.Millisecond, 0, wire.OK},
+		{0, 1100 * time.Millisecond, 0, wire.TooOld},
+		{600 * time.Millisecond, 300 * time.Millisecond, 0, wire.OK},
+		{600 * time.Millisecond, 500 * time.Millisecond, 0, wire.TooOld},
+		{0, 1100 * time.Millisecond, 1500 * time.Millisecond, wire.OK},
+		{0, 500 * time.Millisecond, 400 * time.Millisecond, wire.TooOld},
 	} {
 		w := newWorld(t, 1, 2, placement.Mirror)
 		w.opened()
@@ -26,7 +29,11 @@ func TestAgeCountsAtTheHead(t *testing.T) {
 		w.partition(1, 2)
 		first := w.write(n, chunk, 0, pattern(1, 4096))
 		x := w.op(n, Write, chunk, 0, 4096)
-		x.ID.Coordinator, x.Age = 2, c.age
+		if c.deadline != 0 {
+			x.Deadline = n.s.now() + c.deadline
+		} else {
+			x.ID.Coordinator, x.Age = 2, c.age
+		}
 		fillBuf(n.pool, &x.Op, pattern(2, 4096))
 		n.s.Do(&x.Op)
 		w.run(c.wait)
@@ -42,23 +49,24 @@ func TestAgeCountsAtTheHead(t *testing.T) {
 	}
 }
 
-// TestAgeOfTheMessageCounts checks R13: an operation inherits the age of its message.
+// TestAgeOfTheMessageCounts checks R13: an operation inherits the age of its message, and the time since that arrived.
 func TestAgeOfTheMessageCounts(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
 	n, c := w.nodes[0], w.chunkOf(0, 0)
-	for i, age := range []time.Duration{500 * time.Millisecond, 1500 * time.Millisecond} {
+	for i, age := range []time.Duration{500 * time.Millisecond, 1500 * time.Millisecond, 500 * time.Millisecond} {
+		stall := []time.Duration{0, 0, 600 * time.Millisecond}[i]
 		x := w.op(w.nodes[1], Write, c, 0, 4096)
 		fillBuf(n.pool, &x.Op, pattern(1, 4096))
-		m := wire.Message{Kind: wire.Write, Op: x.ID, Key: x.Key, To: 4096, VVer: 1, Ver: 1, Sum: x.Sum, Age: age}
+		m := wire.Message{Kind: wire.Write, Op: x.ID, Key: x.Key, To: 4096, VVer: 1, Ver: 1, Sum: x.Sum, Age: age, Arrived: n.s.now() - stall}
 		m.Data = append(m.Data, refOf(x.Buf))
 		st := wire.Status(0xff)
 		w.nodes[1].waits[x.ID] = func(m *wire.Message) { st = m.Status }
 		n.s.Receive(2, 1, &m)
 		x.Buf.Release()
 		w.until("an answer", time.Second, func() bool { return st != 0xff })
-		if want := []wire.Status{wire.OK, wire.TooOld}[i]; st != want {
-			t.Errorf("%v old: %v, want %v", age, st, want)
+		if want := []wire.Status{wire.OK, wire.TooOld, wire.TooOld}[i]; st != want {
+			t.Errorf("%v old, %v ago: %v, want %v", age, stall, st, want)
 		}
 	}
 }

@@ -78,7 +78,9 @@ func (s *Server) Do(op *Op) {
 	t := s.newTask()
 	t.op, t.bucket = op, placement.BucketOf(op.Key.Family, op.Key.Chunk)
 	if op.ID.Coordinator != uint32(s.c.Self) {
-		t.arrived = s.now()
+		if t.arrived = op.Arrived; t.arrived == 0 {
+			t.arrived = s.now()
+		}
 	}
 	if op.Job {
 		s.routeInTurn(t)

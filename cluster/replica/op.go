@@ -80,8 +80,11 @@ type Op struct {
 	// Ver is the link's version as the coordinator knows it, or 0. If it is lower than this node's, the
 	// status is Redirect; if it is higher, the op waits briefly for that version.
 	Ver uint64
-	// Age is an upper bound on the time that the op took to reach this node (R13).
-	Age time.Duration
+	// Age is an upper bound on the time that the op took to reach this node (R13), until the node's clock showed Arrived.
+	// If Arrived is 0, the op arrives with the call of Do.
+	Age, Arrived time.Duration
+	// Deadline, unless it is 0, is the time after which an op of this node's own coordinator is refused (R13).
+	Deadline time.Duration
 
 	// For a Write, Buf holds the whole blocks that [From, To) touches, in order; bytes outside the range are
 	// ignored and may be overwritten. For a CompareAndWrite, Buf holds To-From bytes to compare, followed by

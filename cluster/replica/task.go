@@ -223,13 +223,8 @@ func (t *task) submit(kind brick.Kind, buf *slab.Buf) {
 // steps before admit change no data, so nothing has to be undone if admit fails.
 func (t *task) admit() {
 	l, s := t.l, t.s
-	now := s.now()
-	if st := t.checkAge(now); st != wire.OK {
-		t.reply(st)
-		return
-	}
 	l.lock()
-	st, low := t.admitLocked(now), placement.Members(0)
+	st, low := t.admitLocked(s.now()), placement.Members(0) // the wait for the lock counts toward the age and the lease
 	if st == lowOnSpace {
 		low = l.peersLowOnSpace(t.rec.Merge)
 	}
@@ -264,6 +259,9 @@ const (
 
 func (t *task) admitLocked(now time.Duration) wire.Status {
 	l, s, op := t.l, t.s, t.op
+	if st := t.checkAge(now); st != wire.OK {
+		return st
+	}
 	if s.canceled(op.ID) {
 		return wire.Canceled
 	}
@@ -359,9 +357,12 @@ func (t *task) durable(_ *brick.Record, err error) {
 }
 
 // checkAge returns TooOld if the operation has been in flight for too long (R13). An operation of a
-// coordinator in this process can be cancelled at any time and needs no such bound.
+// coordinator in this process may wait until its deadline, because it can be cancelled at any time.
 func (t *task) checkAge(now time.Duration) wire.Status {
 	if t.op.ID.Coordinator == uint32(t.s.c.Self) {
+		if t.op.Deadline != 0 && now > t.op.Deadline {
+			return wire.TooOld
+		}
 		return wire.OK
 	}
 	if t.s.c.Times.TooOld(t.op.Age+now-t.arrived, now) {

@@ -92,5 +92,5 @@ func (v *Volume) background(kind replica.OpKind, off uint64, n int, done func(pl
 		}
 		done(p.Bad, nil)
 	}
-	op.start(st, 0, false)
+	op.start(st, Unconditional, false)
 }

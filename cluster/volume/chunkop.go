@@ -39,7 +39,7 @@ type chunkOp struct {
 	// The goroutine that removes an op from its list becomes the op's owner.
 	place      opPlace
 	node       placement.NodeID // node of the current or last attempt
-	began      uint32           // Coordinator.tick from which the age counts; 0 if it has not started
+	sendBy     time.Duration    // when the op expires (R13); 0 for a read that has not yet had to wait
 	tries      int
 	inDoubt    bool // an earlier attempt may have taken effect
 	wasInDoubt bool // value of inDoubt before the last attempt
@@ -107,19 +107,19 @@ func (p *chunkOp) free() {
 	bufs := p.Bufs
 	p.Result = replica.Result{Bufs: bufs}
 	p.Buf, p.v, p.owner, p.next, p.prev = nil, nil, nil, nil, nil
-	p.Again, p.Lazy, p.IfLost, p.Local, p.Age, p.Ahead = false, false, false, false, 0, 0
+	p.Again, p.Lazy, p.IfLost, p.Local, p.Age, p.Deadline, p.Ahead = false, false, false, false, 0, 0, 0
 	p.held, p.inDoubt, p.wasInDoubt, p.cancelling, p.relocated, p.orphan, p.atReplica = false, false, false, false, false, false, false
 	p.place, p.cancelErr, p.padding, p.counted = unlisted, nil, 0, nil
 	p.hedge, p.second, p.mayFetch, p.streamFrom, p.Timed, p.transit = nil, false, false, 0, false, 0
-	p.node, p.hint, p.avoid, p.began, p.tries, p.due, p.sent = 0, 0, 0, 0, 0, 0, 0
+	p.node, p.hint, p.avoid, p.sendBy, p.tries, p.due, p.sent = 0, 0, 0, 0, 0, 0, 0
 	chunkOpPool.Put(p)
 }
 
 func (p *chunkOp) writes() bool { return p.Kind != replica.Read }
 
 // start starts a writing op, which is sent after all earlier ops that it conflicts with.
-func (p *chunkOp) start(st *volumeState, began uint32, lazy bool) {
-	p.prepare(st, began, lazy)
+func (p *chunkOp) start(st *volumeState, sendBy time.Duration, lazy bool) {
+	p.prepare(st, sendBy, lazy)
 	p.held = true
 	p.lock.Key.Chunk, p.lock.Mask = p.span.chunk, p.span.mask()
 	if p.v.locks.Acquire(&p.lock) {
@@ -136,17 +136,14 @@ func (p *chunkOp) granted() {
 }
 
 // startUnlocked starts an op that needs no lock, or whose owner holds the lock.
-func (p *chunkOp) startUnlocked(st *volumeState, began uint32, lazy bool) {
-	p.prepare(st, began, lazy)
+func (p *chunkOp) startUnlocked(st *volumeState, sendBy time.Duration, lazy bool) {
+	p.prepare(st, sendBy, lazy)
 	p.v.c.send(p)
 }
 
-// prepare assigns the op its ID and the volume's current state, and counts its age from the tick "began".
-//
-// The age is counted in ticks, which advance only while some op is in a list of the coordinator. An op that waits
-// for a lock is in no list. The ticks advance nevertheless, because the holder of the lock is an op in a list, or a longZero.
-func (p *chunkOp) prepare(st *volumeState, began uint32, lazy bool) {
-	p.began = began
+// prepare assigns the op its ID and the volume's current state, and the time at which it expires.
+func (p *chunkOp) prepare(st *volumeState, sendBy time.Duration, lazy bool) {
+	p.sendBy = sendBy
 	p.VVer, p.Key, p.Lazy = st.vver, st.key(p.span.chunk), lazy
 	p.ID = p.v.c.opID()
 }

@@ -44,6 +44,47 @@ func TestClaimsAgeCounts(t *testing.T) {
 	}
 }
 
+// TestStallsCountTowardTheAge checks that a change is not resent for longer if its node stalls, too briefly to lose its lease.
+// The first stall lies between the claim and the call.
+func TestStallsCountTowardTheAge(t *testing.T) {
+	const stall = 1200 * time.Millisecond
+	for name, change := range claimedChanges {
+		b := newBench(t, placement.Mirror, 2, 3, 4)
+		heard, last := b.clock.now, time.Duration(0)
+		b.node[2] = func(m *wire.Message) *wire.Message {
+			last = b.clock.now
+			return status(wire.TooOld)(m)
+		}
+		claim := Claim{Renew: func() (time.Duration, error) { return b.clock.now - heard, nil }}
+		b.clock.now += stall
+		ch := make(chan error, 1)
+		change(b.v, claim, b.chunkAt(2), func(err error) { ch <- err })
+		for range 20 {
+			b.run(300 * time.Millisecond)
+			b.clock.now += stall
+		}
+		if err := result(b, ch); !errors.Is(err, ErrBusy) || last == 0 || last-heard > 4*time.Second {
+			t.Errorf("%s: %v; last sent %v after the host was heard", name, err, last-heard)
+		}
+	}
+}
+
+// TestLocalWriteHasADeadline checks that this node's replica can refuse a write that a stalled coordinator has not yet canceled.
+func TestLocalWriteHasADeadline(t *testing.T) {
+	b := newBench(t, placement.Mirror, 1, 2, 3)
+	var left time.Duration
+	b.local.answer = func(op *replica.Op) wire.Status {
+		left = op.Deadline - time.Hour
+		return wire.OK
+	}
+	run := b.local.queued(1)
+	ch := volumetest.Write(b.v, b.chunkAt(1), volumetest.Pattern(1, 4096), false)
+	run()
+	if times := b.c.times.Current(); result(b, ch) != nil || left < times.Command || left > times.HostTimeout() {
+		t.Errorf("the write may take effect for %v", left)
+	}
+}
+
 // TestClaimFromBeforeRollback checks that a command that arrived before a revocation is not sent under the new version.
 func TestClaimFromBeforeRollback(t *testing.T) {
 	for name, change := range claimedChanges {

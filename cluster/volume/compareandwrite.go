@@ -38,7 +38,7 @@ func (v *Volume) CompareAndWriteFor(claim Claim, off uint64, compare, data []byt
 	copy(p.Buf.Bytes(), compare)
 	copy(p.Buf.Bytes()[n:], data)
 	op.ops = append(op.ops, p)
-	op.start(st, claim.Age, false)
+	op.start(st, claim, false)
 }
 
 func (op *writeOp) endCompare(err error) {

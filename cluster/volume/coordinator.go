@@ -63,10 +63,10 @@ type Coordinator struct {
 	incarnation atomic.Uint32
 	number      atomic.Uint64 // number of the last op ID
 
-	outstanding atomic.Int64 // number of ops in flight or waiting, and of longZeros
+	outstanding atomic.Int64 // number of ops in flight or waiting
 	watching    atomic.Bool  // hedgeLate is scheduled
 	ticking     atomic.Bool
-	tick        atomic.Uint32 // advances only while there are ops; starts at ageTicks, so that tickAgo is never 0
+	tick        atomic.Uint32 // counts the calls of onTick, for waits.Sampler
 	shards      [flightShards]flightShard
 
 	mu      sync.Mutex
@@ -142,7 +142,6 @@ func New(self placement.NodeID, pool *slab.Pool, clock times.Clock, t times.Sour
 	c.messages.New = func() any { return new(wire.Message) }
 	c.volumes.open = map[meta.ID]*Volume{}
 	c.volumes.now.Store(&routedState{State: &meta.State{}})
-	c.tick.Store(ageTicks)
 	for i := range c.shards {
 		c.shards[i].by = map[uint64]*chunkOp{}
 	}
@@ -228,6 +227,9 @@ func (c *Coordinator) sendLocal(p *chunkOp, r *route) {
 		return
 	}
 	p.node, p.atReplica, p.Age, p.wasInDoubt = c.self, true, 0, p.inDoubt
+	if p.writes() {
+		p.Deadline = p.sendBy + c.times.Current().Admission
+	}
 	p.Op.Local = !p.writes() && !p.mayFetch
 	if p.Lazy = p.Lazy && r.singleCopy(); p.Lazy {
 		p.v.lazy.Store(true)
@@ -283,7 +285,7 @@ func (c *Coordinator) sendRemote(p *chunkOp, r *route, to placement.NodeID) {
 	c.counts.remote.Add(1)
 	m := c.messages.Get().(*wire.Message)
 	m.Kind, m.Op, m.Ver, m.VVer, m.Link, m.Key = kindOf[p.Kind], p.ID, r.Ver, p.VVer, r.link, p.Key
-	m.From, m.To = p.From, p.To
+	m.From, m.To, m.SendBy = p.From, p.To, p.sendBy
 	if m.Code = replica.AheadCode(p.Ahead); p.Again {
 		m.Code |= replica.CodeAgain
 	}
@@ -356,29 +358,30 @@ func (c *Coordinator) untrack(s *flightShard, p *chunkOp) {
 	c.outstanding.Add(-1)
 }
 
-// count increments c.outstanding for an op that is being added to a list.
+// count increments c.outstanding for an op that is being added to a list, and starts the ticks if necessary.
 func (c *Coordinator) count(p *chunkOp) {
-	if p.began == 0 {
-		p.began = c.tick.Load()
+	if p.sendBy == 0 {
+		p.sendBy = c.clock.Now() + c.ageMax()
 	}
+	c.outstanding.Add(1)
 	c.keepTicking()
 }
 
-// keepTicking increments c.outstanding, and starts the ticks if necessary.
+// keepTicking schedules onTick unless it is scheduled.
 func (c *Coordinator) keepTicking() {
-	c.outstanding.Add(1)
 	if !c.ticking.Load() && c.ticking.CompareAndSwap(false, true) {
-		c.clock.AfterFunc(c.times.Current().Command/ageTicks, c.onTick)
+		c.clock.AfterFunc(c.times.Current().Command/commandTicks, c.onTick)
 	}
 }
 
-// A command's age is counted in ticks, which is cheaper than reading the clock for each op. Times.Command is
-// divided into ageTicks ticks. A command starts between two ticks, so after ageMax ticks its age is at least
-// 14/16 of Times.Command, and at most Times.Command.
-const (
-	ageTicks = 16
-	ageMax   = ageTicks - 1
-)
+// commandTicks is how often the coordinator looks for expired ops during Times.Command.
+const commandTicks = 16
+
+// ageMax returns the age at which an op expires. It leaves one tick to notice that within Times.Command. Ages are read from the
+// clock and not counted in ticks, because timers fire late on a busy machine.
+func (c *Coordinator) ageMax() time.Duration {
+	return c.times.Current().Command * (commandTicks - 1) / commandTicks
+}
 
 // claim removes and returns the op with this ID if it is in flight at the given node. Otherwise it returns
 // nil.

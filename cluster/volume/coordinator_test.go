@@ -89,6 +89,9 @@ func newBench(t *testing.T, scheme placement.Scheme, nodes ...placement.NodeID) 
 func (b *bench) Send(to placement.NodeID, m *wire.Message) bool {
 	b.sent = append(b.sent, m.Kind.String())
 	b.ops = append(b.ops, m.Op)
+	if m.Kind == wire.Write && (m.SendBy == 0 || m.SendBy > b.clock.now+b.c.times.Current().Command) {
+		b.t.Errorf("a write at %v may be sent until %v", b.clock.now, m.SendBy)
+	}
 	if b.down[to] {
 		return false
 	}

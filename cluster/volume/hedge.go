@@ -109,7 +109,7 @@ func (c *Coordinator) secondOp(p *chunkOp, now time.Duration) *chunkOp {
 	second := p.v.newChunkOp(owner, replica.Read, p.span)
 	second.padding, second.Timed = p.padding, p.Timed
 	second.Key, second.VVer, second.ID = p.Key, p.VVer, c.opID()
-	second.began, second.slot, second.second, second.hint = p.began, p.slot, true, to
+	second.sendBy, second.slot, second.second, second.hint = p.sendBy, p.slot, true, to
 	h := &hedge{owner: owner, first: p.ID.Number, second: second.ID.Number}
 	p.hedge, second.hedge = h, h
 	return second

@@ -143,7 +143,7 @@ func TestOrphanAges(t *testing.T) {
 	if err := result(b, second); err != nil {
 		t.Error(err)
 	}
-	if age := sent - began; age < b.c.times.Current().Command+b.c.times.Current().Admission-b.c.times.Current().Command/ageTicks*2 {
+	if age := sent - began; age < b.c.times.Current().Command+b.c.times.Current().Admission-b.c.times.Current().Command/commandTicks*2 {
 		t.Errorf("the second was sent %v after the first", age)
 	}
 }

@@ -163,7 +163,7 @@ func (l *mapQuery) answered() {
 		}
 		l.done(mapped, run, nil)
 	case l.any && l.status == wire.Invalid || l.status == wire.Failed && l.at.routes.sole == c.self ||
-		c.lapsed.Load() || c.clock.Now()-l.since >= c.times.Current().Command*ageMax/ageTicks:
+		c.lapsed.Load() || c.clock.Now()-l.since >= c.ageMax():
 		if err := (&unreachableError{statusError(l.status)}); l.list != nil {
 			l.list(nil, 0, err)
 		} else {

@@ -54,14 +54,14 @@ func (c *Coordinator) unwait(p *chunkOp) {
 
 // expire reports whether the op has timed out, and if so fails or cancels it.
 func (c *Coordinator) expire(p *chunkOp) bool {
-	if p.began == 0 {
+	if p.sendBy == 0 {
 		return false
 	}
-	switch age := c.tick.Load() - p.began; {
-	case p.cancelling && age >= ageMax+c.grace():
+	switch late := c.clock.Now() - p.sendBy; {
+	case p.cancelling && late >= c.grace():
 		c.counts.expired.Add(1)
 		p.end(&unreachableError{statusError(p.Status)})
-	case !p.cancelling && age >= ageMax:
+	case !p.cancelling && late >= 0:
 		c.abandon(p, c.expiryError(p))
 	default:
 		return false
@@ -103,11 +103,8 @@ func (c *Coordinator) isolatedAfter() time.Duration {
 	return t.Lease + t.Renewal
 }
 
-// grace returns the number of ticks that a cancellation may take.
-func (c *Coordinator) grace() uint32 {
-	t := c.times.Current()
-	return uint32(t.Admission*ageTicks/t.Command) + 1
-}
+// grace returns how long an expired op waits for its cancellation. No head admits the op after that (R13).
+func (c *Coordinator) grace() time.Duration { return c.times.Longest().Admission }
 
 // abandon fails an op with err. If the op may have taken effect, it is canceled first.
 func (c *Coordinator) abandon(p *chunkOp, err error) {
@@ -260,11 +257,12 @@ func (c *Coordinator) claimAll(which func(*chunkOp) bool) []*chunkOp {
 // onTick advances the tick and handles the ops that have timed out.
 func (c *Coordinator) onTick() {
 	c.tick.Add(1)
-	c.sweep()
-	c.resend(func(p *chunkOp) bool { return c.tick.Load()-p.began >= ageMax })
+	now := c.clock.Now()
+	c.sweep(now)
+	c.resend(func(p *chunkOp) bool { return now >= p.sendBy })
 	c.ticking.Store(false)
-	if c.outstanding.Load() > 0 && c.ticking.CompareAndSwap(false, true) {
-		c.clock.AfterFunc(c.times.Current().Command/ageTicks, c.onTick)
+	if c.outstanding.Load() > 0 {
+		c.keepTicking()
 	}
 }
 
@@ -295,21 +293,20 @@ func (c *Coordinator) cancelAt(x cancelRequest) {
 // sweep fails the ops that have been in flight for too long. A write is canceled first; if the cancellation
 // is not answered either, the write's outcome remains unknown. An op that this node's replica is still using
 // is detached.
-func (c *Coordinator) sweep() {
-	now := c.tick.Load()
+func (c *Coordinator) sweep(now time.Duration) {
 	var cancels []cancelRequest
 	old := c.claimAll(func(p *chunkOp) bool {
-		age := now - p.began
 		switch {
-		case age < ageMax:
+		case now < p.sendBy:
 			return false
-		case !p.writes(), age >= ageMax+c.grace():
+		case !p.writes():
 			return true
 		case !p.cancelling:
 			p.cancelling, p.cancelErr = true, ErrBusy
 			cancels = append(cancels, p.cancelRequest())
+			return false
 		}
-		return false
+		return now >= p.sendBy+c.grace()
 	})
 	for _, x := range cancels {
 		c.cancelAt(x)

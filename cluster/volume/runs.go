@@ -48,7 +48,7 @@ func startReadRun(st *volumeState, run []*chunkOp) {
 		}
 		for i := first; i < len(run); i += step {
 			run[i].hint = to
-			run[i].startUnlocked(st, run[i].v.c.tick.Load(), false)
+			run[i].startUnlocked(st, 0, false)
 		}
 	}
 }

@@ -118,7 +118,7 @@ func (v *Volume) WriteFor(claim Claim, loan any, fua bool, done func(error)) {
 		p.checksum()
 	}
 	markWriteRuns(st, op.ops)
-	op.start(st, claim.Age, !fua && st.caches.cachesNow(v.c))
+	op.start(st, claim, !fua && st.caches.cachesNow(v.c))
 }
 
 // delayed wraps done to delay a write's reply. That throttles the host without reordering its writes.
@@ -142,12 +142,12 @@ func (op *writeOp) endLoan() {
 	}
 }
 
-func (op *writeOp) start(st *volumeState, age time.Duration, lazy bool) {
+func (op *writeOp) start(st *volumeState, claim Claim, lazy bool) {
 	op.lazy, op.sample = lazy, op.v.sample(st, op.ops)
 	op.left.Store(int32(len(op.ops)) + 1)
-	began := op.v.c.tickAgo(age)
+	sendBy := op.v.c.sendBy(claim)
 	for i := range op.ops {
-		op.ops[i].start(st, began, lazy)
+		op.ops[i].start(st, sendBy, lazy)
 	}
 	op.partDone(nil)
 }

@@ -56,7 +56,7 @@ func (v *Volume) ZeroFor(claim Claim, off, n uint64, _ bool, done func(error)) {
 		off += uint64(s.bytes())
 		n -= uint64(s.bytes())
 	}
-	op.start(st, claim.Age, st.caches.cachesNow(v.c))
+	op.start(st, claim, st.caches.cachesNow(v.c))
 }
 
 // zeroParts splits a span into a partial first block, whole blocks and a partial last block, because whole
@@ -113,7 +113,6 @@ func (v *Volume) zeroLong(st *volumeState, claim Claim, off, n uint64, beyond bo
 	first, last := placement.Chunk(off/placement.ChunkSize), placement.Chunk((off+(n-1))/placement.ChunkSize)
 	v.locks.AcquireLong(placement.Key{Chunk: first}, last, func(l *blocklock.Long) {
 		z.lock = l
-		v.c.keepTicking() // for the ops that wait for this lock
 		z.edges(first, last)
 		z.begin()
 		z.step()
@@ -178,7 +177,6 @@ func (z *longZero) step() {
 	z.mu.Unlock()
 	if end {
 		z.v.locks.ReleaseLong(z.lock)
-		z.v.c.outstanding.Add(-1)
 		done(z.err)
 		z.v.commands.end()
 	}
@@ -189,36 +187,37 @@ func (z *longZero) next() func() {
 	if z.err != nil || z.paused || z.inFlight >= zeroInFlight || len(z.queue) == 0 && (z.asking || len(z.heads) == 0 || z.inFlight > 0) {
 		return nil
 	}
-	age, ok := z.hostWaits()
+	heard, ok := z.hostWaits()
 	if !ok {
 		return nil
 	}
 	if len(z.queue) > 0 {
-		p, began := z.v.newChunkOp(z, replica.Zero, z.queue[0]), z.v.c.tickAgo(age)
+		p := z.v.newChunkOp(z, replica.Zero, z.queue[0])
 		z.queue = z.queue[1:]
 		z.inFlight++
-		return func() { p.startUnlocked(z.st, began, z.lazy) }
+		return func() { p.startUnlocked(z.st, heard+z.v.c.ageMax(), z.lazy) }
 	}
 	z.asking = true
 	h, key := &z.heads[0], z.at.key(z.from)
 	return func() { z.v.c.listMapped(h, key, 0, z.last, 0, z.found) }
 }
 
-// hostWaits returns the age of the claim, and whether the next step may start. If not, it has either set z.err or
-// paused. mu is held.
+// hostWaits returns when the host was last known to wait, and whether the next step may start. If not, it has either set
+// z.err or paused. mu is held.
 //
 // A pause lasts for at most Times.Command, so that the range is unlocked before a host that has given up the path
 // writes to it again.
-func (z *longZero) hostWaits() (age time.Duration, ok bool) {
-	if z.renew == nil {
-		return 0, true
-	}
+func (z *longZero) hostWaits() (heard time.Duration, ok bool) {
 	t, now := z.v.c.times.Current(), z.v.c.clock.Now()
+	if z.renew == nil {
+		return now, true
+	}
+	var age time.Duration
 	switch age, z.err = z.renew(); {
 	case z.err != nil:
 	case age <= t.Admission:
 		z.pausedAt = 0
-		return age, true
+		return now - age, true
 	case z.pausedAt != 0 && now-z.pausedAt >= t.Command-t.Admission:
 		z.err = ErrBusy
 	default:
@@ -263,7 +262,7 @@ func (z *longZero) found(chunks []replica.MappedChunk, more bool, status wire.St
 func (z *longZero) retry(status wire.Status) {
 	c := z.v.c
 	alone := z.at.routes.sole == c.self
-	if c.clock.Now()-z.since >= c.times.Current().Command*ageMax/ageTicks || status == wire.Failed && alone || c.lapsed.Load() {
+	if c.clock.Now()-z.since >= c.ageMax() || status == wire.Failed && alone || c.lapsed.Load() {
 		z.asking, z.err = false, &unreachableError{statusError(status)}
 		z.mu.Unlock()
 		z.step()

@@ -72,8 +72,11 @@ type Message struct {
 	// Sent is the sender's clock at the time of sending, in whole microseconds. It is comparable only between
 	// messages of the same connection.
 	Sent time.Duration
-	// Age is an upper bound on the message's time in transit, estimated on receipt (R13). It is not sent.
-	Age time.Duration
+	// SendBy, unless it is 0, is the latest value that Sent may get; a later message is refused (R13). It is not sent.
+	SendBy time.Duration
+	// Age is an upper bound on the message's time in transit (R13), estimated when the receiver's clock showed Arrived.
+	// Neither is sent.
+	Age, Arrived time.Duration
 	// Room is the message's share of the receive window. It is not sent.
 	Room Room
 }
