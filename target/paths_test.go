@@ -48,7 +48,8 @@ func (d *watchedDisk) change(claim lun.Claim, apply func(), refuse func(error)) 
 	defer d.mu.Unlock()
 	d.started++
 	d.inFlight++
-	d.latest = time.Now().Add(-claim.Age)
+	age, _ := claim.Renew() // a real disk must be able to ask, because it may have stalled
+	d.latest = time.Now().Add(-min(claim.Age, age))
 	time.AfterFunc(changeTime, func() {
 		d.mu.Lock()
 		d.inFlight--

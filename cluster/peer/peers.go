@@ -225,7 +225,7 @@ func (p *Peers) Send(to placement.NodeID, m *wire.Message) bool {
 		p.opt.Log.Error("message not sent", "to", to, "err", err)
 		return false
 	}
-	if m.Sent = p.opt.Clock.Now(); m.SendBy != 0 && m.Sent > m.SendBy {
+	if m.Sent = p.opt.Clock.Now(); m.Overdue(m.Sent) {
 		return false
 	}
 	return peer.bundle[bundleOf[class]].send(class, m)

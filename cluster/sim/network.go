@@ -296,7 +296,7 @@ func (n *network) forget(c *conn) {
 
 // Send never calls a handler directly; all its effects happen in later events.
 func (p *endpoint) Send(to placement.NodeID, m *wire.Message) bool {
-	if p.life.over || p.closed {
+	if p.life.over || p.closed || m.Overdue(p.m.clock.now()) {
 		return false
 	}
 	if m.Kind.Class() == wire.ClassRaft {

@@ -297,9 +297,9 @@ func (x *session) run(generation uint64, parts []func(volume.Claim, func(error))
 }
 
 func (x *session) renew() (time.Duration, error) {
-	if x.aborted.Load() {
-		return 0, context.Canceled
-	}
 	age, _ := x.presence.Age()
+	if x.aborted.Load() {
+		return age, context.Canceled
+	}
 	return age, nil
 }

@@ -39,7 +39,7 @@ type chunkOp struct {
 	// The goroutine that removes an op from its list becomes the op's owner.
 	place      opPlace
 	node       placement.NodeID // node of the current or last attempt
-	sendBy     time.Duration    // when the op expires (R13); 0 for a read that has not yet had to wait
+	sendBy     time.Duration    // when the op expires (R13), or when that was noticed; 0 for a read that has not yet had to wait
 	tries      int
 	inDoubt    bool // an earlier attempt may have taken effect
 	wasInDoubt bool // value of inDoubt before the last attempt
@@ -143,7 +143,9 @@ func (p *chunkOp) startUnlocked(st *volumeState, sendBy time.Duration, lazy bool
 
 // prepare assigns the op its ID and the volume's current state, and the time at which it expires.
 func (p *chunkOp) prepare(st *volumeState, sendBy time.Duration, lazy bool) {
-	p.sendBy = sendBy
+	if p.sendBy = sendBy; p.writes() {
+		p.Deadline = sendBy + p.v.c.times.Current().Admission
+	}
 	p.VVer, p.Key, p.Lazy = st.vver, st.key(p.span.chunk), lazy
 	p.ID = p.v.c.opID()
 }

@@ -39,7 +39,7 @@ type Brick interface {
 // Sender sends messages to other nodes.
 type Sender interface {
 	// Send returns false if the message was not sent and never will be. It neither blocks nor calls back, and
-	// takes its own references to the data.
+	// takes its own references to the data. It must refuse a message that is overdue on the coordinator's clock (R13).
 	Send(to placement.NodeID, m *wire.Message) bool
 }
 
@@ -227,9 +227,6 @@ func (c *Coordinator) sendLocal(p *chunkOp, r *route) {
 		return
 	}
 	p.node, p.atReplica, p.Age, p.wasInDoubt = c.self, true, 0, p.inDoubt
-	if p.writes() {
-		p.Deadline = p.sendBy + c.times.Current().Admission
-	}
 	p.Op.Local = !p.writes() && !p.mayFetch
 	if p.Lazy = p.Lazy && r.singleCopy(); p.Lazy {
 		p.v.lazy.Store(true)

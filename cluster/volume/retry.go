@@ -62,6 +62,7 @@ func (c *Coordinator) expire(p *chunkOp) bool {
 		c.counts.expired.Add(1)
 		p.end(&unreachableError{statusError(p.Status)})
 	case !p.cancelling && late >= 0:
+		p.sendBy += late // the grace begins with the cancellation
 		c.abandon(p, c.expiryError(p))
 	default:
 		return false
@@ -103,8 +104,9 @@ func (c *Coordinator) isolatedAfter() time.Duration {
 	return t.Lease + t.Renewal
 }
 
-// grace returns how long an expired op waits for its cancellation. No head admits the op after that (R13).
-func (c *Coordinator) grace() time.Duration { return c.times.Longest().Admission }
+// grace returns how long an expired op waits for its cancellation. No head admits the op after that (R13), even if
+// its clock is 2 % slower.
+func (c *Coordinator) grace() time.Duration { return c.times.Longest().Admission * 51 / 50 }
 
 // abandon fails an op with err. If the op may have taken effect, it is canceled first.
 func (c *Coordinator) abandon(p *chunkOp, err error) {
@@ -302,7 +304,7 @@ func (c *Coordinator) sweep(now time.Duration) {
 		case !p.writes():
 			return true
 		case !p.cancelling:
-			p.cancelling, p.cancelErr = true, ErrBusy
+			p.cancelling, p.cancelErr, p.sendBy = true, ErrBusy, now
 			cancels = append(cancels, p.cancelRequest())
 			return false
 		}

@@ -81,6 +81,9 @@ type Message struct {
 	Room Room
 }
 
+// Overdue reports whether a transport must refuse m if the sender's clock shows now.
+func (m *Message) Overdue(now time.Duration) bool { return m.SendBy != 0 && now > m.SendBy }
+
 // CodeDriveError is the Code of a Fetched or a Got if a drive has failed to read some blocks of Bad. Those blocks may
 // become readable again. petal 0.3 neither sets nor reads it.
 const CodeDriveError = 1

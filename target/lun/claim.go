@@ -22,8 +22,8 @@ type Claim = struct {
 	// Age is how long ago the initiator was last known to wait for the command. It counts against the time for which
 	// the disk may keep trying.
 	Age time.Duration
-	// Renew, if set, returns the present Age, or the error with which the change must end. A disk that divides a change
-	// calls it before each part, and waits while the age is too high. Renew does not block.
+	// Renew, if set, returns the present Age, which includes any stall since the claim was made. It does not block. A disk
+	// that divides a change calls it before each part, waits while the age is too high, and ends the change if there is an error.
 	Renew func() (age time.Duration, err error)
 }
 
@@ -125,7 +125,7 @@ func (p *path) beginChange(by *Nexus, generation uint64) (Claim, error) {
 	if err != nil {
 		p.changes.end()
 	}
-	return Claim{Generation: generation, Age: age}, err
+	return Claim{Generation: generation, Age: age, Renew: by.presentAge}, err
 }
 
 // admit is beginChange for a command that consists of one change. If it returns false, the command has either ended, or
@@ -170,10 +170,10 @@ func (c *Command) change(op func(claim Claim, done func(error))) error {
 
 // renew implements Claim.Renew for a change that beginChange has admitted.
 func (p *path) renew(by *Nexus, aborted bool) (time.Duration, error) {
-	if aborted {
-		return 0, context.Canceled
-	}
 	age, _ := by.cfg.Presence.Age()
+	if aborted {
+		return age, context.Canceled
+	}
 	return age, p.refusal()
 }
 

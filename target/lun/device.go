@@ -4,6 +4,7 @@ import (
 	"maps"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // Device is the SCSI target device behind one iSCSI target. It maps LUNs to Units and knows the
@@ -69,6 +70,10 @@ func (d *Device) Attach(cfg NexusConfig) *Nexus {
 		cfg:    cfg,
 		id:     NexusID{Initiator: cfg.Initiator, ISID: cfg.ISID, Port: cfg.TargetPort},
 		local:  cfg.holder(),
+	}
+	n.presentAge = func() (time.Duration, error) {
+		age, _ := n.cfg.Presence.Age()
+		return age, nil
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

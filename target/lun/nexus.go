@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"sync/atomic"
+	"time"
 
 	"petal/target/scsi"
 )
@@ -77,6 +78,9 @@ type Nexus struct {
 	cfg    NexusConfig
 	id     NexusID
 	local  NexusID // see NexusConfig.holder
+
+	// presentAge is the Claim.Renew of a change that is not divided. It is made once, so that a write allocates nothing.
+	presentAge func() (time.Duration, error)
 
 	copies copies
 	// paths is replaced under device.mu, never modified.
