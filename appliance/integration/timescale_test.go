@@ -51,7 +51,11 @@ func TestTimeScale(t *testing.T) {
 	d.play("start", leader)
 	await(leader, "the scale has fallen", func(x api.TimeScale) bool { return x.Scale == 0.8 })
 
-	d.join(4)
+	joined := d.join(4)
+	eventually(t, healLimit, "n4 has a lease", func() bool { // a slow start counts as an outage
+		st, err := joined.client().Status(t.Context())
+		return err == nil && st.Cluster.Lease
+	})
 	d.awaitHealthy()
 	set("0.8", "--wait")
 	events := func() []api.Event {
