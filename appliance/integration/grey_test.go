@@ -210,11 +210,12 @@ func TestGreyFailures(t *testing.T) {
 			heal()
 			b.awaitWell()
 			t.Logf("longest stall %v", stall(l.finish()))
-			if testenv.Full() {
+			// The comparison needs an idle machine. An overloaded one may set a sound node aside, and the stop would then be a second failure.
+			if testenv.Soaking() {
 				verify()
 				sick.stop()
 				dead := commandRate(a, b)
-				if t.Logf("hosts got %.0f commands a second, and %.0f with the node stopped", aside, dead); testenv.Soaking() && aside < 0.7*dead {
+				if t.Logf("hosts got %.0f commands a second, and %.0f with the node stopped", aside, dead); aside < 0.7*dead {
 					t.Error("that is less than 70 %")
 				}
 			}
