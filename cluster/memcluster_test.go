@@ -145,7 +145,7 @@ func (c *memCluster) env(s *memMachine) Env {
 			}
 		},
 		Transport: func(self placement.NodeID, h Handler) (Transport, error) {
-			return c.net.port(self, h.(*Node).pool, h), nil
+			return c.net.port(self, virtualClock{c.began}, h.(*Node).pool, h), nil
 		}}
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petal/cluster/slab"
+	"petal/cluster/times"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -28,6 +29,7 @@ func newMemNet() *memNet {
 type memPort struct {
 	net         *memNet
 	self        placement.NodeID
+	clock       times.Clock
 	pool        *slab.Pool
 	h           Handler
 	incarnation uint64
@@ -49,8 +51,8 @@ type arrival struct {
 }
 
 // port connects a process to the network.
-func (n *memNet) port(self placement.NodeID, pool *slab.Pool, h Handler) *memPort {
-	p := &memPort{net: n, self: self, pool: pool, h: h, up: map[placement.NodeID]bool{}, ended: make(chan struct{})}
+func (n *memNet) port(self placement.NodeID, clock times.Clock, pool *slab.Pool, h Handler) *memPort {
+	p := &memPort{net: n, self: self, clock: clock, pool: pool, h: h, up: map[placement.NodeID]bool{}, ended: make(chan struct{})}
 	p.more = sync.NewCond(&p.mu)
 	n.mu.Lock()
 	n.ports[self] = p
@@ -99,7 +101,7 @@ func (p *memPort) Send(to placement.NodeID, m *wire.Message) bool {
 	defer n.mu.Unlock()
 	q := n.ports[to]
 	raft := m.Kind.Class() == wire.ClassRaft
-	if q == nil || n.ports[p.self] != p || n.cuts[edgeOf(p.self, to)] || !raft && !p.up[to] {
+	if q == nil || n.ports[p.self] != p || n.cuts[edgeOf(p.self, to)] || !raft && !p.up[to] || m.Overdue(p.clock.Now()) {
 		return false
 	}
 	if n.lost != nil && n.lost(p.self, to, m) {
