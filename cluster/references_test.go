@@ -34,8 +34,12 @@ func (d *modelled) source(n *memMachine, disk string, off, length int) disks.Sou
 }
 
 func (d *modelled) refer(n *memMachine, from disks.Source, off int, disk string, to, length int) (bool, error) {
+	return d.referFor(volume.Unconditional, n, from, off, disk, to, length)
+}
+
+func (d *modelled) referFor(claim volume.Claim, n *memMachine, from disks.Source, off int, disk string, to, length int) (bool, error) {
 	return job.Wait(d.t.Context(), func(done func(bool, error)) {
-		n.Snapshots().ReferAsync(volume.Unconditional, d.nodes[0].State().Disk(disk).ID, Range{Off: uint64(to), N: uint64(length)}, from, uint64(off), done)
+		n.Snapshots().ReferAsync(claim, d.nodes[0].State().Disk(disk).ID, Range{Off: uint64(to), N: uint64(length)}, from, uint64(off), done)
 	})
 }
 
@@ -212,6 +216,28 @@ func referenceIsAWrite(t *testing.T, meanwhile func(*modelled)) {
 	held.Store(false)
 	if ok := <-made; ok != (meanwhile == nil) {
 		t.Errorf("the copy is said to be made: %v", ok)
+	}
+}
+
+// TestStalledReference resumes a copy whose thread has stalled since the target admitted it. If the host has been silent for as long, it may
+// have written the range through another node, and the reference must not hide that write.
+func TestStalledReference(t *testing.T) { virtual(t, stalledReference) }
+
+func stalledReference(t *testing.T) {
+	d := newReferring(t, 3)
+	source := d.source(d.nodes[0], "data", 0, mebi)
+	<-time.After(5 * d.nodes[0].Times().Current().Lease) // the disk may be cut again
+	d.write(2*mebi, mebi)
+	for _, silent := range []time.Duration{5 * time.Second, time.Second} {
+		claim := volume.Unconditional
+		claim.Renew = func() (time.Duration, error) { return silent, nil }
+		ok, err := d.referFor(claim, d.nodes[2], source, 0, "data", 2*mebi, mebi)
+		if waits := silent <= time.Second; ok != waits || err != nil {
+			t.Errorf("after %v of silence, the copy is said to be made: %v, %v", silent, ok, err)
+		} else if waits {
+			copy(d.want[2*mebi:], d.want[:mebi])
+		}
+		d.reads(d.want)
 	}
 }
 

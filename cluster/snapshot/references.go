@@ -137,7 +137,7 @@ func (m *Manager) ReferAsync(claim volume.Claim, disk meta.ID, to Range, from di
 		done(false, nil)
 		return
 	}
-	x := &referral{m: m, v: v, disk: disk, vver: d.VVer, began: m.c.Clock.Now(), to: to, done: done,
+	x := &referral{m: m, v: v, disk: disk, vver: d.VVer, proposeBy: v.SendBy(claim) - m.c.Times.Current().Lease, to: to, done: done,
 		reference: disks.Reference{
 			At: placement.Chunk(to.Off / placement.ChunkSize), End: placement.Chunk((to.Off + to.N) / placement.ChunkSize), Source: from, Off: off,
 		}}
@@ -149,8 +149,8 @@ type referral struct {
 	m         *Manager
 	v         *volume.Volume
 	disk      meta.ID
-	vver      uint64 // the disk's vver at the time of the call
-	began     time.Duration
+	vver      uint64        // the disk's vver at the time of the call
+	proposeBy time.Duration // a lease before the limit of a write, because the leader accepts a proposal for that long (R13)
 	to        Range
 	reference disks.Reference
 	done      func(bool, error)
@@ -175,20 +175,23 @@ func (x *referral) ifBlank(otherwise func()) {
 		return
 	}
 	x.v.Untouched(x.epoch.Parent, x.to.Off, x.to.N, func(blank bool) {
+		stamp := x.m.c.Wall() // read before the check, so that a later stall counts toward the proposal's age
 		switch {
-		case x.m.c.Clock.Now()-x.began > x.m.c.Times.Current().Admission:
+		case x.m.c.Clock.Now() > x.proposeBy:
 			x.decline()
 		case blank:
-			x.propose()
+			x.propose(stamp)
 		default:
 			otherwise()
 		}
 	})
 }
 
-func (x *referral) propose() {
+func (x *referral) propose(stamp time.Time) {
 	add := &metapb.AddReference{Disk: x.disk[:], Family: uint32(x.family), Epoch: uint32(x.epoch.ID), Vver: x.vver, Reference: x.reference.Encode()}
-	x.m.c.Propose(meta.Command(add), func(s *meta.State, err error) {
+	cmd := meta.Command(add)
+	cmd.UnixMs = stamp.UnixMilli()
+	x.m.c.Propose(cmd, func(s *meta.State, err error) {
 		switch {
 		case err == nil:
 			x.m.c.Barriers.Raise(s, []meta.ID{x.disk}, x.m.c.Times.Current().Command, func(_ *barrier.Barrier, err error) { x.confirm(err) })
