@@ -219,28 +219,6 @@ func referenceIsAWrite(t *testing.T, meanwhile func(*modelled)) {
 	}
 }
 
-// TestStalledReference resumes a copy whose thread has stalled since the target admitted it. If the host has been silent for as long, it may
-// have written the range through another node, and the reference must not hide that write.
-func TestStalledReference(t *testing.T) { virtual(t, stalledReference) }
-
-func stalledReference(t *testing.T) {
-	d := newReferring(t, 3)
-	source := d.source(d.nodes[0], "data", 0, mebi)
-	<-time.After(5 * d.nodes[0].Times().Current().Lease) // the disk may be cut again
-	d.write(2*mebi, mebi)
-	for _, silent := range []time.Duration{5 * time.Second, time.Second} {
-		claim := volume.Unconditional
-		claim.Renew = func() (time.Duration, error) { return silent, nil }
-		ok, err := d.referFor(claim, d.nodes[2], source, 0, "data", 2*mebi, mebi)
-		if waits := silent <= time.Second; ok != waits || err != nil {
-			t.Errorf("after %v of silence, the copy is said to be made: %v, %v", silent, ok, err)
-		} else if waits {
-			copy(d.want[2*mebi:], d.want[:mebi])
-		}
-		d.reads(d.want)
-	}
-}
-
 // TestReferenceOverRottenBlocks checks that a block without a good copy in the source is a medium error at
 // the destination.
 func TestReferenceOverRottenBlocks(t *testing.T) { virtual(t, referenceOverRottenBlocks) }

@@ -192,7 +192,7 @@ func (n *Node) openStorage(incarnation uint64) {
 	s.shards = n.newShards(incarnation)
 	c := replica.Config{FillRate: n.opt.ResyncRate, Self: n.self, Incarnation: incarnation,
 		Pool: n.pool, Cache: n.cache, Clock: n.env.Clock, Times: n.times,
-		Shards: s.shards, ReadSource: n.snapshots.ReadSource, Propose: n.linkChanges.propose, Log: n.opt.Log}
+		Shards: s.shards, ReadSource: n.snapshots.ReadSource, Appended: n.group.Appended, Propose: n.linkChanges.propose, Log: n.opt.Log}
 	if n.net != nil {
 		c.Transport = n.net
 	}

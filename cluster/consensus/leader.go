@@ -158,7 +158,7 @@ func (g *Group) grant(number, index uint64) {
 		return
 	}
 	delete(l.rounds, number)
-	live := g.liveNodes()
+	live, appended := g.liveNodes(), g.lastIndex()
 	for _, q := range r.all {
 		if g.isBlocked(q.node) || l.blocked[q.node] != q.blocked || !g.current(q.node, q.incarnation) ||
 			l.judge.Withholds(g.view, q.node, g.live(q.node), g.now(), g.cfg.Times) {
@@ -166,7 +166,7 @@ func (g *Group) grant(number, index uint64) {
 		}
 		l.granted[q.node], l.length[q.node], l.process[q.node] = g.now(), r.lease, q.incarnation
 		m := &metapb.Grant{SentNs: q.sent, Incarnation: q.incarnation, Index: index, Term: l.term, Live: live, LeaseNs: int64(r.lease),
-			Better: g.view.BetterConnected(q.node, live, l.unreached)}
+			Appended: appended, Better: g.view.BetterConnected(q.node, live, l.unreached)}
 		g.deliver(q.node, &metapb.Message{Kind: &metapb.Message_Grant{Grant: m}})
 	}
 }

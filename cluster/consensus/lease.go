@@ -3,6 +3,8 @@ package consensus
 import (
 	"cmp"
 	"fmt"
+	"math"
+	"slices"
 	"time"
 
 	"petal/cluster/meta"
@@ -41,10 +43,31 @@ type ownLease struct {
 	end         times.Timer      // fires at until, so that the expiry is reported before the next tick
 	granted     time.Duration    // end of the latest grant, which takes effect when index is applied
 	index       uint64
-	lapsed      bool // the lease has expired, so the links need new versions before the next one takes effect
+	recent      []grantSeen // the grants that may not have expired yet
+	lapsed      bool        // the lease has expired, so the links need new versions before the next one takes effect
 	reopening   bool
 	offset      time.Duration // wall clock minus monotonic clock
 	jumped      time.Duration // when a clock jump was last reported; 0 if never
+}
+
+// grantSeen is the end of a grant, and the index of the leader's last entry when it made that grant.
+type grantSeen struct {
+	end      time.Duration
+	appended uint64
+}
+
+// Appended returns an index that covers what a leader appended to the log more than a lease ago: each such entry has at most
+// that index, or will never be committed. It returns math.MaxUint64 if this node has no lease.
+func (g *Group) Appended() (index uint64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	index, now := math.MaxUint64, g.now()
+	for _, x := range g.lease.recent {
+		if now < x.end {
+			index = min(index, x.appended)
+		}
+	}
+	return index
 }
 
 // Serve begins to request leases for this process. incarnation is the number that the Start command has
@@ -165,6 +188,7 @@ func (g *Group) receiveGrant(from placement.NodeID, m *metapb.Grant) {
 		return
 	}
 	l.granted, l.index = end, m.Index
+	l.recent = append(slices.DeleteFunc(l.recent, func(x grantSeen) bool { return x.end <= sent }), grantSeen{end, m.Appended})
 	if f := g.cfg.OnLive; f != nil && len(m.Live) > 0 {
 		g.later(func() { f(convert[placement.NodeID](m.Live), m.Better) })
 	}

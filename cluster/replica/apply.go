@@ -91,7 +91,7 @@ func (v *view) describe(family placement.Family, first placement.Epoch, old *dis
 	if disk == nil {
 		return nil
 	}
-	d := &diskView{vver: disk.VVer, revoked: disk.Revoked, held: disk.Held, readsHeld: disk.ReadsHeld,
+	d := &diskView{vver: disk.VVer, revoked: disk.Revoked, held: disk.Held, readsHeld: disk.ReadsHeld, byMap: disk.ByMap,
 		lowPriority: disk.Copy != nil || disks.IsPart(disk.Name),
 		family:      v.family(family), gmap: v.gmaps[f.GMap], routes: v.routes[f.GMap], gaps: disk.Gaps, size: disk.Size}
 	d.hardDisks = v.state.HardDisks(d.gmap.Classes.Copies)

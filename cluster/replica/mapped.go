@@ -3,6 +3,7 @@ package replica
 import (
 	"cmp"
 	"iter"
+	"maps"
 	"slices"
 
 	"petal/cluster/brick"
@@ -14,6 +15,9 @@ import (
 // missing blocks. It includes only chunks of the given links (positions in the disk's gmap). The argument
 // "most" limits the number of chunks. done receives them in ascending order, and its argument "more" is true
 // if there may be others.
+//
+// A zeroing skips what is not listed. The list therefore includes the writes that are admitted but not yet committed, and the status is
+// NotReady while the disk may still get a reference that its host has abandoned (R13).
 //
 // Mapped examines at most examinedMax chunks. If it stops for that reason, the list ends with the last of them, whose mask may be
 // empty. The caller continues after the last chunk of the list in either case.
@@ -28,7 +32,12 @@ import (
 // loop or in the reader of a connection.
 func (s *Server) Mapped(links *placement.Positions, key placement.Key, since placement.Epoch, last placement.Chunk, most int,
 	done func(list []MappedChunk, more bool, st wire.Status)) {
-	d := s.view.Load().disk(key)
+	v := s.view.Load()
+	d := v.disk(key)
+	if since == 0 && d != nil && d.byMap && v.index < s.c.Appended() {
+		done(nil, false, wire.NotReady)
+		return
+	}
 	ver, bricks := s.leads(d, links)
 	q, ok := d.since(since)
 	if !ok {
@@ -87,10 +96,29 @@ func firstMapped(parts []iter.Seq2[MappedChunk, error], most int) (list []Mapped
 	return list, len(open) > 0, nil
 }
 
-// ledBrick is a brick, and the buckets of those requested links that it stores.
+// ledBrick is a brick, and those requested links that it stores, with their buckets.
 type ledBrick struct {
 	*store
+	led     []*linkMember
 	buckets brick.BucketSet
+}
+
+// uncommitted returns the blocks from key.Chunk to last that the links' records in flight write in one of the epochs.
+func (b *ledBrick) uncommitted(key placement.Key, epochs []placement.Epoch, last placement.Chunk) map[placement.Chunk]placement.Mask {
+	blocks := map[placement.Chunk]placement.Mask{}
+	for _, l := range b.led {
+		l.lock()
+		for _, t := range l.tasks {
+			if t == nil || t.rec.Kind != brick.Write || t.rec.Merge {
+				continue
+			}
+			if k := t.rec.Key; k.Family == key.Family && key.Chunk <= k.Chunk && k.Chunk <= last && slices.Contains(epochs, k.Node) {
+				blocks[k.Chunk] |= t.rec.Mask
+			}
+		}
+		l.unlockAndRun()
+	}
+	return blocks
 }
 
 // mapped yields, in order, the chunks that Mapped must examine on this brick, each with its matching blocks. It stops after an error.
@@ -118,12 +146,17 @@ func (b *ledBrick) mapped(d *diskView, key placement.Key, q mappedQuery, last pl
 	case len(q.epochs) == 0: // there is no younger epoch
 		return func(func(MappedChunk, error) bool) {}
 	}
-	candidates := b.candidates(d, key, q, last)
+	var coming map[placement.Chunk]placement.Mask
+	if !q.zeros {
+		coming = b.uncommitted(key, q.epochs, last) // before the brick is read, because a commit moves a record there
+	}
+	candidates := b.candidates(d, key, q, last, slices.Sorted(maps.Keys(coming)))
 	return func(yield func(MappedChunk, error) bool) {
 		for c, err := range candidates {
 			x := MappedChunk{Chunk: c}
 			if err == nil {
 				x.Mask, err = b.maskOf(d, key.Family, q, c)
+				x.Mask |= coming[c]
 			}
 			if !yield(x, err) || err != nil {
 				return
@@ -132,11 +165,18 @@ func (b *ledBrick) mapped(d *diskView, key placement.Key, q mappedQuery, last pl
 	}
 }
 
-// candidates yields, in order, the brick's chunks from key.Chunk to last that may match the query. It stops after an error.
-func (b *ledBrick) candidates(d *diskView, key placement.Key, q mappedQuery, last placement.Chunk) iter.Seq2[placement.Chunk, error] {
+// candidates yields, in order, the brick's chunks from key.Chunk to last that may match the query, and those of the ascending list "also".
+// It stops after an error.
+func (b *ledBrick) candidates(d *diskView, key placement.Key, q mappedQuery, last placement.Chunk, also []placement.Chunk) iter.Seq2[placement.Chunk, error] {
 	ours := func(c placement.Chunk) bool { return b.buckets.Has(placement.BucketOf(key.Family, c)) }
 	nextLost := d.gapChunks(key.Family, q.layers, ours)
-	next := func(c placement.Chunk) placement.Chunk { return min(d.nextReferenced(q.layers, c), nextLost(c)) }
+	next := func(c placement.Chunk) placement.Chunk {
+		first := min(d.nextReferenced(q.layers, c), nextLost(c))
+		if i, _ := slices.BinarySearch(also, c); i < len(also) {
+			return min(first, also[i])
+		}
+		return first
+	}
 	var only []placement.Epoch
 	if q.zeros {
 		only = q.epochs
@@ -240,7 +280,7 @@ func (s *Server) leads(d *diskView, links *placement.Positions) (ver uint64, bri
 		if i < 0 {
 			i, bricks = len(bricks), append(bricks, &ledBrick{store: l.store})
 		}
-		ver, at[p] = ver+g.ver, bricks[i]
+		ver, at[p], bricks[i].led = ver+g.ver, bricks[i], append(bricks[i].led, l)
 	}
 	for b := range placement.Bucket(placement.Buckets) {
 		if x := at[d.gmap.Position(b)]; x != nil {

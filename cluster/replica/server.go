@@ -91,6 +91,8 @@ type Config struct {
 	Transport   Transport
 	Shards      Shards     // required if there are parity disks
 	ReadSource  ReadSource // required if there are references
+	// Appended is consensus.Group.Appended. It is required if a disk copies by map.
+	Appended func() uint64
 	// Propose requests a change of the cluster state (package meta). Propose need not report failures,
 	// because the Server repeats the call until Apply delivers the change. Propose must not block or call
 	// back.

@@ -86,6 +86,7 @@ type diskView struct {
 	size        uint64            // bytes
 	held        bool              // new writes wait for a cut
 	readsHeld   bool              // reads wait too
+	byMap       bool              // the disk may get references
 	lineage     []placement.Epoch // the current epoch and its ancestors, newest first
 	layers      []layer           // the references along the lineage, youngest first
 	gaps        *disks.Gaps

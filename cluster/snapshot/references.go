@@ -123,8 +123,8 @@ func (m *Manager) cutForCopies(disk meta.ID, done func()) {
 //
 // After done(true, nil) the reference is durable, and all nodes read through it. After done(false, nil) the
 // caller must copy the data, and meanwhile each block may be old or new. After an error, the reference may
-// still take effect within Times.Lease, as measured by the nodes' clocks. It then affects only the blocks
-// that have not been written since.
+// still take effect, if the raft leader has accepted it within Times.Lease. It then affects only the blocks
+// that have not been written or zeroed since (R13).
 func (m *Manager) ReferAsync(claim volume.Claim, disk meta.ID, to Range, from disks.Source, off uint64, done func(ok bool, err error)) {
 	s := m.c.State()
 	d, source := s.DiskByID(disk), s.Snapshot(from.Disk, from.Snapshot)
@@ -137,7 +137,7 @@ func (m *Manager) ReferAsync(claim volume.Claim, disk meta.ID, to Range, from di
 		done(false, nil)
 		return
 	}
-	x := &referral{m: m, v: v, disk: disk, vver: d.VVer, proposeBy: v.SendBy(claim) - m.c.Times.Current().Lease, to: to, done: done,
+	x := &referral{m: m, v: v, disk: disk, vver: d.VVer, renew: claim.Renew, began: m.c.Clock.Now(), to: to, done: done,
 		reference: disks.Reference{
 			At: placement.Chunk(to.Off / placement.ChunkSize), End: placement.Chunk((to.Off + to.N) / placement.ChunkSize), Source: from, Off: off,
 		}}
@@ -149,8 +149,9 @@ type referral struct {
 	m         *Manager
 	v         *volume.Volume
 	disk      meta.ID
-	vver      uint64        // the disk's vver at the time of the call
-	proposeBy time.Duration // a lease before the limit of a write, because the leader accepts a proposal for that long (R13)
+	vver      uint64 // the disk's vver at the time of the call
+	began     time.Duration
+	renew     func() (age time.Duration, err error) // of the claim; may be nil
 	to        Range
 	reference disks.Reference
 	done      func(bool, error)
@@ -161,12 +162,23 @@ type referral struct {
 
 func (x *referral) decline() { x.done(false, nil) }
 
+// late reports whether the copy has taken too long, or its host may no longer wait for it (R13).
+func (x *referral) late() bool {
+	limit := x.m.c.Times.Current().Admission
+	if x.renew != nil {
+		if age, err := x.renew(); err != nil || age > limit {
+			return true
+		}
+	}
+	return x.m.c.Clock.Now()-x.began > limit
+}
+
 // ifBlank proposes the reference if the disk's current epoch has no data in the range, because such data
 // would hide the reference. If there is data, it calls the function "otherwise".
 func (x *referral) ifBlank(otherwise func()) {
 	s := x.m.c.State()
 	d := s.DiskByID(x.disk)
-	if d == nil {
+	if d == nil || x.late() {
 		x.decline()
 		return
 	}
@@ -177,7 +189,7 @@ func (x *referral) ifBlank(otherwise func()) {
 	x.v.Untouched(x.epoch.Parent, x.to.Off, x.to.N, func(blank bool) {
 		stamp := x.m.c.Wall() // read before the check, so that a later stall counts toward the proposal's age
 		switch {
-		case x.m.c.Clock.Now() > x.proposeBy:
+		case x.late():
 			x.decline()
 		case blank:
 			x.propose(stamp)

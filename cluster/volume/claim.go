@@ -37,13 +37,13 @@ func (v *Volume) checkClaim(st *volumeState, claim Claim, off, n uint64) error {
 	return v.checkWrite(st, off, n)
 }
 
-// SendBy returns the time of the node's clock after which no op of a change may be sent (R13). It asks for the claim's age again after it
-// has read the clock, because this thread may have stalled since the claim was made.
-func (v *Volume) SendBy(claim Claim) time.Duration {
-	now, age := v.c.clock.Now(), claim.Age
+// sendBy returns the time after which no op of a change may be sent (R13). It asks for the claim's age again after it has read the
+// clock, because this thread may have stalled since the claim was made.
+func (c *Coordinator) sendBy(claim Claim) time.Duration {
+	now, age := c.clock.Now(), claim.Age
 	if claim.Renew != nil {
 		present, _ := claim.Renew() // an error does not stop a change that has been admitted
 		age = max(age, present)
 	}
-	return now - age + v.c.ageMax()
+	return now - age + c.ageMax()
 }

@@ -145,7 +145,7 @@ func (op *writeOp) endLoan() {
 func (op *writeOp) start(st *volumeState, claim Claim, lazy bool) {
 	op.lazy, op.sample = lazy, op.v.sample(st, op.ops)
 	op.left.Store(int32(len(op.ops)) + 1)
-	sendBy := op.v.SendBy(claim)
+	sendBy := op.v.c.sendBy(claim)
 	for i := range op.ops {
 		op.ops[i].start(st, sendBy, lazy)
 	}

@@ -19106,6 +19106,7 @@ type Grant struct {
 	Better        bool                   `protobuf:"varint,6,opt,name=better,proto3" json:"better,omitempty"`                          // see State.BetterConnected
 	RestsSoon     bool                   `protobuf:"varint,160,opt,name=rests_soon,json=restsSoon,proto3" json:"rests_soon,omitempty"` // only petal 0.2 sets it: the receiver is slow, and will soon get no lease for a while
 	LeaseNs       int64                  `protobuf:"varint,330,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"`       // length of the lease; 0 from petal 0.2, whose time scale never changes
+	Appended      uint64                 `protobuf:"varint,900,opt,name=appended,proto3" json:"appended,omitempty"`                    // index of the leader's last entry, which may not be committed yet; 0 from petal 0.3
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -19192,6 +19193,13 @@ func (x *Grant) GetRestsSoon() bool {
 func (x *Grant) GetLeaseNs() int64 {
 	if x != nil {
 		return x.LeaseNs
+	}
+	return 0
+}
+
+func (x *Grant) GetAppended() uint64 {
+	if x != nil {
+		return x.Appended
 	}
 	return 0
 }
@@ -21490,7 +21498,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\asymptom\x18\x03 \x01(\rR\asymptom\x12\x16\n" +
 	"\x06figure\x18\x04 \x01(\x04R\x06figure\x12\x12\n" +
 	"\x04busy\x18\x05 \x01(\x04R\x04busy\x12\x15\n" +
-	"\x06age_ms\x18\x06 \x01(\rR\x05ageMs\"\xd4\x01\n" +
+	"\x06age_ms\x18\x06 \x01(\rR\x05ageMs\"\xf1\x01\n" +
 	"\x05Grant\x12\x17\n" +
 	"\asent_ns\x18\x01 \x01(\x03R\x06sentNs\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x14\n" +
@@ -21500,7 +21508,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06better\x18\x06 \x01(\bR\x06better\x12\x1e\n" +
 	"\n" +
 	"rests_soon\x18\xa0\x01 \x01(\bR\trestsSoon\x12\x1a\n" +
-	"\blease_ns\x18\xca\x02 \x01(\x03R\aleaseNs\"%\n" +
+	"\blease_ns\x18\xca\x02 \x01(\x03R\aleaseNs\x12\x1b\n" +
+	"\bappended\x18\x84\a \x01(\x04R\bappended\"%\n" +
 	"\aPropose\x12\x1a\n" +
 	"\bproposal\x18\x01 \x01(\fR\bproposal\"\x8f\x01\n" +
 	"\aRefused\x12\x18\n" +
