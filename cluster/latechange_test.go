@@ -7,6 +7,7 @@ import (
 
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
+	"petal/placement"
 )
 
 // The tests in this file check R13: a change that its host has abandoned must not end up over a newer one from another path.
@@ -61,9 +62,13 @@ func zeroingFollowsStalledWrite(t *testing.T) {
 }
 
 // TestZeroingFollowsStalledReference zeroes a range for which the raft leader has accepted a reference that waits for the system drives.
-func TestZeroingFollowsStalledReference(t *testing.T) { virtual(t, zeroingFollowsStalledReference) }
+func TestZeroingFollowsStalledReference(t *testing.T) {
+	for name, length := range map[string]int{"sector": 512, "chunks": mebi, "long": 8 * mebi} {
+		t.Run(name, func(t *testing.T) { virtual(t, func(t *testing.T) { zeroingFollowsStalledReference(t, length) }) })
+	}
+}
 
-func zeroingFollowsStalledReference(t *testing.T) {
+func zeroingFollowsStalledReference(t *testing.T, length int) {
 	d, half := newSparse(t)
 	d.byMap("data")
 	source, lease := d.source(d.nodes[0], "data", 0, mebi), d.nodes[0].Times().Current().Lease
@@ -74,7 +79,9 @@ func zeroingFollowsStalledReference(t *testing.T) {
 	over := time.After(2 * lease)
 	go d.refer(d.nodes[0], source, 0, "data", half, mebi)
 	<-time.After(lease + lease/20)
-	d.must(<-volumetest.Zero(d.volume(1, "data"), uint64(half), uint64(half)))
+	d.must(<-volumetest.Zero(d.volume(1, "data"), uint64(half), uint64(length)))
+	copy(d.want[half:], d.want[:mebi])
+	clear(d.want[half:][:max(length, placement.BlockSize)]) // the rest of a zeroed block keeps its former contents
 	if <-over; len(d.nodes[0].State().Referenced()) == 0 {
 		t.Fatal("the reference has not been committed")
 	}

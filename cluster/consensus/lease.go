@@ -57,7 +57,7 @@ type grantSeen struct {
 }
 
 // Appended returns an index that covers what a leader appended to the log more than a lease ago: each such entry has at most
-// that index, or will never be committed. It returns math.MaxUint64 if this node has no lease.
+// that index, or will never be committed. It returns math.MaxUint64 if all of this node's grants have expired.
 func (g *Group) Appended() (index uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

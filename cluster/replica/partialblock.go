@@ -117,7 +117,7 @@ func (t *task) zeroEdges() {
 	t.reader.rd.Bufs.Release()
 	from := int(op.From) % bs
 	part := mem[from : from+op.bytes()]
-	if onlyZeros(part) {
+	if onlyZeros(part) && !t.d.byMap { // otherwise the record must hide a reference that is committed late (R13)
 		buf.Release()
 		t.reply(wire.OK)
 		return
