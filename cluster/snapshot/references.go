@@ -29,7 +29,7 @@ type Range struct{ Off, N uint64 }
 // SourceAsync finds or takes a snapshot of a disk, and calls done with its name. In the given ranges, the
 // snapshot has the contents that the disk had at some moment during the call. The name is empty if
 // SourceAsync declines. The snapshot exists for at least half of disks.SourceLife, unless an administrator
-// deletes it.
+// deletes it, or it is an older one whose last reference ends.
 func (m *Manager) SourceAsync(disk meta.ID, ranges []Range, done func(snapshot string)) {
 	m.findSource(disk, ranges, func(name string) {
 		if name != "" {

@@ -112,6 +112,21 @@ func TestTokenOfAnImage(t *testing.T) {
 	to.writeToken(2, to.onto(token, 0, len(data))).fails(t, scsi.KeyIllegalRequest, scsi.CodeTokenRevoked)
 }
 
+// TestTokenOutlastsAFailedRead checks that a token is not reported as revoked while its image is merely unreachable.
+func TestTokenOutlastsAFailedRead(t *testing.T) {
+	rigs := newCopyRigs(t, 512, 512)
+	from, to, m, data := rigs[0], rigs[1], withMapper(rigs), make([]byte, 2*mib)
+	rand.NewChaCha8([32]byte{}).Read(data)
+	from.put(0, data)
+	list := to.onto(from.token(from.blocksAt(0, len(data))), 0, len(data))
+	m.answer = func() (bool, error) { return false, nil }
+	m.images["image 0"].SetFail(func(string, uint64, int) error { return errors.New("the node has lost its lease") })
+	to.writeToken(2, list).endsAfter(t, 0)
+	m.images["image 0"].SetFail(nil)
+	to.writeToken(2, list).good(t)
+	to.has(0, data)
+}
+
 // TestReferenceWithAnOpenOutcome checks that after a reference with an unknown outcome the host gets no
 // status and no data is copied.
 func TestReferenceWithAnOpenOutcome(t *testing.T) {

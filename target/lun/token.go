@@ -243,11 +243,12 @@ func (j *copyJob) readToken(r *rod, piece span) (contents, *failure) {
 		// Round to physical blocks, because the source may have larger blocks than the destination.
 		first, end := piece.off/physical*physical, (piece.end()+physical-1)/physical*physical
 		if image := j.copier.cfg.Mapper.Image(r.path.unit.cfg.UUID, r.image); image != nil {
-			// A read that fails with failedInDoubt means that the image has just been deleted, so the token
-			// is revoked.
-			if data, f := j.read(r.stream, image, span{first, end - first}); f != failedInDoubt {
-				return data, f
+			data, f := j.read(r.stream, image, span{first, end - first})
+			if f == failedInDoubt {
+				// The image may be unreachable for a moment. If it has just been deleted, the next attempt says so.
+				f = failedLate
 			}
+			return data, f
 		}
 	default:
 		index := piece.off / copyPiece
