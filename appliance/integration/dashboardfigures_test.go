@@ -101,8 +101,7 @@ func (d *demo) wantQuickPages(t *testing.T) {
 	sub := &demo{t: t, dir: d.dir, port: d.port}
 	d.client().RemoveAccess(t.Context(), "tester") // of an earlier run, if the cluster was kept
 	b := sub.browse(object{})
-	var pages []foundPage
-	b.eval(crawl, &pages, 3) // the pages of the other disks and targets are alike
+	pages := b.crawl(3) // the pages of the other disks and targets are alike
 	paths := []string{"disks?q=vm-09", "disks?sort=-used&page=9", "disk?name=vm-0500", "snapshots?q=daily-7&page=9", "snapshots?sort=snapshot",
 		"snapshots?q=vm&sort=-own", "targets?q=every&sort=who_can_log_in", "sessions?sort=target"}
 	for _, p := range pages {

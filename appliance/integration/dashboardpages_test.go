@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"net/url"
 	"os"
 	"slices"
@@ -102,14 +103,28 @@ const chartsFit = "[...document.querySelectorAll('.uplot')].every((e) => e.first
 // crawl follows all links and all buttons of selections. It fetches the page of each disk, node, target and host, and
 // any other path with and without parameters, because a form without them first asks for its subject. If no link leads
 // past that question, it chooses the first answer. It measures each page in place of the current one, which costs a
-// small fraction of opening it. Its optional argument limits the number of pages with the same path.
-const crawl = `return (async () => {
+// small fraction of opening it. It finds at most the given number of pages with the same path.
+//
+// Each page has a call of its own, because a slow machine needs longer for all of them than the driver allows a script.
+func (b *browser) crawl(most int) (pages []foundPage) {
+	b.t.Helper()
+	b.eval(crawler, nil, most)
+	for {
+		var next struct{ Value *foundPage }
+		if b.eval("return crawler.next()", &next); next.Value == nil {
+			return pages
+		}
+		pages = append(pages, *next.Value)
+	}
+}
+
+const crawler = `window.crawler = (async function* (most) {
 	const queue = [{address: "/ui/"}], seen = new Set(["/ui/"]), answers = [];
 	const add = (to, from, key) => {
 		if (seen.has(key)) return;
 		seen.add(key);
 		const number = queue.filter((p) => p.address.startsWith(to.pathname + "?")).length + 1;
-		if (number <= (arguments[0] ?? Infinity)) queue.push({address: to.pathname + to.search, from, number});
+		if (number <= most) queue.push({address: to.pathname + to.search, from, number});
 	};
 	for (const page of queue) {
 		let answer;
@@ -135,9 +150,9 @@ const crawl = `return (async () => {
 		document.body = doc.body;
 		page.faults = ` + layoutFaults + `;
 		document.body = current;
+		yield page;
 	}
-	return queue;
-})()`
+})(arguments[0])`
 
 // name returns the page's name in PETAL_PAGES and in pictures, such as do-create-disk. A + stands for the parameters.
 // Further pages with the same path are numbered, such as disk+2.
@@ -290,13 +305,12 @@ func TestDashboardPages(t *testing.T) {
 	in.until("Number(document.querySelector('.flows tbody td').innerText) > 0 && points.some((p) => p.write.p99_seconds > 0)")
 	in.hasNoComplaints("the login")
 
-	var pages []foundPage
 	in.open("/ui/login") // it is not refreshed, so only the crawl counts against the limit of requests
 	if in.thorough {
 		in.part("login", func() { in.inspect("login") })
 	}
 	in.look(390, "light")
-	in.eval(crawl, &pages)
+	pages := in.crawl(math.MaxInt32)
 	in.complaints() // of the requests that exceeded that limit
 	says := map[string]string{"/ui/": "3 of 3 up", "/ui/disks": "team=web", "/ui/disk": "20 IOPS", "/ui/snapshots": "scratch@monday",
 		"/ui/nodes": "1 disk would lose data", "/ui/node": "Still served", "/ui/sessions": hostile, "/ui/space": "mirror3", "/ui/jobs": "Background jobs",

@@ -181,7 +181,8 @@ func TestManyDisks(t *testing.T) {
 	began := time.Now()
 	d.play("start", 3)
 	awaitLogin(t, d.urlAt(3))
-	if t.Logf("a node takes logins %v after its start", time.Since(began).Round(time.Millisecond)); time.Since(began) > within(10*time.Second) {
+	took := time.Since(began) // mostly processor time, so no slack is enough beside other tests
+	if t.Logf("a node takes logins %v after its start", took.Round(time.Millisecond)); testenv.Soaking() && took > 10*time.Second {
 		t.Error("that is not soon")
 	}
 }
