@@ -106,8 +106,8 @@ func (t *task) sum(mem []byte) {
 	}
 }
 
-// zeroEdges zeroes a range that is not block-aligned, unless it is already zero. If all affected blocks end
-// up zero, they are freed.
+// zeroEdges zeroes a range that is not block-aligned. It skips a range that is already zero, unless the disk
+// copies by map. If all affected blocks end up zero, they are freed.
 func (t *task) zeroEdges() {
 	op, refs := t.op, t.reader.rd.Bufs
 	n := op.count() * bs
