@@ -1,4 +1,6 @@
-// guest.sh builds this library, and the tests preload it into User-mode Linux.
+//go:build ignore
+
+// guest.sh builds this library, and the tests preload it into User-mode Linux. It is no part of the Go package.
 //
 // User-mode Linux 6.1 restores the vector registers of its processes from a buffer of a fixed size. The kernel accepts
 // only the processor's whole XSAVE area, which is larger on processors with AMX, and so the first process dies. This
