@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -252,9 +253,14 @@ func (g *guest) boot(t testing.TB, root string, log io.Writer, args ...string) {
 	if err := hasten(g.cmd.Process.Pid); err != nil {
 		t.Log("the guest will be slow: ", err)
 	}
+	// The kernel has set up its timers once its shell runs, or after a minute if the boot hangs.
+	kernel := g.cmd.Process
+	repeat := sync.OnceFunc(func() { go repeatTimerSignal(kernel) })
+	defer time.AfterFunc(time.Minute, repeat).Stop()
 	if out, err := g.await("started", bootLimit); err != nil {
 		t.Fatalf("the guest does not start: %v\n%s", err, out)
 	}
+	repeat()
 }
 
 // describe returns the end of the kernel's messages, and the state, CPU time and command line of each thread of a program.
