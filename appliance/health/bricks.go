@@ -47,7 +47,9 @@ func brickFixes(s *meta.State, brick api.Subject) []api.Fix {
 		return []api.Fix{replace}
 	}
 	if disks := s.OnlyOnBrick(placement.Brick{Server: node.ID, Number: b.Number}); len(disks) > 0 {
-		replace.Description += ", and give up the data of " + phrase.Named("disk", disks) + " that has no other copy in service"
+		// The cluster state does not say why the brick has failed. Only its node knows whether it can open with a smaller loss.
+		replace.Description += ", and give up the data of " + phrase.Named("disk", disks) + " that has no other copy in service " +
+			"(if the drive is only damaged, `petal status` on " + node.Name + " may show a way that loses less)"
 		replace.Command, replace.LosesData = replace.Command+" --accept-loss", true
 	}
 	return []api.Fix{restart, replace}

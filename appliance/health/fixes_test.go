@@ -48,6 +48,7 @@ func fixesFitTheFailure(t *testing.T) {
 		meta.Command(&metapb.BrickFailed{Node: node, Incarnation: incarnation}))
 	expect("one", "bring the brick of "+s.NameOf(holder)+" back into service", "bring "+s.NameOf(holder))
 	expect("one", `100% of disk "one" is unavailable`, "33%")
+	expect("one", "`petal status` on "+s.NameOf(holder)+" may show a way that loses less", "was lost") // the brick's journal may only be damaged
 	if h := NewDisks(s, true).Of(d); h.Served != 0 {
 		t.Errorf("%d%% of the disk is served", h.Served)
 	}
@@ -60,6 +61,7 @@ func fixesFitTheFailure(t *testing.T) {
 	}
 	s = agree(meta.Command(layout.AcceptLoss([]placement.Brick{{Server: holder}})))
 	expect("one", `100% of disk "one" was lost`, "systemctl restart")
+	expect("one", "if a drive that you gave up may still return, wait for it", "loses less")
 	expect("three", "`petal drive replace /b --drive DRIVE`", "add a node")
 }
 

@@ -62,7 +62,8 @@ func useOlderData(s *meta.State, d *disks.Disk) api.Fix {
 	who := phrase.And(s.BrickNames(s.KeptBricks(needed)))
 	switch {
 	case len(needed) == 0:
-		return lossyFix("or let hosts read zeros or older data there, without an error", command)
+		return lossyFix("or let hosts read zeros or older data there, without an error "+
+			"(if a drive that you gave up may still return, wait for it, because its data cannot be used afterwards)", command)
 	case slices.ContainsFunc(needed, func(k layout.KeptCopy) bool { return !s.KeptReadable(k) }):
 		return fix("or bring "+who+" back into service, to use the older copy there", "")
 	case slices.ContainsFunc(needed, func(k layout.KeptCopy) bool { return k.Salvaging(d.ID) }):
