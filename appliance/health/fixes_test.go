@@ -61,8 +61,28 @@ func fixesFitTheFailure(t *testing.T) {
 	}
 	s = agree(meta.Command(layout.AcceptLoss([]placement.Brick{{Server: holder}})))
 	expect("one", `100% of disk "one" was lost`, "systemctl restart")
-	expect("one", "if a drive that you gave up may still return, wait for it", "loses less")
 	expect("three", "`petal drive replace /b --drive DRIVE`", "add a node")
+}
+
+// TestClearLossWarnsOfReturn checks that the status advises waiting for a brick that was given up, but only until it is replaced.
+func TestClearLossWarnsOfReturn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agree, second := agreeing(t), start(2)
+		second.GetStart().Bricks = [][]byte{append(make([]byte, 15), 2)}
+		s := agree(start(1), join("n2"), second, create("one", 1, "stripe"), meta.Command(&metapb.BrickSpace{Node: 2, Incarnation: 1, Path: "/b"}),
+			meta.Command(&metapb.BrickFailed{Node: 2, Incarnation: 1}))
+		expect := func(s *meta.State, warns bool) {
+			t.Helper()
+			text := fmt.Sprint(NewDisks(s, true).Of(s.Disk("one")).Fix)
+			if !strings.Contains(text, "--clear-loss") || strings.Contains(text, "n2 may still return, wait") != warns {
+				t.Errorf("want --clear-loss, with a warning: %t, in: %s", warns, text)
+			}
+		}
+		giveUp := meta.Command(layout.AcceptLoss([]placement.Brick{{Server: 2}}))
+		s.AskToKeep(giveUp)
+		expect(agree(giveUp), true)
+		expect(agree(meta.Command(&metapb.ReplaceBrick{Node: 2, Incarnation: 1, Path: "/new"})), false)
+	})
 }
 
 // TestRemovedNodeIsOnlyStopped checks that the fixes of a removed node name its machine, and do not recover the cluster.

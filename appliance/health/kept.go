@@ -62,8 +62,7 @@ func useOlderData(s *meta.State, d *disks.Disk) api.Fix {
 	who := phrase.And(s.BrickNames(s.KeptBricks(needed)))
 	switch {
 	case len(needed) == 0:
-		return lossyFix("or let hosts read zeros or older data there, without an error "+
-			"(if a drive that you gave up may still return, wait for it, because its data cannot be used afterwards)", command)
+		return lossyFix("or let hosts read zeros or older data there, without an error"+waitIfGivenUp(s, d), command)
 	case slices.ContainsFunc(needed, func(k layout.KeptCopy) bool { return !s.KeptReadable(k) }):
 		return fix("or bring "+who+" back into service, to use the older copy there", "")
 	case slices.ContainsFunc(needed, func(k layout.KeptCopy) bool { return k.Salvaging(d.ID) }):
@@ -74,4 +73,16 @@ func useOlderData(s *meta.State, d *disks.Disk) api.Fix {
 		return look("or make the disk writable, and then fill its lost blocks from the older copy on "+who, command)
 	}
 	return lossyFix("or fill the lost blocks of disk "+d.Name+" from the older copy on "+who+"; hosts then read that data, which may be out of date", command)
+}
+
+// waitIfGivenUp returns a warning if bricks that were given up, but not replaced, have copies of a disk's gaps. Otherwise it returns "".
+func waitIfGivenUp(s *meta.State, d *disks.Disk) string {
+	gmap := s.Family(d.Family).GMap
+	away := s.KeptBricks(slices.DeleteFunc(s.Kept(), func(k layout.KeptCopy) bool {
+		return !k.GivenUp || k.Link.GMap != gmap || d.Gaps.Lost().In(k.Link.Position) == nil
+	}))
+	if len(away) == 0 {
+		return ""
+	}
+	return " (if " + phrase.Or(s.BrickNames(away)) + " may still return, wait, because this command cannot use a drive that returns later)"
 }
