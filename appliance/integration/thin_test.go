@@ -13,6 +13,8 @@ import (
 // reported figures instead of counting, and does not expect a particular write to be the first to fail.
 const thinTools = `
 tur() { sg_raw $1 0 0 0 0 0 0; }
+# no_udev: stops udevd, whose probes would take unit attentions away. On a busy machine it can ignore a request to exit.
+no_udev() { udevadm control --exit; ! grep -qs udev /proc/[0-9]*/comm; }
 calm() { await tur /dev/n1; await tur /dev/n3; }
 warned() { local s=$(tur $1 2>&1); echo "$s"; [[ $s = *"soft threshold"* ]]; }
 # told DEVICE: waits for the unit attention of a threshold and prints it
@@ -46,7 +48,7 @@ func TestKernelThin(t *testing.T) {
 	g := startGuest(t, root, 1)
 	g.must(t, "iscsiadm -m discovery -t sendtargets -p "+d.portal(1)+" && login demo "+d.portal(1)+
 		" && mv /dev/demo /dev/n1 && login demo "+d.portal(3)+" && mv /dev/demo /dev/n3")
-	g.must(t, thinTools+"udevadm settle; udevadm control --exit; calm")                                     // its probes would take unit attentions away
+	g.must(t, thinTools+"udevadm settle; await no_udev; calm")
 	const used = `await eval 'both | grep "Used LBA mapping threshold resource count: %d$"' && cat /tmp/n3` // another LOG SENSE could meet a unit attention
 	sgSteps(t, []sgStep{
 		{g, fmt.Sprintf(used, 0), 0, `(?s)Available LBA mapping threshold resource count: 4\d\n.*percentage: 100 %`},
