@@ -255,7 +255,7 @@ func (g *guest) boot(t testing.TB, root string, log io.Writer, args ...string) {
 	}
 	// The kernel has set up its timers once its shell runs, or after a minute if the boot hangs.
 	kernel := g.cmd.Process
-	repeat := sync.OnceFunc(func() { go repeatTimerSignal(kernel) })
+	repeat := sync.OnceFunc(func() { go repeatSignals(kernel) })
 	defer time.AfterFunc(time.Minute, repeat).Stop()
 	if out, err := g.await("started", bootLimit); err != nil {
 		t.Fatalf("the guest does not start: %v\n%s", err, out)
