@@ -1,6 +1,6 @@
 #!/bin/sh
 # Prints petal's version and the time of its commit (seconds since 1970). A commit after
-# v0.3 is 0.4~dev<time>.<commit>, which dpkg and rpm sort between 0.3 and 0.4.
+# v0.4 is 0.5~dev<time>.<commit>, which dpkg and rpm sort between 0.4 and 0.5.
 set -eu
 cd "$(dirname "$0")/.."
 # `git archive` fills this in: a source archive knows its version without git.
@@ -21,7 +21,7 @@ esac
 read -r commit seconds tag <<.
 $facts
 .
-tag=${tag:-v0.3-0-g} # petal 0.1 (46ce3d5), 0.2 (430552f) and 0.3 (bb2eeb9c) have no tags
+tag=${tag:-v0.4-0-g} # petal 0.1 (46ce3d5), 0.2 (430552f), 0.3 (bb2eeb9c) and 0.4 (02d70c5a) have no tags
 version=${tag#v}
 case $version in
 *-*-g*)

@@ -18,7 +18,7 @@ type Cluster struct {
 	CutOff  []string `json:"cut_off,omitempty" doc:"nodes that other nodes can reach but this node cannot; this node then closes its portals"`
 	Alone   bool     `json:"alone" doc:"cluster.listen is not set, so no other node can join"`
 	Plain   bool     `json:"plain,omitempty" doc:"this node talks to the others without TLS (cluster.plain)"`
-	Release uint32   `json:"release" doc:"lowest protocol release among the nodes: 2 is petal 0.1, 3 is 0.2, 4 is 0.3, 5 is 0.4"`
+	Release uint32   `json:"release" doc:"lowest protocol release among the nodes: 2 is petal 0.1, 3 is 0.2, 4 is 0.3, 5 is 0.4, 6 is 0.5"`
 
 	TimeScale *TimeScale `json:"time_scale,omitempty" doc:"absent before petal 0.3"`
 	Encrypted bool       `json:"encrypted,omitempty" doc:"the cluster requires encrypted bricks"`

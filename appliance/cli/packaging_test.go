@@ -233,7 +233,7 @@ func TestVersion(t *testing.T) {
 	facts := regexp.MustCompile(`\$Format:.*\$`)
 	script := filepath.Join(t.TempDir(), "version.sh")
 	for described, want := range map[string]string{
-		"":                    "0.4~dev20270101000000.0123456",
+		"":                    "0.5~dev20270101000000.0123456",
 		"v0.2":                "0.2",
 		"v0.2-14-g0123456":    "0.3~dev20270101000000.0123456",
 		"v1.9.9-1-g0123456":   "1.9.10~dev20270101000000.0123456",

@@ -10,15 +10,16 @@ import "fmt"
 //	3  petal 0.2: cluster-wide SCSI state, recovery from a lost majority, data moves, parity, scrubs
 //	4  petal 0.3: inherited access rules, failures of background work, the callers of events
 //	5  petal 0.4
+//	6  petal 0.5
 //
 // The result of applying a command never changes, because logs that older releases wrote are replayed. New
 // behaviour needs a new field in the command, which proposers set only if State.Supports reports that all
 // nodes know it.
-const Release = 5
+const Release = 6
 
 // Version returns the version of petal that people know a release by, such as "0.2".
 func Version(release uint32) string {
-	versions := [Release + 1]string{"pre-0.1", "pre-0.1", "0.1", "0.2", "0.3", "0.4"}
+	versions := [Release + 1]string{"pre-0.1", "pre-0.1", "0.1", "0.2", "0.3", "0.4", "0.5"}
 	if release > Release {
 		return fmt.Sprintf("post-%s (release %d)", versions[Release], release)
 	}
@@ -120,6 +121,9 @@ const (
 	DivergedCopies   Feature = 5 // a member reports that its copy may differ from the others
 	VerifiedCopies   Feature = 5 // the copy of a disk is read back before it replaces the disk
 )
+
+// The features of petal 0.5.
+const ()
 
 // In reports whether a release has the feature.
 func (f Feature) In(release uint32) bool { return release >= uint32(f) }
