@@ -66,7 +66,7 @@ var ownCommands = []commandRow{
 // that msg sets are as old as the command itself. The command must not be accepted until all nodes run that
 // release, because an older node would ignore the new field and reach a different state.
 func releaseOfFields(msg proto.Message) uint32 {
-	var in3, in4, in5 bool
+	var in3, in4, in5, in6 bool
 	switch c := msg.(type) {
 	case *metapb.CreateDisk:
 		in3 = len(c.Acl) > 0 || c.Copy || strings.HasPrefix(c.Scheme, "parity")
@@ -123,7 +123,7 @@ func releaseOfFields(msg proto.Message) uint32 {
 	case *metapb.OpenBrick:
 		in4, in5 = c.JournalLost, c.LastWrites || c.Sequence != 0
 	case *metapb.BrickFailed:
-		in4 = c.Stalled || c.Locked || c.JournalFailed
+		in4, in6 = c.Stalled || c.Locked || c.JournalFailed, c.NoSpace
 	case *metapb.Confirm:
 		in4 = c.Encrypted != nil || c.Class != ""
 	case *metapb.BrickSpace:
@@ -134,6 +134,8 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in3 = c.Hosts != nil
 	}
 	switch {
+	case in6:
+		return 6
 	case in5:
 		return 5
 	case in4:

@@ -123,7 +123,9 @@ const (
 )
 
 // The features of petal 0.5.
-const ()
+const (
+	FullBricks Feature = 6 // the state records that a brick has failed only for lack of space
+)
 
 // In reports whether a release has the feature.
 func (f Feature) In(release uint32) bool { return release >= uint32(f) }

@@ -92,6 +92,8 @@ func (s *Catalog) CheckReplaceable(at placement.Brick) error {
 	advice := "start the nodes that are down, or bring the drive back and restart the node; if that is impossible, give up the data with --accept-loss"
 	if b.JournalFailed {
 		advice = "only the brick's journal has failed, and `petal status` shows how to keep the other data; --accept-loss gives up all of it"
+	} else if b.NoSpace {
+		advice = "the drive is only full, and its data is intact: free some space in its file system, wait until it is in service, and repeat the command"
 	}
 	return change.Refuse(change.ErrInUse, layout.BrickThing(node, &b),
 		fmt.Sprintf("it holds data of %s that has no other copy in service", phrase.Named("disk", disks)), advice)

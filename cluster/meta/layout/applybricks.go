@@ -60,7 +60,7 @@ func (n Edit) BeginOpenBrick(c *metapb.OpenBrick, wanted []placement.Brick) (Ope
 	case b.Outdates(c.Witnessed, c.Sequence):
 		past = SetBack
 	}
-	b.ID, b.Path, b.Failed, b.Locked, b.JournalFailed = id, c.Path, conv.Time(0), false, false
+	b.ID, b.Path, b.Failed, b.Locked, b.JournalFailed, b.NoSpace = id, c.Path, conv.Time(0), false, false, false
 	node.SetBrick(b)
 	return Opening{node, b.Number, past}, nil
 }
@@ -141,10 +141,11 @@ func (n Edit) brickFailed(c *metapb.BrickFailed) error {
 		return err
 	}
 	b, err := node.knownBrick(c.Brick)
-	if err != nil || !b.Failed.IsZero() && b.Locked == c.Locked && (b.JournalFailed || !c.JournalFailed) {
+	if err != nil || !b.Failed.IsZero() && b.Locked == c.Locked && b.NoSpace == c.NoSpace && (b.JournalFailed || !c.JournalFailed) {
 		return err
 	}
 	b.Failed, b.Locked, b.JournalFailed = cmp.Or(b.Failed, conv.Time(max(n.UnixMs, 1))), c.Locked, c.JournalFailed
+	b.NoSpace = c.NoSpace
 	node.SetBrick(b)
 	n.nodes[node.ID] = node
 	if c.Locked {
@@ -154,6 +155,8 @@ func (n Edit) brickFailed(c *metapb.BrickFailed) error {
 	until := "the node is restarted"
 	if c.Stalled {
 		until = "its drive responds normally"
+	} else if c.NoSpace {
+		until = "space is freed in its file system"
 	} else if node.Absent(b.Number) { // a reload opens the bricks that are not open
 		until = "the cause is removed and the node is reloaded"
 	}

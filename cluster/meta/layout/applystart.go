@@ -54,7 +54,7 @@ func (n Edit) BeginStart(c *metapb.Start, needs3 bool) (*Node, BrickHistory, err
 func (n Edit) FinishStart(c *metapb.Start, node *Node, past BrickHistory) error {
 	node.Incarnation++
 	for _, b := range node.bricks {
-		b.Failed, b.Locked, b.JournalFailed = time.Time{}, false, false
+		b.Failed, b.Locked, b.JournalFailed, b.NoSpace = time.Time{}, false, false, false
 		if b.Number == 0 && past == EmptyBrick {
 			b.Draining = false
 		}

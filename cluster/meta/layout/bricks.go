@@ -28,6 +28,7 @@ type Brick struct {
 	Locked    bool      // Failed is set because its drive has not been unlocked
 
 	JournalFailed bool // Failed is set because its journal on another device is missing or has failed; its own drive may be intact
+	NoSpace       bool // Failed is set because its file system is too full to open it; its data is intact
 
 	Class           placement.Class
 	ConfiguredClass string // the name that the node last reported from its configuration; see applyConfiguredClass
@@ -265,14 +266,14 @@ func (s *Layout) onAllBricks(nodes []*Node, gmaps ...*placement.GMap) bool {
 func (b Brick) encode() *metapb.Brick {
 	return &metapb.Brick{Number: b.Number, Id: b.ID[:], Path: b.Path, Confirmed: b.Confirmed, Sequence: b.Sequence, FailedMs: conv.Millis(b.Failed),
 		FullPercent: uint32(b.Full), Bytes: b.Capacity, Exact: b.Exact, Draining: b.Draining, Encrypted: b.Encrypted, Locked: b.Locked,
-		Class: string(b.Class), ConfiguredClass: b.ConfiguredClass, JournalFailed: b.JournalFailed}
+		Class: string(b.Class), ConfiguredClass: b.ConfiguredClass, JournalFailed: b.JournalFailed, NoSpace: b.NoSpace}
 }
 
 func brickOf(p *metapb.Brick) (Brick, error) {
 	id, err := uuid.Decode(p.Id, "brick id")
 	return Brick{Number: p.Number, ID: id, Path: p.Path, Confirmed: p.Confirmed, Sequence: p.Sequence, Failed: conv.Time(p.FailedMs),
 		Full: int(p.FullPercent), Capacity: p.Bytes, Exact: p.Exact, Draining: p.Draining, Encrypted: p.Encrypted, Locked: p.Locked,
-		Class: placement.Class(p.Class), ConfiguredClass: p.ConfiguredClass, JournalFailed: p.JournalFailed}, err
+		Class: placement.Class(p.Class), ConfiguredClass: p.ConfiguredClass, JournalFailed: p.JournalFailed, NoSpace: p.NoSpace}, err
 }
 
 // BrickThing names a brick for change.Error.Thing and for events.

@@ -115,7 +115,7 @@ func (v *Node) encode() *metapb.Node {
 
 		Bricks: uuid.EncodeAll(v.startIDs), BrickPath: first.Path, Confirmed: first.Confirmed, FailedMs: conv.Millis(first.Failed),
 		FullPercent: uint32(first.Full), BrickBytes: first.Capacity, FirstExact: first.Exact, FirstDraining: first.Draining,
-		FirstEncrypted: first.Encrypted, FirstLocked: first.Locked, FirstJournalFailed: first.JournalFailed,
+		FirstEncrypted: first.Encrypted, FirstLocked: first.Locked, FirstJournalFailed: first.JournalFailed, FirstNoSpace: first.NoSpace,
 		FirstClass: string(first.Class), FirstConfiguredClass: first.ConfiguredClass, FirstSequence: first.Sequence}
 }
 
@@ -130,7 +130,7 @@ func nodeOf(p *metapb.Node) (*Node, error) {
 	}
 	v.setFirstBrick(Brick{Path: p.BrickPath, Confirmed: p.Confirmed, Failed: conv.Time(p.FailedMs), Full: int(p.FullPercent), Capacity: p.BrickBytes,
 		Exact: p.FirstExact, Draining: p.FirstDraining, Encrypted: p.FirstEncrypted, Locked: p.FirstLocked, JournalFailed: p.FirstJournalFailed,
-		Class: placement.Class(p.FirstClass), ConfiguredClass: p.FirstConfiguredClass, Sequence: p.FirstSequence}, ids)
+		Class: placement.Class(p.FirstClass), ConfiguredClass: p.FirstConfiguredClass, Sequence: p.FirstSequence, NoSpace: p.FirstNoSpace}, ids)
 	further, err := conv.TryMap(p.Further, brickOf)
 	v.bricks = append(v.bricks, further...)
 	return v, err

@@ -3007,6 +3007,7 @@ type Node struct {
 	FirstJournalFailed   bool                   `protobuf:"varint,510,opt,name=first_journal_failed,json=firstJournalFailed,proto3" json:"first_journal_failed,omitempty"`      // Brick.journal_failed of its first brick
 	FirstExact           bool                   `protobuf:"varint,800,opt,name=first_exact,json=firstExact,proto3" json:"first_exact,omitempty"`                                // Brick.exact of its first brick
 	FirstSequence        uint64                 `protobuf:"varint,880,opt,name=first_sequence,json=firstSequence,proto3" json:"first_sequence,omitempty"`                       // Brick.sequence of its first brick
+	FirstNoSpace         bool                   `protobuf:"varint,1060,opt,name=first_no_space,json=firstNoSpace,proto3" json:"first_no_space,omitempty"`                       // Brick.no_space of its first brick
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -3279,6 +3280,13 @@ func (x *Node) GetFirstSequence() uint64 {
 	return 0
 }
 
+func (x *Node) GetFirstNoSpace() bool {
+	if x != nil {
+		return x.FirstNoSpace
+	}
+	return false
+}
+
 // Brick is a node's brick other than the first.
 type Brick struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -3297,6 +3305,7 @@ type Brick struct {
 	JournalFailed   bool                   `protobuf:"varint,510,opt,name=journal_failed,json=journalFailed,proto3" json:"journal_failed,omitempty"`      // it has failed because of its journal on another device
 	Exact           bool                   `protobuf:"varint,800,opt,name=exact,proto3" json:"exact,omitempty"`                                           // the field bytes is not an estimate
 	Sequence        uint64                 `protobuf:"varint,880,opt,name=sequence,proto3" json:"sequence,omitempty"`                                     // of its superblock, as last reported under the incarnation in confirmed
+	NoSpace         bool                   `protobuf:"varint,1060,opt,name=no_space,json=noSpace,proto3" json:"no_space,omitempty"`                       // it has failed because its file system is full
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -3434,6 +3443,13 @@ func (x *Brick) GetSequence() uint64 {
 		return x.Sequence
 	}
 	return 0
+}
+
+func (x *Brick) GetNoSpace() bool {
+	if x != nil {
+		return x.NoSpace
+	}
+	return false
 }
 
 // Link is the configuration of one link.
@@ -16147,6 +16163,7 @@ type BrickFailed struct {
 	Stalled       bool                   `protobuf:"varint,310,opt,name=stalled,proto3" json:"stalled,omitempty"`                                  // its drive hangs or is far too slow, and may recover
 	Locked        bool                   `protobuf:"varint,440,opt,name=locked,proto3" json:"locked,omitempty"`                                    // its drive is encrypted and has not been unlocked
 	JournalFailed bool                   `protobuf:"varint,510,opt,name=journal_failed,json=journalFailed,proto3" json:"journal_failed,omitempty"` // its journal on another device is missing, or that device has failed
+	NoSpace       bool                   `protobuf:"varint,1060,opt,name=no_space,json=noSpace,proto3" json:"no_space,omitempty"`                  // it could not be opened only because its file system is full
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -16226,6 +16243,13 @@ func (x *BrickFailed) GetLocked() bool {
 func (x *BrickFailed) GetJournalFailed() bool {
 	if x != nil {
 		return x.JournalFailed
+	}
+	return false
+}
+
+func (x *BrickFailed) GetNoSpace() bool {
+	if x != nil {
+		return x.NoSpace
 	}
 	return false
 }
@@ -20059,7 +20083,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x14\n" +
 	"\x05floor\x18\x03 \x01(\x04R\x05floor\x12\x18\n" +
-	"\anumbers\x18\x04 \x03(\x04R\anumbers\"\xd5\b\n" +
+	"\anumbers\x18\x04 \x03(\x04R\anumbers\"\xfc\b\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -20101,7 +20125,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x14first_journal_failed\x18\xfe\x03 \x01(\bR\x12firstJournalFailed\x12 \n" +
 	"\vfirst_exact\x18\xa0\x06 \x01(\bR\n" +
 	"firstExact\x12&\n" +
-	"\x0efirst_sequence\x18\xf0\x06 \x01(\x04R\rfirstSequence\"\xaa\x03\n" +
+	"\x0efirst_sequence\x18\xf0\x06 \x01(\x04R\rfirstSequence\x12%\n" +
+	"\x0efirst_no_space\x18\xa4\b \x01(\bR\ffirstNoSpace\"\xc6\x03\n" +
 	"\x05Brick\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x12\n" +
@@ -20117,7 +20142,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x10configured_class\x18\xf5\x03 \x01(\tR\x0fconfiguredClass\x12&\n" +
 	"\x0ejournal_failed\x18\xfe\x03 \x01(\bR\rjournalFailed\x12\x15\n" +
 	"\x05exact\x18\xa0\x06 \x01(\bR\x05exact\x12\x1b\n" +
-	"\bsequence\x18\xf0\x06 \x01(\x04R\bsequence\"\xff\x02\n" +
+	"\bsequence\x18\xf0\x06 \x01(\x04R\bsequence\x12\x1a\n" +
+	"\bno_space\x18\xa4\b \x01(\bR\anoSpace\"\xff\x02\n" +
 	"\x04Link\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x10\n" +
@@ -21237,7 +21263,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x10AdvanceTimeScale\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\x04R\x04step\"\x1d\n" +
 	"\x05Hosts\x12\x14\n" +
-	"\x05names\x18\x01 \x03(\tR\x05names\"\xc7\x01\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\"\xe3\x01\n" +
 	"\vBrickFailed\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x10\n" +
@@ -21245,7 +21271,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05brick\x18Z \x01(\rR\x05brick\x12\x19\n" +
 	"\astalled\x18\xb6\x02 \x01(\bR\astalled\x12\x17\n" +
 	"\x06locked\x18\xb8\x03 \x01(\bR\x06locked\x12&\n" +
-	"\x0ejournal_failed\x18\xfe\x03 \x01(\bR\rjournalFailed\"\x85\x02\n" +
+	"\x0ejournal_failed\x18\xfe\x03 \x01(\bR\rjournalFailed\x12\x1a\n" +
+	"\bno_space\x18\xa4\b \x01(\bR\anoSpace\"\x85\x02\n" +
 	"\n" +
 	"BrickSpace\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
