@@ -39,15 +39,17 @@ func Memory() int64 {
 }
 
 // limitByCgroups returns the least of total and the memory limits of this process's cgroup and its ancestors. A container
-// sets such a limit, and so does MemoryMax of systemd.
+// sets such a limit, and so do MemoryMax and MemoryHigh of systemd. Above the latter, the kernel slows the process down until it nearly stops.
 func limitByCgroups(root fs.FS, total int64) int64 {
 	text, _ := fs.ReadFile(root, "proc/self/cgroup") // without it, only the topmost cgroup is considered
 	_, own, _ := strings.Cut("\n"+string(text), "\n0::")
 	own, _, _ = strings.Cut(own, "\n")
 	for dir := path.Clean("/" + own); ; dir = path.Dir(dir) {
-		text, _ := fs.ReadFile(root, path.Join("sys/fs/cgroup", dir, "memory.max"))
-		if limit, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil && limit > 0 {
-			total = min(total, limit)
+		for _, name := range []string{"memory.max", "memory.high"} {
+			text, _ := fs.ReadFile(root, path.Join("sys/fs/cgroup", dir, name))
+			if limit, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil && limit > 0 {
+				total = min(total, limit)
+			}
 		}
 		if dir == "/" {
 			return total

@@ -14,6 +14,8 @@ func TestLimitByCgroups(t *testing.T) {
 		400:  {"proc/self/cgroup": service, own: "500\n", slice: "400\n"},
 		300:  {"proc/self/cgroup": "0::/\n", top: "300\n"},
 		200:  {top: "200\n"},
+		150:  {"proc/self/cgroup": service, own: "500\n", "sys/fs/cgroup/system.slice/petal.service/memory.high": "150\n"},
+		100:  {"proc/self/cgroup": service, own: "500\n", "sys/fs/cgroup/system.slice/memory.high": "100\n"},
 	} {
 		root := fstest.MapFS{}
 		for name, text := range files {
