@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -50,6 +51,9 @@ type exportSnapshot struct {
 // cleanupTimeout is how long a failed or interrupted command tries to delete its temporary objects.
 const cleanupTimeout = 5 * time.Second
 
+// packedName matches the names of archives and compressed files.
+var packedName = regexp.MustCompile(`(?i)\.(t?gz|t?xz|zstd?|bz2|lz[4o]|tar|ova|zip|7z)$`)
+
 func runDiskExport(c *call) error {
 	path, format := c.arg(1), c.String("format")
 	if err := c.oneOf("format", []string{"raw", "qcow2"}); err != nil {
@@ -57,7 +61,7 @@ func runDiskExport(c *call) error {
 	}
 	disk, snapshot, _ := strings.Cut(c.arg(0), "@")
 	x := &export{c: c, disk: disk, qcow2: format == "qcow2" || format == "" && strings.HasSuffix(path, ".qcow2")}
-	if format == "" && !x.qcow2 && !image.LooksRaw(path) {
+	if format == "" && !x.qcow2 && (image.NamesFormat(path) || packedName.MatchString(path)) {
 		c.say("petal: %s gets a raw image, despite its name; `qemu-img convert` can convert it to other formats", path)
 	}
 	ctx, cancel := c.untilSignalOrHangup()
@@ -125,6 +129,7 @@ func (x *export) write(p *checkedStream, out *destination) error {
 		return err
 	}
 	var zeroed zeroedRanges
+	head := image.NewHead()
 	for {
 		frame, err := p.s.Next()
 		if errors.Is(err, io.EOF) {
@@ -149,6 +154,7 @@ func (x *export) write(p *checkedStream, out *destination) error {
 				zeroed.add(extent.Offset, extent.Length)
 				continue // an image has zeros wherever nothing is written
 			}
+			head.Add(extent.Offset, extent.Data)
 			if err := w.Write(extent.Offset, extent.Data); err != nil {
 				return err
 			}
@@ -159,6 +165,9 @@ func (x *export) write(p *checkedStream, out *destination) error {
 	}
 	if p.line.clear(); zeroed.bytes > 0 {
 		x.c.say("petal: the image has zeros in place of lost data (%s of %s): %s", phrase.Size(zeroed.bytes), x.disk, &zeroed)
+	}
+	if !x.qcow2 && out.room == 0 && !head.IsDisk(h.Size) {
+		x.c.say("petal: %s has no partition table or file system that petal knows and that fits its size; import the image with --format raw", x.disk)
 	}
 	if h.BlockSize != 512 {
 		x.c.say("petal: the image does not record that %s has blocks of %d bytes; import it with --block-size %[2]d", x.disk, h.BlockSize)

@@ -27,13 +27,14 @@ import (
 var diskImportCommand = spec{
 	name: "import", usage: "create a disk from an image or from a LUN of another iSCSI target", args: "FILE|iscsi://... NAME",
 	description: `FILE is a raw image, a block device, or an image whose name ends in .qcow2, .vmdk, .vhd,
-.vhdx, .vdi, .qed or .qcow. Formats other than raw need qemu-img. Use --format if the
+.vhdx, .vdi, .qed or .qcow. Most of these need qemu-img. Use --format if the
 name does not show the format. Raw data can also come from a pipe, or from standard
 input if FILE is -. A LUN of another array is named iscsi://HOST[:PORT]/TARGET/LUN. If the
 array has an access list or needs CHAP, give --initiator, or --user and --secret-file.
 
-The source must not change during the import. Zeros take no space. Archives, compressed
-files, damaged images and images with a backing file are refused.
+The source must not change during the import. Zeros take no space. Damaged images and
+images with a backing file are refused. A raw file or a pipe must hold a partition table,
+a file system or a volume that fits its size; --format raw imports any data unchanged.
 
 The disk appears when it is complete. Until then the data is in a disk named NAME.part-....
 If the command is interrupted, delete that disk, or run the command again. It then reads
@@ -69,6 +70,7 @@ func runDiskImport(c *call) error {
 		return importError(err)
 	}
 	defer from.close()
+	from.Warn = c.warn
 	name := c.arg(1)
 	h := stream.Header{Disk: filepath.Base(from.name), ID: rand.Text(), BlockSize: c.Int("block-size"), Created: time.Now()}
 	r, w := io.Pipe()

@@ -5,8 +5,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-
-	"petal/appliance/stream"
 )
 
 const (
@@ -22,12 +20,11 @@ type signature struct {
 
 const inTrailer = -1
 
-// A kind is a kind of file, with the signatures and name extensions that identify it.
+// A kind is an image format, with the signatures and name extensions that identify it.
 type kind struct {
 	name       string
 	extensions string // separated by spaces
 	signatures []signature
-	advice     string // for kinds that cannot be imported
 }
 
 // formats are the image formats, by the names that --format takes.
@@ -45,41 +42,8 @@ var formats = []kind{
 	{name: "dmg", extensions: ".dmg", signatures: []signature{{inTrailer, "koly\x00\x00\x00\x04"}}},
 }
 
-const unpack = "unpack it first, and import the disk image in it"
-
-func decompress(command string) string {
-	return fmt.Sprintf("unpack it first, or if it contains a raw image, run `%s FILE | petal disk import - NAME`", command)
-}
-
-// containers are the kinds of files that may hold an image, but are not one.
-var containers = []kind{
-	{"a stream of `petal snapshot send`", "", []signature{{0, stream.Magic}}, "`petal snapshot receive` imports it"},
-	{"an OVA archive", ".ova", nil, "unpack it with `tar -xf`, and import the .vmdk file in it"},
-	{"an OVF description of a virtual machine", ".ovf", nil, "import the .vmdk file that belongs to it"},
-	{"a file compressed with gzip", ".gz .tgz", []signature{{0, "\x1f\x8b\x08"}}, decompress("gzip -dc")},
-	{"a file compressed with xz", ".xz .txz", []signature{{0, "\xfd7zXZ\x00"}}, decompress("xz -dc")},
-	{"a file compressed with zstd", ".zst .zstd", []signature{{0, "\x28\xb5\x2f\xfd"}, {0, "\x50\x2a\x4d\x18"}}, decompress("zstd -dc")},
-	{"a file compressed with bzip2", ".bz2 .tbz2", []signature{{4, "1AY&SY"}}, decompress("bzip2 -dc")},
-	{"a file compressed with lz4", ".lz4", []signature{{0, "\x04\x22\x4d\x18"}, {0, "\x02\x21\x4c\x18"}}, decompress("lz4 -dc")},
-	{"a file compressed with lzop", ".lzo", []signature{{0, "\x89LZO\x00\r\n\x1a\n"}}, decompress("lzop -dc")},
-	{"a file compressed with lzip", ".lz", []signature{{0, "LZIP\x01"}}, decompress("lzip -dc")},
-	{"a file compressed with lzma", ".lzma", nil, decompress("xz -dc")},
-	{"a tar archive (such as an OVA)", ".tar .xva .box", []signature{{257, "ustar"}}, unpack},
-	{"a zip archive", ".zip", []signature{{0, "PK\x03\x04"}}, unpack},
-	{"a 7z archive", ".7z", []signature{{0, "7z\xbc\xaf\x27\x1c"}}, unpack},
-	{"a RAR archive", ".rar", []signature{{0, "Rar!\x1a\x07"}}, unpack},
-	{"a cpio archive", ".cpio", []signature{{0, "070701"}, {0, "070702"}, {0, "070707"}}, unpack},
-	{"a WIM archive of Windows files", ".wim", []signature{{0, "MSWIM\x00\x00\x00"}}, "apply it to a disk from a Windows host"},
-	{"a VMA archive of Proxmox", ".vma", []signature{{0, "VMA\x00"}}, "unpack it with `vma extract`, and import the raw image in it"},
-}
-
 // asRaw is appended to the advice about a file that might be a raw image after all.
-const asRaw = "; to import the file unchanged anyway, use --format raw"
-
-// refuse returns the refusal of a file that is a container of this kind.
-func (k *kind) refuse(name string) error {
-	return &Refusal{Text: fmt.Sprintf("%s is %s, not a raw image", name, k.name), Advice: k.advice + asRaw}
-}
+const asRaw = "; to import the data unchanged anyway, use --format raw"
 
 // Formats returns the names of the formats that can be imported.
 func Formats() []string {
@@ -102,9 +66,9 @@ func (e ends) match(k kind) bool {
 	})
 }
 
-func find(kinds []kind, ok func(kind) bool) *kind {
-	if i := slices.IndexFunc(kinds, ok); i >= 0 {
-		return &kinds[i]
+func findFormat(ok func(kind) bool) *kind {
+	if i := slices.IndexFunc(formats, ok); i >= 0 {
+		return &formats[i]
 	}
 	return nil
 }
@@ -115,29 +79,20 @@ func byName(name string) func(kind) bool {
 	return func(k kind) bool { return slices.Contains(strings.Fields(k.extensions), extension) }
 }
 
-// LooksRaw reports whether a file name suggests a raw image. It returns false if the extension is that of another
-// image format, an archive or a compressed file.
-func LooksRaw(name string) bool {
-	return find(formats, byName(name)) == nil && find(containers, byName(name)) == nil
-}
+// NamesFormat reports whether a file name has the extension of an image format other than raw.
+func NamesFormat(name string) bool { return findFormat(byName(name)) != nil }
 
 // detect returns the format of a file for which the user has specified none. It returns a format other than
 // raw only if both the name and the contents indicate one.
 func detect(name string, e ends) (string, error) {
-	named, found := find(formats, byName(name)), find(formats, e.match)
+	named, found := findFormat(byName(name)), findFormat(e.match)
 	if strings.HasSuffix(name, "-flat.vmdk") { // a raw extent of VMware
 		named = nil
 	}
 	if named != nil && e.match(*named) {
 		return named.name, nil
 	}
-	container := find(containers, byName(name))
-	if container == nil {
-		container = find(containers, e.match)
-	}
 	switch {
-	case container != nil:
-		return "", container.refuse(name)
 	case found != nil && named != nil: // such as qcow2 in a file called .qcow
 		return found.name, nil
 	case found != nil:

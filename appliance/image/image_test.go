@@ -269,18 +269,18 @@ func TestLookalikes(t *testing.T) {
 		copy(disk[offset:], magic)
 		return disk
 	}
+	fixed := at(8192-512, vhdCookie)
+	copy(fixed[512:], "EFI PART")
 	for _, c := range []struct {
 		name string
 		disk []byte
 		want string
 	}{
 		{"d.img", at(0, "QFI\xfb\x00\x00\x00\x03"), "qcow2 image"},
-		{"d.raw", at(8192-512, vhdCookie), "vhd image"},
+		{"d.raw", fixed, "vhd image"},
 		{"d", at(64, "\x7f\x10\xda\xbe"), "vdi image"},
-		{"d.img", at(257, "ustar"), "tar archive"},
-		{"d.vmdk", at(0, "PK\x03\x04"), "zip archive"},
-		{"d.qcow2", at(0, "\xfd7zXZ\x00"), "xz"},
-		{"d", at(0, "BZh91AY&SY"), "bzip2"},
+		{"d.img", at(257, "ustar"), "not a disk image"},
+		{"d", at(0, "BZh91AY&SY"), "not a disk image"},
 	} {
 		path := saved(t, c.name, c.disk)
 		_, err := imported(t, path, "")
@@ -296,21 +296,21 @@ func TestLookalikes(t *testing.T) {
 }
 
 func TestPipe(t *testing.T) {
-	for _, n := range []int{1, 512, 1 << 20, 1<<20 + 1, 5 << 20} {
+	for _, n := range []int{1, 512, 1 << 20, 1<<20 + 1, len(NewHead()), len(NewHead()) + 1, 5 << 20} {
 		disk := sample()[:n]
-		s, err := FromPipe(bytes.NewReader(disk), "pipe", "", 0)
+		s, err := FromPipe(bytes.NewReader(disk), "pipe", "raw", 0)
 		check(t, err)
 		if got, block, err := unpacked(t, s); err != nil || !same(got, disk) || len(got) != (n+511)&^511 || block != 512 {
 			t.Errorf("%d bytes give %d in blocks of %d: %v", n, len(got), block, err)
 		}
 	}
 	gpt := append(make([]byte, 4096), "EFI PART"...)
-	s, err := FromPipe(bytes.NewReader(gpt), "pipe", "", 0)
+	s, err := FromPipe(bytes.NewReader(gpt), "pipe", "raw", 0)
 	check(t, err)
 	if got, block, err := unpacked(t, s); err != nil || len(got) != 8192 || block != 4096 {
 		t.Errorf("a partition table for 4096-byte blocks gives %d bytes in blocks of %d: %v", len(got), block, err)
 	}
-	s, err = FromPipe(bytes.NewReader(gpt), "pipe", "", 4096)
+	s, err = FromPipe(bytes.NewReader(gpt), "pipe", "raw", 4096)
 	check(t, err)
 	_, _, err = unpacked(t, s)
 	wantRefusal(t, err, "more than 4096 bytes")
@@ -321,7 +321,7 @@ func TestFileThatChanges(t *testing.T) {
 		f, err := os.Open(saved(t, "d", sample()))
 		check(t, err)
 		defer f.Close()
-		s, err := Open(t.Context(), f, "d", "")
+		s, err := Open(t.Context(), f, "d", "raw")
 		check(t, err)
 		check(t, os.Truncate(f.Name(), size))
 		_, _, err = unpacked(t, s)
@@ -349,4 +349,15 @@ func FuzzChecks(f *testing.F) {
 			}
 		}
 	})
+}
+
+// blockSizeOf writes a source as a stream, and returns the block size in that.
+func blockSizeOf(t testing.TB, s *Source) (int, error) {
+	var b bytes.Buffer
+	if err := s.WriteStream(t.Context(), &b, stream.Header{}); err != nil {
+		return 0, err
+	}
+	r, err := stream.NewReader(&b)
+	check(t, err)
+	return r.Header.BlockSize, nil
 }

@@ -13,7 +13,7 @@ import (
 // block is padded with zeros. After an error the stream has no end frame.
 //
 // If h has no block size, WriteStream uses the block size of the source. If the source has none either,
-// WriteStream looks for a GUID partition table. It chooses 4096 if it finds a table that was written for
+// WriteStream looks at the contents. It chooses 4096 if it finds a partition table or a file system that needs
 // 4096-byte blocks, and 512 otherwise.
 func (s *Source) WriteStream(ctx context.Context, to io.Writer, h stream.Header) error {
 	if h.BlockSize == 0 && (s.BlockSize == 512 || s.BlockSize == 4096) {
@@ -21,7 +21,11 @@ func (s *Source) WriteStream(ctx context.Context, to io.Writer, h stream.Header)
 	}
 	h.Size = s.Size
 	p := &packer{to: to, h: h, window: make([]byte, stream.MaxData)}
-	if err := s.Copy(ctx, p); err != nil {
+	x := &inspector{source: s, to: p, head: NewHead()}
+	if err := s.Copy(ctx, x); err != nil {
+		return err
+	}
+	if err := x.finish(); err != nil {
 		return err
 	}
 	if p.h.Size == 0 {
@@ -37,8 +41,7 @@ func (s *Source) WriteStream(ctx context.Context, to io.Writer, h stream.Header)
 // sends the zeros as an extent, because a node disconnects an idle sender.
 const keepAlive = 10 * time.Second
 
-// packer turns ascending writes into a stream. It delays the header until it has seen the start of the disk,
-// from which it may have to guess the block size.
+// packer turns ascending writes into a stream. It delays the header until its first window is full.
 type packer struct {
 	to io.Writer
 	h  stream.Header  // h.Size is not rounded to blocks, and is 0 while it is unknown
@@ -79,9 +82,6 @@ func (p *packer) WriteAt(b []byte, offset int64) (int, error) {
 // flush writes the non-zero parts of the window and clears it.
 func (p *packer) flush() (err error) {
 	if p.w == nil {
-		if p.h.BlockSize == 0 {
-			p.h.BlockSize = blockSizeOfGPT(p.window)
-		}
 		h := p.h
 		h.Size, h.Unsized, p.sent = p.size(), p.h.Size == 0, time.Now()
 		if p.w, err = stream.NewWriter(p.to, h); err != nil {
@@ -104,14 +104,4 @@ func (p *packer) flush() (err error) {
 	}
 	p.sent = time.Now()
 	return p.w.Add(stream.Pack(list))
-}
-
-// blockSizeOfGPT guesses the block size of the disk that begins with head. The header of a GUID partition
-// table is in the second block, so its offset is the block size. Without such a header the result is 512.
-func blockSizeOfGPT(head []byte) int {
-	const magic = "EFI PART"
-	if string(head[4096:][:len(magic)]) == magic && string(head[512:][:len(magic)]) != magic {
-		return 4096
-	}
-	return 512
 }

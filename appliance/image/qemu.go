@@ -80,7 +80,7 @@ func (q qemuImage) run(ctx context.Context, prepare func(*exec.Cmd), subcommand 
 	case subcommand == "check" && (exit.ExitCode() == onlyLeaks || exit.ExitCode() == cannotCheck):
 		return nil
 	case strings.Contains(line, "Failed to get") && strings.Contains(line, "lock"):
-		return &Refusal{Text: q.name + " is in use by another program", Advice: "shut down the virtual machine that uses it"}
+		return inUse(q.name)
 	}
 	return damaged(q.name, "qemu-img %s reports: %s", subcommand, cmp.Or(line, err.Error()))
 }

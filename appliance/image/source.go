@@ -20,11 +20,22 @@ type Source struct {
 	// Copy writes the contents in ascending order, without overlaps. If Size is not 0, Copy is allowed to skip ranges
 	// that hold only zeros.
 	Copy func(ctx context.Context, to io.WriterAt) error
+	// Warn, if not nil, is told of doubts that do not prevent the import.
+	Warn func(text string)
+
+	name    string // for messages; set if guessed is
+	guessed bool   // only the contents can show that the source is a disk, and that it is complete
+}
+
+func (s *Source) warn(text string) {
+	if s.Warn != nil {
+		s.Warn(text)
+	}
 }
 
 // Open returns the contents of a regular file or a block device. name is used in messages. format is one of
 // [Formats], or empty to detect it from the name and contents. f must stay open until the source is copied.
-// If the file cannot be imported, Open or Copy returns a *Refusal.
+// If the file cannot be imported, Open or WriteStream returns a *Refusal.
 func Open(ctx context.Context, f *os.File, name, format string) (*Source, error) {
 	before, err := f.Stat()
 	if err != nil {
@@ -38,7 +49,8 @@ func Open(ctx context.Context, f *os.File, name, format string) (*Source, error)
 	if size == 0 {
 		return nil, empty(name)
 	}
-	if format == "" {
+	named := format != ""
+	if !named {
 		if format, err = x.detect(); err != nil {
 			return nil, err
 		}
@@ -53,6 +65,7 @@ func Open(ctx context.Context, f *os.File, name, format string) (*Source, error)
 		}
 		return s, err
 	}
+	s.name, s.guessed = name, !named && format == "raw"
 	copyAll := s.Copy
 	s.Copy = func(ctx context.Context, to io.WriterAt) error {
 		if err := copyAll(ctx, to); err != nil {
@@ -122,7 +135,7 @@ func (f file) open(ctx context.Context, format string) (*Source, error) {
 	case "qcow", "qcow2":
 		err = checkQcow(f)
 	case "vhdx":
-		err = checkVHDX(f)
+		return openVHDX(f)
 	case "bochs":
 		err = checkBochs(f)
 	case "parallels":
@@ -156,7 +169,7 @@ func FromReaderAt(r io.ReaderAt, size uint64, nextData func(offset uint64) uint6
 		for at := nextData(0); at < size && ctx.Err() == nil; at = nextData(at) {
 			part := buf[:min(stream.MaxData, size-at)]
 			if n, err := r.ReadAt(part, int64(at)); n < len(part) {
-				return fmt.Errorf("cannot read the source at offset %d: %w", at+uint64(n), err)
+				return cannotRead(at+uint64(n), err)
 			}
 			if _, err := to.WriteAt(part, int64(at)); err != nil {
 				return err
@@ -167,8 +180,12 @@ func FromReaderAt(r io.ReaderAt, size uint64, nextData func(offset uint64) uint6
 	}}
 }
 
+func cannotRead(offset uint64, err error) error {
+	return fmt.Errorf("cannot read the source at offset %d: %w", offset, err)
+}
+
 // FromPipe returns a source for raw data that can only be read sequentially. If size is not 0, the pipe must
-// deliver exactly size bytes. If format is empty, data that looks like another format is rejected.
+// deliver exactly size bytes. If format is empty, the data must look like a whole disk, and like no other format.
 func FromPipe(r io.Reader, name, format string, size uint64) (*Source, error) {
 	const onlyRaw = "save it to a file and import that: only raw data can come from a pipe"
 	if format != "" && format != "raw" {
@@ -178,16 +195,13 @@ func FromPipe(r io.Reader, name, format string, size uint64) (*Source, error) {
 		if format == "raw" {
 			return nil
 		}
-		if k := find(formats, e.match); k != nil {
+		if k := findFormat(e.match); k != nil {
 			return &Refusal{Text: fmt.Sprintf("%s looks like a %s image, not a raw image", name, k.name),
 				Advice: onlyRaw + asRaw}
 		}
-		if k := find(containers, e.match); k != nil {
-			return k.refuse(name)
-		}
 		return nil
 	}
-	return &Source{Size: size, Copy: func(_ context.Context, to io.WriterAt) error {
+	return &Source{Size: size, name: name, guessed: format == "", Copy: func(_ context.Context, to io.WriterAt) error {
 		in := bufio.NewReader(r)
 		head, err := in.Peek(headSize)
 		switch {

@@ -53,7 +53,7 @@ func (v *vault) serve(what, last string, flags ...string) (output string, stop f
 func TestServedBackup(t *testing.T) {
 	n, v := startNode(t, ""), newVault(t, nil)
 	want := bytes.Repeat([]byte("contents"), 8192)
-	n.wants(t, 0, "", "disk", "import", fileWith(t, string(want)), "data")
+	n.wants(t, 0, "", "disk", "import", "--format", "raw", fileWith(t, string(want)), "data")
 	n.wants(t, 0, "", v.add("nas")...)
 	n.wants(t, 0, "", "backup", "set", "data", "--to", "nas", "--every", "366d")
 	n.wants(t, 0, "", "backup", "now", "data")

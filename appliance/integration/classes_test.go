@@ -50,7 +50,7 @@ func TestClasses(t *testing.T) {
 
 	const size = 64 << 20
 	file, data := randomImage(t, size)
-	d.well("disk", "import", file, "data", "--scheme", "parity:2+1", "--class", "ssd", "--sealed-class", "hdd")
+	d.well("disk", "import", "--format", "raw", file, "data", "--scheme", "parity:2+1", "--class", "ssd", "--sealed-class", "hdd")
 	awaitUsed := func(what string, ok func(ssd, hdd uint64) bool) {
 		t.Helper()
 		used := map[string]uint64{}
@@ -153,7 +153,7 @@ func TestJournalPath(t *testing.T) {
 	n, fast := startNode(t, fmt.Sprintf("[[brick]]\npath = %q\n", t.TempDir())), t.TempDir()
 	petal := func(args ...string) string { return n.ask(t, args...) }
 	file, data := randomImage(t, 1<<20)
-	petal("disk", "import", file, "data")
+	petal("disk", "import", "--format", "raw", file, "data")
 	restart := func(old, key string) api.Status {
 		t.Helper()
 		n.kill()

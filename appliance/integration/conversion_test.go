@@ -68,7 +68,7 @@ func (d *demo) importRandom(name, scheme string) {
 	if err := os.WriteFile(file, data, 0o600); err != nil {
 		d.t.Fatal(err)
 	}
-	d.well("disk", "import", file, name, "--scheme", scheme)
+	d.well("disk", "import", "--format", "raw", file, name, "--scheme", scheme)
 }
 
 func (d *demo) dataURL() string { return "iscsi://" + d.portal(1) + "/iqn.2026-11.petal:data/0" }

@@ -26,7 +26,7 @@ pattern() { head -c 4M < <(yes "$pattern" 2>/dev/null); }
 intact() { await 'petal disk export data - | cmp - <(pattern)'; }
 fill() {
 	petal cluster set --time-scale 10 --wait # a busy machine may stall for longer than a lease lasts
-	pattern | petal disk import - data
+	pattern | petal disk import - data --format raw
 	echo "$chap" | petal target chap iqn.2026-11.petal:data --user host1 --secret-file -
 }
 make_sources() { # /run/stick stands for another device

@@ -54,7 +54,7 @@ func followPowerCycle(r *reader, section string) {
 	r.t.Helper()
 	off, on, _ := strings.Cut(section, "To start again")
 	r.do("petal-1", `head -c 8M /dev/urandom >image
-for scheme in mirror stripe; do petal disk import image $scheme --scheme $scheme --host web; done
+for scheme in mirror stripe; do petal disk import image $scheme --format raw --scheme $scheme --host web; done
 `)
 	if r.follow(off) == 0 {
 		r.t.Fatalf("the section %q has no commands that power off", powerHeading)

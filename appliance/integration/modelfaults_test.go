@@ -378,7 +378,7 @@ func opImportOnFull(m *modelRun) bool {
 	if m.full {
 		file, name := m.file(".img"), m.newName("d")
 		m.must(os.WriteFile(file, m.newData(0, modelMaxSize), 0o600))
-		m.tryOnFull(name, "disk", "import", file, name, "--scheme", m.pickScheme(m.home, "stripe"))
+		m.tryOnFull(name, "disk", "import", "--format", "raw", file, name, "--scheme", m.pickScheme(m.home, "stripe"))
 	}
 	return m.full
 }

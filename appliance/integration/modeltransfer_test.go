@@ -35,7 +35,7 @@ func opImportFile(m *modelRun) bool {
 		clear(data[m.between(0, len(data)-1<<20, block):][:m.between(block, 1<<20, block)])
 	}
 	m.must(os.WriteFile(file, data, 0o600))
-	m.importDisk(site, file, block, data, "--block-size", fmt.Sprint(block))
+	m.importDisk(site, file, block, data, "--format", "raw", "--block-size", fmt.Sprint(block))
 	return true
 }
 

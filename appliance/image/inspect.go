@@ -1,0 +1,96 @@
+package image
+
+import (
+	"fmt"
+
+	"petal/cluster/phrase"
+)
+
+// inspector stands between a source and its packer. It holds the head of the disk back until it has judged it, because that
+// decides whether the data is imported, and with which block size.
+type inspector struct {
+	source *Source
+	to     *packer
+	head   Head   // nil once it has been passed on
+	held   int    // bytes of head up to the end of the last write
+	layout layout // valid once head is nil
+}
+
+// WriteAt adds data that lies after all earlier data.
+func (x *inspector) WriteAt(b []byte, offset int64) (int, error) {
+	n := 0
+	if x.head != nil {
+		if n = x.head.Add(uint64(offset), b); n > 0 {
+			x.held = int(offset) + n
+		}
+		if n == len(b) {
+			return n, nil
+		}
+		if err := x.release(); err != nil {
+			return 0, err
+		}
+	}
+	rest, err := x.to.WriteAt(b[n:], offset+int64(n))
+	return n + rest, err
+}
+
+// release judges the head and passes it on, unless that has been done.
+func (x *inspector) release() error {
+	head, s := x.head, x.source
+	if head == nil {
+		return nil
+	}
+	x.head = nil
+	x.layout = head.layout(x.to.h.BlockSize)
+	if s.guessed && x.layout.name == "" {
+		return &Refusal{Text: s.name + " is not a disk image: it has no partition table and no file system that petal knows",
+			Advice: "unpack an archive or a compressed file first; `petal snapshot receive` reads a stream of petal" + asRaw}
+	}
+	if s.Size != 0 {
+		if err := x.checkSize(s.Size); err != nil {
+			return err
+		}
+	}
+	if x.to.h.BlockSize == 0 {
+		x.to.h.BlockSize = sectorSize
+		if x.layout.blockSize == 4096 {
+			x.to.h.BlockSize = 4096
+		}
+	}
+	_, err := x.to.WriteAt(head[:x.held], 0)
+	return err
+}
+
+// finish must follow the last write.
+func (x *inspector) finish() error {
+	if err := x.release(); err != nil || x.source.Size != 0 {
+		return err
+	}
+	if err := x.checkSize(x.to.end); err != nil {
+		return err
+	}
+	if x.source.guessed && x.layout.needs == 0 {
+		x.source.warn(fmt.Sprintf("a %s does not show whether %s has ended early; compare the size of the disk with that of the original",
+			x.layout.name, x.source.name))
+	}
+	return nil
+}
+
+// checkSize compares the size of the source, in bytes, with its contents. Only a guess is refused. In all other cases, something
+// other than the contents has said where the disk ends.
+func (x *inspector) checkSize(size uint64) error {
+	l, s := x.layout, x.source
+	if l.name == "" || l.fits(size) {
+		return nil
+	}
+	problem := fmt.Sprintf("it has %d bytes (%s), but its %s needs %d (%s)", size, phrase.Size(size), l.name, l.needs, phrase.Size(l.needs))
+	if l.needs == 0 {
+		problem = fmt.Sprintf("its %s ends in the middle of a sector, after %d bytes", l.name, size)
+	}
+	if !s.guessed {
+		s.warn("the source may be incomplete: " + problem)
+		return nil
+	}
+	return &Refusal{Damaged: true, Text: s.name + " is incomplete: " + problem,
+		Advice: "copy or download it again, and check the program that has written it" + asRaw}
+}
