@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"iter"
@@ -159,18 +160,45 @@ func writeFile(root *os.Root, name string, body io.Reader) error {
 
 // get reads the file before it returns, so that the caller's reads cannot hang.
 func (d directory) get(ctx context.Context, v version) (io.ReadCloser, error) {
-	return within(ctx, d, func(root *os.Root, alive func()) (io.ReadCloser, error) {
-		f, err := root.Open(v.key)
+	data := make([]byte, v.size)
+	if err := d.readAt(ctx, v.key, data, 0); err != nil {
+		return nil, err
+	}
+	return io.NopCloser(bytes.NewReader(data)), nil
+}
+
+// readAt fills data from an offset of a file. After an error, an abandoned read may still write to data.
+func (d directory) readAt(ctx context.Context, key string, data []byte, offset int64) error {
+	return d.change(ctx, func(root *os.Root, alive func()) error {
+		f, err := root.Open(key)
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil, cmp.Or(d.checkMounted(root), errGone)
+			return cmp.Or(d.checkMounted(root), errGone)
 		} else if err != nil {
-			return nil, err
+			return err
 		}
 		defer f.Close()
-		data := make([]byte, v.size)
-		_, err = io.ReadFull(progressReader{f, alive}, data)
-		return io.NopCloser(bytes.NewReader(data)), err
+		_, err = io.ReadFull(progressReader{io.NewSectionReader(f, offset, int64(len(data))), alive}, data)
+		return err
 	})
+}
+
+// copyTo writes a file in pieces. While it waits for a slow receiver, it holds one piece and no open file, which would keep
+// a share from being unmounted. The error is errGone only if nothing has been written.
+func (d directory) copyTo(ctx context.Context, v version, write func([]byte) error) error {
+	const pieceSize = 256 << 10
+	piece := make([]byte, min(v.size, pieceSize))
+	for at := int64(0); at < v.size; at += pieceSize {
+		piece = piece[:min(v.size-at, pieceSize)]
+		if err := d.readAt(ctx, v.key, piece, at); err == errGone && at > 0 {
+			return d.explain(fmt.Errorf("%s was deleted while it was being read", v.key))
+		} else if err != nil {
+			return err
+		}
+		if err := write(piece); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (d directory) list(ctx context.Context, prefix string) iter.Seq2[version, error] {

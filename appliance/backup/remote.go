@@ -83,20 +83,28 @@ func (s *Store) RelayList(ctx context.Context, prefix string, each func(api.Stor
 	return context.Cause(ctx) // a cancelled listing ends early without an error
 }
 
-// RelayFile answers api.RestoreClient.ReadFile, with one attempt.
+// RelayFile answers api.RestoreClient.ReadFile, with one attempt. It holds only a small part of the file, however slow the reader is.
 func (s *Store) RelayFile(ctx context.Context, f api.StoredFile, to io.Writer) error {
 	if !relayedKey.MatchString(f.Key) || !fs.ValidPath(f.Key) || f.Size < 0 || f.Size > maxObject {
 		return errNotRelayed
 	}
-	body, err := s.backend.get(ctx, version{key: f.Key, id: f.Version, size: f.Size})
+	v := version{key: f.Key, id: f.Version, size: f.Size}
+	relay := func(from io.Reader, n int64) error {
+		if _, err := io.CopyN(to, s.limited(ctx, from), n); err != nil {
+			return refuse(api.Unavailable, "check the store and the network, and try again", "%s: reading %s has failed: %v", s.url, f.Key, err)
+		}
+		return nil
+	}
+	var err error
+	var body io.ReadCloser
+	if d, ok := s.backend.(directory); ok { // its get would hold the whole file
+		err = d.copyTo(ctx, v, func(piece []byte) error { return relay(bytes.NewReader(piece), int64(len(piece))) })
+	} else if body, err = s.backend.get(ctx, v); err == nil {
+		defer body.Close()
+		err = relay(body, f.Size)
+	}
 	if err == errGone {
 		return nil
-	} else if err != nil {
-		return err
 	}
-	defer body.Close()
-	if _, err := io.CopyN(to, s.limited(ctx, body), f.Size); err != nil {
-		return refuse(api.Unavailable, "check the store and the network, and try again", "%s: reading %s has failed: %v", s.url, f.Key, err)
-	}
-	return nil
+	return err
 }

@@ -28,6 +28,10 @@ import (
 // framesAhead is how many frames of a stream are processed concurrently. Each takes a few MiB.
 const framesAhead = 4
 
+// readingAhead has an element for each stream of a client that processes framesAhead frames. Further streams process one at a
+// time, so that slow clients hold little memory and make nobody wait. The streams of jobs do not count.
+var readingAhead = make(chan struct{}, 8)
+
 // rangesInFlight is how many ranges of a frame are read concurrently. A read waits only briefly for its turn at a drive, so this also
 // limits what a stream of scattered blocks takes from hosts that saturate the drives.
 const rangesInFlight = 16
@@ -100,7 +104,16 @@ func (c *contents) send(ctx context.Context, from uint64, secrets bool, to io.Wr
 		}
 		return c.pack(ctx, batch)
 	}
-	err = stream.InOrder(ctx, framesAhead, batches(c.changed(ctx, from)), pack, func(p *packedFrame) error {
+	ahead := framesAhead
+	if c.job == "" {
+		select {
+		case readingAhead <- struct{}{}:
+			defer func() { <-readingAhead }()
+		default:
+			ahead = 1
+		}
+	}
+	err = stream.InOrder(ctx, ahead, batches(c.changed(ctx, from)), pack, func(p *packedFrame) error {
 		if p == nil {
 			return nil
 		}
