@@ -4,12 +4,10 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/base64"
 	"errors"
 	"io"
 	"iter"
-	"net"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -20,6 +18,8 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/s3utils"
+	"github.com/minio/minio-go/v7/pkg/signer"
 
 	"petal/appliance/api"
 )
@@ -59,7 +59,11 @@ func openBucket(c Config) (*bucket, error) {
 	if err != nil {
 		return nil, refuse(api.Invalid, "check --endpoint", "the endpoint of %s cannot be used: %v", c.URL, err)
 	}
-	b.client.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack."))
+	if s3utils.IsAmazonEndpoint(*endpoint) {
+		b.transport.sign = func(r http.Request) *http.Request {
+			return signer.SignV4(r, c.AccessKey, c.SecretKey, "", c.region(endpoint))
+		}
+	}
 	return b, nil
 }
 
@@ -251,50 +255,3 @@ func (b *bucket) explain(action string, err error) error {
 // transientCodes are the errors of S3 for a request that was delayed, damaged in transit, or over a rate limit.
 var transientCodes = map[string]bool{"RequestTimeout": true, "IncompleteBody": true, "BadDigest": true, "XAmzContentSHA256Mismatch": true,
 	"ClientDisconnect": true, "ConnectionClosed": true, "RequestRateLimitExceeded": true}
-
-// transport sends requests to one host. It uses no proxy, and refuses any other host that the S3 library or a redirect selects.
-type transport struct {
-	http.Transport
-	endpoint *url.URL
-	skew     atomic.Int64 // the time.Duration by which the store's clock was ahead in the last response
-}
-
-func newTransport(endpoint *url.URL, ca []byte) *transport {
-	t := &transport{endpoint: endpoint, Transport: http.Transport{
-		MaxIdleConnsPerHost: 2 * parallel, IdleConnTimeout: 30 * time.Second, DisableCompression: true,
-		TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12},
-		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-			conn, err := (&net.Dialer{Timeout: 10 * time.Second}).DialContext(ctx, network, address)
-			if err != nil {
-				return nil, err
-			}
-			return &watchedConn{Conn: conn}, nil
-		},
-	}}
-	if len(ca) > 0 {
-		t.TLSClientConfig.RootCAs = x509.NewCertPool()
-		t.TLSClientConfig.RootCAs.AppendCertsFromPEM(ca)
-	}
-	return t
-}
-
-func addressOf(u *url.URL) string {
-	port := map[string]string{"http": "80", "https": "443"}[u.Scheme]
-	return u.Scheme + "://" + net.JoinHostPort(strings.ToLower(u.Hostname()), cmp.Or(u.Port(), port))
-}
-
-func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
-	if addressOf(r.URL) != addressOf(t.endpoint) {
-		return nil, refuse(api.Invalid, "if the bucket is there, give that address as --endpoint",
-			"a request would go to %s://%s, but the endpoint is %s", r.URL.Scheme, r.URL.Host, t.endpoint)
-	}
-	response, err := t.Transport.RoundTrip(r)
-	if err != nil {
-		return nil, err
-	}
-	if date, err := http.ParseTime(response.Header.Get("Date")); err == nil {
-		t.skew.Store(int64(time.Until(date)))
-	}
-	response.Body = http.MaxBytesReader(nil, response.Body, maxResponse)
-	return response, nil
-}

@@ -78,8 +78,9 @@ func (c Config) endpoint() (*url.URL, error) {
 	return u, nil
 }
 
-// regionInHost matches the endpoints of Backblaze B2 and Wasabi, which contain the region that a request must be signed for.
-var regionInHost = regexp.MustCompile(`(?i)^s3\.([a-z0-9-]+)\.(?:backblazeb2|wasabisys)\.com$`)
+// regionInHost matches the endpoints of Backblaze B2, Wasabi and Amazon's European Sovereign Cloud, which contain the region
+// that a request must be signed for. The S3 library knows the other endpoints of Amazon.
+var regionInHost = regexp.MustCompile(`(?i)^s3\.(?:dualstack\.)?([a-z0-9-]+)\.(?:backblazeb2\.com|wasabisys\.com|amazonaws\.eu)$`)
 
 func (c Config) region(endpoint *url.URL) string {
 	if m := regionInHost.FindStringSubmatch(endpoint.Hostname()); m != nil && c.Region == "" {
