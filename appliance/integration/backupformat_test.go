@@ -9,9 +9,14 @@ import (
 	"petal/tools/testenv"
 )
 
-// TestOlderVersionReadsBackups checks that petal 0.3 verifies and restores a chain with range lists, digests and fingerprints.
+// TestOlderVersionReadsBackups checks that earlier releases verify and restore a chain with range lists, digests and fingerprints.
 func TestOlderVersionReadsBackups(t *testing.T) {
-	old, n, v := releasedBinary(t, testenv.Petal03), startNode(t, ""), newVault(t, nil)
+	t.Run("0.4", func(t *testing.T) { olderVersionReadsBackups(t, testenv.Petal04) })
+	t.Run("0.3", func(t *testing.T) { olderVersionReadsBackups(t, testenv.Petal03) })
+}
+
+func olderVersionReadsBackups(t *testing.T, release testenv.Tool) {
+	old, n, v := releasedBinary(t, release), startNode(t, ""), newVault(t, nil)
 	want := bytes.Repeat([]byte("contents"), 8192)
 	n.wants(t, 0, "", "disk", "import", fileWith(t, string(want)), "data")
 	n.wants(t, 0, "", v.add("nas")...)

@@ -9,10 +9,15 @@ import (
 	"petal/tools/testenv"
 )
 
-// TestUpgradeFlush checks flushes between a node of petal 0.3 and an upgraded one, in both directions. The node that has
-// acknowledged the writes is killed just after the flush.
+// TestUpgradeFlush checks flushes between a node of an earlier release and an upgraded one, in both directions. The node that
+// has acknowledged the writes is killed just after the flush.
 func TestUpgradeFlush(t *testing.T) {
-	d := startDemoOf(t, releasedBinary(t, testenv.Petal03), t.TempDir(), "--nodes", "3", "--size", "64MiB")
+	t.Run("0.4", func(t *testing.T) { upgradeFlush(t, testenv.Petal04) })
+	t.Run("0.3", func(t *testing.T) { upgradeFlush(t, testenv.Petal03) })
+}
+
+func upgradeFlush(t *testing.T, from testenv.Tool) {
+	d := startDemoOf(t, releasedBinary(t, from), t.TempDir(), "--nodes", "3", "--size", "64MiB")
 	d.want(1, "", "disk", "create", "cached", "--size", "64MiB", "--block-size", "4096", "--scheme", "stripe", "--write-back")
 	restart := func(end func(*demo, int), node int) {
 		end(d, node)

@@ -75,7 +75,7 @@ func (d *demo) overwriteAndRollBack(names ...string) {
 
 // volatile lists the fields that describe momentary state rather than configuration.
 var volatile = []string{
-	"used", "own", "shared", "parity", "snapshots_left", "urls", "health", "sessions", // of disks and snapshots
+	"used", "own", "shared", "footprint", "parity", "snapshots_left", "urls", "health", "sessions", // of disks and snapshots
 	"state", "vote", "leader", "incarnation", "release", "portals", "addresses", "path", "total", // of nodes and bricks
 	"in_sync", "head", "version", "percent", // of links
 }

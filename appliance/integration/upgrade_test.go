@@ -30,17 +30,19 @@ func releasedBinary(t *testing.T, release testenv.Tool) string {
 
 // TestUpgrade upgrades a cluster of an earlier release node by node, as docs/upgrade.md says, while
 // a host uses a disk through all portals. The host sees no error and no long pause, and loses
-// nothing. While the cluster is half upgraded, the commands of the earlier release work at every node.
+// nothing. While the cluster is half upgraded, the commands of the earlier release work at every node,
+// and a node can return to the last release.
 // After the upgrade, the disk gets a home while the host still uses it, and that home is drained.
 func TestUpgrade(t *testing.T) {
 	testenv.Timed(t)
-	t.Run("stopped, the leader first", func(t *testing.T) { upgradeAll(t, testenv.Petal03, stopped, true) })
+	t.Run("stopped, the leader first", func(t *testing.T) { upgradeAll(t, testenv.Petal04, stopped, true) })
 	t.Run("killed, the leader last", func(t *testing.T) {
 		testenv.Long(t)
-		upgradeAll(t, testenv.Petal03, killed, false)
+		upgradeAll(t, testenv.Petal04, killed, false)
 	})
-	t.Run("a release is skipped", func(t *testing.T) { upgradeAll(t, testenv.Petal02, killed, false) })
-	t.Run("two releases are skipped", func(t *testing.T) { upgradeAll(t, testenv.Petal01, stopped, true) })
+	t.Run("a release is skipped", func(t *testing.T) { upgradeAll(t, testenv.Petal03, stopped, true) })
+	t.Run("two releases are skipped", func(t *testing.T) { upgradeAll(t, testenv.Petal02, killed, false) })
+	t.Run("three releases are skipped", func(t *testing.T) { upgradeAll(t, testenv.Petal01, stopped, true) })
 }
 
 func upgradeAll(t *testing.T, from testenv.Tool, end func(*demo, int), leaderFirst bool) {
@@ -102,12 +104,18 @@ func upgradeAll(t *testing.T, from testenv.Tool, end func(*demo, int), leaderFir
 			d.refusesRelease4(order[0], order[3])
 			continue
 		}
+		if from == testenv.Petal04 {
+			d.downgrade(node, releasedBinary(t, from))
+			restart(node)
+			continue
+		}
 		// The older nodes would give the disk to the host even without CHAP.
 		d.want(order[0], "", "host", "add", "early", "--system", "linux", "--initiator", host+"-early")
 		d.refuses(order[0], 5, []string{"needs petal 0.4 on all nodes"}, "disk", "create", "for-early", "--size", "1MiB", "--host", "early")
 		d.want(order[0], "", "disk", "create", "for-early", "--size", "1MiB", "--no-export") // the refused request has made no disk
 	}
-	for range map[testenv.Tool]int{testenv.Petal01: 2, testenv.Petal02: 1}[from] { // one more round for each release that is skipped
+	skipped := map[testenv.Tool]int{testenv.Petal01: 3, testenv.Petal02: 2, testenv.Petal03: 1}[from]
+	for range skipped { // one more round for each release
 		var names string
 		eventually(t, healLimit, "the status asks for restarts", func() (asked bool) {
 			_, names, asked = strings.Cut(d.at(1, "cluster", "status").stdout, "restart the others once more, one at a time:")
@@ -140,6 +148,16 @@ func upgradeAll(t *testing.T, from testenv.Tool, end func(*demo, int), leaderFir
 	if o := run(t, runLimit, binary, append([]string{"bench", url, "--state", state, "--check", "--quiet"}, access...)...); o.status != 0 {
 		t.Errorf("at the end: status %d\n%s%s", o.status, o.stdout, o.stderr)
 	}
+}
+
+// downgrade returns an upgraded node to the program of the other nodes.
+func (d *demo) downgrade(node int, program string) {
+	d.t.Helper()
+	stopped(d, node)
+	must(d.t, runLimit, program, "demo", "start", "--dir", d.dir, strconv.Itoa(node))
+	awaitLogin(d.t, d.urlAt(node))
+	eventually(d.t, healLimit, "the cluster is well after the downgrade", func() bool { return d.at(node, "cluster", "status").status == 0 })
+	d.want(node, "1 of 4 nodes run", "cluster", "status")
 }
 
 // halfUpgraded uses a cluster of two releases through a node of each.
@@ -261,7 +279,13 @@ func (d *demo) want(node int, said string, args ...string) {
 // TestDowngrade checks that earlier versions refuse the data that this one has written, and leave it
 // unharmed.
 func TestDowngrade(t *testing.T) {
-	earlier := []string{releasedBinary(t, testenv.Petal01), releasedBinary(t, testenv.Petal02), releasedBinary(t, testenv.Petal03)}
+	t.Run("0.4", func(t *testing.T) { refusesDowngrade(t, releasedBinary(t, testenv.Petal04)) })
+	t.Run("earlier", func(t *testing.T) {
+		refusesDowngrade(t, releasedBinary(t, testenv.Petal01), releasedBinary(t, testenv.Petal02), releasedBinary(t, testenv.Petal03))
+	})
+}
+
+func refusesDowngrade(t *testing.T, earlier ...string) {
 	dir, ctx, data := t.TempDir(), context.Background(), bytes.Repeat([]byte("petal..."), 512)
 	d := startDemo(t, dir)
 	disk := d.open(d.url, initiator.Options{})

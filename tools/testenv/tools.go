@@ -38,6 +38,7 @@ const (
 	Petal01        Tool = "Petal01"
 	Petal02        Tool = "Petal02"
 	Petal03        Tool = "Petal03"
+	Petal04        Tool = "Petal04"
 	PostgreSQL     Tool = "PostgreSQL" // like Guest, with PostgreSQL 15
 	PowerShell     Tool = "PowerShell"
 	Prometheus     Tool = "Prometheus" // the directory with prometheus and promtool
@@ -79,7 +80,8 @@ var Sources = map[Tool]Source{
 	Perl:           {Debian: "perl", Check: "perl -MJSON::PP -e 1 && command -v perl"},
 	Petal01:        {Script: "./released.sh 46ce3d5", Long: true},
 	Petal02:        {Script: "./released.sh 430552f", Long: true},
-	Petal03:        {Script: "./released.sh bb2eeb9c"},
+	Petal03:        {Script: "./released.sh bb2eeb9c", Long: true},
+	Petal04:        {Script: "./released.sh 02d70c5a"},
 	PostgreSQL:     {Script: "MORE='postgresql-15 dash' ./guest.sh", Long: true},
 	PowerShell:     {Script: "./conda.sh pwsh powershell=7.6.6"},
 	Prometheus:     {Script: "./prometheus.sh"},

@@ -2,5 +2,5 @@ apiVersion: v2
 name: petal-csi
 description: Volumes and snapshots of Kubernetes on a cluster of petal
 type: application
-version: 0.4.0
+version: 0.5.0
 kubeVersion: ">=1.34.0-0"
