@@ -4376,6 +4376,9 @@ type Family struct {
 	Losses        uint32                 `protobuf:"varint,321,opt,name=losses,proto3" json:"losses,omitempty"`                               // how often the family has got gaps
 	Orphaned      []byte                 `protobuf:"bytes,322,opt,name=orphaned,proto3" json:"orphaned,omitempty"`                            // one bit for each link whose seals are still to be restored from labels
 	Merged        []uint64               `protobuf:"varint,323,rep,packed,name=merged,proto3" json:"merged,omitempty"`                        // the latest merges: the child in the high half, and its parent in the low half
+	Heirs         []uint64               `protobuf:"varint,324,rep,packed,name=heirs,proto3" json:"heirs,omitempty"`                          // like merged, for the epochs that kept or absent copies may hold; the low half is 0 if the data was dropped
+	HeirsBelow    uint32                 `protobuf:"varint,325,opt,name=heirs_below,json=heirsBelow,proto3" json:"heirs_below,omitempty"`     // those copies hold only epochs with lower numbers
+	Absences      uint64                 `protobuf:"varint,326,opt,name=absences,proto3" json:"absences,omitempty"`                           // identifies those copies
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4485,6 +4488,27 @@ func (x *Family) GetMerged() []uint64 {
 		return x.Merged
 	}
 	return nil
+}
+
+func (x *Family) GetHeirs() []uint64 {
+	if x != nil {
+		return x.Heirs
+	}
+	return nil
+}
+
+func (x *Family) GetHeirsBelow() uint32 {
+	if x != nil {
+		return x.HeirsBelow
+	}
+	return 0
+}
+
+func (x *Family) GetAbsences() uint64 {
+	if x != nil {
+		return x.Absences
+	}
+	return 0
 }
 
 type Epoch struct {
@@ -12802,6 +12826,7 @@ type Gap struct {
 	Links         []byte                 `protobuf:"bytes,1,opt,name=links,proto3" json:"links,omitempty"`  // as in Disk.lost
 	Below         uint32                 `protobuf:"varint,2,opt,name=below,proto3" json:"below,omitempty"` // the epochs with lower numbers are hidden
 	Size          uint64                 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`   // bytes that the disk had at the time of the loss
+	First         uint32                 `protobuf:"varint,4,opt,name=first,proto3" json:"first,omitempty"` // after repeated losses, the value of below after the first one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12853,6 +12878,13 @@ func (x *Gap) GetBelow() uint32 {
 func (x *Gap) GetSize() uint64 {
 	if x != nil {
 		return x.Size
+	}
+	return 0
+}
+
+func (x *Gap) GetFirst() uint32 {
+	if x != nil {
+		return x.First
 	}
 	return 0
 }
@@ -13035,11 +13067,13 @@ func (x *KeptCopies) GetCopies() []*KeptCopy {
 type KeptCopy struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
-	Brick         []byte                 `protobuf:"bytes,2,opt,name=brick,proto3" json:"brick,omitempty"`                     // its ID
-	GivenUp       bool                   `protobuf:"varint,3,opt,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"` // by an administrator, so nothing waits for the brick
-	Checked       bool                   `protobuf:"varint,4,opt,name=checked,proto3" json:"checked,omitempty"`                // the link has been scrubbed since the brick returned
-	Salvages      []*Salvage             `protobuf:"bytes,5,rep,name=salvages,proto3" json:"salvages,omitempty"`               // the disks that wait for its blocks
-	Latest        bool                   `protobuf:"varint,6,opt,name=latest,proto3" json:"latest,omitempty"`                  // the link got its last gap because this copy was given up
+	Brick         []byte                 `protobuf:"bytes,2,opt,name=brick,proto3" json:"brick,omitempty"`                           // its ID
+	GivenUp       bool                   `protobuf:"varint,3,opt,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"`       // by an administrator, so nothing waits for the brick
+	Checked       bool                   `protobuf:"varint,4,opt,name=checked,proto3" json:"checked,omitempty"`                      // the link has been scrubbed since the brick returned
+	Salvages      []*Salvage             `protobuf:"bytes,5,rep,name=salvages,proto3" json:"salvages,omitempty"`                     // the disks that wait for its blocks
+	Latest        bool                   `protobuf:"varint,6,opt,name=latest,proto3" json:"latest,omitempty"`                        // the link got its last gap because this copy was given up
+	WasLatest     bool                   `protobuf:"varint,7,opt,name=was_latest,json=wasLatest,proto3" json:"was_latest,omitempty"` // latest was set until the link lost data again
+	SinceMs       int64                  `protobuf:"varint,8,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`       // when the copy was last kept; since petal 0.5
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -13116,6 +13150,20 @@ func (x *KeptCopy) GetLatest() bool {
 	return false
 }
 
+func (x *KeptCopy) GetWasLatest() bool {
+	if x != nil {
+		return x.WasLatest
+	}
+	return false
+}
+
+func (x *KeptCopy) GetSinceMs() int64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
 // Salvage fills the lost blocks of a disk from kept copies, and then clears the disk's loss.
 type Salvage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -13169,6 +13217,7 @@ type UpdateKept struct {
 	Brick         []byte                 `protobuf:"bytes,3,opt,name=brick,proto3" json:"brick,omitempty"`                              // its ID
 	Salvaged      []byte                 `protobuf:"bytes,4,opt,name=salvaged,proto3" json:"salvaged,omitempty"`                        // the disk; if empty, the brick may erase the copy
 	AcceptLoss    bool                   `protobuf:"varint,5,opt,name=accept_loss,json=acceptLoss,proto3" json:"accept_loss,omitempty"` // release the copy even if it may be needed
+	Incomplete    bool                   `protobuf:"varint,6,opt,name=incomplete,proto3" json:"incomplete,omitempty"`                   // the salvage has left out blocks that the copy may have; since petal 0.5
 	More          []*UpdateKept          `protobuf:"bytes,70,rep,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -13235,6 +13284,13 @@ func (x *UpdateKept) GetSalvaged() []byte {
 func (x *UpdateKept) GetAcceptLoss() bool {
 	if x != nil {
 		return x.AcceptLoss
+	}
+	return false
+}
+
+func (x *UpdateKept) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
 	}
 	return false
 }
@@ -20227,7 +20283,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05table\x18\x05 \x01(\fR\x05table\x12\x14\n" +
 	"\x05links\x18\x06 \x01(\rR\x05links\x12\x13\n" +
 	"\x04home\x18\x95\x03 \x01(\rR\x04home\x12.\n" +
-	"\aclasses\x18\xf4\x03 \x01(\v2\x13.petal.meta.ClassesR\aclasses\"\xb3\x02\n" +
+	"\aclasses\x18\xf4\x03 \x01(\v2\x13.petal.meta.ClassesR\aclasses\"\x89\x03\n" +
 	"\x06Family\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04gmap\x18\x02 \x01(\rR\x04gmap\x12\x1d\n" +
@@ -20241,7 +20297,11 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"gap_bounds\x18\xc0\x02 \x03(\rR\tgapBounds\x12\x17\n" +
 	"\x06losses\x18\xc1\x02 \x01(\rR\x06losses\x12\x1b\n" +
 	"\borphaned\x18\xc2\x02 \x01(\fR\borphaned\x12\x17\n" +
-	"\x06merged\x18\xc3\x02 \x03(\x04R\x06merged\"\xde\x01\n" +
+	"\x06merged\x18\xc3\x02 \x03(\x04R\x06merged\x12\x15\n" +
+	"\x05heirs\x18\xc4\x02 \x03(\x04R\x05heirs\x12 \n" +
+	"\vheirs_below\x18\xc5\x02 \x01(\rR\n" +
+	"heirsBelow\x12\x1b\n" +
+	"\babsences\x18\xc6\x02 \x01(\x04R\babsences\"\xde\x01\n" +
 	"\x05Epoch\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\rR\x06parent\x12\x16\n" +
@@ -20989,11 +21049,12 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\rBrickResponds\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x14\n" +
-	"\x05brick\x18\x03 \x01(\rR\x05brick\"E\n" +
+	"\x05brick\x18\x03 \x01(\rR\x05brick\"[\n" +
 	"\x03Gap\x12\x14\n" +
 	"\x05links\x18\x01 \x01(\fR\x05links\x12\x14\n" +
 	"\x05below\x18\x02 \x01(\rR\x05below\x12\x12\n" +
-	"\x04size\x18\x03 \x01(\x04R\x04size\"P\n" +
+	"\x04size\x18\x03 \x01(\x04R\x04size\x12\x14\n" +
+	"\x05first\x18\x04 \x01(\rR\x05first\"P\n" +
 	"\n" +
 	"AcceptLoss\x12.\n" +
 	"\x06bricks\x18\x01 \x03(\v2\x16.petal.meta.LinkMemberR\x06bricks\x12\x12\n" +
@@ -21006,16 +21067,19 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"KeptCopies\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12,\n" +
-	"\x06copies\x18\x03 \x03(\v2\x14.petal.meta.KeptCopyR\x06copies\"\xb2\x01\n" +
+	"\x06copies\x18\x03 \x03(\v2\x14.petal.meta.KeptCopyR\x06copies\"\xec\x01\n" +
 	"\bKeptCopy\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x14\n" +
 	"\x05brick\x18\x02 \x01(\fR\x05brick\x12\x19\n" +
 	"\bgiven_up\x18\x03 \x01(\bR\agivenUp\x12\x18\n" +
 	"\achecked\x18\x04 \x01(\bR\achecked\x12/\n" +
 	"\bsalvages\x18\x05 \x03(\v2\x13.petal.meta.SalvageR\bsalvages\x12\x16\n" +
-	"\x06latest\x18\x06 \x01(\bR\x06latest\"\x1d\n" +
+	"\x06latest\x18\x06 \x01(\bR\x06latest\x12\x1d\n" +
+	"\n" +
+	"was_latest\x18\a \x01(\bR\twasLatest\x12\x19\n" +
+	"\bsince_ms\x18\b \x01(\x03R\asinceMs\"\x1d\n" +
 	"\aSalvage\x12\x12\n" +
-	"\x04disk\x18\x01 \x01(\fR\x04disk\"\xbb\x01\n" +
+	"\x04disk\x18\x01 \x01(\fR\x04disk\"\xdb\x01\n" +
 	"\n" +
 	"UpdateKept\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
@@ -21023,7 +21087,10 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05brick\x18\x03 \x01(\fR\x05brick\x12\x1a\n" +
 	"\bsalvaged\x18\x04 \x01(\fR\bsalvaged\x12\x1f\n" +
 	"\vaccept_loss\x18\x05 \x01(\bR\n" +
-	"acceptLoss\x12*\n" +
+	"acceptLoss\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\x06 \x01(\bR\n" +
+	"incomplete\x12*\n" +
 	"\x04more\x18F \x03(\v2\x16.petal.meta.UpdateKeptR\x04more\"\xe6\x01\n" +
 	"\n" +
 	"LostBlocks\x12\x12\n" +
