@@ -27,7 +27,7 @@ func TestBootCode(t *testing.T) {
 // TestGPXE checks that a host with the ISID of gPXE gets no ping while it works, because that would fail its command.
 func TestGPXE(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newPathHostWith(t, true, iscsi.ISID{0x40, 0, 10019 >> 8, 10019 & 0xff})
+		h := newPathHostWith(t, true, iscsi.ISID{0x40, 0, 10019 >> 8, 10019 & 0xff}, 512)
 		longWork["UNMAP"](h)
 		if h.wantGood(); h.ignored.Load() > 0 {
 			t.Errorf("the host has received %d pings", h.ignored.Load())

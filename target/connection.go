@@ -320,7 +320,8 @@ func (x *connection) entry(r *login.Result) *entry {
 	e.session = session.New(session.Config{
 		Conn: x.conn, In: x.in, Params: r.Params, CID: r.CID, ExpCmdSN: r.CmdSN, StatSN: r.StatSN,
 		Text: login.NewText(x.auth, r), Log: s.log, Depth: s.cfg.Depth, Budget: s.cfg.Budget, Shared: s.shared,
-		Ping: s.cfg.NopInterval, PingTimeout: s.cfg.NopTimeout, ProofWindow: window, Reader: x.reader, Pump: x.pump,
+		Ping: s.cfg.NopInterval, PingTimeout: s.cfg.NopTimeout, ProofWindow: window, HoldPings: mayBeLibiscsi(r.ISID),
+		Reader: x.reader, Pump: x.pump,
 		Reset: func() {
 			s.endSessions(func(o *entry) bool { return o.target == r.Target }, errTargetReset)
 		},
@@ -331,6 +332,10 @@ func (x *connection) entry(r *login.Result) *entry {
 // isPXE reports whether an ISID has the enterprise number of gPXE and iPXE, 10019. Neither answers a ping, and gPXE and early
 // iPXE fail the command during which one arrives. An operating system that takes over from them logs in with its own ISID.
 func isPXE(isid iscsi.ISID) bool { return [4]byte(isid[:]) == [4]byte{0x40, 0x00, 0x27, 0x23} }
+
+// mayBeLibiscsi reports whether an ISID has the random format (RFC 7143, section 11.12.5), which libiscsi uses. The initiators of
+// Linux, Windows and ESXi use other formats. They answer pings ahead of their data, so a delay would only slow them on a busy link.
+func mayBeLibiscsi(isid iscsi.ISID) bool { return isid[0]>>6 == 2 }
 
 // prepare sets the session's observer and attaches the session to its device.
 func (x *connection) prepare(e *entry, r *login.Result, o SessionObserver) {

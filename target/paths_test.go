@@ -87,17 +87,21 @@ type pathHost struct {
 	deaf     atomic.Bool // pings are ignored
 	sent     int         // commands
 	statuses chan scsi.Status
+	r2ts     chan iscsi.BHS
 
 	expStatSN atomic.Uint32
 	ignored   atomic.Int64 // pings
 }
 
 // newPathHost returns a host that is logged in to a server whose sessions have memory for only one command at a time.
-func newPathHost(t *testing.T, deaf bool) *pathHost { return newPathHostWith(t, deaf, iscsi.ISID{}) }
+func newPathHost(t *testing.T, deaf bool) *pathHost {
+	return newPathHostWith(t, deaf, iscsi.ISID{}, 512)
+}
 
-func newPathHostWith(t *testing.T, deaf bool, isid iscsi.ISID) *pathHost {
-	b, p := newServer(t, Config{Budget: 512, NopInterval: 5 * time.Second, ProofWindow: func() time.Duration { return proofWindow }}), newPipes()
+func newPathHostWith(t *testing.T, deaf bool, isid iscsi.ISID, budget int) *pathHost {
+	b, p := newServer(t, Config{Budget: budget, NopInterval: 5 * time.Second, ProofWindow: func() time.Duration { return proofWindow }}), newPipes()
 	h := &pathHost{b: b, disk: &watchedDisk{MemoryDisk: b.disk}, sending: make(chan []byte, 1000), statuses: make(chan scsi.Status, 1000)}
+	h.r2ts = make(chan iscsi.BHS, 1000)
 	h.deaf.Store(deaf)
 	b.useUnit(h.disk)
 	b.server.Serve(p, Portal{TPGT: 1})
@@ -131,6 +135,8 @@ func (h *pathHost) receive() {
 		case pdu.Opcode() == iscsi.OpSCSIResponse:
 			h.expStatSN.Store(uint32(pdu.SCSIResponse().StatSN()) + 1)
 			h.statuses <- scsi.Status(pdu.SCSIResponse().Status())
+		case pdu.Opcode() == iscsi.OpR2T:
+			h.r2ts <- *pdu
 		case pdu.Opcode() == iscsi.OpNOPIn && h.deaf.Load():
 			h.ignored.Add(1)
 		case pdu.Opcode() == iscsi.OpNOPIn && pdu.NOPIn().TTT() != iscsi.ReservedTag:

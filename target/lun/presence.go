@@ -11,7 +11,7 @@ import (
 type PresenceConfig struct {
 	// Window returns the age up to which proof is recent. It must be longer than a round trip to the initiator.
 	Window func() time.Duration
-	// Ping sends a ping. If the initiator answers, the session must pass the tag to Presence.Answered.
+	// Ping sends a ping, now or later. If the initiator answers, the session must pass the tag to Presence.Answered.
 	Ping func(tag uint32)
 	// Now returns the time since a fixed point. The default is the machine's monotonic clock.
 	Now func() time.Duration
@@ -21,14 +21,15 @@ type PresenceConfig struct {
 // of data only while that proof is recent, because an initiator that has given up a path writes the same blocks
 // through another one.
 //
-// The proof is the answer to a ping, and dates from the moment at which the ping was sent. A command is no proof by
-// itself: it may have been held up in the network, and a host's kernel even goes on sending from a closed socket.
+// The proof is the answer to a request of the target: a ping, or a request for data (R2T). It dates from the moment at which
+// the request was sent. A command or data is no proof of the time of its arrival: it may have been held up in the network,
+// and a host's kernel even goes on sending from a closed socket.
 //
 // The boot code of iPXE and UEFI ignores pings, and sends nothing while it waits for a command. Presence therefore
 // sends a ping at the start, and tells three kinds of initiators apart:
 //
 //	the initiator                                  its proof
-//	has answered any ping                          the answer to the latest ping
+//	has answered any ping                          its latest answer to a request
 //	has continued without an answer (PingSeen)     none is needed, so its commands run as long as the session lasts
 //	has done neither yet                           anything that arrives
 //
@@ -37,7 +38,8 @@ type Presence struct {
 	cfg PresenceConfig
 
 	mu       sync.Mutex
-	proven   time.Duration // when the initiator was last known to be present
+	proven   time.Duration // when the latest request was sent that the initiator has answered
+	heard    time.Duration // when anything last arrived; kept only until the initiator answers a ping
 	answers  bool          // the initiator has answered a ping
 	seen     bool          // the initiator has received a ping
 	sent     uint32        // the tag of the latest ping; tags count from 1
@@ -57,7 +59,8 @@ func NewPresence(cfg PresenceConfig) *Presence {
 		epoch := time.Now()
 		cfg.Now = func() time.Duration { return time.Since(epoch) }
 	}
-	return &Presence{cfg: cfg, proven: cfg.Now()}
+	now := cfg.Now()
+	return &Presence{cfg: cfg, proven: now, heard: now}
 }
 
 // Heard records that something has arrived from the initiator. It may resume waiting commands.
@@ -71,7 +74,7 @@ func (p *Presence) Heard() {
 		return
 	}
 	if !p.answers {
-		p.proven = p.cfg.Now()
+		p.heard = p.cfg.Now()
 	}
 	p.proceed()
 }
@@ -84,8 +87,19 @@ func (p *Presence) Answered(tag uint32) {
 	p.mu.Lock()
 	p.answers = p.answers || tag > 0 && tag <= p.sent
 	if tag == p.sent && tag > 0 { // the answer to an earlier ping would be too old
-		p.answered, p.proven = true, p.sentAt
+		p.answered, p.proven = true, max(p.proven, p.sentAt)
 	}
+	p.proceed()
+}
+
+// Delivered records that the initiator has begun to send data for which the target asked at the given time, on the clock
+// PresenceConfig.Now. That does not show that it answers pings. Delivered may resume waiting commands.
+func (p *Presence) Delivered(askedAt time.Duration) {
+	if p == nil {
+		return
+	}
+	p.mu.Lock()
+	p.proven = max(p.proven, askedAt)
 	p.proceed()
 }
 
@@ -98,10 +112,13 @@ func (p *Presence) PingSeen() {
 
 // ageAt returns the age of the proof. The caller holds mu.
 func (p *Presence) ageAt(now time.Duration) time.Duration {
-	if p.seen && !p.answers {
+	switch {
+	case p.answers:
+		return now - p.proven
+	case p.seen:
 		return 0
 	}
-	return now - p.proven
+	return now - p.heard
 }
 
 // proceed resumes the waiting commands if there is proof, and otherwise asks for it. It is called with mu held, and

@@ -26,13 +26,6 @@ func (s *Session) nopOut(n iscsi.NOPOut) error {
 	return nil
 }
 
-// ping asks the initiator for a NOP-Out with the given tag.
-func (s *Session) ping(tag uint32) {
-	if !s.dead && s.leave < loggingOut {
-		s.nopIn(iscsi.ReservedTag, tag, 0, nil)
-	}
-}
-
 // nopIn sends a NOP-In (section 11.19). Only the response to a ping consumes a StatSN.
 func (s *Session) nopIn(itt, ttt uint32, lu uint64, data []byte) {
 	n := s.out.begin(iscsi.OpNOPIn).NOPIn()

@@ -61,6 +61,7 @@ func (s *Session) solicitedData(t *task, d iscsi.DataOut) error {
 	if d.Final() && end < r.end && !t.dataLost {
 		s.failData(t, "less data than the R2T requested", senseWrongAmount)
 	}
+	s.presence.Delivered(r.sentAt)
 	r.nextDataSN++
 	if d.Final() {
 		t.r2ts--
@@ -170,7 +171,7 @@ func (s *Session) solicit(t *task) {
 		t.r2tSN++
 		t.reply++
 		t.asked += n
-		t.r2t[t.r2ts] = r2t{ttt: ttt, end: t.asked}
+		t.r2t[t.r2ts] = r2t{ttt: ttt, end: t.asked, sentAt: s.elapsed()}
 		t.r2ts++
 	}
 }

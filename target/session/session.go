@@ -72,6 +72,9 @@ type Config struct {
 
 	// ProofWindow is lun.PresenceConfig.Window. If it is nil, the session has no Presence.
 	ProofWindow func() time.Duration
+	// HoldPings delays each ping until the initiator has sent all data that is due. An initiator that stays silent
+	// meanwhile counts as dead, as if it had ignored the ping.
+	HoldPings bool
 }
 
 // Stats holds the counters of a session since its start.
@@ -118,6 +121,7 @@ type Session struct {
 	window    window
 	statSN    serial.StatSN
 	firstPing firstPing
+	heldPing  heldPing
 	tasks     taskTable
 	immediate int // number of immediate tasks, which the window does not count
 	heldTasks []*task
@@ -179,7 +183,9 @@ func New(cfg Config) *Session {
 	s.in.HeaderDigest, s.in.DataDigest = s.par.HeaderDigest, s.par.DataDigest
 	s.out.init(s)
 	if cfg.ProofWindow != nil {
-		s.presence = lun.NewPresence(lun.PresenceConfig{Window: cfg.ProofWindow, Ping: func(tag uint32) { s.post(func() { s.ping(tag) }) }})
+		s.presence = lun.NewPresence(lun.PresenceConfig{
+			Window: cfg.ProofWindow, Now: s.elapsed, Ping: func(tag uint32) { s.post(func() { s.ping(tag) }) },
+		})
 	}
 	return s
 }
@@ -320,6 +326,7 @@ func (s *Session) lock() {
 func (s *Session) unlock() {
 	for {
 		s.run()
+		s.releasePing()
 		s.out.flush()
 		s.reopen()
 		s.busy.Store(false)
@@ -355,7 +362,9 @@ func (s *Session) run() {
 	s.closeIfDrained()
 }
 
-func (s *Session) clock() int64 { return int64(time.Since(s.epoch)) }
+func (s *Session) elapsed() time.Duration { return time.Since(s.epoch) }
+
+func (s *Session) clock() int64 { return int64(s.elapsed()) }
 
 // runPump is the session's second activity. The package comment describes it.
 func (s *Session) runPump() {

@@ -1,6 +1,8 @@
 package session
 
 import (
+	"time"
+
 	"petal/target/iscsi"
 	"petal/target/lun"
 	"petal/target/serial"
@@ -77,6 +79,7 @@ type r2t struct {
 	ttt        uint32
 	end        int // the offset after its last byte
 	nextDataSN serial.DataSN
+	sentAt     time.Duration // on the session's clock; never later than the R2T has left
 }
 
 // waiter counts aborted tasks that have not ended yet, and calls done when the count reaches zero.
