@@ -127,12 +127,19 @@ func TestLimits(t *testing.T) {
 	})
 }
 
+// stayFull reports a full pool for a minute, so that even a new session is told.
+func (r *rig) stayFull() {
+	for range 60 {
+		r.unit.WatchSpace(99)
+	}
+}
+
 func TestFullDisk(t *testing.T) {
 	eachHost(t, func(r *rig) {
 		data := random(4 * mib)
 		r.must(r.write(0, data))
 		r.disk.SetSpace(6 * mib)
-		r.unit.WatchSpace(99)
+		r.stayFull()
 		r.fails(r.write(8*mib, data), ErrNoSpace)
 		r.fails(r.Copy(r.t.Context(), 0, 16*mib, 4*mib), ErrNoSpace)
 		r.must(r.write(0, data))
@@ -152,7 +159,7 @@ func TestManyChangesAtOnce(t *testing.T) {
 		r.disk.SetSize(2 * diskSize)
 		r.unit.CapacityChanged()
 		r.unit.ModeChanged()
-		r.unit.WatchSpace(99)
+		r.stayFull()
 		r.device.RemoveUnit(1)
 		r.device.SetPorts(&lun.Ports{Local: 1, Groups: []lun.Group{{ID: 1, Ports: []uint16{1}}, {ID: 2, Down: true}}})
 		for range 5 {

@@ -66,6 +66,8 @@ func (a *attentions) establish(k attention) { a.bits.Or(1 << k) }
 
 func (a *attentions) clear(k attention) { a.bits.And(^uint32(1 << k)) }
 
+func (a *attentions) has(k attention) bool { return a.bits.Load()&(1<<k) != 0 }
+
 func (a *attentions) pending() bool { return a.bits.Load() != 0 }
 
 // mayDefer reports whether a command may run although unit attentions are pending. That is allowed if the previous

@@ -25,12 +25,18 @@ var defaultThresholds = func() (t scsi.Thresholds) {
 	return t
 }()
 
+// thresholdGrace is the number of calls of WatchSpace for which a new nexus is told of no threshold. Some programs log in
+// for a few commands, and fail at any unit attention but that of the login; libvirt's pool iscsi-direct does so at each
+// refresh. The calls count from that first unit attention, because such a program visits the LUNs in turn.
+const thresholdGrace = 10
+
 // reportedThresholds records which thresholds of a unit have been reported to a nexus.
 type reportedThresholds struct {
 	// reached has one entry for each threshold. When a threshold is reported, its entry records the threshold's
 	// setting at that time. The entry is reset when the threshold clears. Unit.mu guards this field.
 	reached [len(defaultThresholds.Of)]scsi.Threshold
 	offset  atomic.Uint32 // INFORMATION of the pending unit attention
+	age     int           // counts up to thresholdGrace; Unit.mu guards it
 }
 
 // level describes whether a threshold is reached.
@@ -46,12 +52,13 @@ const (
 type levels [len(defaultThresholds.Of)]level
 
 // WatchSpace checks the thresholds, and reports each one that is reached once to each nexus. Call it about
-// once a second. It does not block.
+// once a second. It does not block. A nexus is told only after it has used the unit for ten calls.
 //
 // The parameter full is the percentage of the pool that is known to be in use. The caller must apply hysteresis to
 // it, because each crossing of a threshold (by default 80 % and 95 %) causes a unit attention. WatchSpace calls
 // UnitConfig.Space only if an initiator has enabled a threshold for used or available space.
 func (u *Unit) WatchSpace(full int) {
+	u.agePaths()
 	t := u.modes().thresholdValues()
 	var l levels
 	for _, k := range []scsi.ThresholdKind{scsi.ThresholdWarning, scsi.ThresholdCritical} {
@@ -71,6 +78,17 @@ func (u *Unit) WatchSpace(full int) {
 		l[scsi.ThresholdAvailable] = levelOf(int64(c.Available)-int64(available.Count), available)
 		u.notifyThresholds(t, l)
 	})
+}
+
+// agePaths counts one call of WatchSpace against the grace of each new path.
+func (u *Unit) agePaths() {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for p := range u.paths {
+		if p.threshold.age < thresholdGrace && !p.attention.has(attentionPowerOn) {
+			p.threshold.age++
+		}
+	}
 }
 
 // levelOf returns the level of t. The parameter left is the distance that remains until t is reached, in threshold
@@ -93,6 +111,9 @@ func (u *Unit) notifyThresholds(t scsi.Thresholds, l levels) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for p := range u.paths {
+		if p.threshold.age < thresholdGrace {
+			continue
+		}
 		offset := 0
 		for k, now := range t.Of {
 			switch reported := &p.threshold.reached[k]; {

@@ -31,6 +31,37 @@ func (r *rig) wantThreshold(n *Nexus, offset uint64) {
 	r.good(n, testUnitReady, nil)
 }
 
+// outlastGrace lets enough time pass for the nexuses to be told of thresholds.
+func (r *rig) outlastGrace() {
+	space := r.unit.cfg.Space
+	r.unit.cfg.Space = nil
+	for range thresholdGrace {
+		r.unit.WatchSpace(0)
+	}
+	r.unit.cfg.Space = space
+}
+
+// TestShortSessionOnFullPool does what libvirt's pool iscsi-direct does at each refresh. It fails at any unit attention but
+// 29/00. With many LUNs on a slow network, it reaches the last one long after its login.
+func TestShortSessionOnFullPool(t *testing.T) {
+	for _, seconds := range []int{0, 1, 100} {
+		r := newRig(t, 512)
+		n := r.device.Attach(NexusConfig{Initiator: "iqn.libvirt", TargetPort: 1, TPGT: 1})
+		for range seconds {
+			r.unit.WatchSpace(88)
+		}
+		r.check(n, testUnitReady, nil, scsi.KeyUnitAttention, scsi.CodePowerOnOrReset)
+		for _, command := range [][]byte{testUnitReady, cdb("12 00 00 00 40 00"), cdb("9e 10 0000000000000000 00000020 00 00")} {
+			r.unit.WatchSpace(88)
+			r.good(n, command, nil)
+		}
+		for range thresholdGrace { // a host that stays is told
+			r.unit.WatchSpace(88)
+		}
+		r.wantThreshold(n, 32)
+	}
+}
+
 func TestThresholdPage(t *testing.T) {
 	r := newRig(t, 512)
 	const header = "5c 02 002c 00 0000000000000000000000"
@@ -58,6 +89,7 @@ func TestThresholdPage(t *testing.T) {
 // TestPoolThresholds checks that each nexus is notified once at 80 % and once at 95 %.
 func TestPoolThresholds(t *testing.T) {
 	r := newRig(t, 512)
+	r.outlastGrace()
 	r.unit.cfg.Space = func(func(Space)) { t.Error("the default thresholds ask for the space") }
 	for _, c := range []struct {
 		full   int
@@ -67,7 +99,9 @@ func TestPoolThresholds(t *testing.T) {
 		r.wantThreshold(r.nexus, c.offset)
 	}
 	late := r.attach("iqn.late", 1)
-	r.unit.WatchSpace(95)
+	for range thresholdGrace {
+		r.unit.WatchSpace(95)
+	}
 	r.wantThreshold(late, 40)
 	r.wantThreshold(r.nexus, 0)
 
@@ -86,6 +120,7 @@ func TestThresholdsOfAHost(t *testing.T) {
 	ns := newNodes(t, 2)
 	a, b := ns.rigs[0], ns.rigs[1]
 	ns.views[1].late = true
+	b.outlastGrace()
 	a.selectThresholds(scsi.ThresholdUsed, true, 100)
 	a.selectThresholds(scsi.ThresholdAvailable, true, 64)
 	b.check(b.nexus, testUnitReady, nil, scsi.KeyUnitAttention, scsi.CodeModeParametersChanged)

@@ -95,6 +95,7 @@ func TestNACAIsRefused(t *testing.T) {
 
 func TestUnitAttentionsByPrecedence(t *testing.T) {
 	r := newRig(t, 512)
+	r.outlastGrace()
 	r.unit.CapacityChanged()
 	r.unit.CapacityChanged()
 	r.unit.WatchSpace(80)
