@@ -16,14 +16,12 @@ func SetPeers(name, text string, addresses []string) (string, error) {
 	if now.Cluster.Listen == "" {
 		return "", Usage(name+" has no cluster.listen, so the node has no peers", "run the command on a member of a cluster")
 	}
-	quoted := make([]string, len(addresses))
-	for i, a := range addresses {
+	for _, a := range addresses {
 		if err := CheckAddress(a); err != nil {
 			return "", Usage(fmt.Sprintf("%s: %v", a, err), `write the address that the other nodes reach, such as "192.0.2.11:3259"`)
 		}
-		quoted[i] = fmt.Sprintf("%q", a)
 	}
-	line := "peers = [" + strings.Join(quoted, ", ") + "]"
+	line := PeersLine(addresses)
 	lines, eol := textLines(text)
 	if at := now.Source.Lines["cluster.peers"]; at > 0 {
 		lines[at-1] = line
@@ -35,4 +33,13 @@ func SetPeers(name, text string, addresses []string) (string, error) {
 		return "", bad("set cluster.peers by hand", "petal cannot safely edit this file, because its [cluster] table uses an unusual syntax")
 	}
 	return next, nil
+}
+
+// PeersLine returns the line of petal.toml that sets cluster.peers.
+func PeersLine(addresses []string) string {
+	quoted := make([]string, len(addresses))
+	for i, a := range addresses {
+		quoted[i] = fmt.Sprintf("%q", a)
+	}
+	return "peers = [" + strings.Join(quoted, ", ") + "]"
 }

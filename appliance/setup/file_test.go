@@ -23,10 +23,3 @@ func TestWriteFileTwice(t *testing.T) {
 		}
 	}
 }
-
-func TestConfigOf03(t *testing.T) {
-	const text = "# Written by petal setup, e93453c2. `petal config example` explains every key.\n\n[node]\n"
-	if !writtenBySetup(text) || writtenBySetup(text+"name = \"n1\"\n") {
-		t.Error("a petal.toml that setup 0.3 has written must count as edited only after an edit")
-	}
-}

@@ -87,6 +87,7 @@ func (m *Machine) inspect(ctx context.Context, o *Options) (*facts, error) {
 		return nil, err
 	}
 	f.systemd, f.kept = m.exists("/run/systemd/system"), m.exists(keptConfig)
+	f.nextCopy = freeName(keptConfig, m.exists)
 	if err := m.keysOf().inspectKey(ctx, f, o.Encryption); err != nil {
 		return nil, err
 	}

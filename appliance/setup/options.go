@@ -29,7 +29,8 @@ type Options struct {
 	Replace       string // name of the dead node whose place the machine takes
 	AcceptLoss    bool   // with Replace: give up data that only missing bricks have
 
-	keep bool // the user has named an existing brick as a place for data
+	keep  bool     // the user has named an existing brick as a place for data
+	peers []string // cluster.peers of the existing petal.toml
 }
 
 // The roles of a node.

@@ -1,14 +1,10 @@
 package setup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"hash/crc32"
-	"path/filepath"
 	"slices"
-	"strings"
 
 	"petal/appliance/config"
 	"petal/cluster/phrase"
@@ -17,7 +13,7 @@ import (
 // The files that setup writes outside the node's own directory.
 const (
 	nextConfig = config.DefaultFile + ".setup"        // the new petal.toml, until the node has joined or created its cluster
-	keptConfig = config.DefaultFile + ".before-setup" // the previous petal.toml
+	keptConfig = config.DefaultFile + ".before-setup" // the petal.toml before the first setup; later copies are numbered
 	fstab      = "/etc/fstab"
 	dropIn     = "/etc/systemd/system/petal.service.d/setup.conf"
 	// setupMark is a mount option that marks setup's entries in fstab. mount ignores options that begin with "x-".
@@ -33,6 +29,7 @@ type facts struct {
 	member       bool   // the node is a member of a cluster
 	xfs          bool   // mkfs.xfs is installed
 	kept         bool   // keptConfig exists
+	nextCopy     string // an unused name for a copy of petal.toml
 	config       string
 	fstab        string
 	devices      []device
@@ -72,35 +69,6 @@ type step struct {
 	input       string
 	// call is used in place of run by a step that handles the node key, which must not appear in a plan.
 	call func(ctx context.Context, m *Machine, say func(string)) error
-}
-
-// recall fills in unspecified options from the petal.toml of an earlier setup.
-func (o *Options) recall(f *facts) {
-	conf, err := config.Parse(config.DefaultFile, f.config)
-	if err != nil || !strings.HasPrefix(f.config, headerPrefix) {
-		return
-	}
-	if o.Name == "" && conf.Node.Named {
-		o.Name = conf.Node.Name
-	}
-	if len(o.Hosts) == 0 {
-		for _, p := range conf.Portals {
-			o.Hosts = append(o.Hosts, p.Listen)
-		}
-	}
-	if o.Nodes == "" && o.Role != RoleSingle {
-		o.Nodes = conf.Cluster.Listen
-	}
-	o.Admin = cmp.Or(o.Admin, conf.Admin.Listen)
-	if o.Role == "" && o.Nodes == "" {
-		o.Role = RoleSingle
-	}
-}
-
-// shipped reports whether a configuration is equivalent to the one that the package installs.
-func shipped(conf *config.Config) bool {
-	defaults, err := config.Parse("", "")
-	return err == nil && len(config.Changes(conf, defaults)) == 0
 }
 
 var stopNode = []string{"systemctl", "stop", "petal"}
@@ -197,100 +165,4 @@ func (o *Options) planMembership(f *facts) []step {
 		return []step{{description: "join the cluster", run: []string{"petal", "node", "join", "--config", nextConfig, "--token", "-"}, input: o.Token}}
 	}
 	return []step{{description: "create a cluster with this node as its first member", run: []string{"petal", "cluster", "init", "--config", nextConfig}}}
-}
-
-// planConfig returns the steps that write petal.toml. The file gets its final name only after the node has
-// joined or created its cluster. If setup fails before that, the next run finds no new file, and so asks the
-// same questions again.
-func (f *facts) planConfig(text string, membership []step) []step {
-	steps := []step{
-		{description: "write " + config.DefaultFile, writes: file{nextConfig, 0o640, f.user}, input: text},
-		{run: []string{"runuser", "-u", f.user, "--", "petal", "config", "check", nextConfig}},
-	}
-	steps = append(steps, membership...)
-	if f.config != "" && !f.kept {
-		steps = append(steps, step{description: "keep the old file as " + keptConfig, run: []string{"cp", "-a", config.DefaultFile, keptConfig}})
-	}
-	return append(steps, step{run: []string{"mv", "-f", nextConfig, config.DefaultFile}})
-}
-
-// mayWrite reports whether petal.toml must be replaced by text. It returns an error if that would overwrite
-// changes made by hand, unless replace is true.
-func (f *facts) mayWrite(text string, replace bool) (bool, error) {
-	now, err := config.Parse(config.DefaultFile, f.config)
-	if err == nil {
-		next, err := config.Parse(nextConfig, text)
-		if err != nil {
-			return false, err
-		}
-		if shipped(now) {
-			return true, nil
-		}
-		if sameNode(now, next) {
-			return false, nil
-		}
-	}
-	if replace || writtenBySetup(f.config) {
-		return true, nil
-	}
-	return false, config.WithHint(fmt.Errorf("%s was edited by hand", config.DefaultFile),
-		"edit it yourself (`petal node config example` explains every key), or use --replace-config, which keeps a copy of the old file")
-}
-
-// sameNode reports whether the existing configuration (a) already has the settings that setup has chosen for the new
-// one (b).
-func sameNode(a, b *config.Config) bool {
-	return a.Node.Name == b.Node.Name && a.Cluster.Listen == b.Cluster.Listen && (b.Admin.Listen == "" || a.Admin.Listen == b.Admin.Listen) &&
-		slices.EqualFunc(a.Portals, b.Portals, func(a, b config.Portal) bool { return a.Listen == b.Listen }) &&
-		slices.EqualFunc(a.Bricks, b.Bricks, func(a, b config.Brick) bool { return a.Path == b.Path })
-}
-
-// The first line of a petal.toml that setup writes contains the checksum of the other lines. The words after it differ between versions.
-const (
-	headerPrefix = "# Written by petal setup, "
-	headerLine   = headerPrefix + "%08x. `petal node config example` explains every key.\n"
-)
-
-// writtenBySetup reports whether a petal.toml was written by setup and is unchanged.
-func writtenBySetup(text string) bool {
-	first, rest, _ := strings.Cut(text, "\n")
-	return strings.HasPrefix(first, fmt.Sprintf(headerPrefix+"%08x.", crc32.ChecksumIEEE([]byte(rest))))
-}
-
-func (o *Options) toml(f *facts, bricks []config.Brick) string {
-	var b strings.Builder
-	table := func(name, key, value string) {
-		if value != "" {
-			fmt.Fprintf(&b, "\n%s\n%s = %q\n", name, key, value)
-		}
-	}
-	table("[node]", "dir", config.DefaultDir)
-	if o.Name != "" {
-		fmt.Fprintf(&b, "name = %q\n", o.Name)
-	}
-	table("[cluster]", "listen", o.Nodes)
-	if o.Role != RoleJoin && !f.member {
-		if o.Nodes == "" {
-			b.WriteString("\n[cluster]\n")
-		}
-		b.WriteString("initial_trash = \"24h\"\n")
-	}
-	for _, p := range o.Hosts {
-		table("[[portal]]", "listen", p)
-	}
-	for _, brick := range bricks {
-		if brick.Journal == config.DefaultJournal {
-			brick.Journal = 0
-		}
-		b.WriteString("\n" + strings.Join(config.BrickLines(brick), "\n") + "\n")
-	}
-	socket := config.DefaultSocket
-	if !f.systemd { // only systemd creates /run/petal for the service's user
-		socket = filepath.Join(config.DefaultDir, "admin.sock")
-	}
-	table("[admin]", "socket", socket)
-	if o.Admin != "" {
-		fmt.Fprintf(&b, "listen = %q\n", o.Admin)
-	}
-	return fmt.Sprintf(headerLine, crc32.ChecksumIEEE([]byte(b.String()))) + b.String()
 }

@@ -96,8 +96,9 @@ func planUndo(f *facts, exists func(string) bool, destroy string) (steps []step,
 			add("ERASE the node's key", "shred", "--remove", keyFile)
 		}
 	}
-	if f.kept || writtenBySetup(f.config) {
-		add("keep petal.toml as "+undoneConfig, "mv", "-f", config.DefaultFile, undoneConfig)
+	if f.kept || writtenByPetal(f.config) {
+		name := freeName(undoneConfig, exists)
+		add("keep petal.toml as "+name, "mv", "-f", config.DefaultFile, name)
 	}
 	if f.kept {
 		add("restore the previous petal.toml", "mv", "-f", keptConfig, config.DefaultFile)
