@@ -88,3 +88,19 @@ func TestAnswerThatIsNoListing(t *testing.T) {
 		}
 	}
 }
+
+// TestListingOfTenant reads an answer of Ceph RGW 16.2.15, with a shorter key.
+func TestListingOfTenant(t *testing.T) {
+	const answer = `<?xml version="1.0" encoding="UTF-8"?><ListVersionsResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/">` +
+		`<EncodingType>url</EncodingType><Tenant>acme</Tenant><Name>backups</Name><Prefix>site/probes/</Prefix><MaxKeys>1000</MaxKeys>` +
+		`<IsTruncated>false</IsTruncated><KeyMarker></KeyMarker><VersionIdMarker></VersionIdMarker><Version><Key>site%2Fprobes%2F0e5d</Key>` +
+		`<VersionId>ekCNyOfLviPyAIYCilFfplcRZiOG05i</VersionId><IsLatest>true</IsLatest><LastModified>2027-01-08T19:32:29.326Z</LastModified>` +
+		`<ETag>&quot;e388fb5d5916f18fdf8e57172dafe25a&quot;</ETag><Size>26</Size><StorageClass>STANDARD</StorageClass>` +
+		`<Owner><ID>acme$tester</ID><DisplayName>tester</DisplayName></Owner><Type>Normal</Type></Version></ListVersionsResult>`
+	server := s3test.Start(t)
+	r := newRig(t, server, configOf(server, s3test.Bucket, "site"))
+	server.Intercept(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) { io.WriteString(w, answer) })
+	if got := r.files(probesTree); len(got) != 1 || got[0].key != "probes/0e5d" || got[0].id != "ekCNyOfLviPyAIYCilFfplcRZiOG05i" || got[0].size != 26 {
+		t.Errorf("the listing has %+v", got)
+	}
+}
