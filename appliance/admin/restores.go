@@ -96,7 +96,7 @@ func (a restores) StartRestore(ctx context.Context, n api.NewRestore) (api.Backu
 	if old := a.node.State().RestoreOf(n.Name); old != nil && old.Unfinished() && old.From() == n.Backup {
 		n.Backup = old.SourceID + "@" + old.Backup // in a large store, the name may lead to another disk by now
 	}
-	b, key, err := chooseBackup(ctx, store, n)
+	b, key, err := chooseBackup(ctx, a.node.State(), store, n)
 	if err != nil {
 		return api.BackupRestore{}, storeError(err)
 	}
@@ -142,7 +142,7 @@ func (a restores) checkLending(store *plans.BackupStore) error {
 }
 
 // chooseBackup returns the backup that a request names, and its key.
-func chooseBackup(ctx context.Context, store storeReader, n api.NewRestore) (b backup.Backup, key backup.Key, _ error) {
+func chooseBackup(ctx context.Context, s *meta.State, store storeReader, n api.NewRestore) (b backup.Backup, key backup.Key, _ error) {
 	keys, err := backup.FindKeys(n.SecretKey)
 	if err != nil {
 		return b, key, err
@@ -151,7 +151,7 @@ func chooseBackup(ctx context.Context, store storeReader, n api.NewRestore) (b b
 	defer cancel()
 	disk, _, _ := strings.Cut(n.Backup, "@")
 	filter := backup.Filter{Origin: backup.OriginFilter(n.Origin, store.of.Origin), Before: *cmp.Or(n.Before, new(time.Time))}
-	catalog, err := store.listDisk(ctx, filter, cmp.Or(disk, "?"))
+	catalog, err := store.listDisk(ctx, s, filter, cmp.Or(disk, "?"))
 	if err != nil {
 		return b, key, err
 	}

@@ -14,6 +14,7 @@ import (
 	"petal/appliance/apierr"
 	"petal/appliance/backup"
 	"petal/appliance/transfer"
+	"petal/cluster/meta"
 	"petal/cluster/meta/plans"
 )
 
@@ -116,9 +117,12 @@ func (a restores) StoredBackups(ctx context.Context, store string, q api.BackupS
 		}
 		return out, storeError(err)
 	}
-	catalog, err := r.listDisk(ctx, backup.Filter{Origin: q.Origin}, q.Disk)
+	catalog, err := r.listDisk(ctx, a.node.State(), backup.Filter{Origin: q.Origin}, q.Disk)
 	if err != nil {
 		return nil, storeError(err)
+	}
+	if err := catalog.CheckName(q.Disk); err != nil {
+		api.Warn(ctx, err.Error())
 	}
 	for _, b := range catalog.Of(q.Disk) {
 		out = append(out, describeBackup(b, 0))
@@ -126,12 +130,17 @@ func (a restores) StoredBackups(ctx context.Context, store string, q api.BackupS
 	return out, nil
 }
 
-// listDisk is ListDisk for a request. It reports all reasons why the catalog may lack backups.
-func (r storeReader) listDisk(ctx context.Context, f backup.Filter, disk string) (*backup.Catalog, error) {
-	catalog, err := r.ListDisk(ctx, f, disk)
+// listDisk is ListDisk for a request, with the names of the disks in s. It reports all reasons why the catalog may lack backups.
+func (r storeReader) listDisk(ctx context.Context, s *meta.State, f backup.Filter, disk string) (*backup.Catalog, error) {
+	names := backup.Names{}
+	for _, d := range s.Disks() {
+		names[d.Name] = meta.UUID(d.ID)
+	}
+	catalog, err := r.ListDisk(ctx, f, disk, names[disk])
 	if err != nil {
 		return nil, err
 	}
+	catalog.UseNames(names, r.of.Origin)
 	warnIgnored(ctx, catalog.Ignored)
 	return catalog, r.CheckMounted(ctx)
 }

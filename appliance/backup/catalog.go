@@ -18,7 +18,7 @@ import (
 type Filter struct {
 	Origin string    // an origin, or its first digits
 	DiskID string    // requires a complete Origin
-	Before time.Time // selects the backups that the store received before this time
+	Before time.Time // selects the backups from before this time, by the clocks of both the store and the node
 
 	firstKey string // selects the manifests whose keys are not less than this
 }
@@ -41,7 +41,8 @@ type Catalog struct {
 	// Ignored maps the keys of damaged, unreadable or forged manifests to the reason. It has at most 100 entries.
 	Ignored map[string]string
 
-	partial  bool // ListDisk has left out the other disks
+	partial  bool  // ListDisk has left out the other disks
+	names    Names // see UseNames
 	byID     map[string]int
 	present  map[string]string // the field Present of the manifests that listDigested has read, by ID
 	findings []Finding         // of the disk, if a Writer has listed it
@@ -73,7 +74,11 @@ func (s *Store) List(ctx context.Context, f Filter) (*Catalog, error) {
 	if err != nil {
 		return nil, err
 	}
-	return l.catalog(), nil
+	c := l.catalog()
+	if !f.Before.IsZero() {
+		c = newCatalog(writtenBefore(c.Backups, f.Before), c.Ignored)
+	}
+	return c, nil
 }
 
 // readOther returns nil if it can read one of the first few manifests of a filter, other than the given one, and otherwise errEnough.
@@ -203,10 +208,10 @@ func (c *Catalog) parentOf(b Backup) (Backup, bool) {
 	return c.Backups[i], b.follows(c.Backups[i])
 }
 
-// Of returns all backups of the disks that have the given ID or have ever had the given name, including the backups
+// Of returns all backups of the disks that have the given ID, or have or have had the given name, including the backups
 // under their other names. It returns all backups if disk is empty.
 func (c *Catalog) Of(disk string) []Backup {
-	ids := map[string]bool{disk: true}
+	ids := map[string]bool{disk: true, c.names[disk]: true}
 	for _, b := range c.Backups {
 		ids[b.DiskID] = ids[b.DiskID] || b.Disk == disk
 	}
@@ -215,45 +220,6 @@ func (c *Catalog) Of(disk string) []Backup {
 
 func only(list []Backup, keep func(Backup) bool) []Backup {
 	return slices.DeleteFunc(slices.Clone(list), func(b Backup) bool { return !keep(b) })
-}
-
-// Find returns the newest backup of a disk that matches name, which is an ID or its first 12 or more digits, the name
-// of a snapshot, or empty to match all. If none matches and at is not zero, Find returns the backup of the last
-// snapshot that was taken up to that time. The backup may bear an earlier or later name of the disk. Find refuses to
-// choose between disks of the same name, and between origins, because anybody who can write to the store can add an origin.
-func (c *Catalog) Find(disk, name string, at time.Time) (Backup, error) {
-	const hint = "`petal backup list STORE --origin all` shows the backups, under the names that their disks had then"
-	all := c.Of(disk)
-	if len(all) == 0 {
-		return Backup{}, refuse(api.NotFound, hint, "the store has no backup of disk %q", disk)
-	}
-	list := only(all, func(b Backup) bool { return len(name) >= 12 && strings.HasPrefix(b.ID, name) })
-	if len(list) == 0 {
-		list = only(all, func(b Backup) bool { return name == "" || b.Snapshot == name })
-	}
-	if len(list) == 0 && !at.IsZero() {
-		list = only(all, func(b Backup) bool { return !b.Created.Truncate(time.Second).After(at) })
-	}
-	if len(list) == 0 {
-		return Backup{}, refuse(api.NotFound, hint, "disk %q has no backup that matches %q", disk, name)
-	}
-	named := map[string]bool{} // the disks that had the name in a matching backup
-	for _, b := range list {
-		if b.Disk == disk {
-			named[b.DiskID] = true
-		}
-	}
-	list = only(list, func(b Backup) bool { return len(named) == 0 || named[b.DiskID] })
-	switch first, last := list[0], list[len(list)-1]; {
-	case first.Origin != last.Origin:
-		return Backup{}, refuse(api.Invalid, "`petal backup list STORE --origin all` shows the origins; choose your cluster's with --origin",
-			"the backups of disk %q come from several origins: several clusters use this store, the store was removed and added again, "+
-				"or somebody has added forged backups", disk)
-	case first.DiskID != last.DiskID:
-		return Backup{}, refuse(api.Invalid, hint+"; name one as DISK@ID", "several different disks had the name %q", disk)
-	default:
-		return last, nil
-	}
 }
 
 // MissingWith returns the disks that were to be backed up together with b, but have no backup of the same moment.

@@ -84,11 +84,12 @@ func (s *Store) newestOf(ctx context.Context, stored []StoredDisk) ([]NewestBack
 
 // ListDisk is like List, but the catalog may lack the disks that do not have the given name or ID. In a large store, it looks
 // for the name in the newest backups only, and lists everything if none has it. An empty name selects all disks.
-func (s *Store) ListDisk(ctx context.Context, f Filter, disk string) (*Catalog, error) {
-	return s.listDisk(ctx, f, disk, fewBackups)
+// The catalog also has the disks with the further IDs.
+func (s *Store) ListDisk(ctx context.Context, f Filter, disk string, ids ...string) (*Catalog, error) {
+	return s.listDisk(ctx, f, disk, fewBackups, ids...)
 }
 
-func (s *Store) listDisk(ctx context.Context, f Filter, disk string, few int) (*Catalog, error) {
+func (s *Store) listDisk(ctx context.Context, f Filter, disk string, few int, ids ...string) (*Catalog, error) {
 	if disk == "" {
 		return s.List(ctx, f)
 	}
@@ -108,7 +109,7 @@ func (s *Store) listDisk(ctx context.Context, f Filter, disk string, few int) (*
 			return nil, err
 		}
 		for _, b := range newest {
-			if b.Disk == disk {
+			if b.Disk == disk || slices.Contains(ids, b.DiskID) {
 				wanted = append(wanted, Filter{Origin: b.Origin, DiskID: b.DiskID, Before: f.Before})
 			}
 		}
@@ -141,20 +142,78 @@ func (c *Catalog) IsUnreadable(id string) bool {
 	return false
 }
 
+// Find returns the newest backup of a disk that matches name, which is an ID or its first 12 or more digits, the name
+// of a snapshot, or empty to match all. If none matches and at is not zero, Find returns the last backup of UpTo.
+// The backup may bear an earlier or later name of the disk. Find refuses to choose between disks that have or have had the
+// same name, and between origins, because anybody who can write to the store can add an origin.
+func (c *Catalog) Find(disk, name string, at time.Time) (Backup, error) {
+	return c.find(disk, name, at, func(string) {})
+}
+
+func (c *Catalog) find(disk, name string, at time.Time, warn func(string)) (Backup, error) {
+	const hint = "`petal backup list STORE --origin all` shows the backups, under the names that their disks had then"
+	all := c.Of(disk)
+	if len(all) == 0 {
+		return Backup{}, refuse(api.NotFound, hint, "the store has no backup of disk %q", disk)
+	}
+	list := only(all, func(b Backup) bool { return len(name) >= 12 && strings.HasPrefix(b.ID, name) })
+	if len(list) == 0 {
+		list = only(all, func(b Backup) bool { return name == "" || b.Snapshot == name })
+	}
+	explicit := name != "" && len(list) > 0
+	var doubts []string
+	if len(list) == 0 && !at.IsZero() {
+		for _, ofDisk := range byDisk(all) {
+			taken, doubt := UpTo(ofDisk, at)
+			if list = append(list, taken...); doubt != "" {
+				doubts = append(doubts, doubt)
+			}
+		}
+	}
+	if len(list) == 0 {
+		return Backup{}, refuse(api.NotFound, hint, "disk %q has no backup that matches %q%s", disk, name, strings.Join(slices.Insert(doubts, 0, ""), "; "))
+	}
+	named := map[string]bool{} // the disks that had the name in a matching backup
+	for _, b := range list {
+		if b.Disk == disk {
+			named[b.DiskID] = true
+		}
+	}
+	holder := c.names[disk]
+	list = only(list, func(b Backup) bool { return len(named) == 0 || named[b.DiskID] || b.DiskID == holder })
+	first, last := list[0], list[len(list)-1]
+	switch {
+	case first.Origin != last.Origin:
+		return Backup{}, refuse(api.Invalid, "`petal backup list STORE --origin all` shows the origins; choose your cluster's with --origin",
+			"the backups of disk %q come from several origins: several clusters use this store, the store was removed and added again, "+
+				"or somebody has added forged backups", disk)
+	case first.DiskID != last.DiskID, holder != "" && holder != last.DiskID && !explicit:
+		return Backup{}, c.ambiguous(disk, list)
+	}
+	for _, doubt := range doubts {
+		warn(doubt)
+	}
+	return last, nil
+}
+
 // Choose is Find for a reference of the form DISK or DISK@NAME. It passes to warn why the result may not be the backup that was meant.
 func (c *Catalog) Choose(reference string, at time.Time, warn func(string)) (Backup, error) {
 	disk, name, named := strings.Cut(reference, "@")
 	if disk == "" || named && name == "" {
 		return Backup{}, refuse(api.Invalid, "write DISK, DISK@ID or DISK@SNAPSHOT", "%q does not name a backup", reference)
 	}
-	b, err := c.Find(disk, name, at)
+	b, err := c.find(disk, name, at, warn)
 	if err != nil {
 		return b, err
 	}
 	if b.Disk != disk && b.DiskID != disk {
 		warn(fmt.Sprintf("disk %s was renamed; it had the name %s when backup %s was made", disk, b.Disk, b))
 	}
-	if slices.ContainsFunc(c.Of(disk), func(x Backup) bool { return x.DiskID != b.DiskID }) {
+	if now := c.names.nameOf(b.DiskID); now != "" && now != disk && b.DiskID != disk {
+		warn(fmt.Sprintf("backup %s is of the disk that is now named %s", b, now))
+	} else if holder := c.names[disk]; holder != "" && holder != b.DiskID {
+		warn(fmt.Sprintf("backup %s is of a deleted disk, and not of the present disk %s", b, disk))
+	} else if slices.ContainsFunc(c.Of(disk), func(x Backup) bool { return x.DiskID != b.DiskID }) {
 		warn(fmt.Sprintf("several disks have had the name %s; `petal backup list STORE %[1]s` shows the backups of the others", disk))
 	}
 	var namesakes []string

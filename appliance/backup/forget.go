@@ -48,7 +48,39 @@ func (w *Writer) Forget(ctx context.Context, diskID string) (total Pruned, _ err
 	return total, nil
 }
 
-// exempt returns the backups that were written before ExpireFrom.
+// Exemption records which backups of a disk are from before Writer.ExpireFrom. The first backup after that time decides it, and the
+// later ones repeat it. A wrong date thus neither keeps the later backups forever, nor lets the earlier ones expire.
+type Exemption struct {
+	Before  int64  `json:"before"`  // ExpireFrom in Unix milliseconds; it only identifies the decision
+	Through uint64 `json:"through"` // the sequence number of the last such backup, or 0
+}
+
+// exemption returns the Exemption for the next backup of a disk. first means that the plan has made no backup of the disk yet.
+func (w *Writer) exemption(c *Catalog, diskID string, first bool) Exemption {
+	from := w.ExpireFrom[diskID]
+	if from.IsZero() {
+		return Exemption{}
+	}
+	x := Exemption{Before: from.UnixMilli()}
+	if at := slices.IndexFunc(c.Backups, func(b Backup) bool { return b.Exemption.Before == x.Before }); at >= 0 {
+		return c.Backups[at].Exemption
+	}
+	next := w.now()
+	for _, b := range slices.Backward(c.Backups) { // petal 0.4 may have made backups since that time
+		if first || b.Written.Before(from) || b.Written.Sub(next) > clockSlack {
+			x.Through = b.Sequence
+			break
+		}
+		next = b.Written
+	}
+	return x
+}
+
+// exempt returns the backups that were written before ExpireFrom. The catalog must hold only one disk.
 func (w *Writer) exempt(c *Catalog) []Backup {
-	return only(c.Backups, func(b Backup) bool { return b.Written.Before(w.ExpireFrom[b.DiskID]) })
+	if len(c.Backups) == 0 {
+		return nil
+	}
+	through := w.exemption(c, c.Backups[0].DiskID, false).Through
+	return only(c.Backups, func(b Backup) bool { return b.Sequence <= through })
 }

@@ -79,7 +79,7 @@ func (w *Writer) beforeLoss(ctx context.Context, c *Catalog) (whole, lossy []Bac
 	for end > 0 && !c.Backups[end-1].HasLoss() && (end == len(c.Backups) || !c.Backups[end].AfterLoss) {
 		end--
 	}
-	if end == 0 || end < len(c.Backups) && w.now().Sub(c.Backups[end].Written) >= max(w.Policy.Keep, day) {
+	if end == 0 || end < len(c.Backups) && w.ages(c.Backups)[end] >= max(w.Policy.Keep, day) {
 		return nil, nil, nil
 	}
 	whole, err = w.Store.lastWhole(ctx, c, end)

@@ -43,6 +43,8 @@ type Backup struct {
 	// AfterLoss means that a loss has been cleared since the previous backup, which may be from before that loss.
 	AfterLoss bool `json:"after_loss,omitempty"`
 
+	Exemption Exemption `json:"exemption,omitzero"` // zero if all earlier backups may expire, or petal 0.4 has written this one
+
 	Broken bool `json:"broken,omitempty"` // the manifest of an earlier backup of the chain is missing
 }
 

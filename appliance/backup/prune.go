@@ -1,9 +1,7 @@
 package backup
 
 import (
-	"cmp"
 	"context"
-	"iter"
 	"math"
 	"slices"
 	"strings"
@@ -20,7 +18,7 @@ type Pruned struct {
 
 // Prune deletes the chains of a disk in which every backup has expired, and all abandoned files that are older than
 // the remaining chains. It deletes nothing unless the newest complete chain has all its files, and never that chain.
-// It also keeps the last chain from before a loss of data, and the chains with a backup of one of the given cuts.
+// It also keeps the last chain from before a loss of data, and the chains with a lock or a backup of one of the given cuts.
 // Expiry stops at the chain before an unreadable manifest.
 // It can be interrupted at any point: the backups that are still listed can be restored, and the next call continues.
 func (w *Writer) Prune(ctx context.Context, diskID string, cuts ...string) (Pruned, error) {
@@ -32,7 +30,7 @@ func (w *Writer) Prune(ctx context.Context, diskID string, cuts ...string) (Prun
 	if err != nil || newest.ID == "" {
 		return Pruned{}, err
 	}
-	first := min(newest.Chain, w.Policy.firstNeeded(c.Backups, w.now()), c.firstUnknown())
+	first := min(newest.Chain, w.firstNeeded(c.Backups), c.firstUnknown())
 	intact := sync.OnceValue(func() error { return w.Store.checkChain(ctx, c, newest) })
 	var total Pruned
 	remove := func(prefix string, pick func(version) (bool, error)) error {
@@ -80,7 +78,9 @@ func (w *Writer) protected(ctx context.Context, c *Catalog, cuts []string) (newe
 		return Backup{}, nil, err
 	}
 	before, lossy, err := w.beforeLoss(ctx, c)
-	return complete[len(complete)-1], c.sequencesInChains(slices.Concat(whole, before, lossy, c.ofCuts(cuts), w.exempt(c))), err
+	now := w.now()
+	locked := only(c.Backups, func(b Backup) bool { return b.LockedUntil.After(now) })
+	return complete[len(complete)-1], c.sequencesInChains(slices.Concat(whole, before, lossy, locked, c.ofCuts(cuts), w.exempt(c))), err
 }
 
 // KeepToFree returns the longest Policy.Keep with which Prune would delete a chain of a disk now. The last result is false if
@@ -95,12 +95,10 @@ func (w *Writer) KeepToFree(ctx context.Context, diskID string, cuts ...string) 
 	if err != nil || oldest < 0 {
 		return 0, false, err
 	}
-	keep, now := time.Duration(math.MaxInt64), w.now()
-	for b, age := range w.Policy.ages(c.Backups, now) {
-		if b.Chain <= c.Backups[oldest].Chain {
-			if keep = min(keep, age); b.LockedUntil.After(now) {
-				return 0, false, nil
-			}
+	keep = math.MaxInt64
+	for i, age := range w.ages(c.Backups) {
+		if c.Backups[i].Chain <= c.Backups[oldest].Chain {
+			keep = min(keep, age)
 		}
 	}
 	return keep, true, nil
@@ -145,34 +143,22 @@ func (w *Writer) Expiring(ctx context.Context, diskID string) (all, expired []Ba
 	if err != nil {
 		return nil, nil, err
 	}
-	return c.Backups, only(c.Backups, func(b Backup) bool { return w.now().Sub(b.Written) >= w.Policy.Keep }), nil
+	for i, age := range w.ages(c.Backups) {
+		if b := c.Backups[i]; max(age, w.now().Sub(b.Written)) >= w.Policy.Keep {
+			expired = append(expired, b)
+		}
+	}
+	return c.Backups, expired, nil
 }
 
 // firstNeeded returns the lowest sequence number on which an unexpired backup depends. The list is ordered from oldest
 // to newest, and is not empty.
-func (p Policy) firstNeeded(list []Backup, now time.Time) uint64 {
+func (w *Writer) firstNeeded(list []Backup) uint64 {
 	first := list[len(list)-1].Chain
-	for b, age := range p.ages(list, now) {
-		if age < p.Keep || b.LockedUntil.After(now) {
-			first = min(first, b.Chain)
+	for i, age := range w.ages(list) {
+		if age < w.Policy.Keep {
+			first = min(first, list[i].Chain)
 		}
 	}
 	return first
-}
-
-// ages yields the backups of a list from the newest to the oldest, each with the age at which it is compared with Keep.
-//
-// That age is the lesser of two measures. One is the clock. The other is the sum of the gaps between the later backups and
-// since the last one, in which a gap counts for at most two intervals. A clock that jumps, or a long time without backups,
-// therefore ages a backup by no more than two intervals.
-func (p Policy) ages(list []Backup, now time.Time) iter.Seq2[Backup, time.Duration] {
-	return func(yield func(Backup, time.Duration) bool) {
-		maxGap, next, sum := cmp.Or(2*p.Every, day), now, time.Duration(0)
-		for _, b := range slices.Backward(list) {
-			sum, next = sum+min(max(next.Sub(b.Written), 0), maxGap), b.Written
-			if !yield(b, min(sum, now.Sub(b.Written))) {
-				return
-			}
-		}
-	}
 }

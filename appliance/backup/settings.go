@@ -148,7 +148,8 @@ func (w *Writer) PruneSettings(ctx context.Context) error {
 	for i := len(own) - 2; i >= 0; i-- {
 		saves := min(own[i+1].sequence-own[i].sequence, 1<<20) // files in between may have had a shorter retention
 		age += min(max(own[i+1].written.Sub(own[i].written), 0), time.Duration(saves)*2*SettingsEvery)
-		if min(age, w.now().Sub(own[i].written)) >= own[i].keep && own[i].sequence != own[len(own)-1].sequence {
+		byClock := w.now().Sub(own[i].written) // negative if a clock is or was wrong
+		if age >= own[i].keep && (byClock >= own[i].keep || byClock < 0) && own[i].sequence != own[len(own)-1].sequence {
 			expired[own[i].sequence] = true
 		}
 	}
@@ -193,7 +194,7 @@ type SavedSettings struct {
 	encrypted []byte
 }
 
-// LastSettings returns the newest intact settings of an origin that the store has received before a time, which may be zero.
+// LastSettings returns the newest intact settings of an origin from before a time, by both clocks. The time may be zero.
 // It needs no private key.
 func (s *Store) LastSettings(ctx context.Context, origin string, before time.Time) (*SavedSettings, error) {
 	return s.lastSettings(ctx, origin, before, 10000)
@@ -240,8 +241,9 @@ func (s *Store) newestSettings(ctx context.Context, origin string, before time.T
 		files = files[:min(len(files), limit)]
 	}
 	err := s.scan(ctx, settingsTree+origin+"/", func(v version) error {
-		if settingsKey.MatchString(v.key) && v.size > 0 && v.size <= maxSettingsFile && (before.IsZero() || v.stored.Before(before)) &&
-			(after == nil || order(*after, v) < 0) {
+		name, valid := parseSettingsKey(v.key)
+		early := before.IsZero() || v.stored.Before(before) && name.written.Sub(before) <= clockSlack
+		if valid && early && v.size > 0 && v.size <= maxSettingsFile && (after == nil || order(*after, v) < 0) {
 			if files = append(files, v); len(files) > 2*limit {
 				trim()
 			}

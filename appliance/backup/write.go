@@ -40,7 +40,10 @@ type Writer struct {
 	Policy     Policy
 	Now        func() time.Time // nil means time.Now
 
-	// ExpireFrom maps the IDs of disks to a time. Prune and Forget spare their chains that began before it.
+	// Stalled means that backups are failing, so a long time since the last one is no jump of the clock.
+	Stalled bool
+
+	// ExpireFrom maps the IDs of disks to a time. Prune and Forget spare their chains that began before it. See Exemption.
 	ExpireFrom map[string]time.Time
 
 	// KnownDamage, if not nil, returns what Prove has found in the backups of a disk. The Writer passes over the manifests that are known
@@ -146,6 +149,7 @@ func (w *Writer) Write(ctx context.Context, src Source) (Backup, error) {
 func (w *Writer) plan(ctx context.Context, c *Catalog, src Source) (manifest, error) {
 	b := Backup{Origin: OriginOf(w.Secret), DiskID: src.DiskID, Contents: src.Contents, With: src.With[:min(len(src.With), maxWith)],
 		Sequence: 1, AfterLoss: src.AfterLoss, Recipients: fingerprintOf(w.Recipients)}
+	b.Exemption = w.exemption(c, src.DiskID, src.Previous == "")
 	if n := len(c.Backups); n > 0 {
 		b.Sequence = c.Backups[n-1].Sequence + 1
 	}
@@ -191,7 +195,8 @@ func (w *Writer) baseOf(all []Backup, src Source) (Backup, bool) {
 	for _, b := range chain[1:] {
 		changes += b.Bytes
 	}
-	if len(chain) >= maxChainLength || changes > max(chain[0].Bytes, smallChanges) || w.now().Sub(chain[0].Written) >= w.Policy.chain() {
+	age := max(w.now().Sub(chain[0].Written), w.ages(chain)[0]) // its date may be in the future
+	if len(chain) >= maxChainLength || changes > max(chain[0].Bytes, smallChanges) || age >= w.Policy.chain() {
 		return Backup{}, false
 	}
 	for _, b := range slices.Backward(chain) {

@@ -240,8 +240,15 @@ func withCatalog(c *call, use func(context.Context, *backup.Store, *backup.Catal
 	ctx, cancel := c.untilSignalOrHangup()
 	defer cancel()
 	disk, _, _ := strings.Cut(c.arg(1), "@")
-	catalog, err := store.ListDisk(ctx, backup.Filter{Origin: backup.OriginFilter(c.String("origin"), own), Before: before}, disk)
+	names, origins, err := clusterNames(ctx, c)
+	if err != nil {
+		return err
+	}
+	catalog, err := store.ListDisk(ctx, backup.Filter{Origin: backup.OriginFilter(c.String("origin"), own), Before: before}, disk, names[disk])
 	if err == nil {
+		if !catalog.UseNames(names, origins...) && disk != "" && own == "" {
+			useSavedNames(ctx, c, store, catalog, disk, before)
+		}
 		for _, key := range slices.Sorted(maps.Keys(catalog.Ignored)) {
 			c.warn(fmt.Sprintf("ignoring %s: %s", key, catalog.Ignored[key]))
 		}
@@ -304,6 +311,9 @@ backups of the disks that have had this name, also those under their other names
 	flags: nodeFlags(catalogFlags()...),
 	run: func(c *call) error {
 		return withCatalog(c, func(_ context.Context, _ *backup.Store, catalog *backup.Catalog) error {
+			if err := catalog.CheckName(c.arg(1)); err != nil {
+				c.warn(err.Error())
+			}
 			list := append([]backup.Backup{}, catalog.Of(c.arg(1))...)
 			names := map[string]string{} // the latest name of each disk, by ID
 			for _, b := range list {

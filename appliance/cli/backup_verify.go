@@ -47,6 +47,9 @@ func runBackupVerify(c *call) error {
 		return err
 	}
 	return withCatalog(c, func(ctx context.Context, store *backup.Store, catalog *backup.Catalog) error {
+		if err := catalog.CheckName(c.arg(1)); err != nil {
+			return err
+		}
 		list, ignored := catalog.Of(c.arg(1)), len(catalog.Ignored)
 		if strings.Contains(c.arg(1), "@") {
 			b, err := findBackup(c, catalog, c.arg(1))

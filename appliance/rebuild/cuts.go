@@ -45,8 +45,10 @@ func chooseCuts(disks []history) (chosen []cut) {
 // cutsOf returns all cuts of some disks. The cuts of each disk are ordered from newest to oldest by their sequence numbers,
 // because the clock may have jumped.
 func cutsOf(disks []history) (all []cut) {
-	byID, had := map[string][]backup.Backup{}, map[string][]*Disk{} // had lists the disks that have had a name
+	byID, had := map[string][]backup.Backup{}, map[string][]history{} // had lists the disks that have had a name
+	ofDisk := map[string][]backup.Backup{}
 	for _, h := range disks {
+		ofDisk[h.disk.ID] = h.backups
 		names := []string{h.disk.Name}
 		for _, b := range slices.Backward(h.backups) {
 			if same := byID[cutID(b)]; len(same) == 0 || same[len(same)-1].DiskID != b.DiskID { // a damaged backup may have been repeated
@@ -55,7 +57,7 @@ func cutsOf(disks []history) (all []cut) {
 			names = append(names, b.Disk)
 		}
 		for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-			had[name] = append(had[name], h.disk)
+			had[name] = append(had[name], h)
 		}
 	}
 	later := map[string][]string{} // the cuts that directly follow a cut at some disk
@@ -73,7 +75,7 @@ func cutsOf(disks []history) (all []cut) {
 		for _, next := range later[id] {
 			add(next)
 		}
-		all = append(all, cut{backups, lacking(backups, had)})
+		all = append(all, cut{backups, lacking(backups, had, ofDisk[backups[0].DiskID])})
 	}
 	for _, h := range disks {
 		for _, b := range slices.Backward(h.backups) {
@@ -85,20 +87,46 @@ func cutsOf(disks []history) (all []cut) {
 
 func cutID(b backup.Backup) string { return cmp.Or(b.Cut, b.ID) }
 
-// lacking returns the disks that the backups of a cut name as their companions, but that are not among them.
-func lacking(backups []backup.Backup, had map[string][]*Disk) (lacks []string) {
+// lacking returns the disks that the backups of a cut name as their companions, but that are not among them. The last
+// argument has all backups of the cut's first disk.
+func lacking(backups []backup.Backup, had map[string][]history, ofFirst []backup.Backup) (lacks []string) {
 	first := backups[0]
 	if len(backups) > len(first.With) {
 		return nil
 	}
-	present := func(d *Disk) bool {
-		return slices.ContainsFunc(backups, func(b backup.Backup) bool { return b.DiskID == d.ID })
-	}
 	for _, name := range first.With {
-		namesakes := slices.DeleteFunc(slices.Clone(had[name]), func(d *Disk) bool { return d.Created.After(first.Created) && !present(d) })
-		if len(namesakes) > 0 && !slices.ContainsFunc(namesakes, present) {
-			lacks = append(lacks, namesakes[0].Name)
+		var absent []string
+		found := false
+		for _, h := range had[name] {
+			at := slices.IndexFunc(backups, func(b backup.Backup) bool { return b.DiskID == h.disk.ID })
+			switch {
+			case at > 0: // it stands for this name, unless it had another one of the cut
+				found = found || backups[at].Disk == name || !slices.Contains(first.With, backups[at].Disk)
+			case at < 0 && h.existedAt(first, ofFirst):
+				absent = append(absent, h.disk.Name)
+			}
+		}
+		if !found && len(absent) > 0 {
+			lacks = append(lacks, absent[0])
 		}
 	}
 	return lacks
+}
+
+// existedAt reports whether the disk may have existed when the snapshot of b was taken. The date of b may be too early, so an earlier
+// backup of both disks also proves it. The list has all backups of the disk of b.
+func (h history) existedAt(b backup.Backup, list []backup.Backup) bool {
+	if !h.disk.Created.After(b.Created) {
+		return true
+	}
+	own := map[string]bool{}
+	for _, x := range h.backups {
+		own[cutID(x)] = true
+	}
+	for _, x := range list {
+		if cutID(x) == cutID(b) || own[cutID(x)] {
+			return own[cutID(x)]
+		}
+	}
+	return false
 }

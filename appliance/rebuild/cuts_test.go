@@ -11,7 +11,7 @@ import (
 )
 
 // TestChooseCuts describes a disk as "NAME: BACKUP...", and a backup as CUT/COMPANIONS with an optional /NAME, if the disk had
-// another one. Names are letters. A disk whose line begins with "+" was created after all cuts.
+// another one. Names are letters. A disk whose line begins with "+" has a later date than all cuts.
 func TestChooseCuts(t *testing.T) {
 	for _, x := range []struct{ name, disks, want string }{
 		{"complete", "a: 1/b 2/b; b: 1/a 2/a", "2=ab"},
@@ -24,6 +24,8 @@ func TestChooseCuts(t *testing.T) {
 		{"a disk has left, and another has its name", "a: 1/b; +b:", "1=a"},
 		{"plans are joined", "a: 1/ 3/b; b: 2/", "1=a 2=b"},
 		{"a disk is renamed", "a: 1/x 2/x; b: 1/a/x", "1=ab"},
+		{"two disks swap their names", "a: 1/a/b 2/b; b: 1/b/a", "1=ab"},
+		{"the node's clock is behind", "+a: 1/b 2/b; +b: 1/a", "1=ab"},
 		{"a backup is repeated", "a: 1/b 2/b 2/b; b: 1/a", "1=ab"},
 		{"only a later disk orders two cuts", "a: 1/b; b: 1/a 2/", "1=a 2=b"},
 	} {

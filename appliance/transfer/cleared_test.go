@@ -48,4 +48,9 @@ func TestKeptForLoss(t *testing.T) {
 			t.Errorf("%+v: %q stay", x, got)
 		}
 	}
+	ages := map[string]time.Duration{"a": 2 * time.Hour, "B": 1000 * disks.WeakeningDelay, "c": time.Hour}
+	kept := keptForLoss([]string{"a", "B", "c"}, func(s string) bool { return s < "a" }, func(s string) time.Duration { return ages[s] })
+	if len(kept) != 2 {
+		t.Errorf("if the labelled snapshot has a date long past, %q stay", kept)
+	}
 }

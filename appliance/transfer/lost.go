@@ -110,10 +110,12 @@ func keptForLoss[T any](list []T, labelled func(T) bool, age func(T) time.Durati
 	for whole >= 0 && labelled(list[whole]) {
 		whole--
 	}
-	switch {
-	case whole < 0:
+	if whole < 0 {
 		return nil
-	case age(list[last]) < disks.WeakeningDelay:
+	}
+	// A date before that of the whole snapshot is wrong, so the next one that is in order measures the delay.
+	dated := slices.IndexFunc(list[last:], func(x T) bool { return age(x) <= age(list[whole]) })
+	if dated < 0 || age(list[last+dated]) < disks.WeakeningDelay {
 		return []T{list[whole], list[last]}
 	}
 	return []T{list[whole]}

@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -83,7 +84,7 @@ func storePage(v *view) page {
 	if v.param("disk") == "" {
 		slices.SortStableFunc(list, func(x, y api.StoredBackup) int { return strings.Compare(x.Disk, y.Disk) })
 	} else if list = reversed(list); len(list) > 0 {
-		title, t = "Backups of "+list[0].Disk+" in store "+name, b.backupsTable(list[0])
+		title, t = "Backups of "+b.nameOf(list[0])+" in store "+name, b.backupsTable(list[0])
 	}
 	t.empty = pick(ok, "The store has no such backups.", "The store cannot be read.")
 	var cards []card
@@ -100,6 +101,14 @@ type backupList struct {
 	store api.BackupStore
 	disks map[string]api.Disk // by ID
 	taken map[string]bool     // their names
+}
+
+// nameOf names the disk of a backup so that it is not taken for another disk that has its earlier name now.
+func (l backupList) nameOf(b api.StoredBackup) string {
+	if d, exists := l.disks[b.DiskID]; exists {
+		return d.Name
+	}
+	return pick(l.taken[b.Disk], "another disk named "+b.Disk, b.Disk)
 }
 
 func (l backupList) disksTable() table[api.StoredBackup] {
@@ -122,7 +131,7 @@ func (l backupList) disksTable() table[api.StoredBackup] {
 }
 
 func (l backupList) backupsTable(newest api.StoredBackup) table[api.StoredBackup] {
-	name := newest.Disk
+	name := cmp.Or(l.disks[newest.DiskID].Name, newest.Disk)
 	if l.taken[name] {
 		name = name[:min(len(name), 54)] + "-restored"
 	}

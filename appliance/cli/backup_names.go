@@ -1,0 +1,62 @@
+package cli
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"petal/appliance/backup"
+	"petal/appliance/rebuild"
+)
+
+// clusterNames returns the present names of the cluster's disks, and the origins of its backups. It asks only if the command
+// needs a node anyway, and names a disk.
+func clusterNames(ctx context.Context, c *call) (names backup.Names, origins []string, _ error) {
+	named, createsDisk := isStoreName(c.arg(0)), c.arg(2) != ""
+	if c.arg(1) == "" || !named && !createsDisk {
+		return nil, nil, nil
+	}
+	disks, err := c.client().Disks(ctx)
+	if err != nil && named {
+		return nil, nil, err
+	}
+	names = backup.Names{}
+	for _, d := range disks {
+		names[d.Name] = d.ID
+	}
+	stores, _ := c.client().BackupStores(ctx) // a token with a prefix may not list them
+	for _, x := range stores {
+		origins = append(origins, x.Origin)
+	}
+	return names, origins, nil
+}
+
+// useSavedNames gives a catalog the names from the settings that its cluster has saved last. Without readable settings, the names
+// in the backups must suffice.
+func useSavedNames(ctx context.Context, c *call, store *backup.Store, catalog *backup.Catalog, disk string, before time.Time) {
+	list := catalog.Of(disk)
+	if len(list) == 0 {
+		list = catalog.Backups
+	}
+	keys, _ := identityOf(c) // the command has checked them
+	if keys == nil || len(list) == 0 || slices.ContainsFunc(list, func(b backup.Backup) bool { return b.Origin != list[0].Origin }) {
+		return
+	}
+	saved, err := store.LastSettings(ctx, list[0].Origin, before)
+	if err != nil {
+		return
+	}
+	text, err := saved.Open(keys)
+	if err != nil {
+		return
+	}
+	settings, err := rebuild.ParseSettings(text)
+	if err != nil {
+		return
+	}
+	names := backup.Names{}
+	for _, d := range settings.Disks {
+		names[d.Name] = d.ID
+	}
+	catalog.UseNames(names, list[0].Origin)
+}
