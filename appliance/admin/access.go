@@ -14,6 +14,7 @@ import (
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/plans"
 	"petal/cluster/phrase"
 )
 
@@ -85,8 +86,8 @@ func (a tokens) ChangeAccess(ctx context.Context, name string, c api.AccessChang
 		return api.Access{}, err
 	}
 	if now, found := a.node.State().AccessNamed(name); found && now.KeepFor < old.KeepFor { // this deletes nothing, so it need not wait
-		api.Warn(ctx, fmt.Sprintf("the snapshots that token %s releases from now on stay for %s instead of %s; released ones keep their dates",
-			name, phrase.Duration(now.KeepFor), phrase.Duration(old.KeepFor)))
+		a.reportDropped(context.WithoutCancel(ctx), plans.ProtectionReduced, change.AboutName("token", name), "the snapshots that token "+name,
+			fmt.Sprintf("releases from now on stay for %s instead of %s; released ones keep their dates", phrase.Duration(now.KeepFor), phrase.Duration(old.KeepFor)))
 	}
 	return a.changedAccess(ctx, name)
 }

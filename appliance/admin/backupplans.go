@@ -43,6 +43,13 @@ func (a backups) SetBackupPlan(ctx context.Context, n api.NewBackupPlan) (api.Ba
 		x.Disks = append(x.Disks, d.ID)
 	}
 	s, cmd := a.node.State(), x.Command()
+	var old []*plans.BackupPlan
+	for _, id := range x.Disks {
+		old = append(old, s.BackupPlansOf(id)...)
+	}
+	if err := checkBackupKeep("--", x, old...); err != nil {
+		return api.BackupPlan{}, err
+	}
 	change := a.comparePlans(ctx, s, x)
 	if cmd.Expiry, err = change.expiryRule(s, n.DeleteNow); err != nil {
 		return api.BackupPlan{}, err

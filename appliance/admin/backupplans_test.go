@@ -9,6 +9,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/backup"
+	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
@@ -31,7 +32,7 @@ func TestReplacedBackupPlan(t *testing.T) {
 	if x, err := a.SetBackupPlan(ctx, request); err != nil || x.ExpiryPaused != nil {
 		t.Fatalf("the first plan is %+v: %v", x, err)
 	}
-	request.Keep, request.At, request.DeleteNow = 60, "", true
+	request.Keep, request.At, request.DeleteNow = 3600, "", true
 	if _, err := a.SetBackupPlan(ctx, request); !api.IsKind(err, api.Forbidden) {
 		t.Errorf("a confirmation from the network gives %v", err)
 	}
@@ -46,7 +47,32 @@ func TestReplacedBackupPlan(t *testing.T) {
 			alerts = append(alerts, e.Text)
 		}
 	}
-	wantWords(t, alerts, "kept for 1m instead of 365d", "no longer made at 02:00 UTC")
+	wantWords(t, alerts, "kept for 1h instead of 365d", "no longer made at 02:00 UTC")
+}
+
+// TestStoredShortRetention checks that a plan of petal 0.4 whose retention is shorter than its interval is reported, and can be
+// repeated, but not changed to another such one.
+func TestStoredShortRetention(t *testing.T) {
+	ctx, a, must := t.Context(), backups{loneService(t)}, succeeds(t)
+	_, recipient, _ := backup.NewKey()
+	must(a.node.CreateDisk(ctx, cluster.DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 512}))
+	must(a.AddBackupStore(ctx, api.NewBackupStore{Name: "s", URL: t.TempDir(), Recipients: []string{recipient}}))
+	stored := plans.BackupPlan{Store: "s", KeepFor: 6 * time.Minute,
+		Schedule: &plans.Schedule{Disks: []meta.ID{a.node.State().Disk("data").ID}, Every: 24 * time.Hour}}
+	must(nil, a.node.Submit(ctx, stored.Command()))
+	reported := func() string { return fmt.Sprint(health.Protection(a.node.State(), time.Now())) }
+	wantWords(t, []string{reported()}, "are kept for only 6m", "petal backup plan set data --store s --keep TIME")
+
+	request := api.NewBackupPlan{Disks: []string{"data"}, Store: "s", Every: 86400, Keep: 360, At: "02:00"}
+	must(a.SetBackupPlan(ctx, request))
+	request.Keep = 720
+	if _, err := a.SetBackupPlan(ctx, request); !api.IsKind(err, api.Invalid) {
+		t.Errorf("another short retention gives %v", err)
+	}
+	request.Keep = 86400
+	if must(a.SetBackupPlan(ctx, request)); reported() != "[]" {
+		t.Errorf("the conditions are %s", reported())
+	}
 }
 
 // TestExpiryForecast checks that a change names the backups that it deletes, and is refused if old nodes cannot delay that.

@@ -84,6 +84,11 @@ func (a locks) SetAutoLock(ctx context.Context, disk string, l api.Lock) (api.Di
 	if err := checkMayAutoLock(ctx, a.node.State(), disk, l); err != nil {
 		return api.DiskLocks{}, err
 	}
+	if s := a.node.State(); s.Disk(disk) != nil {
+		if err := checkAutoLock(l.For, s.AutoLockOf(s.Disk(disk).ID)); err != nil {
+			return api.DiskLocks{}, err
+		}
+	}
 	err := a.node.Submit(ctx, &metapb.SetAutoLock{Disk: disk, ForS: l.For})
 	if err := a.commit(ctx, err, "automatic lock set", "disk", disk, "seconds", l.For); err != nil {
 		return api.DiskLocks{}, err

@@ -41,6 +41,9 @@ func (a policies) SetPolicy(ctx context.Context, n api.NewPolicy) (api.Policy, e
 	if err != nil {
 		return api.Policy{}, err
 	}
+	if err := cmp.Or(checkSnapshotLock(&p.Snapshots, &old.Snapshots), checkBackupKeep("--backup-", p.Plan(), old.Plan())); err != nil {
+		return api.Policy{}, err
+	}
 	cmd := p.Command()
 	cmd.Now = n.DeleteNow
 	for _, name := range n.Add {
@@ -127,7 +130,8 @@ func policyFrom(n api.NewPolicy, old *plans.Policy) (*plans.Policy, error) {
 		*x = plans.Schedule{}
 	}
 	if b := &p.Backups; b.Store != "" {
-		b.Every, b.KeepFor = cmp.Or(b.Every, 24*time.Hour), cmp.Or(b.KeepFor, 30*24*time.Hour)
+		b.Every = cmp.Or(b.Every, 24*time.Hour)
+		b.KeepFor = cmp.Or(b.KeepFor, max(30*24*time.Hour, b.Every))
 	} else if old.Backups.Store != "" {
 		*b = plans.BackupSettings{}
 	}

@@ -85,6 +85,9 @@ func (a schedules) SetSchedule(ctx context.Context, in api.Schedule) (api.Schedu
 		x.Disks = append(x.Disks, d.ID)
 	}
 	old := before.NamedSchedule(x.Name)
+	if err := checkSnapshotLock(x, old); err != nil {
+		return api.Schedule{}, err
+	}
 	doomed := doomedBy(before, old, x)
 	wait, err := mustWait(ctx, before, in.DeleteNow, len(doomed) > 0)
 	if err != nil {

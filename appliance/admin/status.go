@@ -51,6 +51,7 @@ func (a status) Status(ctx context.Context) (api.Status, error) {
 	facts.Stored = a.stored(ctx, 0)
 	problems := health.Problems(state, facts)
 	out.Conditions = append(append([]api.Condition{}, problems...), health.Members(state, facts)...)
+	out.Conditions = append(out.Conditions, health.Protection(state, facts.Now)...)
 	for _, p := range problems {
 		out.Problems = append(out.Problems, p.String())
 	}

@@ -36,7 +36,7 @@ would expire earlier than before, the command says which, and none is deleted fo
 		&cli.StringFlag{Name: "every", Usage: "`TIME` between two backups, such as 4h or 1d; at least 1m", Value: "1d"},
 		&cli.StringFlag{Name: "at", Usage: "`TIME` of day of a backup, such as 02:00; the default is midnight"},
 		&cli.StringFlag{Name: "zone", Usage: "time `ZONE` of --at, such as Europe/Berlin; the default is UTC"},
-		&cli.StringFlag{Name: "keep", Usage: "keep each backup for at least this `TIME`", Value: "30d"},
+		&cli.StringFlag{Name: "keep", Usage: "keep each backup for at least this `TIME`, which must cover the interval", Value: "30d"},
 		&cli.BoolFlag{Name: "backup-lock", Usage: "lock each backup in the bucket for as long as it is kept"},
 		deleteNowFlag(),
 	),
@@ -52,6 +52,7 @@ would expire earlier than before, the command says which, and none is deleted fo
 		if req.Keep, err = c.seconds("keep", time.Minute, "7d or 30d"); err != nil {
 			return err
 		}
+		req.Keep = ifSet(c, "keep", req.Keep, max(req.Keep, req.Every))
 		plans, err := current(c, c.node(), (*api.Client).BackupPlans)
 		if err != nil {
 			return err

@@ -12,6 +12,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/drive"
+	"petal/appliance/health"
 	"petal/cluster/phrase"
 )
 
@@ -140,6 +141,11 @@ func showStatus(w io.Writer, st statusReport) {
 		lines = append(lines, "scrub", scrubProgress(*st.Scrub))
 	}
 	lines = append(lines, st.jobs...)
+	for _, c := range st.Conditions {
+		if health.Code(c.Code).IsNotice() {
+			lines = append(lines, "notice", health.Tagged(c.Code, c.String()))
+		}
+	}
 	facts(w, append(lines, problemFacts(st.Problems, st.Conditions)...)...)
 	if len(st.Unhealthy) > 0 {
 		fmt.Fprintln(w)

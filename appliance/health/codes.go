@@ -100,6 +100,9 @@ var (
 	backupLate     = declare("backup-late", warning, recorded)
 	backupWeakened = declare("backup-weakened", warning, onlyEvent)
 
+	ProtectionReduced = declare("protection-reduced", warning, byEvent)
+	retentionShort    = declare("retention-short", warning, recorded)
+
 	backupIncomplete = declare("backup-incomplete", warning, recorded)
 	backupDamaged    = declare("backup-damaged", critical, byEvent)
 

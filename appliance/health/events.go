@@ -79,6 +79,7 @@ var alerts = map[change.EventCode]alert{
 	change.CopyLoss:            {raises, CopyDamaged, ""},
 	change.CopyCanceled:        {raises, copyCanceled, ""},
 
+	plans.ProtectionReduced:         {raises, ProtectionReduced, ""},
 	plans.ReplicaRetentionShortened: {raises, lockWeakening, ""},
 }
 

@@ -133,7 +133,7 @@ func TestBackup(t *testing.T) {
 	d.well(far.add("far")...)
 	refused("cannot lock", "backup", "set", "demo", "--to", "near", "--lock")
 	d.well("backup", "set", "demo", "--to", "near", "--every", "366d")
-	d.well("backup", "set", "demo,log", "--to", "far", "--every", "366d", "--keep", "1h", "--lock")
+	d.well("backup", "set", "demo,log", "--to", "far", "--every", "30d", "--keep", "30d", "--lock")
 	restores(near, "demo", d.awaitPlan(1, "near", "the first backup to the directory", backedUp), true)
 	first := d.awaitPlan(1, "far", "the first backup to the bucket", backedUp)
 	refused("the next backup to store far needs it", "snapshot", "delete", "log@"+first.Snapshot)
@@ -191,7 +191,7 @@ func TestBackupSenderKilled(t *testing.T) {
 	d.well("disk", "create", "log", "--size", "1MiB")
 	d.well(newVault(t, nil).add("shared")...)          // all nodes see the same directory
 	d.well(append(v.add("far"), "--limit", "1GiB")...) // the limit makes the first node the sender
-	d.well("backup", "set", "demo,log", "--to", "far", "--every", "366d", "--keep", "1h", "--lock")
+	d.well("backup", "set", "demo,log", "--to", "far", "--every", "30d", "--keep", "30d", "--lock")
 	d.awaitPlan(3, "far", "the first backup", backedUp)
 	names, want := []string{"demo", "log"}, [2][]byte{make([]byte, 1<<20), make([]byte, 1<<20)}
 	disks := [2]*initiator.Disk{d.diskNamed(3, names[0]), d.diskNamed(3, names[1])}
@@ -290,7 +290,7 @@ func TestBackupsOnSeveralNodes(t *testing.T) {
 	if events := d.well("events"); strings.Contains(events, "ATTENTION") {
 		t.Errorf("the failure of one node has caused an alert:\n%s", events)
 	}
-	d.well("backup", "set", "data", "--to", "far", "--keep", "40d")
+	d.well("backup", "set", "data", "--to", "far", "--keep", "400d")
 	eventually(t, healLimit, "n3 has the changed plan again", func() bool {
 		list, _ := d.client().Jobs(t.Context())
 		return slices.ContainsFunc(list.Jobs, func(j api.Job) bool { return j.Name == "backup" && j.Node == "n3" })

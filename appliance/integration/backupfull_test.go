@@ -24,7 +24,7 @@ func TestFullBackupStore(t *testing.T) {
 	rand.Read(data)
 	n.wants(t, 0, "", "disk", "import", "--format", "raw", fileWith(t, string(data)), "data")
 	n.wants(t, 0, "", v.add("nas")...)
-	n.wants(t, 0, "", "backup", "set", "data", "--to", "nas", "--every", "366d", "--keep", "30d")
+	n.wants(t, 0, "", "backup", "set", "data", "--to", "nas", "--every", "366d")
 	n.wants(t, 0, "", "backup", "now", "data")
 	n.wants(t, 0, "", "backup", "now", "data", "--full")
 	var plan api.BackupPlan

@@ -192,7 +192,7 @@ func TestBackupLarge(t *testing.T) {
 	d := startDemo(t, t.TempDir(), "--size", fmt.Sprint(size, "B"), "--set", `cache.size="64MiB"`)
 	p := fillPatterned(t, d.disk(1), size)
 	d.well(v.add("far")...)
-	d.well("backup", "set", "demo", "--to", "far", "--every", "366d", "--keep", "1d", "--lock")
+	d.well("backup", "set", "demo", "--to", "far", "--every", "30d", "--keep", "30d", "--lock")
 	full := d.awaitFirstBackup("far")
 	t.Logf("full backup: %d MiB in %v", full.Bytes>>20, full.Sent.Sub(*full.Made))
 	rng, changed, stored := rand.New(rand.NewPCG(1, 2)), 0, uint64(0)

@@ -253,11 +253,11 @@ func furnish(d *demo) {
 	good(0, c.SetDiscoveryCHAP(ctx, api.CHAPAccount{User: "finder", Secret: "secret-of-discovery"}))(t)
 	good(c.SetSchedule(ctx, api.Schedule{Name: "yearly", Disks: []string{"db", "pve-1"}, Every: 366 * 86400, At: "02:00", Keep: api.Keep{Last: 2}}))(t)
 	good(c.SetAutoLock(ctx, "pve-1", api.Lock{For: 86400}))(t)
-	good(c.SetPolicy(ctx, api.NewPolicy{Name: "vms", Match: []string{"pve-*"}, Store: "far", BackupEvery: 366 * 86400, BackupKeep: 86400}))(t)
+	good(c.SetPolicy(ctx, api.NewPolicy{Name: "vms", Match: []string{"pve-*"}, Store: "far", BackupEvery: 366 * 86400}))(t)
 	good(c.ChangeDisk(ctx, "pve-1", api.DiskChange{Name: new("vm"), ReadOnly: new(true)}))(t)
 	writeAtShop(d, 3, "the first rows")
-	d.well("backup", "set", "db,log", "--to", "far", "--every", "366d", "--keep", "1h", "--lock")
-	good(c.SetPolicy(ctx, api.NewPolicy{Name: "shop", Labels: []string{"app=shop"}, Store: "far", BackupEvery: 366 * 86400, BackupKeep: 600}))(t)
+	d.well("backup", "set", "db,log", "--to", "far", "--every", "30d", "--keep", "30d", "--lock")
+	good(c.SetPolicy(ctx, api.NewPolicy{Name: "shop", Labels: []string{"app=shop"}, Store: "far", BackupEvery: 366 * 86400, BackupKeep: 400 * 86400}))(t)
 	d.awaitAllBackedUp(2)
 	writeAtShop(d, 3, "rows")
 	writeAtShop(d, 5, "entries")
@@ -452,9 +452,9 @@ func TestFire(t *testing.T) {
 	g.must(t, `write() { for d in /tmp/fs/*; do for n in "$@"; do head -c $((n * 70001)) /dev/urandom >$d/$n || return; done; done; sync; }
 		sums() { (cd /tmp/fs && find . -type f | sort | xargs sha256sum); }
 		await paths 9 && mount -a && write 1 2 3 20`)
-	old.well("backup", "set", "db,log", "--to", "far", "--every", "366d", "--keep", "1d", "--lock")
+	old.well("backup", "set", "db,log", "--to", "far", "--every", "30d", "--keep", "30d", "--lock")
 	good(old.client().SetPolicy(t.Context(), api.NewPolicy{Name: "files", Match: []string{"file*"},
-		Store: "far", BackupEvery: 366 * 86400, BackupKeep: 86400}))(t)
+		Store: "far", BackupEvery: 366 * 86400}))(t)
 	old.awaitAllBackedUp(2)
 	sums := g.must(t, "rm /tmp/fs/*/1 && write 2 4 30 && sums")
 	old.backUp("db")

@@ -244,7 +244,7 @@ func TestFollowersCutOff(t *testing.T) {
 		return leader.isDown(aside) && strings.Contains(leader.verdict(aside), "it and "+sound.name+" cannot reach each other")
 	})
 	sound.ask(t, "snapshot", "create", "timed", "--name", "first")
-	sound.ask(t, "backup", "set", "timed", "--to", "s", "--every", "366d", "--keep", "365d")
+	sound.ask(t, "backup", "set", "timed", "--to", "s", "--every", "366d")
 	sound.ask(t, "backup", "now", "timed")
 	aside.wants(t, 7, "run the command on another node", "snapshot", "create", "timed")
 	heal()

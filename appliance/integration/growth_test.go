@@ -7,6 +7,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"sync"
 	"testing"
@@ -51,7 +52,7 @@ func TestNothingGrows(t *testing.T) {
 	c.fill("demo", demoSize)
 	c.fill("base", baseSize)
 	c.well(c.vault.add("store")...)
-	c.well("backup", "set", "demo,base", "--to", "store", "--every", "366d", "--keep", "1m")
+	c.well("backup", "set", "demo,base", "--to", "store", "--every", "366d")
 	c.awaitPlan(1, "store", "the first backup", backedUp)
 	stored := c.storedBackups()
 
@@ -253,8 +254,22 @@ func (c *churn) backUpBoth(full bool) {
 	c.backups, c.lastBackup = c.backups+1, time.Now()
 }
 
-// expireBackups waits until all backups have expired, and begins a new chain, which lets the cluster delete them.
+// expireBackups waits until all backups have expired, begins a new chain, and lets the cluster delete them. The short retention needs
+// an interval that is as short. If one of these begins meanwhile, the plan adds a backup, so all is repeated.
 func (c *churn) expireBackups() {
-	eventually(c.t, healLimit, "the retention time passes", func() bool { return time.Since(c.lastBackup) > backupKeep })
-	c.backUpBoth(true)
+	for range 10 {
+		eventually(c.t, healLimit, "the retention time passes", func() bool { return time.Since(c.lastBackup) > backupKeep })
+		began := time.Now()
+		c.backUpBoth(true)
+		c.well("backup", "set", "demo,base", "--to", "store", "--every", "1m", "--keep", "1m", "--delete-now")
+		eventually(c.t, healLimit, "the expired backups are deleted", func() bool {
+			backups, _ := filepath.Glob(filepath.Join(c.vault.store[0], "data", "*", "*", "*"))
+			return len(backups) == 2 || time.Since(began) > backupKeep
+		})
+		c.well("backup", "set", "demo,base", "--to", "store", "--every", "366d", "--keep", "366d")
+		if c.lastBackup = time.Now(); c.lastBackup.Truncate(backupKeep).Equal(began.Truncate(backupKeep)) {
+			return
+		}
+	}
+	c.t.Fatal("the expired backups are never deleted within an interval")
 }

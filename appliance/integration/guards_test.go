@@ -99,7 +99,7 @@ func startGuarded(t *testing.T, bucket *s3test.Server) *guarded {
 	d.well("snapshot", "create", "data", "--name", "early")
 	d.well("replicate", "set", "data", "--to", g.sender.address, "--to-token-file", fileWith(t, g.sender.token))
 	d.well(g.vault.add("far")...)
-	d.well("backup", "set", "data", "--to", "far", "--every", "366d", "--keep", "1h", "--lock")
+	d.well("backup", "set", "data", "--to", "far", "--every", "30d", "--keep", "30d", "--lock")
 	g.recordCopies(d.awaitPlan(1, "far", "the first backup", backedUp).Snapshot, contents)
 	contents = slices.Concat(g.write("data", guardedSize/2), contents[guardedSize/2:])
 	g.locked["data@good"], g.locked["wide@good"] = contents, g.write("wide", guardedSize)
@@ -107,10 +107,10 @@ func startGuarded(t *testing.T, bucket *s3test.Server) *guarded {
 	d.well("snapshot", "lock", "data@good", "--for", "1d")
 	d.well("snapshot", "lock", "wide@good", "--for", "1d")
 	d.well("lock", "auto", "wide")
-	d.well("snapshot", "schedule", "set", "yearly", "data", "--every", "366d", "--keep-last", "1", "--lock", "1d")
+	d.well("snapshot", "schedule", "set", "rare", "data", "--every", "30d", "--keep-last", "1", "--lock", "30d")
 	eventually(t, healLimit, "the schedule takes a snapshot", func() bool {
 		all := g.snapshots(d, "data")
-		at := slices.IndexFunc(all, func(x api.Snapshot) bool { return x.Labels["schedule"] == "yearly" })
+		at := slices.IndexFunc(all, func(x api.Snapshot) bool { return x.Labels["schedule"] == "rare" })
 		if at >= 0 {
 			g.locked[all[at].String()] = contents
 		}
@@ -204,9 +204,9 @@ func (g *guarded) weakenSettings() {
 	g.allowed(`PUT /v1/locks/limit {"for_seconds": 1}`)
 	g.refused("cannot be shortened", `PUT /v1/disks/data/snapshots/good/lock {"for_seconds": 1}`)
 	g.allowed(`PUT /v1/locks/limit {"for_seconds": 0}`)
-	g.allowed(`PUT /v1/schedules {"name": "yearly", "disks": ["data"], "every_seconds": 31622400,
+	g.allowed(`PUT /v1/schedules {"name": "rare", "disks": ["data"], "every_seconds": 31622400,
 		"keep": {"last": 1, "hourly": 0, "daily": 0, "weekly": 0, "monthly": 0}}`)
-	g.allowed(`DELETE /v1/schedules/yearly`)
+	g.allowed(`DELETE /v1/schedules/rare`)
 	g.allowed(`PUT /v1/policies {"name": "none", "match": ["none"], "add": ["data"], "keep": {"last": 1, "hourly": 0, "daily": 0, "weekly": 0, "monthly": 0}}`)
 	g.allowed(`POST /v1/policies/none/release {"disks": ["data"]}`)
 	g.allowed(`DELETE /v1/policies/none`)
@@ -225,7 +225,8 @@ func (g *guarded) weakenSettings() {
 func (g *guarded) overwrite(rounds int) {
 	g.allowed(`PUT /v1/replications {"disks": ["data"], "to": [%q], "keep": 1, "token": ""}`, g.sender.address)
 	g.first.well("replicate", "set", "data", "--to", g.sender.address, "--keep", "1", "--delete-now") // as if the delay had passed
-	g.allowed(`PUT /v1/backup-plans {"disks": ["data"], "store": "far", "every_seconds": 31622400, "keep_seconds": 60}`)
+	g.refused("less than the interval", `PUT /v1/backup-plans {"disks": ["data"], "store": "far", "every_seconds": 31622400, "keep_seconds": 60}`)
+	g.allowed(`PUT /v1/backup-plans {"disks": ["data"], "store": "far", "every_seconds": 2505600, "keep_seconds": 2505600}`)
 	for round := range rounds {
 		if round == rounds/2 {
 			g.bucket.Vandalize(g.t)
@@ -267,7 +268,7 @@ func (g *guarded) endBackups() {
 	g.allowed(`DELETE /v1/backup-stores/far`)
 	g.allowed(`POST /v1/backup-stores {"name": "same", "url": %q, "endpoint": %q, "secret": "%s:%s", "recipients": [%q]}`,
 		g.vault.store[0], g.bucket.Endpoint, s3test.AccessKey, s3test.SecretKey, g.vault.recipient)
-	g.allowed(`PUT /v1/backup-plans {"disks": ["data"], "store": "same", "every_seconds": 31622400, "keep_seconds": 60}`)
+	g.allowed(`PUT /v1/backup-plans {"disks": ["data"], "store": "same", "every_seconds": 31622400, "keep_seconds": 31622400}`)
 	g.first.awaitPlan(1, "same", "the backup to the second store", backedUp)
 	key, _ := secretsOf(g.vault)
 	const restore = `POST /v1/restores {"name": "wide", "store": "same", "backup": "data", "secret_key": %q}`

@@ -33,7 +33,7 @@ func TestPolicyCoversProxmox(t *testing.T) {
 	d.well(v.add("offsite")...)
 	p.do(fmt.Sprintf(`add_storage($_, 'petal-nodes' => '%s', 'petal-token' => '%s') for qw(fast slow);`, d.apiAddresses(), token) +
 		`vdisk_alloc($_, 100, 'raw', undef, 1024) for qw(fast slow)`)
-	d.well("policy", "set", "vms", "--match", "pve-*", "--every", "366d", "--keep-last", "2", "--lock", "2d", "--backup", "offsite", "--backup-every", "366d")
+	d.well("policy", "set", "vms", "--match", "pve-*", "--every", "30d", "--keep-last", "2", "--lock", "30d", "--backup", "offsite", "--backup-every", "366d")
 	first, second := d.awaitProtected("pve-fast.vm-100-disk-0"), d.awaitProtected("pve-slow.vm-100-disk-0")
 	if first.Cut != second.Cut || first.LockedUntil == nil {
 		t.Errorf("the disks of one guest have the snapshots %+v and %+v", first, second)
@@ -77,7 +77,7 @@ func TestPolicyWithManyDisks(t *testing.T) {
 		return err
 	})
 	began, used := time.Now(), d.processorTime()
-	d.well("policy", "set", "vms", "--match", "pve-*", "--every", "366d", "--keep-last", "1", "--lock", "2d", "--backup", "offsite", "--backup-every", "366d")
+	d.well("policy", "set", "vms", "--match", "pve-*", "--every", "30d", "--keep-last", "1", "--lock", "30d", "--backup", "offsite", "--backup-every", "366d")
 	await := func(what string, done func(api.Disk) bool) {
 		poll := time.NewTicker(2 * time.Second) // a list costs more than the work for a disk
 		defer poll.Stop()

@@ -78,7 +78,7 @@ func TestBackupOfDamagedCopyByMap(t *testing.T) {
 
 	n.wants(t, 6, source, "cluster", "scrub", "now", "--wait")
 	n.wants(t, 0, "", vault.add("s")...)
-	n.wants(t, 0, "", "backup", "plan", "set", "data", "--store", "s", "--every", "366d", "--keep", "365d")
+	n.wants(t, 0, "", "backup", "plan", "set", "data", "--store", "s", "--every", "366d")
 	n.wants(t, 7, fmt.Sprint("4096 bytes at offset ", size/2), "backup", "now", "data")
 	n.wants(t, 1, "[backup-failing]", "status")
 

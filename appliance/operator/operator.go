@@ -155,6 +155,12 @@ func (o *Operator) look(all bool) (v view) {
 				Fixes: []api.Fix{{Command: "systemctl start petal", Node: node}}})
 		}
 	}
+	v.conditions = slices.DeleteFunc(v.conditions, func(c api.Condition) bool { // it reports a command, and ends after a day
+		if c.Code == "protection-reduced" {
+			o.Codes[c.Code] = true
+		}
+		return c.Code == "protection-reduced"
+	})
 	v.progress = strings.Join(v.keys(), ", ")
 	if current != nil {
 		o.lost = current.Lost

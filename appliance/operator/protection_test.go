@@ -1,5 +1,10 @@
 package operator
 
+import (
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+)
+
 // The scenarios in this file raise the conditions of locks, of the trash and of encryption.
 
 func idleAndWeakenedLock(s *Script, _ *simWorld) {
@@ -10,6 +15,17 @@ func idleAndWeakenedLock(s *Script, _ *simWorld) {
 	s.Petal("lock auto c --for 3d")
 	s.Await("lock-weakening")
 	s.Petal("lock auto c --for 7d")
+}
+
+// shortLock sets a lock that only petal 0.4 accepts from a user.
+func shortLock(s *Script, w *simWorld) {
+	s.Do(func() error {
+		cmd := meta.Command(&metapb.SetAutoLock{Disk: "a", ForS: 360})
+		_, err := wait(w, func(done func(*meta.State, error)) { w.machines["n1"].Node().ProposeAsync(cmd, done) })
+		return err
+	})
+	s.Await("retention-short")
+	s.Petal("lock auto a --for 7d")
 }
 
 func lockOnFullBrick(s *Script, _ *simWorld) {

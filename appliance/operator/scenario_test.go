@@ -202,6 +202,7 @@ var soakScenarios = []scenario{
 	{"class of shards without room", 4, "parity:2+1", nil, drainOfTier},
 	{"class with a lost node", 4, "mirror", nil, lostNodeOfClass},
 	{"idle and weakened lock", 3, "mirror", nil, idleAndWeakenedLock},
+	{"short lock", 3, "mirror", nil, shortLock},
 	{"lock on a full brick", 3, "mirror", []Failure{{Kind: Full, Node: "n2"}}, lockOnFullBrick},
 	{"trash on a lost node", 3, "mirror", nil, trashOnLostNode},
 	{"bricks in clear", 3, "mirror", nil, clearBricks},

@@ -118,6 +118,7 @@ func NewPlan(ctx context.Context, c Config) (*Plan, error) {
 		p.checkSpare()
 		return p, nil
 	}
+	p.coverIntervals()
 	p.compareClusters()
 	successions, err := c.Store.Successions(ctx)
 	if err != nil {
@@ -244,7 +245,7 @@ func (p *Plan) groupsOf(ctx context.Context, disks []history) (groups []*group, 
 		if err != nil {
 			return nil, err // without the list, an older cut could pass for the last complete one
 		}
-		disks[i].backups = slices.DeleteFunc(slices.Clone(c.Backups), func(b backup.Backup) bool { return b.Broken })
+		disks[i].backups = withChains(c.Backups)
 		if bad := len(c.Ignored) + len(c.Backups) - len(disks[i].backups); bad > 0 {
 			m.note("ignoring %s with a missing, damaged or forged manifest; see `petal backup verify URL`", phrase.Count(bad, "backup"))
 			if len(disks[i].backups) == 0 {
@@ -252,10 +253,13 @@ func (p *Plan) groupsOf(ctx context.Context, disks []history) (groups []*group, 
 			}
 		}
 		if until, limited := p.config.Until[d.Name]; limited {
-			later := func(b backup.Backup) bool { return b.Created.Truncate(time.Second).After(until) }
-			disks[i].backups, c.Backups = slices.DeleteFunc(disks[i].backups, later), slices.DeleteFunc(c.Backups, later)
-			if len(disks[i].backups) == 0 {
-				return nil, refuse(api.NotFound, "`petal backup list URL` shows the backups", "disk %s has no backup from up to %s", d.Name, localTime(until))
+			var doubt string
+			if c.Backups, doubt = backup.UpTo(c.Backups, until); doubt != "" {
+				m.note("%s", doubt)
+			}
+			if disks[i].backups = withChains(c.Backups); len(disks[i].backups) == 0 {
+				return nil, refuse(api.NotFound, strings.TrimPrefix(doubt+"; `petal backup list URL` shows the backups", "; "),
+					"disk %s has no backup from up to %s", d.Name, localTime(until))
 			}
 		}
 		if members[d.ID], catalogs[d.ID] = m, c; len(disks[i].backups) == 0 {
@@ -280,6 +284,11 @@ func (p *Plan) groupsOf(ctx context.Context, disks []history) (groups []*group, 
 		groups = append(groups, g)
 	}
 	return groups, nil
+}
+
+// withChains returns the backups whose chains have all their manifests.
+func withChains(list []backup.Backup) []backup.Backup {
+	return slices.DeleteFunc(slices.Clone(list), func(b backup.Backup) bool { return b.Broken })
 }
 
 // add compares a group with the new cluster, and adds it to the plan if it is selected.

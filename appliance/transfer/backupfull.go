@@ -34,6 +34,7 @@ func (b *backuper) makeRoom(ctx context.Context, plan meta.ID, full error) error
 		return full
 	}
 	defer w.Store.Close()
+	w.Stalled = true
 	var freed backup.Pruned
 	if b.mayPrune(s, x) {
 		freed, err = pruneAll(ctx, w, s, x)
@@ -93,8 +94,8 @@ func adviseOnPlan(ctx context.Context, w *backup.Writer, s *meta.State, x *plans
 	case keep == 0:
 		return nothingToDelete
 	default:
-		command := fmt.Sprintf("backup plan set %s --store %s --keep", strings.Join(health.DiskNames(s, x.Disks), ","), x.Store)
-		return fmt.Sprintf(howToDelete, command, phrase.Duration(keep), "the plan")
+		command := fmt.Sprintf("backup plan set %s --store %s", strings.Join(health.DiskNames(s, x.Disks), ","), x.Store)
+		return fmt.Sprintf(howToDelete, command, keepOptions("--", keep, x.Every), "the plan")
 	}
 }
 
@@ -146,6 +147,7 @@ func (b *backuper) examinePolicy(ctx context.Context, s *meta.State, x *plans.Ba
 		return cannotAdvise + err.Error()
 	}
 	defer w.Store.Close()
+	w.Stalled = true
 	switch keep, err := keepToFree(ctx, w, s, list); {
 	case err != nil:
 		return cannotAdvise + err.Error()
@@ -154,7 +156,7 @@ func (b *backuper) examinePolicy(ctx context.Context, s *meta.State, x *plans.Ba
 	case keep >= x.KeepFor:
 		return fmt.Sprintf("; other disks of policy %s have expired backups, which their next backup deletes", x.Policy)
 	default:
-		return fmt.Sprintf(howToDelete, "policy set "+x.Policy+" --backup-keep", phrase.Duration(keep), "the policy's "+phrase.Count(len(all.Disks), "disk"))
+		return fmt.Sprintf(howToDelete, "policy set "+x.Policy, keepOptions("--backup-", keep, x.Every), "the policy's "+phrase.Count(len(all.Disks), "disk"))
 	}
 }
 
@@ -184,6 +186,15 @@ func keepToFree(ctx context.Context, w *backup.Writer, s *meta.State, list []*pl
 	}
 	err := group.Wait()
 	return slices.Max(keep), err
+}
+
+// keepOptions returns the options that set a retention time. It may not be shorter than the interval, so they may shorten that too.
+func keepOptions(prefix string, keep, every time.Duration) string {
+	options := prefix + "keep " + phrase.Duration(keep)
+	if keep < every {
+		options += " " + prefix + "every " + phrase.Duration(keep)
+	}
+	return options
 }
 
 // roundKeep rounds a retention time down to days, hours or minutes, but not below the shortest that a plan allows.

@@ -66,9 +66,9 @@ func TestAdviceForFullStore(t *testing.T) {
 			}
 		}
 	}
-	const forPolicy = "`petal policy set vms --backup-keep 20d --delete-now`"
+	const forPolicy = "`petal policy set vms --backup-keep 20d --backup-every 20d --delete-now`"
 	want("vm-young", forPolicy, "3 disks", "until you change it")
-	want("manual", "`petal backup plan set manual --store s --keep 9d --delete-now`")
+	want("manual", "`petal backup plan set manual --store s --keep 9d --every 9d --delete-now`")
 
 	// The other plans of the policy do not read its backups again.
 	must(0, os.RemoveAll(filepath.Join(store.URL, "manifests")))

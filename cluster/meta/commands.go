@@ -203,6 +203,9 @@ func (s *State) Apply(cmd *metapb.Command) (*State, error) {
 	n.disks().CancelOutdatedSalvages(&s.Catalog)
 	n.followPolicies(s)
 	n.layout().SettleDefaultClass()
+	if s.Supports(change.ProtectionAlerts) && cmd.GetAdvanceClock() == nil { // a change that waits has alerted when it was requested
+		plans.Edit{Plans: &n.Plans, Change: change.Begin(cmd, &n.History, &n.Layout)}.ReportReductions(&s.Plans)
+	}
 	if err := plans.CheckRoomForPolicies(&s.Plans, &n.Plans); err != nil {
 		return s, err
 	}

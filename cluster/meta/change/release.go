@@ -124,7 +124,8 @@ const (
 
 // The features of petal 0.5.
 const (
-	FullBricks Feature = 6 // the state records that a brick has failed only for lack of space
+	ProtectionAlerts Feature = 6 // a command that reduces the protection of a disk logs an event
+	FullBricks       Feature = 6 // the state records that a brick has failed only for lack of space
 )
 
 // In reports whether a release has the feature.

@@ -39,6 +39,9 @@ const (
 	// RewriteWindow is the longest time over which the detector measures overwritten data.
 	RewriteWindow = 24 * time.Hour
 
+	// MinAutoLock is the shortest automatic lock that a request may set. The detector uses one snapshot of each hour.
+	MinAutoLock = time.Hour
+
 	maxRewriteHistory = 1024 // bytes
 	maxHeld           = 48   // snapshots
 )

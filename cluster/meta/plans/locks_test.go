@@ -76,7 +76,10 @@ func TestYieldKeepsProtection(t *testing.T) {
 	s := withLockingSchedule(t)
 	s = OnTime(t, s, LockingSchedule(s, time.Hour, time.Hour, "a"))
 	s = OnTime(t, s, CutOf(s, "a", 12, &metapb.CutDisk{Replica: metapb.ReplicaRule_YIELD})...)
-	wantLastEvent(t, s, disks.DiskUnprotected, "a@first is locked until 2026-03-05 00:00 UTC")
+	if e := s.Events()[len(s.Events())-2]; e.Code != disks.DiskUnprotected || !strings.Contains(e.Text, "a@first is locked until 2026-03-05 00:00 UTC") {
+		t.Errorf("the last event but one is %+v", e)
+	}
+	wantLastEvent(t, s, plans.ProtectionReduced, "the snapshots of schedule plan have ended")
 	if s = elapse(t, s, 2*LockDay); LockedNames(s, "a") != "first" || s.NamedSchedule("plan") != nil {
 		t.Errorf("the locks are %q, and the schedule is %+v", LockedNames(s, "a"), s.NamedSchedule("plan"))
 	}
