@@ -233,7 +233,8 @@ func (l *linkMember) leaveBarriers(t *task) {
 // checkBarriers completes the barriers that have nothing left to wait for. It does so only if this member is
 // open or out of sync, because only then is the answer final:
 //   - An open member has committed everything that earlier heads admitted.
-//   - A member out of sync commits only records that the head has already committed.
+//   - A member out of sync commits only records that the head has already committed, and discards the others (R9).
+//     It therefore waits for none of them. On a drive that has failed or hangs, they would stay in flight indefinitely.
 func (l *linkMember) checkBarriers() {
 	switch l.m.State() {
 	case link.Open, link.Leaving, link.Out:
@@ -242,7 +243,7 @@ func (l *linkMember) checkBarriers() {
 	}
 	kept := l.barriers[:0]
 	for _, b := range l.barriers {
-		if b.left > 0 {
+		if b.left > 0 && l.m.State() == link.Open {
 			kept = append(kept, b)
 			continue
 		}
