@@ -35,6 +35,8 @@ type scrub struct {
 
 	verifies bool // the scrub covers only the copy of a disk; see verify.go
 
+	only map[placement.Chunk]bool // the chunks to check; nil means all
+
 	driveFailed bool // a drive has returned an error during the current check of a run
 	badSectors  bool // such errors have not passed, so this scrub does not wait for further ones
 	damaged     bool // the lost blocks of the current check, if any, include one without a lost seal
@@ -51,19 +53,6 @@ func (w *work) scrubItem() job.Item {
 		x.Due = w.state.Scrubbed(w.ID).Began.Add(2 * every) // the link then counts as overdue
 	}
 	return x
-}
-
-// keptToCheck returns the bricks whose kept copies wait for a scrub. That scrub must wait for the members that are about to
-// rejoin, because it would report no lost blocks.
-func (w *work) keptToCheck() [][]byte {
-	bricks := w.state.Unchecked(w.ID)
-	if bricks == nil {
-		return nil
-	}
-	if _, returning := (&scrub{work: w}).outOfSync(); returning {
-		return nil
-	}
-	return bricks
 }
 
 // lossesOutdated reports whether the lost blocks of a link have changed since its last scrub: some were
@@ -105,12 +94,17 @@ func (w *work) scrub() error {
 	x.result.Kept = w.keptToCheck()
 	x.chooseRound(requests > 0 || x.result.Kept != nil)
 	x.result.Partial = w.state.ScrubLeavesOut(w.ID)
-	families := w.families()
+	families, began := w.families(), w.task.Now()
 	for i, f := range families {
 		w.task.Progress(uint64(i), uint64(len(families)))
-		if err := x.family(f.ID); err != nil && !w.c.Replica.State().FamilyGone(f.ID) {
+		if err := x.familyDespiteMerges(f.ID); err != nil && !w.c.Replica.State().FamilyGone(f.ID) {
 			return err
 		}
+	}
+	if x.hidesLoss() {
+		w.wantScrub()
+		w.task.Postpone(max(8*w.c.Times.Current().Lease, 10*(w.task.Now()-began)))
+		return nil
 	}
 	if err := w.propose(meta.Command(x.result)); err != nil {
 		return err
@@ -338,7 +332,7 @@ func (x *scrub) copies(f placement.Family, at []placement.Brick) error {
 				return err
 			}
 		}
-		marks = slices.DeleteFunc(marks, func(m wire.Mark) bool { return placement.CompareKeys(m.Key, end) > 0 })
+		marks = slices.DeleteFunc(marks, func(m wire.Mark) bool { return placement.CompareKeys(m.Key, end) > 0 || !x.includes(m.Key) })
 		slices.SortFunc(marks, func(a, b wire.Mark) int { return placement.CompareKeys(a.Key, b.Key) })
 		for run := range slices.Chunk(slices.CompactFunc(marks, func(a, b wire.Mark) bool { return a.Key == b.Key }), x.longestRun()) {
 			if err := compare(x, f, run, func(run []wire.Mark) (findings, error) { return x.lookAtCopies(at, run) }); err != nil {

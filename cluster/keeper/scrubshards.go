@@ -19,7 +19,10 @@ func (x *scrub) shards(f placement.Family) error {
 	for _, h := range holders {
 		unread = append(unread, h.Brick)
 	}
-	return x.work.walkBy(f, x.longestRun(), func(g group) bool { return len(g.seals()) > 0 }, func(run []group) (int, error) {
+	due := func(g group) bool {
+		return len(g.seals()) > 0 && slices.ContainsFunc(g, func(c brick.Listed) bool { return x.includes(c.Key) })
+	}
+	return x.work.walkBy(f, x.longestRun(), due, func(run []group) (int, error) {
 		if err := x.awaitPasses(unread, func(i int) placement.Key { return x.Key(f, 0, holders[i].Place) }); err != nil {
 			return 0, err
 		}

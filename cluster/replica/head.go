@@ -95,6 +95,7 @@ type Watch struct {
 	family  placement.Family
 	written map[placement.Key]placement.Mask // guarded by the member's mutex; nil for WatchSeals
 	moved   []*placement.Seals               // guarded by the member's mutex; used only by WatchSeals
+	merged  map[placement.Chunk]bool         // guarded by the member's mutex; nil except for WatchMerges
 }
 
 // Watch starts a watch, which uses memory for each written chunk until Stop.
@@ -118,6 +119,16 @@ func (h Head) WatchSeals(f placement.Family) *Watch {
 	return h.l.startWatch(&Watch{l: h.l, family: f})
 }
 
+// WatchMerges starts a watch that records only the chunks that a merge moves out of an epoch, or erases there after copying them.
+func (h Head) WatchMerges(f placement.Family) *Watch {
+	h.l.lock()
+	defer h.l.unlockAndRun()
+	return h.l.startWatch(&Watch{l: h.l, family: f, merged: map[placement.Chunk]bool{}})
+}
+
+// Merged returns the chunks recorded since WatchMerges. The watch must have been stopped.
+func (w *Watch) Merged() map[placement.Chunk]bool { return w.merged }
+
 // Seals returns the seals recorded since WatchSeals. The caller must not modify them.
 func (w *Watch) Seals() []*placement.Seals {
 	w.l.lock()
@@ -139,6 +150,10 @@ func (l *linkMember) startWatch(w *Watch) *Watch {
 func (w *Watch) add(r *brick.Record) {
 	switch {
 	case r.Key.Family != w.family:
+	case w.merged != nil:
+		if r.Kind == brick.Move || r.Kind == brick.Absent {
+			w.merged[r.Key.Chunk] = true
+		}
 	case w.written != nil:
 		w.written[r.Key] |= r.Mask
 		if r.Kind == brick.Move {
