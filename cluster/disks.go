@@ -62,6 +62,12 @@ type DiskSpec struct {
 
 // CreateDisk creates a disk. On return the disk is durable and exported.
 func (n *Node) CreateDisk(ctx context.Context, spec DiskSpec) (*disks.Disk, error) {
+	if s := n.State(); spec.Copy && s.Disk(spec.FromDisk) != nil { // the copy checks again before it loses a block or replaces the disk
+		from := s.Disk(spec.FromDisk)
+		if err := s.CheckCopyable(from, s.Snapshot(from.ID, spec.FromSnapshot)); err != nil {
+			return nil, err
+		}
+	}
 	id := cmp.Or(spec.ID, n.env.newID())
 	cmd := &metapb.CreateDisk{Id: id[:], Name: spec.Name, Size: spec.Size, BlockSize: uint32(spec.BlockSize), WriteBack: spec.WriteBack,
 		ReadOnly: spec.ReadOnly, CreatedUnix: n.env.Wall().Unix(), Target: spec.Target, AutoLun: spec.LUN == nil,

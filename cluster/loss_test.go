@@ -157,6 +157,7 @@ func lostLinks(t *testing.T) {
 		t.Fatalf("after the merges, %v are lost, not %v", got, runs)
 	}
 	d.pauseScrubs()
+	d.propose(&metapb.Leave{Name: "n3"}) // a copy waits while the node may return
 	d.propose(&metapb.CreateDisk{Id: []byte{15: 2}, Name: "copy", FromDisk: "data", FromSnapshot: "after", Copy: true, Scheme: "mirror"})
 	d.until("the copy is complete", func(s *meta.State) bool { return len(s.Copies()) == 0 })
 	got, blocks := d.unreadable("copy", d.want)

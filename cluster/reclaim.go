@@ -168,7 +168,7 @@ func (r *reclaimer) free(st *storage, what placement.Key, freed []placement.Node
 	}
 }
 
-// drop erases a family or one of its epochs. It skips an epoch that was merged while the brick has a kept copy, because
+// drop erases a family or one of its epochs. While the brick has a kept copy, it skips an epoch that was or may have been merged, because
 // that copy still has the blocks in this epoch. freeForgotten erases the epoch when the copy has been released.
 func (r *reclaimer) drop(b *openBrick, what placement.Key, done func(error)) {
 	s := r.State()
@@ -177,7 +177,7 @@ func (r *reclaimer) drop(b *openBrick, what placement.Key, done func(error)) {
 		return
 	}
 	if f := s.Family(what.Family); f != nil && r.keeping(s)[keptPart{f.GMap, b.number}] {
-		if _, merged := f.HeirOf(what.Node); merged {
+		if _, merged := f.HeirOf(what.Node); merged || f.Forgot(what.Node) {
 			done(nil)
 			return
 		}

@@ -31,7 +31,7 @@ func (n *Node) salvageJob() job.Job {
 }
 
 // salvageItems returns an item for each disk and kept copy. The newest copy of a link goes first, because a block is
-// filled only once.
+// filled only once. The links in the disk's gaps go before the others, whose salvages follow references into them.
 func (n *Node) salvageItems() (items []job.Item) {
 	s := n.State()
 	for _, k := range s.Kept() {
@@ -45,17 +45,22 @@ func (n *Node) salvageItems() (items []job.Item) {
 			if slices.ContainsFunc(newer, func(o layout.KeptCopy) bool { return o.Salvaging(disk) }) {
 				continue
 			}
+			d := s.DiskByID(disk)
+			if d == nil {
+				continue
+			}
+			fillsGap := func(o layout.KeptCopy) bool { return o.Salvaging(disk) && d.Gaps.Lost().In(o.Link.Position) != nil }
+			if s.Supports(change.LastingRepairs) && !fillsGap(k) && slices.ContainsFunc(s.Kept(), fillsGap) {
+				continue
+			}
 			type key struct {
 				link  placement.LinkID
 				brick uint32
+				gap   bool
 			}
 			type lane uint32
-			name := "a deleted disk"
-			if d := s.DiskByID(disk); d != nil {
-				name = "disk " + d.Name
-			}
-			items = append(items, job.Item{Subject: fmt.Sprintf("%x", disk[:]), Key: key{k.Link, at.Number}, Lane: lane(at.Number),
-				Name: "the filling of the lost blocks of " + name, Run: func(t *job.Task) error { return n.runSalvage(t, k, disk) }})
+			items = append(items, job.Item{Subject: fmt.Sprintf("%x", disk[:]), Key: key{k.Link, at.Number, fillsGap(k)}, Lane: lane(at.Number),
+				Name: "the filling of the lost blocks of disk " + d.Name, Run: func(t *job.Task) error { return n.runSalvage(t, k, disk) }})
 		}
 	}
 	return items
@@ -63,16 +68,18 @@ func (n *Node) salvageItems() (items []job.Item) {
 
 // salvage is the filling of one disk from one kept copy.
 type salvage struct {
-	n       *Node
-	kept    layout.KeptCopy
-	from    *brick.Brick
-	to      *volume.Volume
-	disk    *disks.Disk
-	family  *disks.Family
-	lineage []placement.Epoch
+	n     *Node
+	state *meta.State // when the salvage began
+	kept  layout.KeptCopy
+	from  *brick.Brick
+	to    *volume.Volume
+	disk  *disks.Disk
+
+	*salvageOrigin // the one that is being read
 
 	readErrors badsector.Errors // of the kept copy
 	reported   atomic.Bool      // an event has reported bad sectors of the kept copy
+	incomplete bool             // the kept copy may have lost blocks that the salvage cannot fill
 
 	mu        sync.Mutex
 	postponed []source // chunks with read errors, and the older sources of these chunks, in order
@@ -85,28 +92,34 @@ func (n *Node) runSalvage(t *job.Task, k layout.KeptCopy, disk meta.ID) (err err
 	if !exists || d == nil {
 		return job.ErrInterrupted
 	}
-	x := salvage{n: n, from: n.brickAt(at.Number), disk: d, family: s.Family(d.Family)}
+	x := salvage{n: n, state: s, kept: k, from: n.brickAt(at.Number), disk: d}
 	if x.from == nil {
 		return errors.New("the brick with the older copy is not open")
 	}
 	if x.to, err = n.Volume(disk); err != nil {
 		return err
 	}
-	x.kept, x.lineage = k, x.family.Lineage(d.Epoch)
 	g := s.GMap(k.Link.GMap)
-	if err := x.copies(t, g.Chunks(d.Family, k.Link.Position)); err != nil {
-		return err
-	}
-	if err := x.shards(t, g.Scheme, k.Link.Position); err != nil {
-		return err
-	}
-	if err := x.retry(t, 0); err != nil {
-		return err
+	for _, x.salvageOrigin = range x.origins() {
+		if err := x.copies(t, g.Chunks(x.family.ID, k.Link.Position)); err != nil {
+			return err
+		}
+		if err := x.shards(t, g.Scheme, k.Link.Position); err != nil {
+			return err
+		}
+		if err := x.retry(t, 0); err != nil {
+			return err
+		}
+		if err := x.zeroRest(t, g.Chunks(x.family.ID, k.Link.Position)); err != nil {
+			return err
+		}
 	}
 	if err := cmp.Or(n.snapshots.AwaitCheckpoint(t, k.Link.GMap), x.current()); err != nil {
 		return err
 	}
-	return n.proposeIn(t, meta.Command(k.Salvaged(disk)))
+	end := k.Salvaged(disk)
+	end.Incomplete = x.incomplete
+	return n.proposeIn(t, meta.Command(end))
 }
 
 // current returns job.ErrInterrupted if the salvage has been canceled, even if it was requested again.
@@ -114,16 +127,10 @@ func (x *salvage) current() error {
 	s := x.n.State()
 	d := s.DiskByID(x.disk.ID)
 	wanted := slices.ContainsFunc(s.KeptOf(x.kept.Link), func(k layout.KeptCopy) bool { return k.Brick == x.kept.Brick && k.Salvaging(x.disk.ID) })
-	if !wanted || d == nil || d.Family != x.disk.Family || d.Revoked != x.disk.Revoked || s.Family(d.Family).Losses != x.family.Losses {
+	if !wanted || d == nil || d.Family != x.disk.Family || d.Revoked != x.disk.Revoked || s.Family(d.Family).Losses != x.state.Family(d.Family).Losses {
 		return job.ErrInterrupted
 	}
 	return nil
-}
-
-// reads reports whether the disk reads the blocks that were written in an epoch, which may have been merged since.
-func (x *salvage) reads(epoch placement.Epoch) bool {
-	heir, ok := x.family.HeirOf(epoch)
-	return ok && slices.Contains(x.lineage, heir)
 }
 
 // source is a chunk on the brick, and the blocks of the disk that it holds.
@@ -140,20 +147,29 @@ const salvageChunks = 16
 // copies fills the disk from the chunks of the former copy.
 func (x *salvage) copies(t *job.Task, chunks func(placement.Chunk) placement.Chunk) error {
 	var found []source
+	var newer placement.Mask // the blocks of the present chunk that are read from newer epochs
 	for after, more := (placement.Key{}), true; more; {
 		list, err := x.from.List(x.family.ID, chunks, after, shard.ListMax)
 		if err != nil {
 			return err
 		}
 		for _, c := range list {
-			if after = c.Key; !x.reads(c.Key.Node) {
+			if c.Key.Chunk != after.Chunk {
+				newer = 0
+			}
+			after = c.Key
+			held := c.Valid | c.Zero | c.Missing | c.Seals.Mask
+			if !x.reads(c.Key.Node, c.Key.Chunk, held&^newer) {
 				continue
 			}
 			if len(found) == 0 || found[len(found)-1].chunk != c.Key.Chunk {
-				found = append(found, source{read: c.Key, chunk: c.Key.Chunk, blocks: placement.Full})
+				found = append(found, source{read: c.Key, chunk: c.Key.Chunk})
 			}
 			last := &found[len(found)-1]
 			last.epochs = append(last.epochs, c.Key.Node)
+			last.blocks |= held &^ x.doubtful[c.Key.Chunk]
+			newer |= held
+			x.elsewhere = x.elsewhere || c.Missing|c.Seals.Mask != 0
 		}
 		ready := len(found)
 		if more = len(list) == shard.ListMax; more {
@@ -183,12 +199,15 @@ func (x *salvage) shards(t *job.Task, scheme placement.Scheme, position uint32) 
 			if more = len(page) == shard.ListMax; more {
 				after = page[len(page)-1].Seal
 			}
-			labels = append(labels, slices.DeleteFunc(page, func(l shard.Label) bool { return !x.reads(l.Epoch) })...)
+			labels = append(labels, page...)
 		}
 		slices.SortFunc(labels, func(a, b shard.Label) int { return cmp.Or(cmp.Compare(b.Epoch, a.Epoch), cmp.Compare(b.Seal, a.Seal)) })
 		for _, l := range labels {
-			key := placement.ShardKey(x.family.ID, position, l.Seal, place, k)
-			if err := x.try(t, source{key, []placement.Epoch{key.Node}, l.First + placement.Chunk(place), l.Blocks[place]}); err != nil {
+			key, chunk := placement.ShardKey(x.family.ID, position, l.Seal, place, k), l.First+placement.Chunk(place)
+			if !x.reads(l.Epoch, chunk, l.Blocks[place]) {
+				continue
+			}
+			if err := x.try(t, source{key, []placement.Epoch{key.Node}, chunk, l.Blocks[place] &^ x.doubtful[chunk]}); err != nil {
 				return err
 			}
 			if err := x.retry(t, postponedMax); err != nil {
@@ -274,24 +293,12 @@ func (x *salvage) fill(t *job.Task, c source) (again placement.Mask, err error) 
 			err = t.Sleep(wait)
 		}
 	}
-	for left := c.blocks &^ (bad | op.Missing | op.Seals.Mask | op.Absent | op.Zero); left != 0 && err == nil; {
-		first := bits.TrailingZeros16(uint16(left))
-		count := bits.TrailingZeros16(^uint16(left >> first))
-		off := uint64(c.chunk)*placement.ChunkSize + uint64(first)*placement.BlockSize
-		if off >= x.disk.Size {
-			break
-		}
-		run := data[first*placement.BlockSize:][:min(uint64(count)*placement.BlockSize, x.disk.Size-off)]
-		if err := x.current(); err != nil {
-			return 0, err
-		}
-		var settled placement.Mask
-		settled, err = job.Call(t, func(done func(placement.Mask, error)) { x.to.ForJob("salvage").WriteIfLost(off, run, done) })
-		if failing, ok := errors.AsType[*volume.MediumError](err); ok && failing.Drive {
-			settled, err = placement.Span(first, count), nil
-			again |= settled
-		}
-		left &^= settled
+	unknown := bad | op.Missing | op.Seals.Mask | op.Absent
+	if !x.state.Supports(change.LastingRepairs) { // older heads would allocate space for zeros
+		unknown |= op.Zero
+	}
+	if err == nil {
+		again, err = x.offer(t, c.chunk, c.blocks&^unknown, data)
 	}
 	if err != nil {
 		return 0, err
@@ -301,4 +308,41 @@ func (x *salvage) fill(t *job.Task, c source) (again placement.Mask, err error) 
 	}
 	waits, err := x.waitsFor(t, c, bad&c.blocks)
 	return again | waits, err
+}
+
+// offer writes some blocks of a chunk of the origin to the disk, wherever the disk cannot be read. data has the whole chunk. offer
+// returns the blocks that must be tried again, because the drive with the current copy has read errors that may pass.
+func (x *salvage) offer(t *job.Task, chunk placement.Chunk, blocks placement.Mask, data []byte) (again placement.Mask, _ error) {
+	for i, off := range x.destinations(chunk) {
+		// left has the blocks that remain to be offered to the disk's chunk at off, which begins with block i of data
+		for left := shifted(blocks, i); left != 0; {
+			first := bits.TrailingZeros16(uint16(left))
+			count := bits.TrailingZeros16(^uint16(left >> first))
+			at := off + uint64(first)*placement.BlockSize
+			if at >= x.disk.Size {
+				break
+			}
+			if err := x.current(); err != nil {
+				return 0, err
+			}
+			run := data[(i+first)*placement.BlockSize:][:min(uint64(count)*placement.BlockSize, x.disk.Size-at)]
+			settled, err := job.Call(t, func(done func(placement.Mask, error)) { x.to.ForJob("salvage").WriteIfLost(at, run, done) })
+			if failing, ok := errors.AsType[*volume.MediumError](err); ok && failing.Drive {
+				settled = placement.Span(first, count)
+				again |= shifted(settled, -i)
+			} else if err != nil {
+				return 0, err
+			}
+			left &^= settled
+		}
+	}
+	return again, nil
+}
+
+// shifted returns a mask in which block i of m is the first. i may be negative.
+func shifted(m placement.Mask, i int) placement.Mask {
+	if i < 0 {
+		return m << -i
+	}
+	return m >> i
 }

@@ -9,6 +9,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
@@ -108,6 +109,7 @@ const salvageWait = 20 * time.Second
 // salvage clears the loss of a disk after filling its lost blocks from the kept copies. If that takes long, it continues
 // in the background.
 func (a diskService) salvage(ctx context.Context, d *disks.Disk) error {
+	earlier := a.node.State().Events()
 	if err := a.node.Submit(ctx, &metapb.Salvage{Disk: d.ID[:]}); err != nil {
 		return apierr.From(err)
 	}
@@ -122,7 +124,31 @@ func (a diskService) salvage(ctx context.Context, d *disks.Disk) error {
 		case <-time.After(100 * time.Millisecond):
 		}
 	}
-	if now := a.node.State().DiskByID(d.ID); now != nil && now.Loss != (disks.Loss{}) {
+	return salvageResult(ctx, a.node.State(), d.ID, earlier)
+}
+
+// salvageResult tells the caller how the salvage of a disk has ended. The last argument has the events from before it began.
+func salvageResult(ctx context.Context, s *meta.State, disk meta.ID, earlier []*change.Event) error {
+	d := s.DiskByID(disk)
+	if d == nil {
+		return apierr.From(disks.NoDiskWithID(disk))
+	}
+	logged := func(code change.EventCode) bool {
+		return slices.ContainsFunc(s.Events(), func(e *change.Event) bool {
+			return e.Code == code && e.About.ID == meta.UUID(disk) && (len(earlier) == 0 || e.Number > earlier[len(earlier)-1].Number)
+		})
+	}
+	switch away := s.KeptBricks(s.GivesUp(d)); {
+	case logged(disks.SalvageIncomplete):
+		return &api.Error{Kind: api.Invalid,
+			Message: fmt.Sprintf("some blocks of disk %q stay lost, because it is unknown which data of the older copy belongs there", d.Name),
+			Advice: "on a host, overwrite them from a backup; or give up the older copy with `petal cluster accept-loss NODE`, " +
+				"and repeat this command to let hosts read zeros there"}
+	case len(away) > 0 && logged(disks.PartlySalvaged):
+		who := phrase.And(s.BrickNames(away))
+		api.Warn(ctx, fmt.Sprintf("other blocks of disk %s stay lost, because %s may still return with them; repeat this command after it has "+
+			"returned, or now to give them up", d.Name, who))
+	case d.Loss != disks.Loss{}:
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the filling of the lost blocks of disk %q was interrupted, so its loss remains", d.Name),
 			Advice: "`petal status events` shows the reason; repeat the command"}
 	}

@@ -8,7 +8,10 @@ import (
 	"petal/appliance/api"
 	"petal/cluster/meta"
 	"petal/cluster/meta/disks"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/metatest"
+	"petal/placement"
 )
 
 // TestClearLossWithoutEffect checks that --clear-loss is refused only if it would leave a disk with lost blocks unchanged.
@@ -33,4 +36,34 @@ func clearLossWithoutEffect(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+}
+
+// TestSalvageResult checks that a salvage which leaves blocks lost fails, unless they wait for a drive that may return.
+func TestSalvageResult(t *testing.T) {
+	s := metatest.ClusterOf(t, 3)
+	for _, node := range s.Nodes() {
+		node.SetBrick(layout.Brick{ID: meta.ID{byte(node.ID)}})
+	}
+	giveUp := meta.Command(layout.AcceptLoss([]placement.Brick{{Server: 2}, {Server: 3}}))
+	giveUp.Keeps, giveUp.GetAcceptLoss().Over = true, []uint32{2, 3}
+	s = metatest.With(t, s, metatest.DiskOf("data", 1, "stripe"), giveUp)
+	id := s.Disk("data").ID
+	salvage := func(s *meta.State, incomplete bool) (lost bool, _ error) {
+		earlier, needed := s.Events(), s.NeededBy(s.Disk("data"))
+		s = metatest.With(t, s, meta.Command(&metapb.Salvage{Disk: id[:]}))
+		for _, k := range needed {
+			end := k.Salvaged(id)
+			end.Incomplete = incomplete && k.Node == 2
+			s = metatest.With(t, s, meta.Command(end))
+		}
+		return s.Disk("data").Gaps != nil, salvageResult(t.Context(), s, id, earlier)
+	}
+	if lost, err := salvage(s, false); lost || err != nil {
+		t.Errorf("after a complete salvage, blocks are lost: %t; error %v", lost, err)
+	}
+	if lost, err := salvage(metatest.With(t, s, metatest.DownSince(1, 3)), false); !lost || err != nil {
+		t.Errorf("while a drive is away, blocks are lost: %t; error %v", lost, err)
+	}
+	_, err := salvage(s, true)
+	wantWords(t, []string{fmt.Sprint(err)}, `some blocks of disk "data" stay lost`)
 }

@@ -72,15 +72,13 @@ func useOlderData(s *meta.State, d *disks.Disk) api.Fix {
 	case d.ReadOnly:
 		return look("or make the disk writable, and then fill its lost blocks from the older copy on "+who, command)
 	}
-	return lossyFix("or fill the lost blocks of disk "+d.Name+" from the older copy on "+who+"; hosts then read that data, which may be out of date", command)
+	return lossyFix("or fill the lost blocks of disk "+d.Name+" from the older copy on "+who+"; hosts then read that data, which may be out of date"+
+		waitIfGivenUp(s, d), command)
 }
 
-// waitIfGivenUp returns a warning if bricks that were given up, but not replaced, have copies of a disk's gaps. Otherwise it returns "".
+// waitIfGivenUp returns a warning if clearing the loss of a disk ends the chance to use a drive that was given up. Otherwise it returns "".
 func waitIfGivenUp(s *meta.State, d *disks.Disk) string {
-	gmap := s.Family(d.Family).GMap
-	away := s.KeptBricks(slices.DeleteFunc(s.Kept(), func(k layout.KeptCopy) bool {
-		return !k.GivenUp || k.Link.GMap != gmap || d.Gaps.Lost().In(k.Link.Position) == nil
-	}))
+	away := s.KeptBricks(s.GivesUp(d))
 	if len(away) == 0 {
 		return ""
 	}

@@ -114,6 +114,8 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in5 = c.Expiry != metapb.ExpiryRule_EXPIRY_UNCHANGED
 	case *metapb.NoteBackup:
 		in5 = c.Result.GetLoss() != "" || len(c.Disks) > 0
+	case *metapb.UpdateKept:
+		in6 = c.Incomplete || slices.ContainsFunc(c.More, (*metapb.UpdateKept).GetIncomplete)
 	case *metapb.Scrubbed:
 		in4, in5 = c.Awaited > 0, len(c.Kept) > 0
 	case *metapb.Filled:

@@ -20,7 +20,7 @@ func (t *task) nothingLost() {
 	t.reply(wire.OK)
 }
 
-// replaceLost continues a Write with IfLost whose read has failed. It writes the first run of the lost blocks.
+// replaceLost continues a Write with IfLost whose read has failed. It writes the first run of the lost blocks. Zeros take no space.
 func (t *task) replaceLost() {
 	op, r := t.op, t.rec
 	lost, err := t.lostBlocks()
@@ -40,8 +40,14 @@ func (t *task) replaceLost() {
 	t.l.readErrors.End(op.Key, op.Bad)
 	mem, skip := t.buf.Bytes(), (first-op.first())*bs
 	clear(mem[copy(mem, op.Buf.Bytes()[skip:op.bytes()]):]) // a disk may end inside a block
-	t.sum(mem)
-	r.Kind, r.Buf, r.Key, r.Mask, r.Link, r.Bucket, r.Op = brick.Write, t.buf, op.Key, op.Bad, t.l.id, t.bucket, op.ID
+	kind := brick.Write
+	if onlyZeros(mem) {
+		t.buf.Release()
+		kind, t.buf = brick.Zero, nil
+	} else {
+		t.sum(mem)
+	}
+	r.Kind, r.Buf, r.Key, r.Mask, r.Link, r.Bucket, r.Op = kind, t.buf, op.Key, op.Bad, t.l.id, t.bucket, op.ID
 	r.Key.Node = t.d.target()
 	t.admit()
 }

@@ -162,6 +162,9 @@ func (c *blockCopier) confirmLoss(t *job.Task, before *meta.State, r *blockRun, 
 
 // lose marks the unreadable blocks at the beginning of a run as lost in the destination, and removes them from the run.
 func (c *blockCopier) lose(t *job.Task, r *blockRun, bad *volume.MediumError) error {
+	if err := c.checkBeyondRepair(r); err != nil {
+		return err
+	}
 	lost := min(int(bad.N), r.len)
 	if err := t.Await(func(done func(error)) { c.to.Lose(r.off, lost, done) }); err != nil {
 		return err
@@ -170,6 +173,26 @@ func (c *blockCopier) lose(t *job.Task, r *blockRun, bad *volume.MediumError) er
 		return err
 	}
 	r.advance(lost)
+	return nil
+}
+
+// checkBeyondRepair returns an error if an unreadable run is meant for the copy of a disk, and a kept copy may still repair the source.
+// A conversion continues through a gap, because its switch waits for the repair, and a later pass copies the repaired blocks.
+func (c *blockCopier) checkBeyondRepair(r *blockRun) error {
+	s := c.m.c.State()
+	for _, d := range s.Copies() {
+		if d.Family != c.into.Family || d.Family == c.from.Family() || s.GMap(c.gmap) == nil {
+			continue
+		}
+		source, link := s.DiskByID(d.Copy.Of), s.GMap(c.gmap).LinkOf(placement.BucketOf(c.from.Family(), r.chunk().Chunk))
+		snap := s.Snapshot(source.ID, d.PassSnapshot(d.Copy.Pass))
+		if d.Copy.Replaces && (snap == nil || snap.Gaps != nil || source.Gaps != nil) {
+			return nil
+		}
+		if refusal, ok := errors.AsType[*change.Error](s.CheckCopyable(source, snap, link)); ok {
+			return job.Explain(refusal, refusal.Error(), refusal.Advice+"; after a repair, delete this copy and start it again")
+		}
+	}
 	return nil
 }
 

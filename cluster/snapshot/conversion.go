@@ -66,7 +66,7 @@ func (c *copier) differences(t *job.Task, s *meta.State, base, next *disks.Snaps
 	}
 	common := s.CommonEpoch(next, base)
 	switch {
-	case (base.Gaps == nil) != (next.Gaps == nil): // a gap hides the common data from one of the two snapshots
+	case (base.Gaps == nil) != (next.Gaps == nil), next.ClearedSince(&base.Loss) != placement.Positions{}: // a gap hides the common data from one of the two snapshots
 		common = 0
 	case common == base.Epoch:
 		return changed(t, v, common, from)

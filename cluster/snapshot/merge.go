@@ -68,6 +68,10 @@ func (m *Manager) mergeItems() (items []job.Item) {
 			backlog = f.UnnamedCount()
 		}
 		for _, x := range merges {
+			until := until
+			if s.KeepsReferences(x) {
+				until = "the lost data is repaired, and its older copy is given up"
+			}
 			items = append(items, job.Item{
 				Subject: subject, Name: name, Key: x, Lane: MergeJob, PausedUntil: until, Backlog: backlog,
 				Space: func() error {
@@ -206,7 +210,7 @@ func (m *Manager) endMerge(t *job.Task, x disks.Merge) error {
 		return nil
 	}
 	// A member that has left during the last moves needs the child too, because it may have the only good copy of a block.
-	if s := m.c.State(); !reached || s.MergesPaused(s.Family(x.Family)) || !s.MergeMayComplete(x, m.c.Wall()) {
+	if s := m.c.State(); !reached || s.MergesPaused(s.Family(x.Family)) || !s.MergeMayComplete(x, m.c.Wall()) || s.KeepsReferences(x) {
 		t.Postpone(m.c.Times.Current().Renewal)
 		return nil
 	}

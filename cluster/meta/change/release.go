@@ -126,6 +126,8 @@ const (
 const (
 	ProtectionAlerts Feature = 6 // a command that reduces the protection of a disk logs an event
 	FullBricks       Feature = 6 // the state records that a brick has failed only for lack of space
+	LastingRepairs   Feature = 6 // whatever a kept copy can repair stays repairable through merges, conversions and further losses
+	UsableDisks      Feature = 6 // a new disk gets no link that is out of service
 )
 
 // In reports whether a release has the feature.

@@ -51,6 +51,9 @@ func (n Edit) CreateDisk(c *metapb.CreateDisk, exported bool) error {
 	if err != nil {
 		return err
 	}
+	if err := n.checkInService(d, c.Name); err != nil {
+		return err
+	}
 	if d.Labels, err = changeLabels(nil, c.Labels, nil); err != nil {
 		return err
 	}
@@ -65,6 +68,20 @@ func (n Edit) CreateDisk(c *metapb.CreateDisk, exported bool) error {
 		n.Log("disk.created", AboutDisk(d), "created disk %s (%s)%s", c.Name, phrase.Size(d.Size), origin)
 	}
 	return nil
+}
+
+// checkInService refuses a new disk of which hosts could not use all parts. That remains for a clone, and if too few drives work.
+func (s *Catalog) checkInService(d *Disk, name string) error {
+	g := s.PlacementOf(d.Family)
+	out := s.OutFor(g, func(position uint32) bool {
+		return uint64(g.Chunks(d.Family, position)(0))*placement.ChunkSize < d.Size
+	})
+	if len(out) == 0 {
+		return nil
+	}
+	who := phrase.And(s.BrickNames(out))
+	return change.Refuse(change.ErrInUse, DiskThing(name), "a part of it would be out of service, because that part would be stored only on "+who,
+		"bring "+who+" back into service; if that is impossible, `petal status --cluster` shows how to replace the drive or give it up")
 }
 
 // blankDisk creates a new family, and returns an empty disk in it. It takes the home and the numbers of links from c.

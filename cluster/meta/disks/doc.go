@@ -12,5 +12,5 @@
 //	trash.go          deleted disks that can be restored
 //	replicas.go       disks that follow another cluster; senders.go limits what that cluster can delete
 //	loss.go           records of lost writes; gaps.go, lostblocks.go and orphans.go describe unreadable blocks
-//	forecast.go       what giving up a brick would lose; kept.go and salvage.go recover data
+//	forecast.go       what giving up a brick would lose; kept.go, heirs.go and salvage.go recover data
 package disks

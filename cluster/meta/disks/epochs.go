@@ -100,7 +100,7 @@ func (n Edit) epochFreed(f *Family, epoch placement.Epoch, who placement.NodeID)
 	f = f.clone()
 	f.change(epoch, func(x *Epoch) { x.Freed = withNode(x.Freed, who) })
 	if n.allFreed(f.GMap, f.Epoch(epoch).Freed, n.Supports(change.LazyEpochs)) {
-		f.remove(epoch)
+		n.removeEpoch(f, epoch)
 	}
 	n.setFamily(f)
 	if f.dropped.Len() <= MaxSnapshots { // checking a longer list at every report would take quadratic time
@@ -128,7 +128,7 @@ func (n Edit) dropFreed(f *Family) {
 		c := f.clone()
 		for x := range f.DroppedEpochs() {
 			if n.allFreed(f.GMap, x.Freed, n.Supports(change.LazyEpochs)) {
-				c.remove(x.ID)
+				n.removeEpoch(c, x.ID)
 			}
 		}
 		if c.EpochCount() < f.EpochCount() {

@@ -25,7 +25,8 @@ type Family struct {
 
 	Losses   uint32              // number of times that links of its placement have lost data (see addGaps)
 	Orphaned placement.Positions // links whose seals are still to be restored from labels
-	merged   []mergedPair        // the latest merges of a family with parity, oldest first; replaced, not modified
+	merged   []mergedPair        // the latest merges, oldest first; replaced, not modified
+	heirs    heirs
 
 	epochs table.Table[placement.Epoch, *Epoch, byEpoch]
 

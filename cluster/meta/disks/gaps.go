@@ -1,6 +1,7 @@
 package disks
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -18,6 +19,7 @@ type Gap struct {
 	Links placement.Positions
 	Below placement.Epoch // reads in the gap ignore the epochs with lower numbers, which are called hidden
 	Size  uint64          // bytes that the disk had at the time of the loss
+	First placement.Epoch // if the links have lost data repeatedly, the value of Below after the first loss; otherwise 0
 }
 
 // Gaps holds the gaps of a disk or snapshot. No two of them share a link. A Gaps is immutable, and nil if there are no gaps.
@@ -103,7 +105,10 @@ func (n Edit) addGaps(links []placement.LinkID) (names []string) {
 	lost := positionsByGMap(links)
 	for _, id := range links {
 		n.lostBlocks.Remove(id)
-		n.layout().ChangeKept(id, func(k *layout.KeptCopy) { k.Checked, k.Latest = false, false })
+		n.layout().ChangeKept(id, func(k *layout.KeptCopy) {
+			k.WasLatest = k.WasLatest || k.Latest && n.Supports(change.LastingRepairs)
+			k.Checked, k.Latest = false, false
+		})
 	}
 	with := func(d *Disk, old *Gaps, family placement.Family, size uint64) *Gaps {
 		f := n.families.Get(family)
@@ -117,7 +122,16 @@ func (n Edit) addGaps(links []placement.LinkID) (names []string) {
 			f.GapBounds = append(slices.Clip(f.GapBounds), f.NextEpoch)
 			n.setFamily(f)
 		}
-		return old.without(positions, Gap{positions, f.NextEpoch, size})
+		added := &Gaps{[]Gap{{Links: positions, Below: f.NextEpoch, Size: size}}}
+		for _, g := range old.Lost().all() {
+			for i := range g.Links {
+				g.Links[i] &= positions[i]
+			}
+			if g.Links != (placement.Positions{}) && n.Supports(change.LastingRepairs) {
+				added = added.without(g.Links, Gap{g.Links, f.NextEpoch, size, cmp.Or(g.First, g.Below)})
+			}
+		}
+		return old.without(positions, added.list...)
 	}
 	for _, old := range n.AllDisks() {
 		d := *old
@@ -227,7 +241,9 @@ func (n Edit) pruneGapBounds() {
 }
 
 func (x *Gaps) encode() []*metapb.Gap {
-	return conv.Map(x.all(), func(g Gap) *metapb.Gap { return &metapb.Gap{Links: g.Links[:], Below: uint32(g.Below), Size: g.Size} })
+	return conv.Map(x.all(), func(g Gap) *metapb.Gap {
+		return &metapb.Gap{Links: g.Links[:], Below: uint32(g.Below), Size: g.Size, First: uint32(g.First)}
+	})
 }
 
 func gapsOf(in []*metapb.Gap) (*Gaps, error) {
@@ -235,7 +251,7 @@ func gapsOf(in []*metapb.Gap) (*Gaps, error) {
 		if len(p.Links) != len(placement.Positions{}) || p.Size == 0 {
 			return Gap{}, fmt.Errorf("meta: the record of a lost part of a disk is invalid (size %d, list of links of %d bytes)", p.Size, len(p.Links))
 		}
-		return Gap{placement.Positions(p.Links), placement.Epoch(p.Below), p.Size}, nil
+		return Gap{placement.Positions(p.Links), placement.Epoch(p.Below), p.Size, placement.Epoch(p.First)}, nil
 	})
 	if len(list) == 0 {
 		return nil, err

@@ -1,6 +1,7 @@
 package disks
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -44,24 +45,113 @@ func (s *Catalog) Needed() []layout.KeptCopy {
 	})
 }
 
-// NeededBy returns the kept copies of the links in which a disk may have lost blocks. It omits those that were given up and
-// have not returned.
-func (s *Catalog) NeededBy(d *Disk) []layout.KeptCopy {
-	gmap := s.families.Get(d.Family).GMap
-	return slices.DeleteFunc(s.Kept(), func(k layout.KeptCopy) bool {
-		if _, exists := s.KeptAt(k); !exists || k.Link.GMap != gmap || k.GivenUp && !s.KeptReadable(k) {
-			return true
-		}
-		last := s.Scrubbed(k.Link)
-		damaged := last.Lost > 0 && (len(last.Findings) == layout.MaxFindings ||
-			slices.ContainsFunc(last.Findings, func(f layout.Finding) bool { return f.Family == d.Family }))
-		return d.Gaps.Lost().In(k.Link.Position) == nil && !damaged && !slices.Contains(s.MarkedFamilies(k.Link), uint32(d.Family))
+// Lacks reports whether a disk, or a snapshot as a disk, may have lost blocks in a link. It does not follow references.
+func (s *Catalog) Lacks(d *Disk, id placement.LinkID) bool {
+	if s.families.Get(d.Family).GMap != id.GMap {
+		return false
+	}
+	last := s.Scrubbed(id)
+	damaged := last.Lost > 0 && (len(last.Findings) == layout.MaxFindings ||
+		slices.ContainsFunc(last.Findings, func(f layout.Finding) bool { return f.Family == d.Family }))
+	return d.Gaps.Lost().In(id.Position) != nil || damaged || slices.Contains(s.MarkedFamilies(id), uint32(d.Family))
+}
+
+// anyLacks reports whether any of the snapshots may have lost blocks in a link.
+func (s *Catalog) anyLacks(snapshots []*Snapshot, id placement.LinkID) bool {
+	return slices.ContainsFunc(snapshots, func(x *Snapshot) bool { return s.Lacks(x.AsDisk(), id) })
+}
+
+// CanRepair returns the kept copies of the links in which a disk, or a snapshot as a disk, may have lost blocks, or in which its
+// sources may have. It includes the copies that are away.
+func (s *Catalog) CanRepair(d *Disk) []layout.KeptCopy {
+	kept := s.Kept()
+	if len(kept) == 0 {
+		return nil
+	}
+	var sources []*Snapshot
+	if s.Supports(change.LastingRepairs) {
+		sources = s.SourcesOf(d)
+	}
+	return slices.DeleteFunc(kept, func(k layout.KeptCopy) bool {
+		_, exists := s.KeptAt(k)
+		return !exists || !s.Lacks(d, k.Link) && !s.anyLacks(sources, k.Link)
 	})
+}
+
+// NeededBy returns the kept copies from which the next salvage of a disk fills it. These are the copies of CanRepair that are not away.
+// The links with a copy that is away are left for a later salvage, as long as there are other gaps to fill.
+func (s *Catalog) NeededBy(d *Disk) []layout.KeptCopy {
+	all := s.CanRepair(d)
+	if s.fillsGapsFirst(d, all) {
+		return slices.DeleteFunc(all, s.waitsForReturn)
+	}
+	return slices.DeleteFunc(all, s.Away)
+}
+
+// waitsForReturn reports whether the link of a kept copy has a copy that is away.
+func (s *Catalog) waitsForReturn(k layout.KeptCopy) bool {
+	return slices.ContainsFunc(s.KeptOf(k.Link), s.Away)
+}
+
+// fillsGapsFirst reports whether some of the copies can fill a gap of a disk without giving up a copy that is away.
+func (s *Catalog) fillsGapsFirst(d *Disk, copies []layout.KeptCopy) bool {
+	return s.Supports(change.LastingRepairs) &&
+		slices.ContainsFunc(copies, func(k layout.KeptCopy) bool { return d.Gaps.Lost().In(k.Link.Position) != nil && !s.waitsForReturn(k) })
+}
+
+// GivesUp returns the copies that are away, and that can no longer repair a disk once the next request to clear its loss has ended.
+func (s *Catalog) GivesUp(d *Disk) []layout.KeptCopy {
+	all := s.CanRepair(d)
+	if s.fillsGapsFirst(d, all) {
+		return nil
+	}
+	return slices.DeleteFunc(all, func(k layout.KeptCopy) bool { return !s.Away(k) || d.Gaps.Lost().In(k.Link.Position) == nil })
+}
+
+// CheckCopyable refuses to copy a disk, or its snapshot x if that is not nil, while a kept copy can repair it. The copy would have the
+// lost blocks in other links, where no repair reaches them. The error is of kind ErrInUse. The last arguments name links in which the
+// caller has met unreadable blocks, which a scrub may not have listed yet.
+func (s *Catalog) CheckCopyable(d *Disk, x *Snapshot, unreadable ...placement.LinkID) error {
+	thing, repair := DiskThing(d.Name), "run `petal disk set "+d.Name+" --clear-loss` to fill them"
+	if x != nil && !x.Internal() {
+		thing, repair = SnapshotThing(d.Name, x.Name), "clone the snapshot, and run `petal disk set CLONE --clear-loss` to fill them"
+	}
+	copies := s.CanRepair(cmp.Or(x.AsDisk(), d))
+	for _, id := range unreadable {
+		for _, k := range s.KeptOf(id) {
+			if _, exists := s.KeptAt(k); exists {
+				copies = append(copies, k)
+			}
+		}
+	}
+	if len(copies) == 0 {
+		return nil
+	}
+	const why = "it has lost blocks that could not be repaired after a copy or a conversion; "
+	if away := slices.DeleteFunc(slices.Clone(copies), func(k layout.KeptCopy) bool { return !s.Away(k) }); len(away) > 0 {
+		who, node := s.BrickNames(s.KeptBricks(away))[0], s.Node(s.KeptBricks(away)[0].Server)
+		remove := "`petal node remove " + node.Name + "`"
+		if node.Down.IsZero() {
+			remove = "`petal drive remove` or `petal drive replace`"
+		}
+		return change.Refuse(change.ErrInUse, thing, why+who+" was given up, but may still return with them",
+			"bring "+who+" back, and "+repair+"; if it will never return, first remove it with "+remove)
+	}
+	return change.Refuse(change.ErrInUse, thing, why+phrase.And(s.BrickNames(s.KeptBricks(copies)))+" keeps an older copy of them",
+		"first "+repair+"; if you do not need the older copy, or have used it already, give it up with `petal cluster accept-loss "+
+			s.NameOf(copies[0].Node)+"`")
+}
+
+// KeepsReferences reports whether a merge must wait, because it would replace references that a salvage needs. A kept copy lacks the
+// data that such a merge writes, and the source's lost blocks could not be traced any more.
+func (s *Catalog) KeepsReferences(x Merge) bool {
+	f := s.Family(x.Family)
+	return x.Itself() && f != nil && slices.ContainsFunc(s.Needed(), func(k layout.KeptCopy) bool { return k.Link.GMap == f.GMap })
 }
 
 // Wanted returns the result of Needed without the copies that were given up and have not returned.
 func (s *Catalog) Wanted() []layout.KeptCopy {
-	return slices.DeleteFunc(s.Needed(), func(k layout.KeptCopy) bool { return k.GivenUp && !s.KeptReadable(k) })
+	return slices.DeleteFunc(s.Needed(), s.Away)
 }
 
 // WantedOn returns the links of which a brick has a copy that Wanted lists.
@@ -94,16 +184,40 @@ func (n Edit) salvageDisk(c *metapb.Salvage) error {
 	if err := n.checkSalvage(d, needed); err != nil {
 		return err
 	}
-	for _, x := range needed {
-		n.layout().ChangeKept(x.Link, func(k *layout.KeptCopy) {
-			if k.Brick == x.Brick && !k.Salvaging(id) {
-				k.Salvages = append(slices.Clip(k.Salvages), id)
+	if n.Supports(change.LastingRepairs) {
+		for _, k := range n.GivesUp(d) {
+			if !slices.ContainsFunc(needed, func(o layout.KeptCopy) bool { return o.Link == k.Link }) {
+				n.endGap(id, k.Link)
 			}
-		})
+		}
 	}
+	n.beginSalvages(id, needed)
 	n.LogOnce("disk.salvage-started", AboutDisk(d),
 		fmt.Sprintf("filling the lost blocks of disk %s from the older copy on %s", d.Name, change.SomeOf(n.BrickNames(n.KeptBricks(needed)))))
 	return nil
+}
+
+func (n Edit) beginSalvages(disk uuid.ID, copies []layout.KeptCopy) {
+	for _, x := range copies {
+		n.layout().ChangeKept(x.Link, func(k *layout.KeptCopy) {
+			if k.Brick == x.Brick && !k.Salvaging(disk) {
+				k.Salvages = append(slices.Clip(k.Salvages), disk)
+			}
+		})
+	}
+}
+
+// endGap takes a link out of the gaps of a disk, and reports whether it was in one.
+func (n Edit) endGap(disk uuid.ID, id placement.LinkID) bool {
+	d := *n.disks.Get(disk)
+	if d.Gaps.Lost().In(id.Position) == nil {
+		return false
+	}
+	var link placement.Positions
+	link.Add(id.Position)
+	d.Gaps = d.Gaps.without(link)
+	n.disks.Set(disk, &d)
+	return true
 }
 
 func (s *Catalog) checkSalvage(d *Disk, needed []layout.KeptCopy) error {
@@ -126,24 +240,63 @@ func (s *Catalog) checkSalvage(d *Disk, needed []layout.KeptCopy) error {
 	return s.checkNoOrphans(d)
 }
 
-// updateKept ends a salvage from a kept copy, or releases the copy. A disk's loss is cleared when its last salvage ends.
+// updateKept ends a salvage from a kept copy, or releases the copy.
 func (n Edit) updateKept(c *metapb.UpdateKept) error {
 	salvaged, interrupted, err := n.layout().UpdateKept(c)
-	if salvaged {
+	if salvaged && n.disks.Get(uuid.ID(c.Salvaged)) != nil {
+		if n.Supports(change.LastingRepairs) {
+			n.linkSalvaged(uuid.ID(c.Salvaged), layout.LinkID(c.Gmap, c.Position), c.Incomplete)
+		}
 		n.clearIfSalvaged(uuid.ID(c.Salvaged))
 	}
 	n.ReportInterrupted(interrupted)
 	return err
 }
 
-// clearIfSalvaged clears the loss of a disk, unless it waits for another copy.
+// The events of a salvage that does not clear the loss.
+const (
+	PartlySalvaged    change.EventCode = "disk.salvaged-partly"    // gaps remain
+	SalvageIncomplete change.EventCode = "disk.salvage-incomplete" // blocks stay lost although a kept copy may have them
+)
+
+// linkSalvaged ends the gap of a disk in a link once all the link's copies have filled it. If sources of the disk have lost
+// blocks in the link too, the copies then fill the disk a second time, because only now do its reads follow the references.
+func (n Edit) linkSalvaged(disk uuid.ID, id placement.LinkID, incomplete bool) {
+	d := n.disks.Get(disk)
+	if incomplete {
+		n.layout().ChangeKept(id, func(k *layout.KeptCopy) { k.EndSalvage(disk) }) // the other copies have older data
+		n.Log(SalvageIncomplete, AboutDisk(d), "some blocks of disk %s stay lost, because it is unknown which data of the older copy belongs there", d.Name)
+		return
+	}
+	if slices.ContainsFunc(n.KeptOf(id), func(k layout.KeptCopy) bool { return k.Salvaging(disk) }) {
+		return
+	}
+	if n.endGap(disk, id) && n.anyLacks(n.SourcesOf(d), id) {
+		n.beginSalvages(disk, slices.DeleteFunc(slices.Clone(n.KeptOf(id)), func(k layout.KeptCopy) bool { return !n.KeptReadable(k) }))
+	}
+}
+
+// clearIfSalvaged clears the loss of a disk, unless it waits for another copy. The gaps that a kept copy may still fill remain.
 func (n Edit) clearIfSalvaged(disk uuid.ID) {
-	if d := n.disks.Get(disk); d != nil && !slices.ContainsFunc(n.Kept(), func(k layout.KeptCopy) bool { return k.Salvaging(disk) }) {
-		d = new(*d)
+	if slices.Contains(n.SalvagingDisks(), disk) {
+		return
+	}
+	d := new(*n.disks.Get(disk))
+	var others placement.Positions
+	repairable := n.CanRepair(d)
+	for _, id := range n.LinksIn(n.families.Get(d.Family).GMap) {
+		if !n.Supports(change.LastingRepairs) || !slices.ContainsFunc(repairable, func(k layout.KeptCopy) bool { return k.Link == id }) {
+			others.Add(id.Position)
+		}
+	}
+	if left := d.Gaps.Lost().without(others); left != nil {
+		n.Log(PartlySalvaged, AboutDisk(d), "filled some lost blocks of disk %s from an older copy; others stay lost", d.Name)
+		d.Gaps = left
+	} else {
 		n.Log("disk.salvaged", AboutDisk(d), "filled the lost blocks of disk %s from an older copy, as far as that copy had them", d.Name)
 		n.clearLoss(d)
-		n.disks.Set(d.ID, d)
 	}
+	n.disks.Set(d.ID, d)
 }
 
 // ReportInterrupted logs the salvages that have ended because one of their copies was given up.

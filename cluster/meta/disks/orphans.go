@@ -1,8 +1,6 @@
 package disks
 
 import (
-	"slices"
-
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/internal/conv"
 	"petal/cluster/meta/metapb"
@@ -58,45 +56,10 @@ func (n Edit) sealsRestored(c *metapb.SealsRestored) error {
 	return nil
 }
 
-// mergedPair records that the epoch from was merged into its parent.
-type mergedPair struct{ from, into placement.Epoch }
-
-// mergesRemembered is how many merges a family with parity remembers. The labels on a brick are updated within
-// seconds of a merge. If the brick is out of service, they are updated when it returns.
-const mergesRemembered = 16
-
-// mergesKept replaces mergesRemembered while the family has kept copies, which miss all merges.
-const mergesKept = 256
-
-// rememberMerge records a completed merge in f, which must be a modifiable copy. It does so only if the family has
-// shard labels or kept copies, because these might still name the child epoch that was merged.
-func (s *Catalog) rememberMerge(f *Family, x Merge) {
-	most := 0
-	if s.KeepsAny(f.GMap) {
-		most = mergesKept
-	} else if s.Supports(change.ShardLabels) && s.GMap(f.GMap).Scheme.Seals() {
-		most = mergesRemembered
-	}
-	if f.merged = append(slices.Clone(f.merged), mergedPair{x.From, x.Into}); len(f.merged) > most {
-		f.merged = append([]mergedPair(nil), f.merged[len(f.merged)-most:]...)
-	}
-}
-
-// HeirOf returns the epoch that holds the blocks which were written in an epoch: the epoch itself, or the one into which it was
-// merged. It returns false if nothing reads these blocks, or if the merge is no longer remembered.
-func (f *Family) HeirOf(epoch placement.Epoch) (placement.Epoch, bool) {
-	for _, x := range f.merged {
-		if x.from == epoch {
-			epoch = x.into
-		}
-	}
-	return epoch, f.Keeps(epoch)
-}
-
 // encodeLosses adds a family's fields that concern lost links to p.
 func (f *Family) encodeLosses(p *metapb.Family) {
 	p.GapBounds, p.Losses = conv.Map(f.GapBounds, func(e placement.Epoch) uint32 { return uint32(e) }), f.Losses
-	p.Merged = conv.Map(f.merged, func(x mergedPair) uint64 { return uint64(x.from)<<32 | uint64(x.into) })
+	f.encodeHeirs(p)
 	if f.hasOrphans() {
 		p.Orphaned = f.Orphaned[:]
 	}
@@ -105,6 +68,6 @@ func (f *Family) encodeLosses(p *metapb.Family) {
 // decodeLosses is the inverse of encodeLosses.
 func decodeLosses(p *metapb.Family, f *Family) {
 	f.GapBounds, f.Losses = conv.Map(p.GapBounds, func(e uint32) placement.Epoch { return placement.Epoch(e) }), p.Losses
-	f.merged = conv.Map(p.Merged, func(x uint64) mergedPair { return mergedPair{placement.Epoch(x >> 32), placement.Epoch(x)} })
+	decodeHeirs(p, f)
 	copy(f.Orphaned[:], p.Orphaned)
 }

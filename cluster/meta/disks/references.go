@@ -106,6 +106,50 @@ func (r *Reference) joins(next *Reference) bool {
 
 func isEnding(r Reference) bool { return r.Ending }
 
+// ReferenceIn is a part of a reference, and the epoch to which it belongs.
+type ReferenceIn struct {
+	Reference
+	Epoch placement.Epoch
+}
+
+// ReferencesRead returns the parts of references that a read of an epoch can follow, which are those that no younger reference hides.
+// They are ascending and do not overlap.
+func (f *Family) ReferencesRead(epoch placement.Epoch) (read []ReferenceIn) {
+	if f.referring.Len() == 0 {
+		return nil
+	}
+	for _, id := range f.Lineage(epoch) {
+		younger := References(conv.Map(read, func(r ReferenceIn) Reference { return r.Reference }))
+		for _, r := range f.Epoch(id).References {
+			from := r.At
+			for _, hiding := range append(slices.Clip(younger.within(r.At, r.End)), Reference{At: r.End}) {
+				if part := r; from < hiding.At {
+					part.At, part.End, part.Off = from, hiding.At, r.OffsetOf(from)
+					read = append(read, ReferenceIn{part, id})
+				}
+				from = hiding.End
+			}
+		}
+		slices.SortFunc(read, func(a, b ReferenceIn) int { return cmp.Compare(a.At, b.At) })
+	}
+	return read
+}
+
+// SourcesOf returns the sources to which a disk, or a snapshot as a disk, refers directly or through other sources.
+func (s *Catalog) SourcesOf(d *Disk) (sources []*Snapshot) {
+	for next := 0; ; next++ {
+		for _, r := range s.Family(d.Family).ReferencesRead(d.Epoch) {
+			if x := s.Snapshot(r.Disk, r.Snapshot); x != nil && !slices.Contains(sources, x) {
+				sources = append(sources, x)
+			}
+		}
+		if next == len(sources) {
+			return sources
+		}
+		d = sources[next].AsDisk()
+	}
+}
+
 // Referenced returns, for each source, the total size in bytes of the references that point to it. It omits
 // sources without references.
 func (s *Catalog) Referenced() map[Source]uint64 {

@@ -47,8 +47,11 @@ func (n Edit) PlacementFor(scheme string, classes placement.Classes, spread Spre
 	if err != nil {
 		return nil, err
 	}
+	if nodes = n.avoidOutages(nodes, kind, classes.Copies); !classes.Tiered() {
+		ring = n.avoidOutages(ring, kind, classes.Copies)
+	}
 	usable := func(g *placement.GMap) bool {
-		return n.liesOn(g, nodes) && n.shardsFit(g, ring) && !n.usesUnfitBricks(g)
+		return n.liesOn(g, nodes) && n.shardsFit(g, ring) && !n.usesUnfitBricks(g) && n.inService(g)
 	}
 	links, pool := spread.Links, []*placement.GMap(nil)
 	if wanted := linksWanted(kind, classes.Shards, ring, spread.PerBrick); wanted > links && links > 0 {
@@ -162,7 +165,7 @@ func (s *Layout) existingPlacement(kind placement.Scheme, classes placement.Clas
 		return !slices.ContainsFunc(s.DataNodes(), func(v *Node) bool { return v.Down.IsZero() && l.Whole()&l.On(v.ID) != 0 })
 	}
 	for _, g := range slices.Backward(s.GMaps()) {
-		if spreads(g, kind, classes) && g.Uniform && !slices.ContainsFunc(s.LinksIn(g.ID), lost) && !s.usesUnfitBricks(g) {
+		if spreads(g, kind, classes) && g.Uniform && !slices.ContainsFunc(s.LinksIn(g.ID), lost) && !s.usesUnfitBricks(g) && s.inService(g) {
 			return g, nil
 		}
 	}

@@ -88,7 +88,7 @@ func (n Edit) PlacementAtHome(scheme string, classes placement.Classes, home pla
 			"choose another node with --home NODE or --home auto, or use --home none")
 	}
 	for _, g := range slices.Backward(n.GMaps()) {
-		if g.Home == home && g.Scheme == kind && g.Classes == classes && !n.usesUnfitBricks(g) &&
+		if g.Home == home && g.Scheme == kind && g.Classes == classes && !n.usesUnfitBricks(g) && n.inService(g) &&
 			!slices.ContainsFunc(n.Holders(g.ID), func(id placement.NodeID) bool { return !accepts(id) }) {
 			return g, nil
 		}

@@ -29,6 +29,9 @@ type KeptCopy struct {
 	Checked  bool      // the link has been scrubbed since the brick returned
 	Latest   bool      // the link got its last gap because this copy was given up, so it is newer than what the gap hides
 	Salvages []uuid.ID // the disks that wait for its blocks, oldest request first; replaced, not modified
+
+	WasLatest bool  // Latest was set until the link lost data again
+	SinceMs   int64 // time of the command that last kept the copy; 0 if a node lacked change.LastingRepairs then
 }
 
 // Interrupted lists the disks whose salvages a change of kept copies has canceled. The layout does not know their names,
@@ -117,6 +120,31 @@ func (s *Layout) KeepsAny(gmap uint32) bool {
 	return false
 }
 
+// Absences returns 0 unless a placement has copies or shards that miss its changes and may be used again: those that are kept, out of
+// sync or out of service. Any other result only serves for comparison. It changes whenever there is another such copy.
+func (s *Layout) Absences(gmap uint32) (sum uint64) {
+	absent, versions := s.AwaitsCopies(gmap), s.Versions(gmap)
+	for _, id := range s.LinksIn(gmap) {
+		for _, k := range s.kept.Get(id) {
+			sum += 1 + uint64(k.SinceMs)
+		}
+		if x := s.shards.Get(id); x != nil {
+			absent = absent || slices.ContainsFunc(x.Places, func(p ShardPlace) bool { return p.At.Server != 0 && !s.Serves(p.At) })
+			versions += x.Ver
+		}
+	}
+	if absent {
+		sum += versions
+	}
+	return sum
+}
+
+// Away reports whether the copy was given up, and its brick has neither returned nor been removed or replaced.
+func (s *Layout) Away(k KeptCopy) bool {
+	at, exists := s.KeptAt(k)
+	return exists && k.GivenUp && !s.Serves(at)
+}
+
 // AskToKeep sets Command.keeps if the command can take a copy out of its link, and all nodes support kept copies.
 func (s *Layout) AskToKeep(cmd *metapb.Command) {
 	switch cmd.Kind.(type) {
@@ -141,6 +169,9 @@ func (n Edit) keep(id placement.LinkID, at placement.Brick, givenUp bool) Interr
 	n.ChangeKept(id, func(k *KeptCopy) {
 		if k.Brick == brick {
 			k.GivenUp, k.Checked, waiting = givenUp, false, k.Salvages
+			if n.Supports(change.LastingRepairs) {
+				k.SinceMs = n.UnixMs
+			}
 		}
 	})
 	return n.CancelSalvages(waiting...)
@@ -151,14 +182,15 @@ func (n Edit) CancelSalvages(disks ...uuid.ID) Interrupted {
 	for _, disk := range disks {
 		for _, k := range n.Kept() {
 			if k.Salvaging(disk) {
-				n.ChangeKept(k.Link, func(k *KeptCopy) { k.endSalvage(disk) })
+				n.ChangeKept(k.Link, func(k *KeptCopy) { k.EndSalvage(disk) })
 			}
 		}
 	}
 	return disks
 }
 
-func (k *KeptCopy) endSalvage(disk uuid.ID) {
+// EndSalvage makes a disk stop waiting for the blocks of the copy.
+func (k *KeptCopy) EndSalvage(disk uuid.ID) {
 	k.Salvages = append([]uuid.ID(nil), slices.DeleteFunc(slices.Clone(k.Salvages), func(x uuid.ID) bool { return x == disk })...)
 }
 
@@ -201,7 +233,7 @@ func (n Edit) UpdateKept(c *metapb.UpdateKept) (salvaged bool, _ Interrupted, _ 
 		disk, err := uuid.Decode(c.Salvaged, "disk id")
 		salvaged = err == nil && k.Salvaging(disk)
 		if salvaged {
-			all[i].endSalvage(disk)
+			all[i].EndSalvage(disk)
 			n.kept.Set(link, all)
 		}
 		return salvaged, nil, err
@@ -219,6 +251,7 @@ func (s *Layout) encodeKept(p *metapb.State) {
 	for id, all := range s.kept.All() {
 		p.Kept = append(p.Kept, &metapb.KeptCopies{Gmap: id.GMap, Position: id.Position, Copies: conv.Map(all, func(k KeptCopy) *metapb.KeptCopy {
 			return &metapb.KeptCopy{Node: uint32(k.Node), Brick: k.Brick[:], GivenUp: k.GivenUp, Checked: k.Checked, Latest: k.Latest,
+				WasLatest: k.WasLatest, SinceMs: k.SinceMs,
 				Salvages: conv.Map(k.Salvages, func(disk uuid.ID) *metapb.Salvage { return &metapb.Salvage{Disk: disk[:]} })}
 		})})
 	}
@@ -228,7 +261,8 @@ func (n Edit) decodeKept(p *metapb.State) error {
 	for _, x := range p.Kept {
 		id := LinkID(x.Gmap, x.Position)
 		all, err := conv.TryMap(x.Copies, func(c *metapb.KeptCopy) (k KeptCopy, err error) {
-			k = KeptCopy{Link: id, Node: placement.NodeID(c.Node), GivenUp: c.GivenUp, Checked: c.Checked, Latest: c.Latest}
+			k = KeptCopy{Link: id, Node: placement.NodeID(c.Node), GivenUp: c.GivenUp, Checked: c.Checked, Latest: c.Latest,
+				WasLatest: c.WasLatest, SinceMs: c.SinceMs}
 			if k.Brick, err = uuid.Decode(c.Brick, "brick id"); err != nil {
 				return k, err
 			}
