@@ -16,6 +16,7 @@ import (
 	"petal/appliance/transfer"
 	"petal/cluster/meta"
 	"petal/cluster/meta/plans"
+	"petal/cluster/phrase"
 )
 
 // storeTimeout limits the time that a request waits for the list of a store's backups.
@@ -142,6 +143,9 @@ func (r storeReader) listDisk(ctx context.Context, s *meta.State, f backup.Filte
 	}
 	catalog.UseNames(names, r.of.Origin)
 	warnIgnored(ctx, catalog.Ignored)
+	if err := catalog.CheckDescribed(disk); err != nil {
+		api.Warn(ctx, err.Error()+"; "+phrase.HintOf(err))
+	}
 	return catalog, r.CheckMounted(ctx)
 }
 
@@ -153,7 +157,7 @@ func warnIgnored(ctx context.Context, ignored map[string]string) {
 
 func describeBackup(b backup.Backup, backups int) api.StoredBackup {
 	out := api.StoredBackup{ID: b.ID, Origin: b.Origin, DiskID: b.DiskID, Disk: b.Disk, Snapshot: b.Snapshot, Taken: b.Created,
-		Size: b.Size, Bytes: b.Bytes, Full: b.Parent == "", Broken: b.Broken, Backups: backups}
+		Size: b.Size, Bytes: b.Bytes, Full: b.Parent == "", Broken: b.Broken, Archived: b.Archived, Backups: backups}
 	if b.HasLoss() {
 		out.Loss = b.Loss.String()
 	}

@@ -21,6 +21,7 @@ type StoredBackup struct {
 	Bytes    uint64    `json:"bytes" doc:"space that the backup adds to its chain"`
 	Full     bool      `json:"full,omitempty"`
 	Broken   bool      `json:"broken,omitempty" doc:"an earlier backup of its chain is missing"`
+	Archived bool      `json:"archived,omitempty" doc:"its manifest, or an earlier one of its chain, must first be retrieved from an archive"`
 	Loss     string    `json:"loss,omitempty" doc:"describes the data that the disk had lost"`
 	Backups  int       `json:"backups,omitempty" doc:"in the list of all disks: the number of the disk's backups"`
 }

@@ -10,6 +10,7 @@ import (
 	"iter"
 	"net/http"
 	"net/url"
+	"path"
 	"regexp"
 	"strings"
 	"sync"
@@ -140,6 +141,9 @@ func (b *bucket) get(ctx context.Context, v version) (io.ReadCloser, error) {
 	if isGone(err) {
 		return nil, errGone
 	}
+	if responseOf(err).Code == "InvalidObjectState" {
+		return nil, inArchive("the files below "+path.Dir(v.key)+"/", "backup store %s: the file %s is in an archive", b.url, v.key)
+	}
 	return body, b.explain("reading", err)
 }
 
@@ -236,8 +240,6 @@ func (b *bucket) explain(action string, err error) error {
 		kind, hint = api.NoSpace, "free some space in the store, or raise the quota of the bucket"
 	case strings.Contains(r.Message, "cap exceeded"):
 		hint = "raise the account's cap for downloads and requests"
-	case r.Code == "InvalidObjectState":
-		hint = "a lifecycle rule has moved the file to an archive, such as Glacier; retrieve the files with the provider's tools, and remove the rule"
 	case r.StatusCode == http.StatusNotImplemented:
 		hint = "the service lacks a function of S3 that petal needs"
 	case (r.Code == "AuthorizationHeaderMalformed" || r.StatusCode == http.StatusMovedPermanently) && r.Region != "" && validRegion.MatchString(r.Region):

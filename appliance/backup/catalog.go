@@ -40,6 +40,8 @@ type Catalog struct {
 
 	// Ignored maps the keys of damaged, unreadable or forged manifests to the reason. It has at most 100 entries.
 	Ignored map[string]string
+	// Undescribed has the backups of which only the name of an archived manifest is known. It is ordered like Backups.
+	Undescribed []Backup
 
 	partial  bool  // ListDisk has left out the other disks
 	names    Names // see UseNames
@@ -71,12 +73,15 @@ func (s *Store) List(ctx context.Context, f Filter) (*Catalog, error) {
 		}
 		return err
 	})
+	if err == nil {
+		err = l.describeArchived(ctx, s)
+	}
 	if err != nil {
 		return nil, err
 	}
 	c := l.catalog()
 	if !f.Before.IsZero() {
-		c = newCatalog(writtenBefore(c.Backups, f.Before), c.Ignored)
+		c = newCatalog(writtenBefore(c.Backups, f.Before), c.Ignored, c.Undescribed...)
 	}
 	return c, nil
 }
@@ -106,19 +111,22 @@ func (s *Store) readAny(ctx context.Context, prefix string, pick func(version) b
 
 // listing collects manifests concurrently.
 type listing struct {
-	mu      sync.Mutex
-	found   map[string]Backup // by key
-	ignored map[string]string
-	memory  int
+	mu       sync.Mutex
+	found    map[string]Backup // by key
+	ignored  map[string]string
+	archived map[string]version // by key; the oldest such version
+	memory   int
 }
 
-func newListing() *listing { return &listing{found: map[string]Backup{}, ignored: map[string]string{}} }
+func newListing() *listing {
+	return &listing{found: map[string]Backup{}, ignored: map[string]string{}, archived: map[string]version{}}
+}
 
 func (l *listing) catalog() *Catalog {
-	return newCatalog(slices.Collect(maps.Values(l.found)), l.ignored)
+	return newCatalog(slices.Collect(maps.Values(l.found)), l.ignored, l.undescribed()...)
 }
 
-// read reads and records one version of a manifest. It returns nil if that is invalid or has gone.
+// read reads and records one version of a manifest. It returns nil if that is invalid, archived or gone.
 func (l *listing) read(ctx context.Context, s *Store, v version) (*manifest, error) {
 	if v.size > maxManifest {
 		return nil, l.add(v, nil, errMismatch)
@@ -126,6 +134,8 @@ func (l *listing) read(ctx context.Context, s *Store, v version) (*manifest, err
 	data, err := s.get(ctx, v, manifestKey.FindStringSubmatch(v.key)[2])
 	if err == errGone { // it was pruned after the listing
 		return nil, nil
+	} else if IsArchived(err) {
+		return nil, l.add(v, nil, err)
 	} else if err != nil && err != errMismatch {
 		return nil, err
 	}
@@ -133,11 +143,16 @@ func (l *listing) read(ctx context.Context, s *Store, v version) (*manifest, err
 	return m, l.add(v, m, err)
 }
 
-// add records one version of a manifest, or the reason why it is invalid.
+// add records one version of a manifest, or the reason why it is invalid or archived.
 func (l *listing) add(v version, m *manifest, invalid error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch known, ok := l.found[v.key]; {
+	case IsArchived(invalid):
+		if other, seen := l.archived[v.key]; !seen || v.stored.Before(other.stored) {
+			l.archived[v.key] = v
+			l.memory += 512
+		}
 	case invalid != nil:
 		if !ok && len(l.ignored) < maxIgnored {
 			l.ignored[v.key] = invalid.Error()
@@ -158,15 +173,22 @@ func (l *listing) add(v version, m *manifest, invalid error) error {
 	return nil
 }
 
-func newCatalog(all []Backup, ignored map[string]string) *Catalog {
+func newCatalog(all []Backup, ignored map[string]string, undescribed ...Backup) *Catalog {
 	slices.SortFunc(all, func(a, b Backup) int {
 		return cmp.Or(cmp.Compare(a.Origin, b.Origin), cmp.Compare(a.DiskID, b.DiskID), cmp.Compare(a.Sequence, b.Sequence),
 			a.Written.Compare(b.Written), cmp.Compare(a.ID, b.ID))
 	})
-	c := &Catalog{Backups: all, Ignored: ignored, byID: map[string]int{}}
+	c := &Catalog{Backups: all, Ignored: ignored, Undescribed: undescribed, byID: map[string]int{}}
+	archived := map[string]bool{}
+	for _, b := range undescribed {
+		archived[b.ID] = true
+	}
 	for i, b := range all {
-		if b.Parent != "" {
+		if archived[b.Parent] {
+			all[i].Archived = true
+		} else if b.Parent != "" {
 			parent, ok := c.byID[b.Parent]
+			all[i].Archived = b.Archived || ok && all[parent].Archived
 			all[i].Broken = !ok || all[parent].Broken || !b.follows(all[parent])
 			if b.Loss == nil && ok && all[parent].HasLoss() { // a node of petal 0.3 has continued the chain
 				all[i].Loss = all[parent].Loss
@@ -182,10 +204,13 @@ func (b Backup) follows(parent Backup) bool {
 		b.Sequence > parent.Sequence
 }
 
-// Chain returns the backups that are needed to restore b, from the full backup up to b. The error is a *Damage.
+// Chain returns the backups that are needed to restore b, from the full backup up to b. The error is a *Damage,
+// unless b is Archived.
 func (c *Catalog) Chain(b Backup) ([]Backup, error) {
 	if i, ok := c.byID[b.ID]; !ok || c.Backups[i].Broken {
 		return nil, &Damage{b, b.manifestKey(), "the manifest of an earlier backup of its chain is missing or damaged"}
+	} else if c.Backups[i].Archived {
+		return nil, b.NeedsArchive()
 	}
 	return c.Lineage(b), nil
 }

@@ -57,6 +57,9 @@ type substitute struct {
 // OpenChain prepares to read a backup of a catalog. It does I/O only if b is Broken: it then rebuilds the manifests that the
 // chain lacks. If that fails, the first of the chain's Backups is a placeholder, all of whose data counts as damaged.
 func (s *Store) OpenChain(ctx context.Context, catalog *Catalog, b Backup, o ChainOptions) (*Chain, error) {
+	if i, ok := catalog.byID[b.ID]; ok && catalog.Backups[i].Archived {
+		return nil, b.NeedsArchive()
+	}
 	c := &Chain{Backups: []Backup{b}, store: s.forIsolate(), patient: s, last: b, options: o, unlisted: map[string]substitute{}, reported: map[string]bool{},
 		maps: &cache{budget: 256 << 20, entries: map[place]*cached{}}, data: &cache{budget: 128 << 20, entries: map[place]*cached{}},
 		fetching: make(chan struct{}, parallel), saveEvery: 30 * time.Second}
@@ -308,6 +311,9 @@ func (s *Store) attempt(ctx context.Context, b Backup, key string, wanted Backup
 			return err
 		}
 	})
+	if IsArchived(err) {
+		return wanted.NeedsArchive()
+	}
 	if alone && !isDamage(err) {
 		return b.damage(key, "the file cannot be read: "+err.Error())
 	}

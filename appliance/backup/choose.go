@@ -44,7 +44,7 @@ type NewestBackup struct {
 }
 
 // Newest returns the newest backup of each disk of an origin, which may be abbreviated or empty. If that manifest is
-// damaged, it returns the newest valid one, and reports that as ignored.
+// damaged or archived, it returns the newest valid one, and reports that as ignored.
 func (s *Store) Newest(ctx context.Context, origin string) (_ []NewestBackup, ignored map[string]string, _ error) {
 	stored, err := s.Disks(ctx, origin)
 	if err != nil {
@@ -65,6 +65,9 @@ func (s *Store) newestOf(ctx context.Context, stored []StoredDisk) ([]NewestBack
 				mu.Lock()
 				if len(ignored) < maxIgnored {
 					maps.Copy(ignored, c.Ignored)
+				}
+				for _, b := range c.Undescribed {
+					ignored[b.manifestKey()] = archivedManifest
 				}
 				mu.Unlock()
 				c, err = s.List(ctx, Filter{Origin: d.Origin, DiskID: d.DiskID})
@@ -117,17 +120,28 @@ func (s *Store) listDisk(ctx context.Context, f Filter, disk string, few int, id
 	if total <= few || wanted == nil {
 		return s.List(ctx, f)
 	}
-	var all []Backup
+	for key, reason := range ignored {
+		if reason == archivedManifest { // the disk may have that name
+			delete(ignored, key)
+			b := undescribed(version{key: key})
+			if one := (Filter{Origin: b.Origin, DiskID: b.DiskID, Before: f.Before}); !slices.Contains(wanted, one) {
+				wanted = append(wanted, one)
+			}
+		}
+	}
+	var all, archived []Backup
 	for _, one := range wanted {
 		c, err := s.List(ctx, one)
 		if err != nil {
 			return nil, err
 		}
+		archived = append(archived, c.Undescribed...)
 		if all = append(all, c.Backups...); len(ignored) < maxIgnored {
 			maps.Copy(ignored, c.Ignored)
 		}
 	}
-	c := newCatalog(all, ignored)
+	slices.SortFunc(archived, func(a, b Backup) int { return strings.Compare(a.manifestKey(), b.manifestKey()) })
+	c := newCatalog(all, ignored, archived...)
 	c.partial = true
 	return c, nil
 }
@@ -154,7 +168,7 @@ func (c *Catalog) find(disk, name string, at time.Time, warn func(string)) (Back
 	const hint = "`petal backup list STORE --origin all` shows the backups, under the names that their disks had then"
 	all := c.Of(disk)
 	if len(all) == 0 {
-		return Backup{}, refuse(api.NotFound, hint, "the store has no backup of disk %q", disk)
+		return Backup{}, cmp.Or(c.CheckDescribed(disk), refuse(api.NotFound, hint, "the store has no backup of disk %q", disk))
 	}
 	list := only(all, func(b Backup) bool { return len(name) >= 12 && strings.HasPrefix(b.ID, name) })
 	if len(list) == 0 {
@@ -171,7 +185,11 @@ func (c *Catalog) find(disk, name string, at time.Time, warn func(string)) (Back
 		}
 	}
 	if len(list) == 0 {
-		return Backup{}, refuse(api.NotFound, hint, "disk %q has no backup that matches %q%s", disk, name, strings.Join(slices.Insert(doubts, 0, ""), "; "))
+		none := refuse(api.NotFound, hint, "disk %q has no backup that matches %q%s", disk, name, strings.Join(slices.Insert(doubts, 0, ""), "; "))
+		if err := c.CheckDescribed(disk); err != nil {
+			return Backup{}, fmt.Errorf("%v; %w", none, err)
+		}
+		return Backup{}, none
 	}
 	named := map[string]bool{} // the disks that had the name in a matching backup
 	for _, b := range list {
@@ -188,7 +206,13 @@ func (c *Catalog) find(disk, name string, at time.Time, warn func(string)) (Back
 			"the backups of disk %q come from several origins: several clusters use this store, the store was removed and added again, "+
 				"or somebody has added forged backups", disk)
 	case first.DiskID != last.DiskID, holder != "" && holder != last.DiskID && !explicit:
+		if err := c.CheckNext(Backup{Origin: last.Origin, DiskID: holder, Disk: disk}); err != nil && len(c.Of(holder)) == 0 {
+			return Backup{}, err
+		}
 		return Backup{}, c.ambiguous(disk, list)
+	}
+	if err := c.CheckNext(last); err != nil && !explicit {
+		return Backup{}, err
 	}
 	for _, doubt := range doubts {
 		warn(doubt)

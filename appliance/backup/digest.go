@@ -11,23 +11,30 @@ import (
 
 // A Writer needs the description of every backup of a disk, but must not read every manifest for each increment. A manifest
 // therefore has a digest, which describes earlier backups: those since the last multiple of digestEvery, or all of them if
-// its own sequence number is such a multiple. Two manifests then describe all others.
+// its own sequence number is such a multiple. Two manifests then describe all others. A full backup also describes all, because the
+// manifest of the last multiple may move to an archive with its chain.
 //
-// Only a Writer uses digests. They do not show that the earlier manifests are intact, and those of an intruder could lie about them.
+// A reader uses digests only for archived manifests. They do not show that the earlier manifests are intact, and those of an intruder
+// could lie about them.
 const (
 	digestEvery = 32
 	maxDigest   = 10_000   // backups; the digest of an earlier manifest has the rest
 	maxDigested = 16 << 20 // bytes of JSON
 )
 
-// digestOf returns the digest for the backup with the given sequence number. The list is ordered from oldest to newest.
-func digestOf(earlier []Backup, sequence uint64) ([]byte, error) {
-	list := only(earlier, func(b Backup) bool { return sequence%digestEvery == 0 || b.Sequence > sequence-sequence%digestEvery })
+// describesAll reports whether the digest of a backup has all earlier ones. That of a full backup of petal 0.4 may not.
+func (b Backup) describesAll() bool { return b.Sequence%digestEvery == 0 || b.Parent == "" }
+
+// digestOf returns the digest for the backup next. The list is ordered from oldest to newest.
+func digestOf(earlier []Backup, next Backup) ([]byte, error) {
+	list := only(earlier, func(b Backup) bool {
+		return next.describesAll() || b.Sequence > next.Sequence-next.Sequence%digestEvery
+	})
 	if list = list[max(len(list)-maxDigest, 0):]; len(list) == 0 {
 		return nil, nil
 	}
 	for i := range list {
-		list[i].With, list[i].Broken = nil, false
+		list[i].With, list[i].Broken, list[i].Archived = nil, false, false
 	}
 	var out bytes.Buffer
 	w, err := flate.NewWriter(&out, flate.BestSpeed)
@@ -103,6 +110,9 @@ func (s *Store) listDigested(ctx context.Context, origin, diskID string, pass fu
 	}
 	if err == nil {
 		err = forAll(ctx, rest, func(ctx context.Context, i int) error { _, err := read(ctx, rest[i]); return err })
+	}
+	if err == nil {
+		err = l.describeArchived(ctx, s)
 	}
 	if err != nil {
 		return nil, err

@@ -20,6 +20,9 @@ func (w *Writer) Forget(ctx context.Context, diskID string) (total Pruned, _ err
 		return total, refuse(api.Unavailable, "`petal backup list STORE` names the files; repair their permissions, or delete them",
 			"%s cannot be read", phrase.Count(len(c.unreadable), "manifest"))
 	}
+	if err := c.CheckDescribed(diskID); err != nil { // so may these
+		return total, err
+	}
 	spared := c.sequencesInChains(w.exempt(c))
 	remove := func(prefix string, pick func(version) (bool, error)) error {
 		result, err := w.Store.removeAll(ctx, prefix, pick)
@@ -72,6 +75,11 @@ func (w *Writer) exemption(c *Catalog, diskID string, first bool) Exemption {
 			break
 		}
 		next = b.Written
+	}
+	for _, b := range c.Undescribed {
+		if first || b.Stored.Before(from) {
+			x.Through = max(x.Through, b.Sequence)
+		}
 	}
 	return x
 }

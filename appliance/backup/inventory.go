@@ -70,6 +70,9 @@ func (s *Store) CheckCopy(ctx context.Context, original *Store, origin string, r
 	newest := make([]Backup, len(disks))
 	err = forAll(ctx, disks, func(ctx context.Context, i int) error {
 		c, err := s.List(ctx, Filter{Origin: origin, DiskID: disks[i].DiskID, firstKey: disks[i].newest})
+		if err == nil {
+			err = c.checkNewest()
+		}
 		if err != nil || len(c.Backups) == 0 {
 			return err
 		}

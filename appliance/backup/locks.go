@@ -14,6 +14,9 @@ import (
 // and can be repeated after an interruption.
 func (w *Writer) ExtendLocks(ctx context.Context, diskID string, cuts ...string) (next time.Time, err error) {
 	c, err := w.list(ctx, diskID)
+	if err == nil && len(c.Undescribed) > 0 { // the newest chain must be known
+		err = c.checkNewest()
+	}
 	if err != nil {
 		return next, err
 	}

@@ -64,7 +64,12 @@ func (w *Writer) WholeCuts(ctx context.Context, diskID string) (cuts []string, _
 	if err != nil {
 		return nil, err
 	}
-	whole, _, err := w.beforeLoss(ctx, c)
+	whole, lossy, err := w.beforeLoss(ctx, c)
+	if err == nil && lossy != nil && slices.ContainsFunc(c.Undescribed, func(x Backup) bool {
+		return x.Sequence < lossy[0].Sequence && (whole == nil || x.Sequence > whole[0].Sequence)
+	}) {
+		return nil, c.CheckDescribed(diskID) // one of those may be the last whole backup
+	}
 	for _, b := range whole {
 		cuts = append(cuts, b.Cut)
 	}
@@ -101,7 +106,7 @@ func (s *Store) lastWhole(ctx context.Context, c *Catalog, end int) (list []Back
 		if i == len(c.Backups)-1 {
 			break
 		}
-		if err := s.checkChain(ctx, c, b); !isDamage(err) {
+		if err := s.checkChain(ctx, c, b); !isDamage(err) && !IsArchived(err) {
 			return list, err
 		}
 	}

@@ -46,6 +46,8 @@ type Backup struct {
 	Exemption Exemption `json:"exemption,omitzero"` // zero if all earlier backups may expire, or petal 0.4 has written this one
 
 	Broken bool `json:"broken,omitempty"` // the manifest of an earlier backup of the chain is missing
+	// Archived means that its manifest, or an earlier one of its chain, is in an archive. Other files may be there without it.
+	Archived bool `json:"archived,omitempty"`
 }
 
 // ShortID returns enough of the ID to name the backup in a command.
@@ -54,7 +56,7 @@ func (b Backup) ShortID() string { return b.ID[:min(len(b.ID), 12)] }
 // String names the backup as commands accept it, such as "data@0123456789ab".
 func (b Backup) String() string { return b.Disk + "@" + b.ShortID() }
 
-// manifest is the file that completes a backup. It omits the fields ID, Origin, Stored and Broken, which a reader derives.
+// manifest is the file that completes a backup. It omits the fields ID, Origin, Stored, Broken and Archived, which a reader derives.
 type manifest struct {
 	Backup
 	Indexes []part `json:"indexes"`
@@ -190,7 +192,7 @@ func parseManifest(key string, data []byte) (*manifest, error) {
 	if err := parseSigned(data, name[1], kindManifest, m); err != nil {
 		return nil, err
 	}
-	m.Origin, m.ID, m.Stored, m.Broken = name[1], name[2], time.Time{}, false
+	m.Origin, m.ID, m.Stored, m.Broken, m.Archived = name[1], name[2], time.Time{}, false, false
 	total, ok := checkParts(m.Indexes, maxIndexes, maxBatch*maxObject, m.Size)
 	if !ok || total != m.Bytes || m.Indexes[0].From != 0 || m.manifestKey() != key || !m.valid() {
 		return nil, errInvalid

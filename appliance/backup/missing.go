@@ -17,7 +17,11 @@ import (
 // the chain's earlier backups, taken when these were known to be complete. While that stays the same, they still are.
 
 // checkLast reports whether the last chain still has all its files, and returns its fingerprint. It passes any damage to src.Damaged.
+// A chain whose check needs an archived file counts as incomplete, but not as damaged.
 func (w *Writer) checkLast(ctx context.Context, c *Catalog, src Source) (complete bool, present string, err error) {
+	if c.checkNewest() != nil {
+		return false, "", nil
+	}
 	var problem string
 	if n := len(c.Backups); n > 0 && !slices.Contains(src.Unsound, c.Backups[n-1].Chain) { // such damage has been reported
 		present, err = w.Store.checkLastChain(ctx, c)
@@ -30,6 +34,8 @@ func (w *Writer) checkLast(ctx context.Context, c *Catalog, src Source) (complet
 			fate = "and the backups that build on it may be incomplete"
 		}
 		problem = fmt.Sprintf("backup %s %s (%s)", damage.Backup, fate, api.OneLine(damage.What))
+	} else if IsArchived(err) {
+		return false, "", nil
 	} else if err != nil {
 		return false, "", err
 	}

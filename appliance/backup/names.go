@@ -40,7 +40,7 @@ func (n Names) nameOf(diskID string) string {
 // CheckName returns an error if all backups under a name are of other disks than the one that has the name now.
 func (c *Catalog) CheckName(disk string) error {
 	holder, all := c.names[disk], c.Of(disk)
-	if holder == "" || len(all) == 0 || len(c.Of(holder)) > 0 {
+	if holder == "" || len(all) == 0 || len(c.Of(holder)) > 0 || slices.ContainsFunc(c.Undescribed, func(b Backup) bool { return b.DiskID == holder }) {
 		return nil
 	}
 	return refuse(api.NotFound, "to select the earlier disk, write its ID "+all[len(all)-1].DiskID,

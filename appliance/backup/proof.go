@@ -82,12 +82,16 @@ type Proven struct {
 // It needs no private key, changes nothing in the store, and may run at the same time as Write and Prune. Without
 // Policy.Keep, it cannot tell whether a backup on which no other builds has expired or is missing.
 //
-// Damage is no error, but is added to p.Findings. An error means that the store has failed, and p is then valid up to that point.
+// Damage is no error, but is added to p.Findings. Archived backups are passed over, unless they are of the newest chain.
+// Any other error means that the store has failed. After an error, p is valid up to that point.
 // The result is nil if the store could not even be listed.
 func (w *Writer) Prove(ctx context.Context, diskID string, p *Proof, o ProofOptions) (*Proven, error) {
 	p.Findings = slices.Clone(p.Findings)
 	r := &prover{Writer: w, Proof: p, ProofOptions: o, diskID: diskID, began: w.now()}
 	if err := r.listManifests(ctx); err != nil {
+		return nil, err
+	}
+	if err := r.catalog.checkNewest(); err != nil {
 		return nil, err
 	}
 	missing, err := r.findMissing(ctx)
@@ -228,6 +232,10 @@ func (r *prover) check(ctx context.Context, b Backup, offset *uint64) error {
 	damage, damaged := errors.AsType[*Damage](err)
 	switch at := (Bookmark{b.Sequence, *offset}); {
 	case err == errGone: // it has expired meanwhile
+	case IsArchived(err) && b.Chain != r.catalog.Backups[len(r.catalog.Backups)-1].Chain:
+	case IsArchived(err):
+		r.unstick()
+		return b.NeedsArchive()
 	case alone && damaged:
 		r.add(r.describe(b, damage.What))
 	case alone && r.overdue(at):
@@ -250,9 +258,9 @@ func (r *prover) check(ctx context.Context, b Backup, offset *uint64) error {
 	return nil
 }
 
-// asRefusal changes an error of the kind api.Invalid, such as that for a file in an archive, into one that isolate examines.
+// asRefusal changes an error of the kind api.Invalid into one that isolate examines. A file in an archive is no damage.
 func asRefusal(err error) error {
-	if e, ok := errors.AsType[*api.Error](err); ok && e.Kind == api.Invalid {
+	if e, ok := errors.AsType[*api.Error](err); ok && e.Kind == api.Invalid && e.Code != api.Archived {
 		return &api.Error{Kind: api.Forbidden, Message: e.Message, Advice: e.Advice}
 	}
 	return err

@@ -75,6 +75,9 @@ func (r *prover) findMissing(ctx context.Context) (missing []Finding, _ error) {
 		_, sequence := nameOfManifest(key)
 		listed[sequence] = true
 	}
+	for _, b := range r.catalog.Undescribed {
+		listed[b.Sequence] = true
+	}
 	for _, b := range r.catalog.Backups {
 		listed[b.Sequence] = true
 		before := Backup{Origin: b.Origin, DiskID: b.DiskID, Sequence: b.Sequence - 1}

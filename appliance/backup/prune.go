@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -14,12 +15,15 @@ type Pruned struct {
 	Backups int    // number of deleted backups
 	Locked  int    // number of expired files that the store still protects; a later call deletes them
 	Bytes   uint64 // size of the deleted files
+
+	// Kept is not nil if Undescribed backups seem to have expired. They stay until somebody retrieves their manifests.
+	Kept error
 }
 
 // Prune deletes the chains of a disk in which every backup has expired, and all abandoned files that are older than
 // the remaining chains. It deletes nothing unless the newest complete chain has all its files, and never that chain.
 // It also keeps the last chain from before a loss of data, and the chains with a lock or a backup of one of the given cuts.
-// Expiry stops at the chain before an unreadable manifest.
+// It keeps the Undescribed too, with the chains on which they may build. Expiry stops at the chain before an unreadable manifest.
 // It can be interrupted at any point: the backups that are still listed can be restored, and the next call continues.
 func (w *Writer) Prune(ctx context.Context, diskID string, cuts ...string) (Pruned, error) {
 	c, err := w.list(ctx, diskID)
@@ -33,6 +37,9 @@ func (w *Writer) Prune(ctx context.Context, diskID string, cuts ...string) (Prun
 	first := min(newest.Chain, w.firstNeeded(c.Backups), c.firstUnknown())
 	intact := sync.OnceValue(func() error { return w.Store.checkChain(ctx, c, newest) })
 	var total Pruned
+	if slices.ContainsFunc(c.Undescribed, func(b Backup) bool { return w.now().Sub(b.Stored) > w.Policy.Reach() }) {
+		total.Kept = fmt.Errorf("expired backups cannot be deleted: %w", c.CheckDescribed(diskID))
+	}
 	remove := func(prefix string, pick func(version) (bool, error)) error {
 		result, err := w.Store.removeAll(ctx, prefix, pick)
 		total.Locked, total.Bytes = total.Locked+result.Locked, total.Bytes+result.Bytes
@@ -80,7 +87,7 @@ func (w *Writer) protected(ctx context.Context, c *Catalog, cuts []string) (newe
 	before, lossy, err := w.beforeLoss(ctx, c)
 	now := w.now()
 	locked := only(c.Backups, func(b Backup) bool { return b.LockedUntil.After(now) })
-	return complete[len(complete)-1], c.sequencesInChains(slices.Concat(whole, before, lossy, locked, c.ofCuts(cuts), w.exempt(c))), err
+	return complete[len(complete)-1], c.sequencesInChains(slices.Concat(whole, before, lossy, locked, c.ofCuts(cuts), w.exempt(c), c.aroundUndescribed())), err
 }
 
 // KeepToFree returns the longest Policy.Keep with which Prune would delete a chain of a disk now. The last result is false if

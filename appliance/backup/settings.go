@@ -208,8 +208,10 @@ func (s *Store) lastSettings(ctx context.Context, origin string, before time.Tim
 		if err != nil {
 			return nil, err
 		}
-		for _, v := range files {
-			if saved, err := s.readSettings(ctx, v, files); err != nil {
+		for i, v := range files {
+			if saved, err := s.readSettings(ctx, v, files); IsArchived(err) && i+1 < len(files) && files[i+1].key == v.key {
+				continue // the next version may be its copy
+			} else if err != nil {
 				return nil, err
 			} else if saved != nil {
 				saved.Ignored = ignored
@@ -320,9 +322,13 @@ func unpackSettings(packed io.Reader) ([]byte, error) {
 	return settings, err
 }
 
-// LastBackup returns the newest backup of a disk, and reads only its manifest. The result is zero if that is damaged or forged.
+// LastBackup returns the newest backup of a disk, and reads only its manifest. The result is zero if that is damaged or forged,
+// and like one of Catalog.Undescribed if it is archived.
 func (s *Store) LastBackup(ctx context.Context, d StoredDisk) (Backup, error) {
 	c, err := s.List(ctx, Filter{Origin: d.Origin, DiskID: d.DiskID, firstKey: d.newest})
+	if err == nil && len(c.Undescribed) > 0 {
+		return c.Undescribed[0], nil
+	}
 	if err != nil || len(c.Backups) == 0 {
 		return Backup{}, err
 	}

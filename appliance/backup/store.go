@@ -188,19 +188,22 @@ func (c candidates) with(v version) candidates {
 	return c[:min(len(c), maxCandidates)]
 }
 
-// getAny returns the contents of the first candidate that matches sum. If there is none, the error is errGone or errMismatch.
+// getAny returns the contents of the first candidate that matches sum. If there is none, the error is errGone or errMismatch,
+// unless a candidate is in an archive.
 func (s *Store) getAny(ctx context.Context, c candidates, sum string) ([]byte, error) {
-	result := errGone
+	result, archived := errGone, error(nil)
 	for _, v := range c {
-		switch data, err := s.get(ctx, v, sum); err {
-		case errGone:
-		case errMismatch:
+		switch data, err := s.get(ctx, v, sum); {
+		case err == errGone:
+		case err == errMismatch:
 			result = err
+		case IsArchived(err): // a later version may be its copy
+			archived = err
 		default:
 			return data, err
 		}
 	}
-	return nil, result
+	return nil, cmp.Or(archived, result)
 }
 
 // getNamed is like getAny for the versions of a key that have at most maxSize bytes.

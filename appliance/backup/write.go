@@ -156,6 +156,9 @@ func (w *Writer) plan(ctx context.Context, c *Catalog, src Source) (manifest, er
 	for _, sequence := range c.unreadable {
 		b.Sequence = max(b.Sequence, sequence+1)
 	}
+	for _, x := range c.Undescribed {
+		b.Sequence = max(b.Sequence, x.Sequence+1)
+	}
 	base, usable := w.baseOf(c.Backups, src)
 	complete, present, err := w.checkLast(ctx, c, src)
 	if err != nil {
@@ -216,7 +219,9 @@ func (w *Writer) lockSuffices(until time.Time) bool {
 // the backup's sequence number, which failed attempts have left.
 func (u *upload) resume(ctx context.Context) error {
 	found, err := u.Store.checkpoints(ctx, u.m.Backup)
-	if err != nil {
+	if IsArchived(err) { // the attempt begins again
+		found = nil
+	} else if err != nil {
 		return err
 	}
 	keep := map[string]bool{} // keys of indexes, and directories of batches
@@ -329,7 +334,7 @@ func (u *upload) finish(ctx context.Context) (_ Backup, err error) {
 		m.Bytes += p.Bytes
 	}
 	if len(m.Indexes) <= maxIndexes/2 { // otherwise the manifest has no room for it
-		if m.Earlier, err = digestOf(u.earlier, m.Sequence); err != nil {
+		if m.Earlier, err = digestOf(u.earlier, m.Backup); err != nil {
 			return Backup{}, err
 		}
 	}

@@ -252,7 +252,9 @@ func withCatalog(c *call, use func(context.Context, *backup.Store, *backup.Catal
 		for _, key := range slices.Sorted(maps.Keys(catalog.Ignored)) {
 			c.warn(fmt.Sprintf("ignoring %s: %s", key, catalog.Ignored[key]))
 		}
-		if own != "" && !c.IsSet("origin") && len(catalog.Of(disk)) == 0 {
+		if err := catalog.CheckDescribed(disk); err != nil {
+			c.warn(err.Error() + "; " + phrase.HintOf(err))
+		} else if own != "" && !c.IsSet("origin") && len(catalog.Of(disk)) == 0 {
 			c.say("petal: this cluster has made no such backups; %s", backup.OtherOrigins(c.arg(0)))
 		}
 		err = use(ctx, store, catalog)
@@ -333,6 +335,9 @@ func showBackups(w io.Writer, list []backup.Backup) {
 			kind = "broken"
 		} else if b.Parent == "" {
 			kind = "full"
+		}
+		if b.Archived {
+			kind += ", archived"
 		}
 		if b.HasLoss() {
 			kind += ", DATA LOST"

@@ -51,15 +51,17 @@ func runBackupVerify(c *call) error {
 			return err
 		}
 		list, ignored := catalog.Of(c.arg(1)), len(catalog.Ignored)
+		unlisted := catalog.CheckDescribed(c.arg(1))
 		if strings.Contains(c.arg(1), "@") {
 			b, err := findBackup(c, catalog, c.arg(1))
 			if err != nil {
 				return err
 			}
-			list, ignored = catalog.Lineage(b), 0
+			list, ignored, unlisted = catalog.Lineage(b), 0, nil
 		}
 		if len(list) == 0 && ignored == 0 {
-			return &api.Error{Kind: api.NotFound, Message: "there are no backups to verify", Advice: "check the store and the name of the disk"}
+			return cmp.Or(unlisted, error(&api.Error{Kind: api.NotFound, Message: "there are no backups to verify",
+				Advice: "check the store and the name of the disk"}))
 		}
 		bar := newProgressBar(c, "verifying", list)
 		results, damaged, unchecked := verifyAll(ctx, store, list, backup.VerifyOptions{Quick: c.Bool("quick"), Keys: keys, Progress: bar.add,
@@ -80,8 +82,8 @@ func runBackupVerify(c *call) error {
 				"run `petal backup now DISK --full`, and find out what has changed the files of the store; "+
 					"with --identity and DISK@ID, this command tells "+
 					"whether a backup that builds on a damaged one can be restored; otherwise `petal backup restore --salvage` restores what is left")
-		case unchecked != nil:
-			return unchecked
+		case unchecked != nil || unlisted != nil:
+			return cmp.Or(unchecked, unlisted)
 		case lacking > 0:
 			return config.WithHint(fmt.Errorf("%w: %s of a disk that had lost data", errDamage, phrase.Count(lacking, "backup")),
 				"the remaining data can be restored; an earlier backup that is intact may have the lost data")
@@ -136,6 +138,9 @@ func verifyAll(ctx context.Context, store *backup.Store, list []backup.Backup, o
 			if err, outages = store.Verify(ctx, b, o), outages+1; !api.IsKind(err, api.Unavailable) {
 				outages = 0
 			}
+		}
+		if err == nil && b.Archived && !unchecked[b.Parent] { // an earlier backup cannot even be listed
+			err = b.NeedsArchive()
 		}
 		if children[b.Parent]--; children[b.Parent] == 0 {
 			delete(losses, b.Parent)

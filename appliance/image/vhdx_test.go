@@ -34,7 +34,8 @@ func madeVHDX(sector uint32, size uint64, blocks map[uint64]byte) []byte {
 	put(0, "vhdxfile")
 	for i := range 2 {
 		put((1+i)<<16, "head", uint32(0), uint64(i), make([]byte, 48), []uint16{0, 1}, uint32(1<<20), uint64(testLog))
-		put((3+i)<<16, "regi", []uint32{0, 2, 0}, vhdxBlockTable, uint64(testTable), []uint32{1 << 20, 1}, vhdxMetadata, uint64(testMetadata), []uint32{1 << 20, 1})
+		put((3+i)<<16, "regi", []uint32{0, 2, 0}, vhdxBlockTable, uint64(testTable), []uint32{1 << 20, 1},
+			vhdxMetadata, uint64(testMetadata), []uint32{1 << 20, 1})
 	}
 	put(testMetadata, "metadata", []uint16{0, 5})
 	for i, item := range []struct {

@@ -252,15 +252,24 @@ func (p *Plan) groupsOf(ctx context.Context, disks []history) (groups []*group, 
 				m.State, m.Damaged = Failed, true
 			}
 		}
+		whole := *c
 		if until, limited := p.config.Until[d.Name]; limited {
 			var doubt string
 			if c.Backups, doubt = backup.UpTo(c.Backups, until); doubt != "" {
 				m.note("%s", doubt)
 			}
-			if disks[i].backups = withChains(c.Backups); len(disks[i].backups) == 0 {
+			if disks[i].backups = withChains(c.Backups); len(disks[i].backups) == 0 && len(c.Undescribed) == 0 {
 				return nil, refuse(api.NotFound, strings.TrimPrefix(doubt+"; `petal backup list URL` shows the backups", "; "),
 					"disk %s has no backup from up to %s", d.Name, localTime(until))
 			}
+		}
+		last := backup.Backup{Origin: p.Origin, DiskID: d.ID, Disk: d.Name}
+		if n := len(c.Backups); n > 0 {
+			last = c.Backups[n-1]
+		}
+		if err := whole.CheckNext(last); err != nil { // an older backup must not take the place of an archived one
+			m.fail(Failed, err)
+			disks[i].backups = nil
 		}
 		if members[d.ID], catalogs[d.ID] = m, c; len(disks[i].backups) == 0 {
 			groups = append(groups, &group{members: []*member{m}})

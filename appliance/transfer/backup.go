@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -335,14 +336,19 @@ func (b *backuper) prune(ctx context.Context, plan meta.ID) error {
 	if err != nil {
 		return err
 	}
+	var kept error
 	for _, id := range x.Disks {
 		gone, err := w.Prune(ctx, meta.UUID(id), append(b.node.State().RestoringCuts(x.Store), cuts...)...)
 		if err != nil {
 			return err
 		}
+		kept = cmp.Or(kept, gone.Kept)
 		if gone.Backups > 0 {
 			b.log.Info("expired backups deleted", "disk", s.DiskByID(id).Name, "store", x.Store, "backups", gone.Backups, "bytes", gone.Bytes)
 		}
+	}
+	if kept != nil {
+		return kept
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -140,7 +140,8 @@ func (l backupList) backupsTable(newest api.StoredBackup) table[api.StoredBackup
 		columns: []column[api.StoredBackup]{
 			timeColumn("Taken", func(b api.StoredBackup) time.Time { return b.Taken }),
 			textColumn("Snapshot", func(b api.StoredBackup) string { return b.Disk + "@" + b.Snapshot }).adding(func(b api.StoredBackup) []piece {
-				return []piece{l.origin(b), trouble(b.Loss), trouble(textIf(b.Broken, "an earlier backup of its chain is missing"))}
+				return []piece{l.origin(b), trouble(b.Loss), trouble(textIf(b.Broken, "an earlier backup of its chain is missing")),
+					trouble(textIf(b.Archived, "in an archive"))}
 			}),
 			textColumn("Kind", func(b api.StoredBackup) string { return pick(b.Full, "full", "incremental") }),
 			sizeColumn("Stored", func(b api.StoredBackup) uint64 { return b.Bytes }),
