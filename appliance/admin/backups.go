@@ -271,6 +271,9 @@ func (a backups) BackUpNow(ctx context.Context, disk string, n api.BackupNow) (a
 func (a *core) snapshotAsScheduled(ctx context.Context, s *meta.State, schedule string, ids []meta.ID, of string, labels ...string) (api.Snapshot, error) {
 	names := health.DiskNames(s, ids)
 	name := timestampName(s, schedule+"-", names, time.Now())
+	for _, id := range ids {
+		ctx = meta.BindNames(ctx, s.DiskByID(id))
+	}
 	var cut []cluster.CutDisk
 	for _, d := range names {
 		cut = append(cut, cluster.CutDisk{Disk: d, Snapshot: name})

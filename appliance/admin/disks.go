@@ -48,10 +48,19 @@ func (a diskService) Disk(ctx context.Context, name string) (api.Disk, error) {
 
 // diskNamed is like Disk, but does not ask the nodes where the disk's commands wait.
 func (a diskService) diskNamed(ctx context.Context, name string) (api.Disk, error) {
-	state := a.node.State()
-	d := state.Disk(name)
+	d := a.node.State().Disk(name)
 	if d == nil {
 		return api.Disk{}, apierr.NoDisk(name)
+	}
+	return a.diskNow(ctx, d)
+}
+
+// diskNow is diskNamed for a disk from an earlier state. Its name may belong to another disk by now.
+func (a diskService) diskNow(ctx context.Context, earlier *disks.Disk) (api.Disk, error) {
+	state := a.node.State()
+	d := state.DiskByID(earlier.ID)
+	if d == nil || d.Trash != nil {
+		return api.Disk{}, apierr.NoDisk(earlier.Name)
 	}
 	only := d.Family
 	if slices.ContainsFunc(state.Snapshots(d.ID), func(x *disks.Snapshot) bool { return x.Family != only }) {
@@ -69,7 +78,7 @@ func (a diskService) describeDisk(ctx context.Context, state *meta.State, d *dis
 		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Created: d.Created, Scheme: state.PlacementOf(d.Family).Scheme.String(),
 		Health: facts.Of(d), Earlier: facts.Earlier(d, snapshots), Exports: []api.Export{}, URLs: []string{},
 		Snapshots: len(snapshots), SnapshotsLeft: state.SnapshotsLeft(d), Replica: d.Replica, Sender: d.Sender,
-		Part: disks.IsPart(d.Name), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
+		Part: disks.IsPart(d.Name), Stale: state.Stale(d), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
 	out.Labels = describeLabels(d.Labels)
 	out.Footprint, out.InSnapshots = sizes.of(d)
 	out.Hosts, out.Open, out.CHAP = describeAudience(state, d)
@@ -153,7 +162,7 @@ func (a diskService) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, e
 	if err := a.api.hosts.giveNewDisk(ctx, d.Host, made); err != nil {
 		return api.Disk{}, err
 	}
-	return a.diskNamed(ctx, d.Name)
+	return a.diskNow(ctx, made)
 }
 
 // setSource fills in the snapshot or disk from which a new disk is cloned or copied, and where its data goes.
@@ -251,6 +260,7 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 	if change.Labels, change.RemoveLabels, err = labelsChange(c.Labels); err != nil {
 		return api.Disk{}, err
 	}
+	markTransfer(d, c, &change)
 	if c.ClearLoss && len(a.node.State().NeededBy(d)) > 0 {
 		if err := a.salvage(ctx, d); err != nil {
 			return api.Disk{}, err
@@ -292,7 +302,19 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 		warnUncached(ctx, a.node.State(), d.ID)
 	}
 	a.log.Info("disk changed", "disk", name, "called", cmp.Or(change.Name, name))
-	return a.diskNamed(ctx, cmp.Or(change.Name, name))
+	return a.diskNow(ctx, d)
+}
+
+// markTransfer extends the change of a temporary disk, if its transfer cannot trust the disk afterwards; see disks.TransferKey.
+func markTransfer(d *disks.Disk, c api.DiskChange, change *cluster.DiskChange) {
+	converts := c.Scheme != nil || c.Home != nil || c.Class != nil || c.SealedClass != nil || c.Flatten
+	switch {
+	case !d.InTransfer():
+	case c.Name != nil && !disks.IsTemporary(*c.Name):
+		change.RemoveLabels = append(slices.Clip(change.RemoveLabels), disks.TransferKey)
+	case c.Size != nil || c.ClearLoss || converts:
+		change.Labels = append(change.Labels, disks.ChangedLabel)
+	}
 }
 
 func (a diskService) DeleteDisk(ctx context.Context, name string, o api.DeleteDisk) error {

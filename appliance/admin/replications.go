@@ -263,7 +263,7 @@ func (a replications) Yield(ctx context.Context, y api.Yield) (out api.Switched,
 func (a replications) describeSwitch(ctx context.Context, disks []*disks.Disk, snapshot string) (api.Switched, error) {
 	out := api.Switched{Snapshot: snapshot}
 	for _, d := range disks {
-		now, err := a.api.diskNamed(ctx, d.Name)
+		now, err := a.api.diskNow(ctx, d)
 		if err != nil {
 			return out, err
 		}
@@ -307,6 +307,7 @@ func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Swi
 	if !again {
 		var cut []cluster.CutDisk
 		for i, d := range all {
+			ctx = meta.BindSnapshot(ctx, d, latest[i]) // a stream that is arriving may take its name
 			cut = append(cut, cluster.CutDisk{Disk: d.Name, BackTo: latest[i].Name, Replica: cluster.TakeOver})
 		}
 		if _, err := a.cutDisks(ctx, cut, nil); err != nil {

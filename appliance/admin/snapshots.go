@@ -227,6 +227,11 @@ func (a snapshots) RollBack(ctx context.Context, disk string, r api.Rollback) (a
 	if err := a.cancelMove(ctx, d); err != nil {
 		return api.Disk{}, err
 	}
+	if d.InTransfer() {
+		if _, err := a.node.UpdateDisk(ctx, disk, cluster.DiskChange{Labels: []string{disks.ChangedLabel}}); err != nil {
+			return api.Disk{}, apierr.From(err)
+		}
+	}
 	if err := a.rollBack(ctx, d, cluster.CutDisk{Disk: disk, Snapshot: r.KeepAs, BackTo: r.Snapshot}, r.Force); err != nil {
 		return api.Disk{}, err
 	}
@@ -235,7 +240,7 @@ func (a snapshots) RollBack(ctx context.Context, disk string, r api.Rollback) (a
 		api.Warn(ctx, fmt.Sprintf("snapshot %s@%s has lost data, which the disk now lacks too; `petal status` describes the loss", disk, x.Name))
 	}
 	a.api.trash.warnTrashed(ctx, state, d.ID)
-	return a.api.diskNamed(ctx, disk)
+	return a.api.diskNow(ctx, d)
 }
 
 // The purposes of temporary snapshots. A snapshot's name begins with its purpose.
@@ -253,6 +258,7 @@ const cleanupTimeout = 3 * time.Second
 func (a *core) withSnapshot(ctx context.Context, disk, purpose string, use func(snapshot string) error) error {
 	x := a.node.Snapshots().Reserve(purpose)
 	defer x.Release()
+	ctx = meta.BindNames(ctx, a.node.State().Disk(disk))
 	if _, err := a.cutDisks(ctx, []cluster.CutDisk{{Disk: disk, Snapshot: x.Name}}, []string{x.Label}); err != nil {
 		return err
 	}

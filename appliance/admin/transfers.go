@@ -115,13 +115,13 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 	if err != nil {
 		return api.Disk{}, err
 	}
-	return a.api.diskNamed(ctx, name)
+	return a.api.diskNow(ctx, d)
 }
 
 // receiveFromSender is Receive for a token with the role replica. The stream may add a snapshot to a replica. It
 // changes the access rules of an existing replica only if the token's settings allow that.
 func (a transfers) receiveFromSender(ctx context.Context, name, sender string, ask api.Receive, g *cluster.Guard, s *stream.Reader) (api.Disk, error) {
-	allowed := api.Receive{Replica: true, Scheme: ask.Scheme, Class: ask.Class, SealedClass: ask.SealedClass, Keep: ask.Keep}
+	allowed := api.Receive{Replica: true, Scheme: ask.Scheme, Class: ask.Class, SealedClass: ask.SealedClass, Keep: ask.Keep, Needs: ask.Needs}
 	if !reflect.DeepEqual(ask, allowed) || s.Header.Snapshot == "" {
 		return api.Disk{}, &api.Error{Kind: api.Forbidden, Message: "a token with the role replica can only send snapshots to replicas",
 			Advice: "use the token with `petal replicate set`, or use a token with the role operator"}
@@ -142,7 +142,7 @@ func (a transfers) receiveFromSender(ctx context.Context, name, sender string, a
 	if err != nil {
 		return api.Disk{}, apierr.From(err)
 	}
-	return a.api.diskNamed(ctx, name)
+	return a.api.diskNow(ctx, d)
 }
 
 // requestedExport parses and checks the export that a request to receive a disk asks for.

@@ -137,6 +137,9 @@ func (c *Client) send(ctx context.Context, method, path string, body io.Reader) 
 	if version, _ := ctx.Value(protocol.VersionKey{}).(string); version != "" {
 		req.Header.Set(protocol.VersionHeader, `"`+version+`"`)
 	}
+	for name, id := range BoundDisks(ctx) {
+		req.Header.Add(protocol.DiskHeader, name+"="+id)
+	}
 	if c.token != "" {
 		req.Header.Set("Authorization", "Bearer "+c.token)
 	}

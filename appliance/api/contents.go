@@ -43,6 +43,8 @@ type Receive struct {
 
 	ID string `query:"id" scope:"-" doc:"UUID of a new disk, as in RestoredDisk; not for a token with a prefix"`
 
+	Needs uint64 `query:"needs" doc:"bytes of data that the whole stream has at least; it is refused at once if they do not fit"`
+
 	Class       string `query:"class" scope:"-" doc:"class of the bricks for a new disk"`
 	SealedClass string `query:"sealed_class" scope:"-" doc:"class of the bricks for the sealed data of a new disk with parity"`
 
@@ -102,6 +104,9 @@ func (c *Client) Receive(ctx context.Context, disk string, r Receive, from io.Re
 		"lun":     {r.LUN}, "initiators": r.Initiators, "write_back": {strconv.FormatBool(r.WriteBack)}, "read_only": {strconv.FormatBool(r.ReadOnly)}}
 	if r.Open {
 		query.Set("open", "true")
+	}
+	if r.Needs != 0 {
+		query.Set("needs", strconv.FormatUint(r.Needs, 10))
 	}
 	if r.Keep != 0 {
 		query.Set("keep", strconv.Itoa(r.Keep))

@@ -46,6 +46,7 @@ type Disk struct {
 
 	Replica bool `json:"replica,omitempty" doc:"the disk is a replica of one in another cluster"`
 	Part    bool `json:"part,omitempty" doc:"the disk holds the received part of an incomplete stream"`
+	Stale   bool `json:"stale,omitempty" doc:"the temporary disk has lost data or was changed, so its transfer will start over"`
 
 	Sender string `json:"sender,omitempty" doc:"name of the token with the role replica that may update the replica"`
 

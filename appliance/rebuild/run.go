@@ -207,7 +207,11 @@ func (r *run) giveNames(ctx context.Context, g *group) error {
 			if d, err := r.node.Disk(ctx, m.Name); err == nil && d.ID == m.as.ID { // an earlier attempt has renamed it
 				return nil
 			}
-			return only(r.node.ChangeDisk(ctx, m.as.Name, api.DiskChange{Name: &m.Name}))
+			if d, err := r.node.Disk(ctx, m.as.Name); err == nil && d.Stale {
+				return refuse(api.Invalid, "run the command again; it restores this disk from the beginning",
+					"it has lost data or was changed while it waited for the other disks of its group")
+			}
+			return only(r.node.ChangeDisk(api.BindDisk(ctx, m.as.Name, m.as.ID), m.as.Name, api.DiskChange{Name: &m.Name}))
 		})
 		if err == nil {
 			x.rename(m.Name)
@@ -236,6 +240,7 @@ func (r *run) advance(ctx context.Context, g *group, from, to, failed State, ste
 
 // finish exports a disk whose group is whole, and then deletes its marker.
 func (r *run) finish(ctx context.Context, g *group, m *member) error {
+	ctx = api.BindDisk(ctx, m.Name, m.as.ID)
 	if m.saved.Size > m.backup.Size { // it was enlarged after the backup
 		if err := retry(ctx, func() error { return r.grow(ctx, m) }); err != nil {
 			return err

@@ -84,6 +84,6 @@ func freeSnapshotName(ctx context.Context, node *cluster.Node, disk, name, conte
 	}
 	const longest = 36 // leaves room for the time and a number
 	to := s.UnusedSnapshotName(name[:min(len(name), longest)]+"-"+old.Created.UTC().Format("2006-01-02T15:04:05Z"), d.ID)
-	_, err := node.Propose(ctx, meta.Command(&metapb.RenameSnapshot{Disk: disk, Name: name, To: to}))
+	_, err := node.Propose(meta.BindSnapshot(ctx, d, old), meta.Command(&metapb.RenameSnapshot{Disk: disk, Name: name, To: to}))
 	return apierr.From(err)
 }

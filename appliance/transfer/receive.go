@@ -37,6 +37,8 @@ type Receiver struct {
 	WithSnapshot func(ctx context.Context, disk, purpose string, use func(snapshot string) error) error
 	// CheckUnused fails if a host is logged in to the disk. It may wait for one that is reconnecting.
 	CheckUnused func(context.Context, *disks.Disk) error
+	// CheckRoom fails if some bytes of data for the named disk certainly do not fit into a scheme and classes.
+	CheckRoom func(ctx context.Context, disk string, bytes uint64, kind placement.Scheme, classes placement.Classes) error
 	// Layout returns the scheme and the classes of a new disk, given the requested ones. The placement is nil.
 	Layout func(ctx context.Context, from *placement.GMap, scheme, class, sealedClass string) (string, placement.Classes, error)
 	// Home returns the home that a request selects for the disk d, which is nil if the disk is new.
@@ -48,6 +50,9 @@ type Receiver struct {
 // stream holds only the changes since a base snapshot, the part begins as a clone of that snapshot. The
 // requested disk is created or changed only when the stream is complete. Each step detects whether it is
 // already done, so after a crash the next Receive of the same contents continues where the last one stopped.
+//
+// A transfer that is cancelled and started again gets a new part of the same name. An attempt therefore looks the name up only
+// once, and binds it to that disk for all later steps.
 type receiving struct {
 	*Receiver
 	name string // name of the requested disk
@@ -86,14 +91,15 @@ func (r *Receiver) Receive(ctx context.Context, name, sender string, ask api.Rec
 	if err := in.receive(meta.BindNames(ctx, in.disk), s); err != nil {
 		return nil, err
 	}
-	return in.disk, nil
+	return in.disk, in.checkRestoring()
 }
 
 func (in *receiving) receive(ctx context.Context, s *stream.Reader) error {
-	if err := cmp.Or(in.checkReplica(), in.checkParts(), in.checkID()); err != nil {
+	if err := cmp.Or(apierr.From(in.Node.State().CheckNames(ctx)), in.checkReplica(), in.checkParts(), in.checkID(), in.checkRestoring()); err != nil {
 		return err
 	}
-	if in.alreadyReceived() && in.Node.State().Disk(in.part) == nil {
+	part := in.Node.State().Disk(in.part)
+	if in.alreadyReceived() && part == nil {
 		if in.disk != nil && !in.disk.Replica { // somebody may have deleted the part of an interrupted attempt
 			return in.dropFormer(ctx, in.disk)
 		}
@@ -105,10 +111,13 @@ func (in *receiving) receive(ctx context.Context, s *stream.Reader) error {
 	if err := in.checkDisk(ctx); err != nil {
 		return err
 	}
-	if err := in.writePart(ctx, s); err != nil {
-		return err
+	if !in.wasTakenOver(part) {
+		var err error
+		if part, err = in.fillPart(ctx, part, s); err != nil {
+			return err
+		}
 	}
-	if err := in.finish(ctx); err != nil {
+	if err := in.finish(meta.BindNames(ctx, part), part); err != nil {
 		return err
 	}
 	in.Log.Info("disk received", "disk", in.name, "contents", in.h.String())
@@ -136,13 +145,17 @@ func isPartOf(d *disks.Disk, disk string) bool {
 func (r *Receiver) DropParts(ctx context.Context, disk, but string) error {
 	for _, d := range r.Node.State().Disks() {
 		if d.Name != but && isPartOf(d, disk) {
-			const inUse = true // somebody may have mapped it
-			if err := r.Publish(ctx, r.Node.DeleteDisk(meta.BindNames(ctx, d), d.Name, inUse, true)); err != nil {
+			if err := r.dropPart(ctx, d); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
+}
+
+func (r *Receiver) dropPart(ctx context.Context, part *disks.Disk) error {
+	const inUse = true // petal 0.4 has let administrators map it
+	return r.Publish(ctx, r.Node.DeleteDisk(meta.BindNames(ctx, part), part.Name, inUse, true))
 }
 
 func badStream(err error) error {
@@ -179,6 +192,24 @@ func (in *receiving) alreadyReceived() bool {
 	}
 	x := state.Snapshot(d.ID, in.h.Snapshot)
 	return x != nil && ContentsID(x) == in.h.ID
+}
+
+// wasTakenOver reports whether an earlier attempt has passed the contents of a part on to the disk. part may be nil.
+func (in *receiving) wasTakenOver(part *disks.Disk) bool {
+	return part != nil && (in.alreadyReceived() || in.h.Since == "" && in.disk != nil && in.disk.Family == part.Family)
+}
+
+// checkRestoring refuses to continue with the temporary disk of a restore if that disk is stale.
+func (in *receiving) checkRestoring() error {
+	s := in.Node.State()
+	if in.disk == nil || !disks.IsRestoring(in.name) {
+		return nil
+	}
+	if d := s.DiskByID(in.disk.ID); d == nil || !s.Stale(d) {
+		return nil
+	}
+	return &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("disk %q has lost data or was changed during its restore", in.name),
+		Advice: "the restore must start from the beginning; petal 0.5 does that when it is repeated, and older versions once that disk is deleted"}
 }
 
 // checkReplica refuses a replication stream for an ordinary disk, and an ordinary stream for a replica.
@@ -230,11 +261,14 @@ func (in *receiving) checkDisk(ctx context.Context) error {
 	state := in.Node.State()
 	d := state.Disk(in.name)
 	switch {
-	case in.alreadyReceived() || in.h.Since == "" && (d == nil || in.createdFromPart(state, d) && !in.isImport()):
+	case in.alreadyReceived() || in.h.Since == "" && d == nil:
 		return nil
 	case in.isImport():
 		return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("disk %q: exists already", in.name), Advice: "choose another name, or delete that disk first"}
 	case in.h.Since == "":
+		if unused, err := in.isUnusedClone(ctx, state, d); unused || err != nil {
+			return err
+		}
 		return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("disk %q: exists already", in.name),
 			Advice: "choose another name, or send only the changes since one of its snapshots: `petal snapshot send --base`"}
 	case d == nil:
@@ -269,9 +303,24 @@ func (in *receiving) findBase(state *meta.State, d *disks.Disk) *disks.Snapshot 
 	return nil
 }
 
-func (in *receiving) createdFromPart(state *meta.State, d *disks.Disk) bool {
+// isUnusedClone reports whether an earlier attempt has created d from the part, and nobody has changed d since.
+func (in *receiving) isUnusedClone(ctx context.Context, state *meta.State, d *disks.Disk) (bool, error) {
 	part := state.Disk(in.part)
-	return part != nil && part.Family == d.Family
+	if part == nil || part.Family != d.Family {
+		return false, nil
+	}
+	whole := in.wholeOf(state, part)
+	if whole == nil || whole.Size != d.Size {
+		return false, nil
+	}
+	v, err := in.Node.Volume(d.ID)
+	if err != nil {
+		return false, apierr.From(err)
+	}
+	for _, err := range (&contents{node: in.Node, disk: d, since: whole, volume: v}).changed(ctx, 0) {
+		return false, apierr.From(err)
+	}
+	return true, nil
 }
 
 // checkUnchanged refuses a disk that has changed since the base snapshot, or that hosts are using.
@@ -344,15 +393,15 @@ func (in *receiving) dropFormer(ctx context.Context, d *disks.Disk) (err error) 
 }
 
 // finish gives the requested disk the contents of the part, and deletes the part.
-func (in *receiving) finish(ctx context.Context) error {
+func (in *receiving) finish(ctx context.Context, part *disks.Disk) error {
 	snapshot := cmp.Or(in.h.Snapshot, completeName)
-	part := in.Node.State().Disk(in.part)
-	if part == nil {
-		return in.partGone()
-	}
-	if in.base == nil && in.Node.State().Disk(in.name) == nil {
+	if in.base == nil && in.disk == nil && in.Node.State().Disk(in.name) == nil {
+		var labels []string
+		if disks.IsRestoring(in.name) {
+			labels = part.Labels // see disks.TransferKey
+		}
 		_, err := in.Node.CreateDisk(ctx,
-			cluster.DiskSpec{ID: in.id, Name: in.name, FromDisk: in.part, FromSnapshot: snapshot, WriteBack: in.ask.WriteBack,
+			cluster.DiskSpec{ID: in.id, Name: in.name, FromDisk: in.part, FromSnapshot: snapshot, Labels: labels, WriteBack: in.ask.WriteBack,
 				ReadOnly: in.ask.ReadOnly, Replica: in.ask.Replica, Guard: in.guard, Sender: in.sender})
 		if err := in.Publish(ctx, err); err != nil {
 			return err

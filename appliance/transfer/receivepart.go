@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"petal/appliance/api"
 	"petal/appliance/apierr"
@@ -33,27 +34,105 @@ const chunksAhead = 512
 // cannot represent the year 10000, so one such snapshot would break every list of snapshots.
 const lastYear = 9000
 
-// writePart writes the stream to its part and takes a snapshot of the part, unless that snapshot exists.
-func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
-	if in.ask.Replica {
+// fillPart returns a part that holds the whole stream in a snapshot. earlier is the part that an earlier attempt has left, or nil.
+// After a failure the part stays for the next attempt, unless it is useless or takes the last free space.
+func (in *receiving) fillPart(ctx context.Context, earlier *disks.Disk, s *stream.Reader) (*disks.Disk, error) {
+	if in.ask.Replica || disks.IsRestoring(in.name) && in.base == nil {
 		if err := in.DropParts(ctx, in.name, in.part); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	if in.mustStartOver(in.Node.State().Disk(in.part)) {
-		if err := in.DropParts(ctx, in.name, ""); err != nil {
-			return err
+	if earlier != nil && in.mustStartOver(in.Node.State(), earlier) {
+		if err := in.DropParts(meta.BindNames(ctx, earlier), in.name, ""); err != nil {
+			return nil, err
+		}
+		earlier = nil
+	}
+	if earlier == nil {
+		if err := in.checkRoom(ctx); err != nil {
+			return nil, err
+		}
+	} else if !in.isImport() && in.wholeOf(in.Node.State(), earlier) != nil {
+		return earlier, nil
+	}
+	part, resumed, err := in.openPart(ctx, earlier)
+	if err != nil {
+		return nil, apierr.From(err)
+	}
+	err = in.writePart(meta.BindNames(ctx, part), part, resumed, s)
+	now, unusable := in.presentPart(part)
+	switch {
+	case unusable != nil:
+		err = unusable
+	case errors.Is(err, syscall.ENOSPC):
+		err = in.noRoom()
+	case !errors.Is(err, errPartChanged):
+		return now, badStream(err)
+	}
+	if now != nil {
+		if failed := in.dropPart(context.WithoutCancel(ctx), now); failed != nil {
+			in.Log.Warn("the part of a failed transfer could not be deleted", "disk", part.Name, "error", failed)
 		}
 	}
-	part := in.Node.State().Disk(in.part)
-	if part != nil && !in.isImport() && (in.Node.State().Snapshot(part.ID, cmp.Or(in.h.Snapshot, completeName)) != nil || in.alreadyReceived()) {
+	return nil, err
+}
+
+// presentPart returns the current state of this attempt's part, or nil if it was deleted or renamed. It fails unless the
+// attempt can continue with that part.
+func (in *receiving) presentPart(part *disks.Disk) (*disks.Disk, error) {
+	s := in.Node.State()
+	now := s.DiskByID(part.ID)
+	switch {
+	case now == nil || now.Name != in.part:
+		return nil, &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("disk %q was deleted or renamed while it was receiving the stream", in.part),
+			Advice: "if no other command is creating the same disk, try again"}
+	case s.Stale(now):
+		return now, errPartChanged
+	}
+	return now, nil
+}
+
+// checkRoom refuses a stream whose sender has announced more data than fits.
+func (in *receiving) checkRoom(ctx context.Context) error {
+	s := in.Node.State()
+	if in.ask.Needs == 0 {
 		return nil
 	}
-	part, resumed, err := in.openPart(ctx)
-	if err != nil {
-		return apierr.From(err)
+	if d := s.Disk(in.name); d != nil {
+		g := s.PlacementOf(d.Family)
+		return in.CheckRoom(ctx, in.name, in.ask.Needs, g.Scheme, g.Classes)
 	}
-	if err := in.resizePart(ctx, in.h.Size); err != nil {
+	scheme, classes, err := in.Layout(context.Background(), nil, in.ask.Scheme, in.ask.Class, in.ask.SealedClass) // without its warnings
+	if err != nil {
+		return err
+	}
+	kind, err := placement.ParseScheme(cmp.Or(scheme, s.DefaultScheme()))
+	if err != nil {
+		return nil // the cluster refuses an invalid scheme
+	}
+	return in.CheckRoom(ctx, in.name, in.ask.Needs, kind, classes)
+}
+
+func (in *receiving) noRoom() error {
+	return &api.Error{Kind: api.NoSpace,
+		Message: fmt.Sprintf("there is not enough space for disk %q: a drive is nearly full, and its remaining space is reserved for hosts",
+			disks.WithoutTemporarySuffix(in.name)),
+		Advice: "the transfer has given its space back; add a drive, or delete unneeded snapshots or other data; then try again"}
+}
+
+// wholeOf returns the snapshot that marks a part as complete, or nil.
+func (in *receiving) wholeOf(s *meta.State, part *disks.Disk) *disks.Snapshot {
+	for _, x := range s.Snapshots(part.ID) {
+		if ContentsID(x) == in.h.ID {
+			return x
+		}
+	}
+	return nil
+}
+
+// writePart writes the stream to a part, and takes a snapshot of the part. resumed is the result of openPart.
+func (in *receiving) writePart(ctx context.Context, part *disks.Disk, resumed bool, s *stream.Reader) error {
+	if err := in.resizePart(ctx, part, in.h.Size); err != nil {
 		return err
 	}
 	v, err := in.Node.Volume(part.ID)
@@ -64,16 +143,15 @@ func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 	if resumed {
 		earlier = &contents{node: in.Node, disk: part, since: in.base, volume: v}
 	}
-	lossy, err := writeStream(ctx, v, s, earlier, in.Node.State().Supports(change.MovingMerges))
-	switch {
-	case errors.Is(err, errPartChanged):
-		return cmp.Or(in.DropParts(ctx, in.name, ""), err)
-	case errors.Is(err, volume.ErrClosed) && in.Node.State().DiskByID(part.ID) == nil:
-		return in.partGone()
-	case err != nil:
-		return badStream(err)
+	usable := func() error {
+		_, err := in.presentPart(part)
+		return err
 	}
-	if err := in.resizePart(ctx, s.Size()); err != nil {
+	lossy, err := writeStream(ctx, v, s, earlier, in.Node.State().Supports(change.MovingMerges), usable)
+	if err != nil {
+		return err
+	}
+	if err := in.resizePart(ctx, part, s.Size()); err != nil {
 		return err
 	}
 	whole := cluster.CutDisk{Disk: in.part, Snapshot: cmp.Or(in.h.Snapshot, completeName)}
@@ -96,17 +174,20 @@ func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 	return err
 }
 
-// mustStartOver reports whether the part that an earlier attempt has left is unusable. part may be nil. There
-// are four possible reasons:
+// mustStartOver reports whether the part that an earlier attempt has left is unusable. There are five possible reasons:
 //   - Another sender has written the part, and its data cannot be trusted.
 //   - The base snapshot has moved to another family since the part was cloned from it. The requested disk can
 //     only take over a snapshot from its own family.
-//   - The part has lost data since its creation, and so has a gap. A gap is listed as if it held data, so the
-//     stream would resume at too high an offset.
+//   - The part has lost data or was changed since its creation; see disks.TransferKey.
+//   - An administrator has given a snapshot of the part the name that the stream needs.
 //   - The part would become a replica in another class than the sender now requests. A replica cannot change its class.
-func (in *receiving) mustStartOver(part *disks.Disk) bool {
-	return part != nil && (part.Sender != in.sender || in.base != nil && part.Family != in.base.Family || part.Gaps.Hide(part.FirstEpoch) ||
-		in.hasOtherClass(part))
+func (in *receiving) mustStartOver(s *meta.State, part *disks.Disk) bool {
+	now := s.DiskByID(part.ID)
+	if now == nil {
+		return true
+	}
+	nameTaken := s.Snapshot(now.ID, in.h.Snapshot) != nil && in.wholeOf(s, now) == nil
+	return now.Sender != in.sender || in.base != nil && now.Family != in.base.Family || s.Stale(now) || nameTaken || in.hasOtherClass(now)
 }
 
 // hasOtherClass reports whether the part of a new replica is outside the requested classes.
@@ -125,21 +206,13 @@ func isIn(d api.Disk, ask api.Receive) bool {
 	return d.HasClasses(ask.Class, cmp.Or(ask.SealedClass, ask.Class))
 }
 
-func (in *receiving) resizePart(ctx context.Context, size uint64) error {
-	part := in.Node.State().Disk(in.part)
-	if part == nil {
-		return in.partGone()
+func (in *receiving) resizePart(ctx context.Context, part *disks.Disk, size uint64) error {
+	part, err := in.presentPart(part)
+	if err != nil || part.Size == size {
+		return err
 	}
-	if part.Size == size {
-		return nil
-	}
-	_, err := in.Node.UpdateDisk(ctx, in.part, cluster.DiskChange{Size: &size, Shrink: true})
-	return apierr.From(err)
-}
-
-func (in *receiving) partGone() error {
-	return &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("disk %q was deleted while it was receiving the stream", in.part),
-		Advice: "if no other command is creating the same disk, try again"}
+	_, err = in.Node.UpdateDisk(ctx, in.part, cluster.DiskChange{Size: &size, Shrink: true})
+	return err
 }
 
 // Reached returns the offset at which the sender of an interrupted stream can resume.
@@ -151,10 +224,10 @@ func (r *Receiver) Reached(ctx context.Context, disk, sender string, of api.Reac
 	if of.Since != "" && d != nil {
 		in.base = in.findBase(state, d)
 	}
-	if part == nil || of.Since != "" && in.base == nil || in.mustStartOver(part) {
+	if part == nil || of.Since != "" && in.base == nil || in.mustStartOver(state, part) {
 		return api.Offset{}, nil
 	}
-	if len(state.Snapshots(part.ID)) > 0 {
+	if in.wholeOf(state, part) != nil {
 		return api.Offset{Offset: part.Size}, nil
 	}
 	at, err := in.reached(ctx, part)
@@ -182,7 +255,21 @@ func (in *receiving) reached(ctx context.Context, part *disks.Disk) (uint64, err
 	if chunks < chunksAhead {
 		return 0, nil
 	}
-	return last[0].Offset, nil
+	at := last[0].Offset
+	for _, x := range in.Node.State().ListLost() { // unreadable blocks are listed like data
+		if x.Disk.ID == part.ID && x.Snapshot == nil {
+			at = min(at, firstLostChunk(x))
+		}
+	}
+	return at, nil
+}
+
+// firstLostChunk returns an offset below which a disk has no lost blocks.
+func firstLostChunk(x disks.LostData) uint64 {
+	if len(x.Runs) == 0 {
+		return 0
+	}
+	return x.Runs[0].First / placement.BlocksPerChunk * placement.ChunkSize
 }
 
 // chunksOf returns the number of chunks that a range touches.
@@ -192,8 +279,8 @@ func chunksOf(offset, length uint64) uint64 {
 
 // writeStream writes a stream to a part. If an earlier attempt has written to the part, the argument earlier
 // selects that data; otherwise it is nil. marksLost is true if the cluster can mark blocks as lost. The result
-// lossy reports whether the stream has marked any.
-func writeStream(ctx context.Context, v *volume.Volume, s *stream.Reader, earlier *contents, marksLost bool) (lossy bool, _ error) {
+// lossy reports whether the stream has marked any. An error of usable, which is called for each frame, ends the stream.
+func writeStream(ctx context.Context, v *volume.Volume, s *stream.Reader, earlier *contents, marksLost bool, usable func() error) (lossy bool, _ error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	w := &streamWriter{do: func(x stream.Extent) error { return writeExtent(v, x) }, fail: fail, ahead: make(chan struct{}, chunksAhead)}
@@ -212,7 +299,7 @@ func writeStream(ctx context.Context, v *volume.Volume, s *stream.Reader, earlie
 				return err
 			}
 		}
-		return nil
+		return usable()
 	})
 	if err == nil { // if the stream is resumed, an empty extent at the end makes the verifier check the rest of the disk
 		err = write(ctx, stream.Extent{Offset: s.Size()})
@@ -311,10 +398,11 @@ func writeExtent(v *volume.Volume, x stream.Extent) error {
 // isImport reports whether the source of the stream is not a snapshot, and so may change between attempts.
 func (in *receiving) isImport() bool { return in.h.Snapshot == "" && in.h.From == 0 }
 
-// openPart finds or creates the part. The second result is true if the part holds data of an earlier attempt.
-func (in *receiving) openPart(ctx context.Context) (part *disks.Disk, resumed bool, err error) {
-	reached := uint64(0)
-	if part = in.Node.State().Disk(in.part); part != nil && !in.isImport() {
+// openPart creates the part, unless the stream can continue in that of an earlier attempt, which may be nil. The second result
+// is true if the part holds data of an earlier attempt.
+func (in *receiving) openPart(ctx context.Context, earlier *disks.Disk) (part *disks.Disk, resumed bool, err error) {
+	state, reached := in.Node.State(), uint64(0)
+	if part = earlier; part != nil && !in.isImport() {
 		if reached, err = in.reached(ctx, part); err != nil {
 			return nil, false, err
 		}
@@ -327,7 +415,8 @@ func (in *receiving) openPart(ctx context.Context) (part *disks.Disk, resumed bo
 		in.Log.Info("resuming a stream", "disk", in.name, "offset", reached)
 		return part, true, nil
 	case in.base != nil:
-		part, err = in.Node.CreateDisk(ctx, cluster.DiskSpec{Name: in.part, FromDisk: in.name, FromSnapshot: in.base.Name, Sender: in.sender})
+		part, err = in.Node.CreateDisk(meta.BindSnapshot(ctx, &disks.Disk{Name: in.name, ID: in.base.Disk}, in.base), cluster.DiskSpec{
+			Name: in.part, FromDisk: in.name, FromSnapshot: in.base.Name, Sender: in.sender, Labels: state.TransferLabels(state.Family(in.base.Family))})
 		return part, false, err
 	}
 	scheme, classes, err := in.Layout(ctx, nil, in.ask.Scheme, in.ask.Class, in.ask.SealedClass)
@@ -347,8 +436,8 @@ func (in *receiving) openPart(ctx context.Context) (part *disks.Disk, resumed bo
 	if err != nil {
 		return nil, false, err
 	}
-	part, err = in.Node.CreateDisk(ctx,
-		cluster.DiskSpec{Name: in.part, Size: in.h.Size, BlockSize: in.h.BlockSize, Scheme: scheme, Classes: &classes, Home: home, Sender: in.sender})
+	part, err = in.Node.CreateDisk(ctx, cluster.DiskSpec{Name: in.part, Size: in.h.Size, BlockSize: in.h.BlockSize, Scheme: scheme, Classes: &classes,
+		Home: home, Sender: in.sender, Labels: state.TransferLabels(nil)})
 	return part, false, err
 }
 
@@ -369,8 +458,10 @@ func (in *receiving) cloneEarlierPart(ctx context.Context, scheme string, classe
 		if home, err := in.Home(s, d, classes.Copies, in.ask.Home); err != nil || home != s.HomeOf(d) {
 			continue
 		}
+		ctx := meta.BindNames(ctx, d)
 		err := in.WithSnapshot(ctx, d.Name, "resume", func(snapshot string) (err error) {
-			part, err = in.Node.CreateDisk(ctx, cluster.DiskSpec{Name: in.part, FromDisk: d.Name, FromSnapshot: snapshot})
+			part, err = in.Node.CreateDisk(ctx, cluster.DiskSpec{Name: in.part, FromDisk: d.Name, FromSnapshot: snapshot,
+				Labels: s.TransferLabels(s.Family(d.Family))})
 			return err
 		})
 		if err != nil {
@@ -381,10 +472,9 @@ func (in *receiving) cloneEarlierPart(ctx context.Context, scheme string, classe
 	return part
 }
 
-// errPartChanged is the error for an incremental stream whose part has changed in a place where the stream
-// has no change.
+// errPartChanged is the error for a part that is stale, or has changed in a place where an incremental stream has no change.
 var errPartChanged = &api.Error{Kind: api.Unavailable, Advice: "run the command again; it starts from the beginning",
-	Message: "the transfer cannot resume, because the data from the earlier attempt has been modified"}
+	Message: "the transfer cannot continue, because its temporary disk has lost data or was changed"}
 
 // verifier writes a stream to a part that already holds data. It skips matching data, and erases data that is
 // not in the stream.

@@ -58,7 +58,7 @@ func TestStreamWaitsForSlowWrite(t *testing.T) {
 func TestPartWithGapStartsOver(t *testing.T) {
 	ctx, dir := t.Context(), t.TempDir()
 	node, part := loneNodeIn(t, dir, "a", "b"), PartName("data", stream.Header{ID: "1"})
-	if _, err := node.CreateDisk(ctx, cluster.DiskSpec{Name: part, Size: 256 << 20, BlockSize: 512}); err != nil {
+	if _, err := node.CreateDisk(ctx, cluster.DiskSpec{Name: part, Size: 256 << 20, BlockSize: 512, Labels: node.State().TransferLabels(nil)}); err != nil {
 		t.Fatal(err)
 	}
 	node.Close(ctx)

@@ -3,6 +3,7 @@ package transfer
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/backup"
 	"petal/appliance/stream"
+	"petal/cluster/meta"
 	"petal/cluster/meta/disks"
 )
 
@@ -21,6 +23,7 @@ type Destination interface {
 	DeleteDisk(ctx context.Context, name string, o api.DeleteDisk) error
 	Snapshots(ctx context.Context, disk string) ([]api.Snapshot, error)
 	DeleteSnapshot(ctx context.Context, disk, name string) error
+	Changes(ctx context.Context, disk string, of api.Contents, each func(api.Range) error) error
 	Reached(ctx context.Context, disk string, of api.Reached) (api.Offset, error)
 	Receive(ctx context.Context, disk string, r api.Receive, from io.Reader) (api.Disk, error)
 	Send(ctx context.Context, disk string, of api.Contents, to io.Writer) error
@@ -38,6 +41,9 @@ type Restore struct {
 	// Progress, if not nil, is called as in backup.ReadOptions, and Skipped instead for whole backups that an earlier attempt has sent.
 	Progress, Skipped func(bytes uint64)
 
+	// FreeID, if not nil, removes the disk with the ID Disk.ID from the trash. It is called when the restore has deleted that disk.
+	FreeID func(context.Context) error
+
 	to      Destination
 	lost    []api.Range
 	losses  *backup.Losses // nil if the manifests show that no blocks are lost
@@ -47,17 +53,22 @@ type Restore struct {
 func (r *Restore) last() backup.Backup { return r.Chain.Backups[len(r.Chain.Backups)-1] }
 
 // Run returns the new disk, which is durable and not exported. A disk that already has both the requested name and ID counts as
-// the result of an earlier attempt.
+// the result of an earlier attempt. If the data does not fit, Run deletes what has arrived.
 func (r *Restore) Run(ctx context.Context, to Destination) (api.Disk, error) {
 	r.to = to
 	switch d, err := to.Disk(ctx, r.Disk.Name); {
-	case err == nil && d.ID == r.Disk.ID:
+	case api.IsKind(err, api.NotFound):
+	case err != nil:
+		return api.Disk{}, err
+	case d.ID != r.Disk.ID:
+		return api.Disk{}, NameTaken(d.Name)
+	case !d.Stale: // the requested name may be a temporary one too
 		r.resumed = true
 		return d, nil
-	case err == nil:
-		return api.Disk{}, NameTaken(d.Name)
-	case !api.IsKind(err, api.NotFound):
-		return api.Disk{}, err
+	default:
+		if err := r.discard(ctx, d); err != nil {
+			return api.Disk{}, err
+		}
 	}
 	if slices.ContainsFunc(r.Chain.Backups, func(b backup.Backup) bool { return b.Loss == nil || b.Loss.Bytes > 0 }) {
 		r.losses = new(backup.Losses)
@@ -68,9 +79,29 @@ func (r *Restore) Run(ctx context.Context, to Destination) (api.Disk, error) {
 			return api.Disk{}, err
 		}
 	}
-	first, err := r.arrived(ctx, to, temporary)
+	d, err := to.Disk(ctx, temporary)
+	if err == nil && d.Stale {
+		d, err = api.Disk{}, r.discard(ctx, d)
+	}
+	if unlessNotFound(err) != nil {
+		return api.Disk{}, err
+	}
+	d, err = r.sendChain(ctx, temporary, d)
+	if api.IsKind(err, api.NoSpace) && d.ID != "" {
+		return api.Disk{}, cmp.Or(r.discard(ctx, d), err)
+	}
 	if err != nil {
 		return api.Disk{}, err
+	}
+	return to.ChangeDisk(bind(ctx, d), temporary, finalChange(r.Disk))
+}
+
+// sendChain sends the backups that the temporary disk lacks. d is that disk, or zero if it does not exist. sendChain returns it as
+// it was last seen, also after an error.
+func (r *Restore) sendChain(ctx context.Context, temporary string, d api.Disk) (api.Disk, error) {
+	first, err := r.arrived(ctx, r.to, temporary)
+	if err != nil {
+		return d, err
 	}
 	for i, b := range r.Chain.Backups {
 		if i < first {
@@ -79,16 +110,61 @@ func (r *Restore) Run(ctx context.Context, to Destination) (api.Disk, error) {
 			}
 			continue
 		}
-		if err := r.send(ctx, to, temporary, b); err != nil { // sending the last one that has arrived completes its final steps
-			return api.Disk{}, err
+		now, err := r.send(bind(ctx, d), r.to, temporary, b) // sending the last one that has arrived completes its final steps
+		if err != nil {
+			return d, err
 		}
+		d = now
 		if i > 0 {
-			if err := unlessNotFound(to.DeleteSnapshot(ctx, temporary, r.snapshotOf(r.Chain.Backups[i-1]))); err != nil {
-				return api.Disk{}, err
+			if err := unlessNotFound(r.to.DeleteSnapshot(bind(ctx, d), temporary, r.snapshotOf(r.Chain.Backups[i-1]))); err != nil {
+				return d, err
 			}
 		}
 	}
-	return to.ChangeDisk(ctx, temporary, finalChange(r.Disk))
+	return d, nil
+}
+
+// bind is api.BindDisk for both kinds of Destination. It does nothing if d is zero.
+func bind(ctx context.Context, d api.Disk) context.Context {
+	id, err := ParseDiskID(d.ID)
+	if err != nil {
+		return ctx
+	}
+	return api.BindDisk(meta.BindNames(ctx, &disks.Disk{Name: d.Name, ID: id}), d.Name, d.ID)
+}
+
+// discard deletes a temporary disk, unless it may hold the writes of a host.
+func (r *Restore) discard(ctx context.Context, d api.Disk) error {
+	used, err := r.mayHaveWrites(ctx, d)
+	if err != nil {
+		return err
+	}
+	if used {
+		return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("the restore cannot continue in disk %q, because hosts may have written to it", d.Name),
+			Advice: fmt.Sprintf("rename that disk to keep it, or run `petal disk delete %s --snapshots`; then repeat the restore", d.Name)}
+	}
+	err = r.to.DeleteDisk(bind(ctx, d), d.Name, api.DeleteDisk{Snapshots: true})
+	if err != nil || r.FreeID == nil {
+		return err
+	}
+	return r.FreeID(ctx)
+}
+
+// mayHaveWrites reports whether a host may have written to a temporary disk. That is possible only without its label, as after a rename.
+func (r *Restore) mayHaveWrites(ctx context.Context, d api.Disk) (bool, error) {
+	if _, labelled := d.Labels[disks.TransferKey]; labelled {
+		return false, nil
+	}
+	has, err := r.to.Snapshots(ctx, d.Name)
+	foreign := func(x api.Snapshot) bool { return x.Labels["received"] == "" }
+	if err != nil || len(d.Exports) > 0 || len(has) == 0 || slices.ContainsFunc(has, foreign) {
+		return true, err
+	}
+	err = r.to.Changes(ctx, d.Name, api.Contents{Since: has[len(has)-1].Name}, func(api.Range) error { return errStopped })
+	if errors.Is(err, errStopped) {
+		return true, nil
+	}
+	return false, err
 }
 
 // NameTaken returns the error for a restore to the name of an existing disk.
@@ -108,7 +184,7 @@ func (r *Restore) arrived(ctx context.Context, to Destination, temporary string)
 	has, err := to.Snapshots(ctx, temporary)
 	r.resumed = r.resumed || len(has) > 0
 	for i, b := range r.Chain.Backups {
-		if slices.ContainsFunc(has, func(x api.Snapshot) bool { return x.Name == r.snapshotOf(b) }) {
+		if slices.ContainsFunc(has, func(x api.Snapshot) bool { return x.Name == r.snapshotOf(b) && x.Contents == b.Contents }) {
 			last = i
 		}
 	}
@@ -119,10 +195,12 @@ func (r *Restore) arrived(ctx context.Context, to Destination, temporary string)
 func (r *Restore) adopt(ctx context.Context, to Destination, temporary string) error {
 	plain := TemporaryDisk(r.Disk.Name, r.last().ID, false)
 	take := func(old, name string) error {
-		if _, err := to.Disk(ctx, old); err != nil {
+		d, err := to.Disk(ctx, old)
+		if err != nil {
 			return unlessNotFound(err)
 		}
-		_, err := to.ChangeDisk(ctx, old, api.DiskChange{Name: &name})
+		ctx := bind(ctx, d)
+		_, err = to.ChangeDisk(ctx, old, api.DiskChange{Name: &name})
 		if api.IsKind(err, api.Exists) || api.IsKind(err, api.Forbidden) { // a narrow token cannot rename a part
 			return to.DeleteDisk(ctx, old, api.DeleteDisk{Snapshots: true})
 		}
@@ -158,10 +236,10 @@ func (r *Restore) snapshotOf(b backup.Backup) string {
 }
 
 // send sends one backup to a disk, from the offset that an earlier attempt has reached.
-func (r *Restore) send(ctx context.Context, to Destination, disk string, b backup.Backup) error {
+func (r *Restore) send(ctx context.Context, to Destination, disk string, b backup.Backup) (api.Disk, error) {
 	reached, err := to.Reached(ctx, disk, api.Reached{ID: b.Contents, Since: b.Since})
 	if err != nil {
-		return err
+		return api.Disk{}, err
 	}
 	r.resumed = r.resumed || reached.Offset > 0
 	reading, cancel := context.WithCancel(ctx)
@@ -172,7 +250,7 @@ func (r *Restore) send(ctx context.Context, to Destination, disk string, b backu
 		read <- r.Chain.Stream(reading, b, backup.ReadOptions{From: reached.Offset, Snapshot: r.snapshotOf(b), Losses: r.losses, Progress: r.Progress}, pipe)
 		pipe.Close() // even after an error, so that the node answers only when it has stopped writing
 	}()
-	ask := api.Receive{ID: r.Disk.ID, Scheme: r.Disk.Scheme, Home: r.Disk.Home, Class: r.Disk.Class, SealedClass: r.Disk.SealedClass}
+	ask := api.Receive{ID: r.Disk.ID, Scheme: r.Disk.Scheme, Home: r.Disk.Home, Class: r.Disk.Class, SealedClass: r.Disk.SealedClass, Needs: b.Bytes}
 	d, err := to.Receive(ctx, disk, ask, struct{ io.Reader }{from})
 	var failed error
 	select {
@@ -184,11 +262,11 @@ func (r *Restore) send(ctx context.Context, to Destination, disk string, b backu
 	}
 	switch {
 	case err != nil:
-		return cmp.Or(failed, err) // prefer the error of the store, because the node knows only that the stream has ended early
+		return d, cmp.Or(failed, err) // prefer the error of the store, because the node knows only that the stream has ended early
 	case ask.ID != "" && d.ID != ask.ID:
-		return api.ErrOlder
+		return d, api.ErrOlder
 	}
-	return nil
+	return d, nil
 }
 
 // finalChange gives the temporary disk its name and its settings in one step. Until then, no limit slows the restore down.

@@ -203,7 +203,7 @@ func (a *restoring) statusAfter(err error) plans.RestoreStatus {
 		now.Phase = plans.RestoreCancelling
 	case damaged:
 		now.Phase, now.Loss = plans.RestoreFailed, "files of the backup are damaged"
-	case kind == api.Exists || kind == api.Invalid || errors.As(err, new(hopeless)):
+	case kind == api.Exists || kind == api.Invalid || kind == api.NoSpace || errors.As(err, new(hopeless)):
 		now.Phase = plans.RestoreFailed
 	}
 	if workers := a.node.Workers(); len(workers) > 0 {
@@ -234,25 +234,37 @@ func (a *restoring) abandon() error {
 
 // cleanUp deletes the temporary disks of a cancelled restore, and then its record.
 func (a *restoring) cleanUp() error {
+	s := a.node.State()
+	if x := s.RestoreOf(a.x.Name); x == nil || x.Run != a.x.Run { // the disks belong to a later restore
+		return job.ErrInterrupted
+	}
 	for _, salvage := range []bool{false, true} {
 		temporary := TemporaryDisk(a.x.Name, a.x.Backup, salvage)
-		for _, d := range slices.Backward(a.node.State().Disks()) {
+		for _, d := range slices.Backward(s.Disks()) {
 			if d.Name != temporary && !isPartOf(d, temporary) {
 				continue
 			}
-			if err := unlessNotFound(a.service.DeleteDisk(a.t.Context(), d.Name, api.DeleteDisk{Snapshots: true})); err != nil {
+			if err := unlessNotFound(a.service.DeleteDisk(meta.BindNames(a.t.Context(), d), d.Name, api.DeleteDisk{Snapshots: true})); err != nil {
 				return err
 			}
 		}
 	}
-	// An older disk stays in the trash. Otherwise an operator could destroy any disk, by giving it the temporary name.
-	s := a.node.State()
-	if d := s.DiskByID(a.x.Disk); d != nil && d.Trash != nil && s.Removable(d) && disks.IsRestoring(d.FormerName()) && d.Created.Unix() >= a.x.Started.Unix() {
-		if _, err := a.service.EmptyTrash(a.t.Context(), d.Name); unlessNotFound(err) != nil {
-			return err
-		}
+	if err := a.freeID(a.t.Context()); err != nil {
+		return err
 	}
 	return a.note(plans.RestoreStatus{Phase: plans.RestoreCancelled})
+}
+
+// freeID removes the temporary disk of the restore from the trash. An older disk stays there. Otherwise an operator could destroy
+// any disk, by giving it the temporary name.
+func (a *restoring) freeID(ctx context.Context) error {
+	s := a.node.State()
+	d := s.DiskByID(a.x.Disk)
+	if d == nil || d.Trash == nil || !s.Removable(d) || !disks.IsRestoring(d.FormerName()) || d.Created.Unix() < a.x.Started.Unix() {
+		return nil
+	}
+	_, err := a.service.EmptyTrash(ctx, d.Name)
+	return unlessNotFound(err)
 }
 
 // restore creates the disk, gives it to the host, and records the result.
@@ -269,7 +281,7 @@ func (a *restoring) restore(from *plans.BackupStore, key backup.Key) error {
 		return err
 	}
 	progress := newRestoreProgress(a, chain)
-	r := &Restore{Chain: chain, Salvage: x.Salvage, Disk: restoredDisk(x), Progress: progress.add, Skipped: progress.skip}
+	r := &Restore{Chain: chain, Salvage: x.Salvage, Disk: restoredDisk(x), Progress: progress.add, Skipped: progress.skip, FreeID: a.freeID}
 	complete := a.completeDisk(r.snapshotOf(r.last()))
 	if complete != nil {
 		r.Disk.Name = complete.Name

@@ -39,13 +39,22 @@ func boundNames(ctx context.Context) []*metapb.BoundName {
 func (s *State) CheckNames(ctx context.Context) error { return s.checkNames(boundNames(ctx)) }
 
 // Prepare gives cmd the caller and the bound names of the context, and returns the error of CheckNames. Apply checks the
-// names again, because s may be outdated. That needs change.BoundNames.
+// names again, because s may be outdated. That needs change.BoundNames. Prepare also refuses to export a disk that is in transfer.
 func (s *State) Prepare(ctx context.Context, cmd *metapb.Command) error {
 	if caller := change.CallerOf(ctx); caller != "" {
 		cmd.Caller = caller
 	}
 	if s.Supports(change.BoundNames) {
 		cmd.Names = boundNames(ctx)
+	}
+	exported := []string{cmd.GetMapLun().GetDisk()}
+	for _, gift := range cmd.GetChangeHost().GetGive() {
+		exported = append(exported, gift.Disk)
+	}
+	for _, name := range exported {
+		if d := s.Disk(name); d != nil && d.InTransfer() {
+			return disks.RefuseInTransfer(d)
+		}
 	}
 	return s.CheckNames(ctx)
 }

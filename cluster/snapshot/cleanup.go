@@ -51,7 +51,7 @@ func (m *Manager) cleanupItems() (items []job.Item) {
 		for _, d := range s.AllDisks() {
 			if s.AwaitsCut(d) {
 				add(d, "", func(t *job.Task) error {
-					return explain("the writes to the disk could not be paused", m.take(t, []CutDisk{{Disk: d.Name}}))
+					return explain("the writes to the disk could not be paused", m.take(t, []CutDisk{{Disk: d.Name, ID: d.ID}}))
 				})
 			}
 		}

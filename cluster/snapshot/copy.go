@@ -214,7 +214,7 @@ func (c *copier) takeSnapshot(t *job.Task, d *disks.Disk) (*disks.Snapshot, erro
 		if err != nil || c.m.c.State().Snapshot(source.ID, name) != nil {
 			return err
 		}
-		return except(change.ErrExists, c.m.take(t, []CutDisk{{Disk: source.Name, Snapshot: name}}, d.CopyLabel()))
+		return except(change.ErrExists, c.m.take(t, []CutDisk{{Disk: source.Name, ID: source.ID, Snapshot: name}}, d.CopyLabel()))
 	})
 	if err != nil {
 		return nil, err

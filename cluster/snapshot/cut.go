@@ -16,8 +16,9 @@ import (
 // CutDisk describes the part of a cut that concerns one disk.
 type CutDisk struct {
 	Disk     string
-	Snapshot string // name for the disk's contents before the cut; if empty, no snapshot keeps them
-	BackTo   string // snapshot to which the disk is rolled back; if empty, the disk keeps its contents
+	ID       meta.ID // if not zero, it selects the disk, whose name may have changed
+	Snapshot string  // name for the disk's contents before the cut; if empty, no snapshot keeps them
+	BackTo   string  // snapshot to which the disk is rolled back; if empty, the disk keeps its contents
 
 	// TakenFrom names another disk of the same family that owns the snapshot BackTo. The cut transfers the snapshot
 	// from that owner to the disk that is rolled back.
@@ -126,7 +127,10 @@ func (c *cut) begin(s *meta.State, disks []CutDisk) {
 // encode checks x against the state, and converts it for the Cut command.
 func (x CutDisk) encode(s *meta.State) (*metapb.CutDisk, error) {
 	d := s.DiskOrEntry(x.Disk)
-	if d == nil || d.Trash != nil && x != (CutDisk{Disk: x.Disk}) { // a disk in the trash can only get a new epoch
+	if x.ID != (meta.ID{}) {
+		d = s.DiskByID(x.ID)
+	}
+	if d == nil || d.Trash != nil && x != (CutDisk{Disk: x.Disk, ID: x.ID}) { // a disk in the trash can only get a new epoch
 		return nil, disks.NoDisk(x.Disk)
 	}
 	if err := s.CheckCut(d, x.Snapshot, ""); err != nil {

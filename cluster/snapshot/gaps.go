@@ -17,6 +17,7 @@ func (m *Manager) gapItems() (items []job.Item) {
 	s := m.c.State()
 	var gmaps []uint32
 	names := map[uint32][]string{}
+	cuts := map[uint32][]CutDisk{}
 	for _, d := range s.Disks() {
 		if !d.Gaps.Hide(d.Epoch) || d.Replica || d.Held {
 			continue
@@ -27,16 +28,13 @@ func (m *Manager) gapItems() (items []job.Item) {
 		}
 		if len(names[gmap]) < disks.MaxCutDisks {
 			names[gmap] = append(names[gmap], d.Name)
+			cuts[gmap] = append(cuts[gmap], CutDisk{Disk: d.Name, ID: d.ID})
 		}
 	}
 	for _, gmap := range gmaps {
-		var disks []CutDisk
-		for _, name := range names[gmap] {
-			disks = append(disks, CutDisk{Disk: name})
-		}
 		items = append(items, job.Item{
 			Subject: fmt.Sprint(gmap), Name: "making the lost parts of " + phrase.Named("disk", names[gmap]) + " writable",
-			Run: func(t *job.Task) error { return m.take(t, disks) },
+			Run: func(t *job.Task) error { return m.take(t, cuts[gmap]) },
 		})
 	}
 	return items

@@ -105,7 +105,7 @@ func (m *Manager) cutForCopies(disk meta.ID, done func()) {
 	id := m.c.NewID() // the name must be unique, so that an old copy token cannot match a later snapshot
 	name := fmt.Sprintf("offload-%s-%x", now.UTC().Format(time.DateOnly), id[:6])
 	// The result is ignored here, because each waiting caller looks for the snapshot in the cluster state.
-	m.TakeAsync([]CutDisk{{Disk: d.Name, Snapshot: name}}, []string{disks.SourceLabel}, func(*meta.State, error) {
+	m.TakeAsync([]CutDisk{{Disk: d.Name, ID: d.ID, Snapshot: name}}, []string{disks.SourceLabel}, func(*meta.State, error) {
 		m.mu.Lock()
 		all := m.sourceCuts[disk]
 		delete(m.sourceCuts, disk)

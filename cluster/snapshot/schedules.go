@@ -118,7 +118,7 @@ func (m *Manager) takeDue(t *job.Task, s *meta.State, x *plans.Schedule, zone *t
 		if d.Held { // another cut is in progress
 			return job.ErrInterrupted
 		}
-		cuts = append(cuts, CutDisk{Disk: d.Name, Snapshot: name})
+		cuts = append(cuts, CutDisk{Disk: d.Name, ID: d.ID, Snapshot: name})
 	}
 	return except(change.ErrExists, m.take(t, cuts, disks.ScheduleLabel+x.Name))
 }

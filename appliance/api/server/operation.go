@@ -129,6 +129,16 @@ func IfVersion(ctx context.Context) string {
 	return ""
 }
 
+// withBoundDisks returns a context in which api.BoundDisks returns what the client has bound.
+func withBoundDisks(ctx context.Context, h http.Header) context.Context {
+	bound := map[string]string{}
+	for _, text := range h.Values(protocol.DiskHeader) {
+		name, id, _ := strings.Cut(text, "=")
+		bound[name] = id
+	}
+	return context.WithValue(ctx, protocol.DisksKey{}, bound)
+}
+
 var errAborted = errors.New("the request was aborted")
 
 // serve takes each request through the same steps. It checks the caller's role and the size limits. It then
@@ -139,7 +149,8 @@ func (o *operation) serve(h huma.Context, next func(huma.Context)) {
 	c := &call{operation: o, origin: originOf(r.Context()), record: recordOf(r, o.summary, !o.secret)}
 	c.version = strings.Trim(r.Header.Get(protocol.VersionHeader), `"*`)
 	c.record.Err = errAborted // until end is called
-	c.ctx, c.cancel = context.WithCancelCause(o.router.attribute(context.WithValue(r.Context(), callKey{}, c), c.Name, c.address))
+	ctx := withBoundDisks(context.WithValue(r.Context(), callKey{}, c), r.Header)
+	c.ctx, c.cancel = context.WithCancelCause(o.router.attribute(ctx, c.Name, c.address))
 	defer c.cancel(nil)
 	defer c.audit()
 	if err := c.admit(w, r); err != nil {

@@ -19,6 +19,8 @@ const (
 	WarningHeader = "Petal-Warning"
 	// VersionHeader carries the version of a target on which a change depends, in double quotes.
 	VersionHeader = "If-Match"
+	// DiskHeader carries NAME=ID for a disk that the request must not confuse with another one. It may be repeated.
+	DiskHeader = "Petal-Disk"
 	// ErrorTrailer follows a download that failed midway. It carries an api.Error as JSON, quoted as in Go.
 	ErrorTrailer = "Petal-Error"
 	// StreamType is the content type of a snapshot stream.
@@ -45,6 +47,8 @@ type (
 	WarningsKey struct{}
 	// VersionKey is the key of the string that a client sends in VersionHeader.
 	VersionKey struct{}
+	// DisksKey is the key of the map that a client sends in DiskHeader.
+	DisksKey struct{}
 	// DashboardKey marks a request that the dashboard has sent from within the node's process.
 	DashboardKey struct{}
 )
