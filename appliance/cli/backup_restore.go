@@ -163,24 +163,24 @@ func (r *restore) toDisk(ctx context.Context, node *api.Client, host string) err
 		return errors.Join(config.WithHint(fmt.Errorf("the disk is restored, but it is unknown whether it has lost blocks: %w", err),
 			"`petal status` reports lost blocks, and `petal backup verify STORE --identity FILE` checks the backup"), notGiven)
 	}
-	return errors.Join(r.reportLoss(loss, work.Lost(), "hosts get an I/O error when they read it"), notGiven)
+	return errors.Join(cmp.Or(r.reportLoss(loss, work.Lost(), "hosts get an I/O error when they read it"), lossOf(d)), notGiven)
 }
 
 // giveToHost returns the disk as it is afterwards, even if that fails.
 func giveToHost(ctx context.Context, node *api.Client, d api.Disk, host string) (api.Disk, error) {
-	if _, err := node.Hosts().Change(ctx, host, api.HostChange{AddDisks: []string{d.Name}, RequireCHAP: []string{d.Name}}); err != nil {
+	if _, err := node.Hosts().Change(api.BindDisk(ctx, d.Name, d.ID), host, api.HostChange{AddDisks: []string{d.Name}, RequireCHAP: []string{d.Name}}); err != nil {
 		return d, config.WithHint(fmt.Errorf("the disk is restored, but host %s did not get it: %w", host, err),
 			fmt.Sprintf("%s; then run `petal host set %s --add-disk %s`", cmp.Or(phrase.HintOf(err), "check `petal status`"), host, d.Name))
 	}
-	if now, err := node.Disk(ctx, d.Name); err == nil {
+	if now, err := node.Disk(ctx, d.Name); err == nil && now.ID == d.ID {
 		d = now
 	}
 	return d, nil
 }
 
-// resumable extends the hint of an error with how to resume the restore, unless its name is taken.
+// resumable extends the hint of an error with how to resume the restore, unless its name is taken or it does not fit.
 func (r *restore) resumable(err error, name string) error {
-	if api.IsKind(err, api.Exists) {
+	if api.IsKind(err, api.Exists) || api.IsKind(err, api.NoSpace) {
 		return err
 	}
 	hint := fmt.Sprintf("to resume, run the command again for %s; to cancel, delete any disks whose names begin with %s",

@@ -78,7 +78,8 @@ const exitHelp = `Exit status:
   4  the node cannot be reached
   5  the request was refused: not found, already exists, in use, invalid, no space
      or not allowed; or bench found data on the disk
-  6  damaged or wrong data was found (drive check, scrub, bench --verify)
+  6  damaged or wrong data was found (drive check, scrub, bench --verify), or a
+     copy, a stream or a backup is complete but lacks data that was lost
   7  the node cannot do this now (no quorum); try again, or use another node
 "petal demo --exec CMD" exits with the status of CMD.
 

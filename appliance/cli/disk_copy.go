@@ -20,7 +20,8 @@ is complete. It inherits the access rules of DISK (initiators, CHAP, subnets), u
 you give --host, --allow or --open.
 
 The copy continues if this command is interrupted, and "petal disk list" shows its
-progress. To cancel it, delete NEW.`,
+progress. To cancel it, delete NEW. The exit status is 6 if NEW is created, but lacks
+data that DISK has lost.`,
 	flags: nodeFlags(append([]cli.Flag{
 		&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: "the scheme of DISK"},
 		&cli.StringFlag{Name: "home", Usage: homeUsage, DefaultText: api.NoHome},
@@ -51,7 +52,14 @@ func (c *call) awaitReplacement(d api.Disk) (now, to api.Disk, err error) {
 	if !api.IsKind(err, api.NotFound) { // the temporary disk disappears once its data has replaced that of d
 		return d, to, err
 	}
-	if to.ID != "" && c.reportCopyLoss(to) {
+	unreadable, canceled := "", false
+	if to.ID != "" {
+		unreadable, canceled = c.copyLoss(to)
+	}
+	if unreadable != "" {
+		c.say("petal: %s", unreadable)
+	}
+	if canceled {
 		return d, to, &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q is unchanged, because a part of its new data was lost", d.Name),
 			Advice: "`petal status` on each node counts the read and checksum errors of its drives; replace a failing drive, and repeat the command"}
 	}
@@ -59,17 +67,17 @@ func (c *call) awaitReplacement(d api.Disk) (now, to api.Disk, err error) {
 	return now, to, err
 }
 
-// reportCopyLoss prints the event about unreadable blocks in a finished copy, if there is one. It reports whether the cluster
+// copyLoss returns the text of the event about unreadable blocks in a finished copy, or "". It also reports whether the cluster
 // has canceled the copy.
-func (c *call) reportCopyLoss(to api.Disk) (canceled bool) {
+func (c *call) copyLoss(to api.Disk) (unreadable string, canceled bool) {
 	events, err := c.node().Events(c.ctx(), 0)
 	if err != nil {
 		c.say("petal: cannot check whether all blocks could be copied: %v; `petal status events` reports any unreadable blocks", err)
 	}
 	if i := slices.IndexFunc(events, func(e api.Event) bool { return e.Condition == string(health.CopyDamaged) && e.About.ID == to.ID }); i >= 0 {
-		c.say("petal: %s", events[i].Text)
+		unreadable = events[i].Text
 	}
-	return slices.ContainsFunc(events, func(e api.Event) bool { return e.Code == string(change.CopyCanceled) && e.About.ID == to.ID })
+	return unreadable, slices.ContainsFunc(events, func(e api.Event) bool { return e.Code == string(change.CopyCanceled) && e.About.ID == to.ID })
 }
 
 // awaitCopy shows the progress of a disk that is being copied, and returns the disk when it is complete.
@@ -85,7 +93,7 @@ func (c *call) awaitCopy(d api.Disk) (api.Disk, error) {
 	err := c.await("the copy to "+d.Name, hint, func(ctx context.Context) (string, bool, error) {
 		now, err := node.Disk(ctx, d.Name)
 		switch {
-		case api.IsKind(err, api.NotFound):
+		case api.IsKind(err, api.NotFound) || err == nil && now.ID != d.ID && !d.Copy.Replaces:
 			return "", false, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("disk %q was deleted before the copy was complete", d.Name),
 				Advice: "`petal status events` shows when"}
 		case ctx.Err() != nil:

@@ -110,16 +110,23 @@ func (c *call) createDisk(req api.NewDisk) (err error) {
 		return err
 	}
 	d, err := c.node().CreateDisk(c.ctx(), req)
+	unreadable := ""
 	if err == nil && !c.Bool("no-wait") {
 		if d, err = c.awaitCopy(d); err == nil && req.Copy {
-			c.reportCopyLoss(d)
+			unreadable, _ = c.copyLoss(d)
 		}
 	}
-	// The status lists single lost blocks of a clone only a moment later.
-	if disk, snapshot, _ := strings.Cut(req.From, "@"); err == nil && (isLossy(d) || snapshot != "" && !req.Copy && hasLostData(c, disk, snapshot)) {
-		c.say("petal: warning: disk %s lacks the data that %s has lost; `petal status` describes the loss", d.Name, req.From)
+	if err := c.showMade(d, err, req.Host); err != nil || req.From == "" {
+		return err
 	}
-	return c.showMade(d, err, req.Host)
+	if unreadable != "" {
+		return lacksData("%s", unreadable)
+	}
+	// The status lists single lost blocks of a new disk only a moment later.
+	if disk, snapshot, _ := strings.Cut(req.From, "@"); isLossy(d) || (!req.Copy || d.Copy != nil) && hasLostData(c, disk, snapshot) {
+		return lacksData("disk %s lacks the data that %s has lost", d.Name, req.From)
+	}
+	return nil
 }
 
 // showMade prints a disk that the command has made, and has given to a host unless that is empty.

@@ -212,7 +212,7 @@ var replicateNowCommand = spec{
 	name: "now", usage: "create a snapshot and wait until the other cluster has it", args: "DISK",
 	description: `Use this command before a planned takeover, after stopping all writes to the disk. If
 the snapshot cannot be sent, the command prints the reason and exits, and the cluster
-keeps trying.`,
+keeps trying. The exit status is 6 if the snapshot has arrived, but a disk has lost data.`,
 	flags: nodeFlags(&cli.BoolFlag{Name: "no-wait", Usage: "return as soon as the snapshot exists"}), run: runReplicateNow,
 }
 
@@ -248,7 +248,16 @@ func runReplicateNow(c *call) error {
 	if err != nil && ctx.Err() != nil {
 		return config.WithHint(c.interrupted(), fmt.Sprintf("%s is still being sent; `petal replicate list` shows when it has arrived", made))
 	}
-	return c.line(x, err, "%s is replicated", made)
+	if err := c.line(x, err, "%s is replicated", made); err != nil {
+		return err
+	}
+	for _, disk := range x.Disks {
+		// The status lists single lost blocks of a new snapshot only a moment later.
+		if hasLostData(c, disk, x.Snapshot) || hasLostData(c, disk, "") {
+			return lacksData("the replica of disk %s lacks the data that the disk has lost", disk)
+		}
+	}
+	return nil
 }
 
 var replicateDeleteCommand = spec{

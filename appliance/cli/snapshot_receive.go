@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -24,7 +26,9 @@ The disk gets the new contents and the new snapshot.
 
 The disk is created or updated only when the stream is complete. Until then the data is
 stored in a disk named NAME.part-.... If the command is interrupted, run it again with
-the same snapshot to resume. To cancel, delete that disk.`,
+the same snapshot to resume. To cancel, delete that disk.
+
+The exit status is 6 if the disk is received, but has lost data.`,
 	flags: nodeFlags(append([]cli.Flag{
 		&cli.StringFlag{Name: "scheme", Usage: "for a new disk, " + schemeUsage, DefaultText: schemeDefault},
 		&cli.StringFlag{Name: "home", Usage: "for a new disk, " + homeUsage, DefaultText: api.NoHome},
@@ -48,6 +52,9 @@ func runSnapshotReceive(c *call) error {
 			return c.misuse(err.Error(), "name a file that `petal snapshot send -o` has written")
 		}
 		defer f.Close()
+		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
+			req.Needs = uint64(info.Size())
+		}
 		from = f
 	} else if c.terminal() != nil {
 		return c.misuse("there is no stream", "name a file, or pipe the output of `petal snapshot send` into this command")
@@ -76,6 +83,7 @@ func (c *call) newReceive() (api.Receive, error) {
 // sendTo uploads a stream to the node, and prints the resulting disk.
 func (c *call) sendTo(ctx context.Context, name string, from io.Reader, req api.Receive) error {
 	var d api.Disk
+	var loss error
 	err := c.interruptible(ctx, func() error {
 		p, err := c.checkStream(from)
 		if err != nil {
@@ -86,9 +94,7 @@ func (c *call) sendTo(ctx context.Context, name string, from io.Reader, req api.
 		if bad := p.bad.Load(); err != nil && bad != nil { // prefer the local error, because the node knows only that the stream ended early
 			return *bad
 		}
-		if err == nil {
-			p.warnOfLoss()
-		}
+		loss = p.loss()
 		return err
 	})
 	if err != nil {
@@ -101,13 +107,13 @@ func (c *call) sendTo(ctx context.Context, name string, from io.Reader, req api.
 	if req.Home != "" && !hasHome(d, req.Home) {
 		c.say("petal: warning: --home had no effect on disk %s; run `petal disk set %[1]s --home %s`", d.Name, phrase.ShellWord(req.Home))
 	}
-	return c.showMade(d, nil, req.Host)
+	return cmp.Or(c.showMade(d, nil, req.Host), loss, lossOf(d))
 }
 
 // sayWhatIsLeft reports the temporary disks that hold what has arrived of a failed transfer to the named disk. It returns err.
 func (c *call) sayWhatIsLeft(name string, err error) error {
-	if err == nil {
-		return nil
+	if err == nil || errors.Is(err, errDamage) {
+		return err
 	}
 	ctx, cancel := c.within(cleanupTimeout)
 	defer cancel()

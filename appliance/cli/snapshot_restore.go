@@ -19,7 +19,7 @@ clone takes space only when hosts write to it or to DISK. Writes to one do not a
 other, and either may be deleted.
 
 NEW inherits the access rules of DISK (initiators, CHAP, subnets), unless you give --host,
---allow or --open.`,
+--allow or --open. The exit status is 6 if NEW is created, but the snapshot has lost data.`,
 	flags: nodeFlags(append(exportFlags(), labelFlag())...),
 	run: func(c *call) error {
 		if _, _, err := snapshotArg(c, c.arg(0)); err != nil {

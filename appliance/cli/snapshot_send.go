@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -25,8 +26,8 @@ receive" creates or updates a disk from it:
 With two snapshots as arguments, the stream contains the changes from A to B.
 
 An existing file is never overwritten. A new file appears only when the stream is
-complete. If the snapshot has permanently lost blocks, the stream marks them as
-unreadable, and the command prints a warning.`,
+complete. If the snapshot has lost data, the stream records that, and the exit status
+is 6.`,
 	flags: nodeFlags(
 		&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "write it to `FILE`", Value: "-", DefaultText: "standard output"},
 		&cli.StringFlag{Name: "base", Usage: "send only the changes since this earlier `SNAPSHOT` of the disk"},
@@ -41,15 +42,15 @@ func runSnapshotSend(c *call) error {
 	}
 	ctx, cancel := c.untilSignalOrHangup()
 	defer cancel()
-	return c.writeTo(ctx, c.String("output"), func(out *destination) error {
+	var loss error
+	err = c.writeTo(ctx, c.String("output"), func(out *destination) error {
 		return c.receiveFrom(ctx, disk, of, func(p *checkedStream) error {
 			_, err := io.Copy(out, p)
-			if err == nil {
-				p.warnOfLoss()
-			}
+			loss = p.loss()
 			return err
 		})
 	})
+	return cmp.Or(err, loss)
 }
 
 func sendArgs(c *call) (disk string, of api.Contents, err error) {

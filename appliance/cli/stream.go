@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -88,19 +89,36 @@ func (p *checkedStream) countLost(f stream.Frame) {
 	}()
 }
 
-// warnOfLoss prints a warning if the frames that Read has returned contain lost ranges, or if the disk had lost writes.
-func (p *checkedStream) warnOfLoss() {
+// loss returns an error if the frames that Read has returned contain lost ranges, or if the disk had lost writes.
+func (p *checkedStream) loss() error {
 	p.counting.Lock()
 	defer p.counting.Unlock()
+	var facts []string
 	if text := lostWrites(p.s.Header); text != "" {
-		p.line.clear()
-		p.line.c.say("petal: warning: %s; the received disk is marked DATA LOST", text)
+		facts = append(facts, text+"; the received disk is marked DATA LOST")
 	}
 	if p.lost > 0 {
-		p.line.clear()
-		p.line.c.say("petal: warning: %s of %s is permanently lost and is not in the stream; "+
-			"hosts get an I/O error when they read those ranges of the received disk", phrase.Size(p.lost), p.s.Header)
+		facts = append(facts, fmt.Sprintf("%s of %s is permanently lost and is not in the stream; "+
+			"hosts get an I/O error when they read those ranges of the received disk", phrase.Size(p.lost), p.s.Header))
 	}
+	if len(facts) == 0 {
+		return nil
+	}
+	return lacksData("%s", strings.Join(facts, "; "))
+}
+
+// lacksData returns the error of a command that has done its work, but whose result lacks data.
+func lacksData(format string, args ...any) error {
+	return config.WithHint(fmt.Errorf("%w: %s", errDamage, fmt.Sprintf(format, args...)),
+		"the rest is complete; `petal status` describes the loss, and an earlier snapshot or a backup may have the lost data")
+}
+
+// lossOf returns the error for a disk that a command has just filled, if its health shows lost data.
+func lossOf(d api.Disk) error {
+	if !isLossy(d) {
+		return nil
+	}
+	return lacksData("disk %s has lost data", d.Name)
 }
 
 // lostWrites describes the loss of a stream whose disk is marked DATA LOST. It returns "" for any other stream.

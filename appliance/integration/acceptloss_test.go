@@ -125,8 +125,8 @@ func TestAcceptLoss(t *testing.T) {
 	})
 	d.well("snapshot", "create", "data", "--name", "lossy")
 	file := filepath.Join(t.TempDir(), "stream")
-	eventually(t, healLimit, "the snapshot is sent", func() bool { return d.at(1, "snapshot", "send", "data@lossy", "--output", file).status == 0 })
-	d.well("snapshot", "receive", file, "received", "--open")
+	eventually(t, healLimit, "the snapshot is sent", func() bool { return d.at(1, "snapshot", "send", "data@lossy", "--output", file).status == 6 })
+	d.refuses(1, 6, []string{"permanently lost"}, "snapshot", "receive", file, "received", "--open")
 	received := d.diskNamed(1, "received")
 	for offset := uint64(0); offset < size; offset += every {
 		if isMediumError(t, received, offset) != slices.Contains(lost, api.LostRange{Offset: offset, Length: 4096}) {
@@ -146,7 +146,7 @@ func TestAcceptLoss(t *testing.T) {
 		return strings.Contains(d.well("snapshot", "show", "received@lossy", "--json"), `"lost"`)
 	})
 	d.refuses(1, 1, []string{"of received@lossy cannot be read"}, "disk", "export", "received@lossy", filepath.Join(t.TempDir(), "lossy.img"))
-	if o := d.at(1, "snapshot", "clone", "received@lossy", "clone"); o.status != 0 || !strings.Contains(o.stderr, "the data that received@lossy has lost") {
+	if o := d.at(1, "snapshot", "clone", "received@lossy", "clone"); o.status != 6 || !strings.Contains(o.stderr, "the data that received@lossy has lost") {
 		t.Errorf("the clone is made without a warning: %+v", o)
 	}
 	d.well("disk", "delete", "clone", "--force")
@@ -209,8 +209,8 @@ func TestSendWhileGoodCopyIsAway(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "stream")
 	d.refuses(holders[0], 1, []string{"they are damaged", "bring it back"}, "snapshot", "send", "data@s", "--output", file)
 	d.play("start", holders[1])
-	eventually(t, healLimit, "the snapshot is sent", func() bool { return d.at(1, "snapshot", "send", "data@s", "--output", file).status == 0 })
-	d.well("snapshot", "receive", file, "received", "--open")
+	eventually(t, healLimit, "the snapshot is sent", func() bool { return d.at(1, "snapshot", "send", "data@s", "--output", file).status == 6 })
+	d.refuses(1, 6, []string{"permanently lost"}, "snapshot", "receive", file, "received", "--open")
 	if received := d.diskNamed(1, "received"); !isMediumError(t, received, 0) || isMediumError(t, received, 4096) {
 		t.Error("the received disk must lack the first block, and have the second")
 	}
@@ -298,11 +298,11 @@ func TestSendSkipsBadSectors(t *testing.T) {
 	whole := good(os.Stat(dataFile))(t).Size()
 	good(0, os.Truncate(dataFile, cut))(t)
 	file, began := filepath.Join(t.TempDir(), "stream"), time.Now()
-	if got := d.at(1, "snapshot", "send", "data@s", "--output", file); got.status != 0 || time.Since(began) < 3*time.Minute {
+	if got := d.at(1, "snapshot", "send", "data@s", "--output", file); got.status != 6 || time.Since(began) < 3*time.Minute {
 		t.Fatalf("the stream has ended after %v: %+v", time.Since(began), got)
 	}
 	good(0, os.Truncate(dataFile, whole))(t)
-	d.well("snapshot", "receive", file, "received", "--open")
+	d.refuses(1, 6, []string{"permanently lost"}, "snapshot", "receive", file, "received", "--open")
 	received := d.diskNamed(1, "received")
 	for _, offset := range append(offsets, 1<<20) {
 		if lost := isMediumError(t, received, offset); lost != slices.Contains(offsets, offset) {

@@ -107,8 +107,8 @@ func TestBackupOfLostBlocks(t *testing.T) {
 	s.want(0, "restored", "disk", "list")
 	s.want(6, "has zeros there", s.vault.restore("data", "--image", filepath.Join(t.TempDir(), "image"))...)
 	s.want(0, "", "snapshot", "create", "data", "--name", "lossy")
-	s.want(0, "lacks the data that data@lossy has lost", "snapshot", "clone", "data@lossy", "clone")
-	s.want(0, "unreadable blocks", "disk", "copy", "data", "copy")
+	s.want(6, "lacks the data that data@lossy has lost", "snapshot", "clone", "data@lossy", "clone")
+	s.want(6, "unreadable blocks", "disk", "copy", "data", "copy")
 	eventually(t, healLimit, "the status lists the lost blocks of all three, without a scrub", func() bool {
 		return len(slices.DeleteFunc(s.status(t).Lost, func(x api.LostData) bool { return x.Disk == "data" || x.Snapshot != "" })) == 3
 	})
@@ -184,11 +184,11 @@ func TestDataLostTravels(t *testing.T) {
 	s.want(6, words, "disk", "export", "data", dir+"/exported")
 	s.want(0, "", "snapshot", "create", "data", "--name", "lossy")
 	s.want(0, "has lost data", "snapshot", "diff", "data@lossy")
-	s.want(0, words, "snapshot", "send", "data@lossy", "-o", dir+"/stream")
-	replica.wants(t, 0, words, "snapshot", "receive", dir+"/stream", "received")
-	s.want(0, "lacks the data", "disk", "copy", "data", "copy")
-	s.want(0, "", "replicate", "now", "data")
-	s.want(0, "", "replicate", "now", "data")
+	s.want(6, words, "snapshot", "send", "data@lossy", "-o", dir+"/stream")
+	replica.wants(t, 6, words, "snapshot", "receive", dir+"/stream", "received")
+	s.want(6, "lacks the data", "disk", "copy", "data", "copy")
+	s.want(6, "lacks the data", "replicate", "now", "data")
+	s.want(6, `"exit_status":6`, "replicate", "now", "data", "--json")
 	for _, name := range []string{"restored", "received", "data"} {
 		replica.wants(t, 0, `[data-lost] disk "`+name+`" was received from a disk in which an unknown part has permanently lost`, "disk", "show", name)
 	}

@@ -102,6 +102,10 @@ sub attempt {
         my $report = $line =~ /^\{/ && eval { $json->decode($line) } || { note => $line };
         $report->{kind} ? ($error = $report) : $warn->('petal: ' . ($report->{note} // $line), $report->{code} // '');
     }
+    if ($error && $error->{kind} eq 'damage' && $name eq 'snapshot clone') { # the clone exists, and has what is left
+        $warn->("petal: $error->{message}", '');
+        $status = 0;
+    }
     return (undef, $error) if $status && $error;
 
     # `petal status` prints its result, and exits with 1 if the cluster has a problem.
