@@ -163,7 +163,8 @@ func (r *restore) toDisk(ctx context.Context, node *api.Client, host string) err
 		return errors.Join(config.WithHint(fmt.Errorf("the disk is restored, but it is unknown whether it has lost blocks: %w", err),
 			"`petal status` reports lost blocks, and `petal backup verify STORE --identity FILE` checks the backup"), notGiven)
 	}
-	return errors.Join(cmp.Or(r.reportLoss(loss, work.Lost(), "hosts get an I/O error when they read it"), lossOf(d)), notGiven)
+	lost := r.reportLoss(loss, work.Lost(), "hosts get an I/O error when they read it")
+	return errors.Join(cmp.Or(lost, lossOf(d)), notGiven)
 }
 
 // giveToHost returns the disk as it is afterwards, even if that fails.
