@@ -25,7 +25,6 @@ import (
 	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/meta/plans"
-	"petal/cluster/phrase"
 	"petal/placement"
 )
 
@@ -235,11 +234,9 @@ func (a restores) setSettings(ctx context.Context, s *meta.State, x *plans.Resto
 	}
 	x.Limits = trial.DiskByID(id).Limits
 	kind := trial.PlacementOf(trial.DiskByID(id).Family).Scheme
-	spec.Scheme = kind.String()
 	warnAboutScheme(ctx, s, x.Name, kind)
-	if free, err := a.api.diskService.freeSpace(ctx, s, kind, spec); err == nil && dataIn(free, kind, *spec.Classes) < b.Bytes {
-		api.Warn(ctx, fmt.Sprintf("the backup has at least %s of data, but there is room for only %s; the restore will wait for more space",
-			phrase.Size(b.Bytes), phrase.Size(dataIn(free, kind, *spec.Classes))))
+	for range s.DisksWithPrefix(disks.RestoringPrefix(x.Name)) { // a command has begun the restore, so some of the data has its space
+		return spec.Home, nil
 	}
-	return spec.Home, nil
+	return spec.Home, a.checkRoom(ctx, x.Name, b.Bytes, kind, *spec.Classes)
 }
