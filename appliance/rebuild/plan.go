@@ -358,7 +358,7 @@ func (p *Plan) place(m *member) {
 			"the cluster has another disk of this name"))
 	case named && byName.ID != m.as.ID:
 		m.fail(Refused, refuse(api.Exists, "rename that disk", "the cluster has another disk of this name"))
-	case arrived:
+	case arrived && !byID.Stale:
 		m.as.Name, m.bytes, m.Scheme = byID.Name, 0, byID.Scheme
 	default:
 		p.fit(m)

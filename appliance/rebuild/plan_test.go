@@ -20,9 +20,9 @@ func TestPlace(t *testing.T) {
 		byName: map[string]api.Disk{"taken": {ID: "a stranger"}},
 		byID: map[string]api.Disk{"done": {Name: "renamed"}, "arrived": {Name: "arrived"}, "other": {Name: "other"},
 			"used": {Name: "used", Exports: []api.Export{{}}}, "waiting": {Name: waitingName("waiting")},
-			"begun": {Name: begun}, "abandoned": {Name: "abandoned.restore-111111111111"}},
+			"stale": {Name: waitingName("stale"), Stale: true}, "begun": {Name: begun}, "abandoned": {Name: "abandoned.restore-111111111111"}},
 		markers: map[string]api.Snapshot{"arrived": {Contents: "chosen"}, "other": {Contents: "earlier"}, "used": {Contents: "earlier"},
-			waitingName("waiting"): {Contents: "chosen"}}}
+			waitingName("waiting"): {Contents: "chosen"}, waitingName("stale"): {Contents: "chosen"}}}
 	for _, x := range []struct {
 		disk      api.RestoredDisk
 		used      uint64
@@ -42,6 +42,7 @@ func TestPlace(t *testing.T) {
 		{disk: api.RestoredDisk{Name: "other", ID: "other"}, state: Refused, note: "from another backup"},
 		{disk: api.RestoredDisk{Name: "used", ID: "used"}, state: Refused, note: "hosts may have written to it; keep it"},
 		{disk: api.RestoredDisk{Name: "waiting", ID: "waiting"}, state: Planned},
+		{disk: api.RestoredDisk{Name: "stale", ID: "stale"}, state: Planned},
 		{disk: api.RestoredDisk{Name: "begun", ID: "begun"}, state: Planned},
 		{disk: api.RestoredDisk{Name: "abandoned", ID: "abandoned"}, state: Refused, note: "abandoned.restore-111111111111"},
 	} {
@@ -58,6 +59,9 @@ func TestPlace(t *testing.T) {
 		}
 		if held := p.checkWhole(g) != nil; held != (x.state == Refused) || held != (len(peer.Notes) > 0) {
 			t.Errorf("%+v: its companion is held back: %t, %q", x, held, peer.Notes)
+		}
+		if x.disk.Name == "stale" && m.bytes == 0 {
+			t.Error("a disk that has lost data while it waited is not restored again")
 		}
 		if x.anyLayout && m.as.Scheme+m.as.Class+m.as.SealedClass != "" {
 			t.Errorf("%+v gets the layout %+v", x, m.as)
