@@ -66,8 +66,8 @@ func (c *copier) differences(t *job.Task, s *meta.State, base, next *disks.Snaps
 	}
 	common := s.CommonEpoch(next, base)
 	switch {
-	case (base.Gaps == nil) != (next.Gaps == nil), next.ClearedSince(&base.Loss) != placement.Positions{}: // a gap hides the common data from one of the two snapshots
-		common = 0
+	case (base.Gaps == nil) != (next.Gaps == nil), next.ClearedSince(&base.Loss) != placement.Positions{}:
+		common = 0 // a gap hides common data from one of the two snapshots
 	case common == base.Epoch:
 		return changed(t, v, common, from)
 	case base.Size < next.Size: // the copy lacks the common data beyond the end of base

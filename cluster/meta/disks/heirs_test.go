@@ -27,7 +27,8 @@ func TestHeirsAreBounded(t *testing.T) {
 		}
 		cleanUp := func() {
 			for due := s.Merges(s.Family(family)); len(due) > 0 && due[0].Moves(); due = s.Merges(s.Family(family)) {
-				s = With(t, s, meta.Command(&metapb.MergeEpoch{Family: uint32(family), Into: uint32(due[0].Into), From: uint32(due[0].From), Round: due[0].Round}))
+				x := due[0]
+				s = With(t, s, meta.Command(&metapb.MergeEpoch{Family: uint32(family), Into: uint32(x.Into), From: uint32(x.From), Round: x.Round}))
 			}
 			for x := range s.Family(family).DroppedEpochs() {
 				for _, node := range s.Holders(gmap) {
