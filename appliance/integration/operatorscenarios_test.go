@@ -259,7 +259,7 @@ var processScenarios = map[string]func(processScript){
 			return w.End()
 		})
 		s.backUp("--every 366d")
-		s.Petal("snapshot receive " + fileWith(s.w.t, file.String()) + " b")
+		s.On("n1", "petal snapshot receive "+fileWith(s.w.t, file.String())+" b") // it exits with 6
 		s.Petal("backup set b --to s --every 366d")
 		s.Await(s.code)
 		s.Petal("disk set b --clear-loss")

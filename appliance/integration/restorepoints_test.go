@@ -17,7 +17,11 @@ func (s *backedUpNode) receiveEmpty(loss stream.Loss) {
 	if err != nil || w.End() != nil {
 		s.t.Fatal("the stream cannot be written:", err)
 	}
-	s.want(0, "", "snapshot", "receive", fileWith(s.t, text.String()), "logs")
+	status := 0
+	if !loss.Since.IsZero() {
+		status = 6
+	}
+	s.want(status, "", "snapshot", "receive", fileWith(s.t, text.String()), "logs")
 }
 
 // TestLastWritesTravel checks that a disk which may lack only its last writes is not called lost after a transfer or a restore.
