@@ -364,6 +364,9 @@ func (a *restoring) openChain(store *backup.Store, key backup.Key) (*backup.Chai
 		return nil, err
 	}
 	at := slices.IndexFunc(catalog.Backups, func(b backup.Backup) bool { return b.ID == x.Backup })
+	if archived := slices.IndexFunc(catalog.Undescribed, func(b backup.Backup) bool { return b.ID == x.Backup }); archived >= 0 {
+		return nil, catalog.Undescribed[archived].NeedsArchive()
+	}
 	if at < 0 {
 		missing := &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("store %s no longer has a readable backup %s", x.Store, x.From()),
 			Advice: fmt.Sprintf("`petal backup list %s %s` shows the others", x.Store, x.Source)}
