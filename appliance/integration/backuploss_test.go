@@ -31,7 +31,7 @@ func startBackedUp(t *testing.T) *backedUpNode {
 	rand.NewChaCha8([32]byte{}).Read(s.contents)
 	s.want(0, "", "disk", "import", fileWith(t, string(s.contents)), "data", "--format", "raw", "--scheme", "stripe")
 	s.want(0, "", s.vault.add("s")...)
-	s.want(0, "", "backup", "set", "data", "--to", "s", "--every", "366d", "--keep", "365d")
+	s.want(0, "", "backup", "set", "data", "--to", "s", "--every", "366d", "--keep", "366d")
 	s.want(0, "", "backup", "now", "data")
 	return s
 }
