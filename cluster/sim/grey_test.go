@@ -3,6 +3,7 @@ package sim
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -265,7 +266,11 @@ func TestNeededNodeStays(t *testing.T) {
 			c.awaitVerdict(followers[0], 30*time.Second, "is set aside")
 			c.wait(10 * time.Second)
 			c.propose(leader, meta.Command(&metapb.CreateDisk{Id: []byte{15: 2}, Name: "new", Size: 1 << 20, BlockSize: 512, Scheme: "stripe", Links: 16}))
-			if !c.until(5*time.Second, func() bool { return followers[0].proc.volume() != nil }) {
+			usable := func() bool {
+				s := leader.proc.state()
+				return !slices.Contains(s.Holders(s.PlacementOf(s.Disk("new").Family).ID), followers[0].id) || followers[0].proc.volume() != nil
+			}
+			if !c.until(5*time.Second, usable) {
 				t.Fatalf("a part of the new disk is on a node that does not serve:\n%s", c.events())
 			}
 		})
