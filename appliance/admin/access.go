@@ -87,7 +87,8 @@ func (a tokens) ChangeAccess(ctx context.Context, name string, c api.AccessChang
 	}
 	if now, found := a.node.State().AccessNamed(name); found && now.KeepFor < old.KeepFor { // this deletes nothing, so it need not wait
 		a.reportDropped(context.WithoutCancel(ctx), plans.ProtectionReduced, change.AboutName("token", name), "the snapshots that token "+name,
-			fmt.Sprintf("releases from now on stay for %s instead of %s; released ones keep their dates", phrase.Duration(now.KeepFor), phrase.Duration(old.KeepFor)))
+			fmt.Sprintf("releases from now on stay for %s instead of %s; released ones keep their dates",
+				phrase.Duration(now.KeepFor), phrase.Duration(old.KeepFor)))
 	}
 	return a.changedAccess(ctx, name)
 }
