@@ -10,9 +10,10 @@ import (
 // A new disk must be wholly usable, so it gets no link whose only copies are on drives that are out of service.
 
 // isOut reports whether a brick has failed or its node is down. Unlike Serves, it ignores a brick that is just being opened.
+// A lone node is up if it applies a command, even if the controller has not recorded that yet.
 func (s *Layout) isOut(b placement.Brick) bool {
 	v := s.nodes[b.Server]
-	return v == nil || !v.Down.IsZero() || !v.Brick(b.Number).Failed.IsZero()
+	return v == nil || !v.Down.IsZero() && len(s.nodes) > 1 || !v.Brick(b.Number).Failed.IsZero()
 }
 
 // OutFor returns the sorted bricks without which some of the selected links of a placement cannot serve. It returns nil until
