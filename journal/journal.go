@@ -216,6 +216,7 @@ type Journal struct {
 	generation uint64     // highest generation assigned
 	preparing  bool       // a segment is being made ready
 	noSpace    bool       // the last attempt to create a segment found the file system full
+	spaceErr   error      // the error of that attempt
 	extend     bool       // the next segment may exceed the capacity
 
 	files      atomic.Int64 // number of segment files

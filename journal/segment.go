@@ -91,7 +91,7 @@ func (j *Journal) prepareOne() bool {
 		j.noSpace, j.extend = false, false
 	case s.file == nil && vfs.Full(err):
 		// The journal stays at its current size until space is freed.
-		j.noSpace = true
+		j.noSpace, j.spaceErr = true, err
 	default:
 		j.mu.Unlock()
 		j.fail(err)
@@ -344,6 +344,17 @@ func (j *Journal) Extend() bool {
 	}
 	signal(j.need)
 	return !again
+}
+
+// NoSpace returns the file system's error if records wait for a segment for which there was no room, and otherwise nil.
+// Extend makes another attempt.
+func (j *Journal) NoSpace() error {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.starved && j.noSpace {
+		return j.spaceErr
+	}
+	return nil
 }
 
 // Fill returns the bytes in use and the size to which the journal's files can grow. The bytes in use include

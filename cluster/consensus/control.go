@@ -194,6 +194,7 @@ type Status struct {
 	Conf         layout.Conf
 	Leases       []LeaseStatus // only on the leader, ordered by node
 	Err          error
+	Unsaved      error         // why the drive does not take the state file or the log; see unsaved.go
 	Writing      time.Duration // age of the oldest log write in flight; 0 if there is none
 }
 
@@ -211,7 +212,7 @@ func (g *Group) Status() Status {
 	defer g.mu.Unlock()
 	st := g.rn.BasicStatus()
 	s := Status{Self: g.cfg.Self, Leader: placement.NodeID(st.Lead), Term: st.HardState.GetTerm(),
-		Applied: g.view.Index(), Conf: g.view.Conf(), Err: g.failed, Writing: g.writeAge(), Superseded: g.hasSuccessor()}
+		Applied: g.view.Index(), Conf: g.view.Conf(), Err: g.failed, Writing: g.writeAge(), Unsaved: g.unsaved(), Superseded: g.hasSuccessor()}
 	s.Quorum = s.Leader != 0 && g.failed == nil
 	if g.leader.leading {
 		for _, node := range g.view.Nodes() {

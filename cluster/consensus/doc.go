@@ -15,6 +15,7 @@
 //	control.go      runs control.Controller and grey.Judge on the leader; voters.go chooses the voters
 //	wal.go          loads the log; walwrite.go writes and trims it; damage.go makes damage detectable
 //	statefile.go    stores raft's snapshot on the drive; statesend.go sends the snapshot to other nodes
+//	unsaved.go      continues while the drive is full or refuses the state file
 //	format.go       prevents older versions of petal from opening a state that they do not understand
 //	lostlog.go      repairs a node whose directory was lost or restored
 //	generation.go   when a node is replaced, ensures that raft counts either its old or its new machine, never both

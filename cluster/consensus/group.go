@@ -347,6 +347,7 @@ func (g *Group) tick() {
 		g.tickLease()
 		g.tickStateSends()
 		g.tickLeader()
+		g.tickLog()
 		g.confirmLog()
 		g.timer = g.cfg.Clock.AfterFunc(g.cfg.Times.Tick, g.tick)
 	})

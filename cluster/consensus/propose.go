@@ -237,6 +237,10 @@ func (g *Group) failProposals(err error) {
 
 // noQuorum returns an error that explains why nothing can be committed.
 func (g *Group) noQuorum() error {
+	if g.blocked() {
+		return refuse(change.ErrSlow, "", fmt.Sprintf("node %s cannot save the cluster state: %v", g.view.NameOf(g.cfg.Self), g.unsaved()),
+			"`petal status` on that node shows what to do; the command may still take effect")
+	}
 	if took := g.writeAge(); took > 0 && g.leaderID() == g.cfg.Self && len(g.view.Conf().Voters) == 1 {
 		return refuse(change.ErrSlow, "node "+g.view.NameOf(g.cfg.Self),
 			fmt.Sprintf("saving a change of the cluster state has already taken %v", took.Round(time.Millisecond)),

@@ -39,6 +39,7 @@ type wal struct {
 	queue        []*walWrite       // writes in flight, oldest first
 	held         []*raftpb.Message // writes that wait for the state file
 	writing      bool              // the state file is being written
+	fileErr      error             // why the last attempt to write the state file has failed
 	fileIndex    uint64            // index of the state in the state file
 	format       uint32            // of the state file, or of the one that is being written
 	upgrades     upgrades
@@ -329,9 +330,26 @@ func (g *Group) appendAndWait(m *metapb.Record) error {
 	}
 	done := make(chan error, 1)
 	g.log.Append(&journal.Record{Head: head, Done: func(_ *journal.Record, err error) { done <- err }})
-	for g.cfg.Manual && len(done) == 0 {
-		if !g.log.Commit() {
+	for len(done) == 0 {
+		if g.cfg.Manual && g.log.Commit() {
+			continue
+		}
+		if err := g.log.NoSpace(); err != nil {
+			return err
+		}
+		extended := g.log.Extend() // an earlier process may have left the log full
+		if g.cfg.Manual && !extended {
 			return errors.New("the log has no room for a record")
+		} else if g.cfg.Manual {
+			continue
+		}
+		tick := make(chan struct{})
+		timer := g.cfg.Clock.AfterFunc(g.cfg.Times.Tick, func() { close(tick) })
+		select {
+		case err := <-done:
+			timer.Stop()
+			return err
+		case <-tick:
 		}
 	}
 	return <-done

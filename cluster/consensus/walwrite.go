@@ -45,15 +45,15 @@ func (g *Group) persistHeld() {
 }
 
 // writeFile runs f outside the lock, and then calls done under the lock. f must write the state s to the
-// state file. If f fails, the group fails too, because the content of the file is then unknown.
+// state file. It is repeated until it succeeds; see unsaved.go.
 func (g *Group) writeFile(s *meta.State, f func() error, done func()) {
 	g.wal.writing = true
 	g.aside(s, f, func(err error) {
 		if err != nil {
-			g.fail(fmt.Errorf("writing the cluster state: %w", err))
+			g.retryFile(err, func() { g.writeFile(s, f, done) })
 			return
 		}
-		g.wal.writing = false
+		g.fileWritten()
 		done()
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"sort"
 	"strconv"
 	"strings"
@@ -31,7 +32,7 @@ type OS struct {
 }
 
 // NewOS returns the tree under root, which must exist. It tests for O_DIRECT by writing a small temporary
-// file there.
+// file there or, if the file system has no room for one, by reading an existing file.
 func NewOS(root string) (*OS, error) {
 	info, err := os.Stat(root)
 	if err != nil {
@@ -61,7 +62,9 @@ func NewBuffered(root string) (*OS, error) {
 // O_DIRECT is unsupported; other errors are returned.
 func probeDirect(root string) (bool, error) {
 	temp, err := os.CreateTemp(root, ".direct-*")
-	if err != nil {
+	if Full(err) {
+		return probeDirectRead(root, err)
+	} else if err != nil {
 		return false, err
 	}
 	defer os.Remove(temp.Name())
@@ -82,6 +85,24 @@ func probeDirect(root string) (bool, error) {
 		err = nil
 	}
 	return err == nil, err
+}
+
+// probeDirectRead is like probeDirect, but reads a file in root. If root has no file, it returns the error full.
+func probeDirectRead(root string, full error) (bool, error) {
+	entries, err := os.ReadDir(root)
+	if err != nil {
+		return false, err
+	}
+	at := slices.IndexFunc(entries, func(e fs.DirEntry) bool { return e.Type().IsRegular() && !strings.HasPrefix(e.Name(), ".") })
+	if at < 0 {
+		return false, full
+	}
+	fd, err := open(filepath.Join(root, entries[at].Name()), unix.O_RDONLY|unix.O_DIRECT)
+	if err == nil {
+		defer unix.Close(fd)
+		_, err = unix.Pread(fd, AlignedBuffer(BlockSize), 0)
+	}
+	return !errors.Is(err, unix.EINVAL), nil // any other error concerns only that file
 }
 
 // open is open(2) with O_CLOEXEC, retried on EINTR.

@@ -59,7 +59,7 @@ const (
 //
 // Effects:
 //
-//	fail EIO     the operation fails (EIO, ENOSPC, EDQUOT, EMFILE, EROFS, EINTR) and does nothing;
+//	fail EIO     the operation fails (EIO, ENOSPC, or another code in the table failures) and does nothing;
 //	             a rule that fails reads and has an at= range is removed when a write
 //	             overwrites that whole range
 //	lose         a write claims success and does nothing
@@ -139,6 +139,8 @@ func (r *rule) condition(field string) (err error) {
 var failures = map[string]error{
 	"EIO": syscall.EIO, "ENOSPC": syscall.ENOSPC, "EDQUOT": syscall.EDQUOT,
 	"EMFILE": syscall.EMFILE, "EROFS": syscall.EROFS, "EINTR": syscall.EINTR,
+	"EUCLEAN": syscall.EUCLEAN, "EBADMSG": syscall.EBADMSG, "ENODATA": syscall.ENODATA, "EILSEQ": syscall.EILSEQ,
+	"EREMOTEIO": syscall.EREMOTEIO, "ENXIO": syscall.ENXIO, "ETIMEDOUT": syscall.ETIMEDOUT,
 }
 
 func (r *rule) parseEffect(fields []string) (err error) {

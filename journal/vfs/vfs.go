@@ -15,6 +15,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"slices"
 	"syscall"
 )
 
@@ -35,6 +36,17 @@ func Full(err error) bool {
 	}
 	return false
 }
+
+// Broken reports whether an operation failed because of the drive or of damage to its file system. Linux has many codes
+// for that, depending on the driver and the file system: EIO, EUCLEAN, EBADMSG, ENODATA, EILSEQ, EREMOTEIO, ENXIO, ETIMEDOUT,
+// EROFS and others. Every code therefore counts, except those that describe the request, the caller or a lack of resources.
+func Broken(err error) bool {
+	errno, ok := errors.AsType[syscall.Errno](err)
+	return ok && !Full(errno) && !slices.Contains(notTheDrive, errno)
+}
+
+var notTheDrive = []syscall.Errno{syscall.ENOENT, syscall.EEXIST, syscall.ENOTEMPTY, syscall.ENOTDIR, syscall.EISDIR, syscall.ELOOP,
+	syscall.ENAMETOOLONG, syscall.EACCES, syscall.EPERM, syscall.EINVAL, syscall.EOPNOTSUPP, syscall.ENOSYS, syscall.ENOMEM, syscall.EINTR}
 
 // FS is a directory tree that belongs to one owner. Names are slash-separated and relative to its
 // root. All methods may be called from any goroutine.
