@@ -152,7 +152,7 @@ appliance                 > cluster, cluster/meta, target, appliance/admin, appl
                           > appliance/web, cluster/loop, cluster/atomicfile, appliance/bounded
 appliance/setup           > appliance/drive, appliance/api, appliance/config, appliance/offline, cluster/credential, appliance/bounded, cluster/atomicfile
 appliance/demo            > appliance/api, appliance/config, target/initiator
-appliance/attach/host     > target/scsi, cluster/atomicfile
+appliance/attach/host     > target/scsi, cluster/atomicfile, journal/vfs
 appliance/attach          > appliance/attach/host, appliance/api, appliance/config, cluster/atomicfile
 appliance/cli             > appliance/doctor, appliance/setup, appliance/demo, cluster/meta, target/initiator, target/initiator/load, target/iscsi
                           > appliance, appliance/api, appliance/config, appliance/attach, appliance/drive, placement

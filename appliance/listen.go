@@ -30,8 +30,8 @@ func listenProblem(key, address string, err error) error {
 		switch errno {
 		case syscall.EADDRINUSE:
 			advice = fmt.Sprintf("another process listens there (`ss -ltnp sport = :%s` shows it); stop it or choose another port", port)
-		case syscall.EADDRNOTAVAIL:
-			advice = fmt.Sprintf("this machine has no address %s (`ip addr` lists its addresses)", host)
+		case syscall.EADDRNOTAVAIL, syscall.ENODEV:
+			advice = fmt.Sprintf("this machine has no address %s (`ip addr` lists its addresses); check its cable and its network settings", host)
 		case syscall.EACCES:
 			advice = "ports below 1024 need root or CAP_NET_BIND_SERVICE"
 		}
@@ -62,14 +62,26 @@ type tcpListener struct {
 	newServer func(net.Listener) (*http.Server, net.Listener) // nil until adminListeners.serve
 }
 
-// open opens the listeners. They answer no requests until serve is called.
+// open opens the listeners. They answer no requests until serve is called. Only the socket is required; see retry.
 func (d *adminListeners) open(at config.Admin) error {
 	d.metrics.key, d.remote.key = "admin.metrics", "admin.listen"
 	d.certificate.Store(keypair.Load(at)) // a bad certificate must not keep the node from serving disks
 	if err := d.openSocket(at.Socket); err != nil {
 		return err
 	}
-	return d.moveTCP(at)
+	d.metrics.at, d.remote.at = at.Metrics, at.Listen
+	d.retry()
+	return nil
+}
+
+// retry opens the TCP listeners that should be open and are not. It returns the errors of those that are still closed.
+func (d *adminListeners) retry() (errs []error) {
+	for _, l := range []*tcpListener{&d.metrics, &d.remote} {
+		if err := l.open(l.at); err != nil {
+			errs = append(errs, err)
+		}
+	}
+	return errs
 }
 
 func (d *adminListeners) openSocket(path string) error {
@@ -142,7 +154,16 @@ func (d *adminListeners) move(to config.Admin) error {
 func (d *adminListeners) moveTCP(to config.Admin) (err error) {
 	d.metrics.closeUnlessAt(to.Metrics)
 	d.remote.closeUnlessAt(to.Listen)
-	return errors.Join(d.metrics.open(to.Metrics), d.remote.open(to.Listen))
+	return errors.Join(d.metrics.moveTo(to.Metrics), d.remote.moveTo(to.Listen))
+}
+
+// moveTo is like open, but fails only for a new address. One that was missing before must not block other changes.
+func (d *tcpListener) moveTo(at string) error {
+	unchanged := d.at == at
+	if err := d.open(at); !unchanged {
+		return err
+	}
+	return nil
 }
 
 func (d *tcpListener) closeUnlessAt(to string) {

@@ -3,7 +3,6 @@ package appliance
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"net"
 	"os"
 	"strconv"
@@ -11,30 +10,29 @@ import (
 	"golang.org/x/sys/unix"
 
 	"petal/appliance/config"
+	"petal/appliance/export"
 )
 
 // listeners holds the sockets of the portals, in the order of the portals.
-type listeners []net.Listener
+type listeners []export.Socket
 
 func (ls listeners) close() {
-	for _, l := range ls {
-		l.Close()
+	for _, s := range ls {
+		if s.Err == nil {
+			s.Listener.Close()
+		}
 	}
 }
 
-// bindPortals binds the addresses of all portals or of none. The sockets do not listen, so hosts are refused until the
+// bindPortals binds the addresses of the portals. The sockets do not listen, so hosts are refused until the
 // node has a lease and the target opens its own sockets. Connections in the queue of a listening socket would be reset
 // before that, and open-iscsi before version 2.1.9 may never log in again after such a reset.
-func bindPortals(portals []config.Portal) (ls listeners, err error) {
-	for i, p := range portals {
+func bindPortals(portals []config.Portal) (ls listeners) {
+	for _, p := range portals {
 		l, err := bindTCP(p.Listen)
-		if err != nil {
-			ls.close()
-			return nil, listenProblem(fmt.Sprintf("portal[%d]", i), p.Listen, err)
-		}
-		ls = append(ls, l)
+		ls = append(ls, export.Socket{Listener: l, Err: err})
 	}
-	return ls, nil
+	return ls
 }
 
 // bindTCP is like target.ListenTCP, but omits listen(2). Only the methods Addr and Close of the result work.

@@ -38,10 +38,12 @@ var restartKeys = []string{"node.dir", "cluster.listen", "cluster.advertise", "c
 const introduceRetry = time.Second
 
 // reloads handles requests to reload the configuration until ctx ends. It reports the configuration to the
-// cluster when the node is ready, and after each reload.
+// cluster when the node is ready, after each reload, and when the machine has a new address.
 func (a *appliance) reloads(ctx context.Context, r Reload) {
 	ready := a.node.Ready()
 	var retry <-chan time.Time
+	addresses := time.NewTicker(addressRetry)
+	defer addresses.Stop()
 	for {
 		select {
 		case <-ctx.Done():
@@ -49,6 +51,10 @@ func (a *appliance) reloads(ctx context.Context, r Reload) {
 		case <-ready:
 			ready = nil
 		case <-retry:
+		case <-addresses.C:
+			if a.retryAddresses(); retry != nil || !a.hasNewAddress() {
+				continue
+			}
 		case <-r.Requests:
 			a.reload(ctx, r.Read)
 		case result := <-a.reloadRequests:
@@ -153,6 +159,7 @@ func (a *appliance) applyConfig(next *config.Config) error {
 	}
 	a.applyBricks(next.Bricks)
 	a.live.Store(next)
+	a.retryAddresses()
 	changed := slices.DeleteFunc(config.Changes(now, next), needsRestart)
 	a.log.Info("configuration reloaded", "changed", strings.Join(changed, " "))
 	return nil
@@ -187,8 +194,9 @@ func (a *appliance) applyBricks(next []config.Brick) {
 // is unreachable. If the cluster rejects a setting, the node's status shows that.
 func (a *appliance) introduce(ctx context.Context) bool {
 	conf := a.live.Load()
+	a.announced = export.Announce(conf.Portals)
 	introductions := map[string]cluster.Introduction{
-		fmt.Sprintf("site %q and its portals", conf.Cluster.Site): {Site: &conf.Cluster.Site, Portals: export.Announce(conf.Portals)},
+		fmt.Sprintf("site %q and its portals", conf.Cluster.Site): {Site: &conf.Cluster.Site, Portals: a.announced},
 		"list of hosts": {Hosts: &conf.Cluster.Hosts},
 	}
 	if conf.Node.Named {

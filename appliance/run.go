@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"os"
 	"runtime"
 	"slices"
@@ -34,7 +33,14 @@ import (
 // Run runs a node until ctx ends. It then lets the commands in flight complete, stops the node and returns
 // nil. It returns an error if the node could not start or stop cleanly. Acknowledged writes are durable no
 // matter how the process ends. Run abandons the parts of the node that hang, so the process must exit afterwards.
+//
+// Run also stops the node and returns an error if a write to its log of the cluster state fails. The service manager must
+// then start it again.
 func Run(ctx context.Context, conf *config.Config, reload Reload, logTo io.Writer) error {
+	return paceRestarts(ctx, conf.Admin.Socket, restartPause, func() error { return run(ctx, conf, reload, logTo) })
+}
+
+func run(ctx context.Context, conf *config.Config, reload Reload, logTo io.Writer) error {
 	a := &appliance{conf: conf, started: time.Now()}
 	a.output, a.log = logging.NewOutput(conf.Log, logTo)
 	defer a.output.Flush()
@@ -56,8 +62,8 @@ func Run(ctx context.Context, conf *config.Config, reload Reload, logTo io.Write
 	a.log.Info("ready", "version", Version, "node", conf.Node.Name, "pid", os.Getpid(), "admin", conf.Admin.Socket,
 		"after", time.Since(a.started).Round(time.Millisecond).String())
 	notifySystemd(daemon.SdNotifyReady)
-	go feedWatchdog(ctx, func() { a.service.Status(ctx) })
 	ctx, cancel := context.WithCancel(ctx)
+	go feedWatchdog(ctx, func() { a.service.Status(ctx) })
 	var background sync.WaitGroup
 	background.Go(func() { a.reloads(ctx, reload) })
 	stopWhenDone := func(stop func()) { background.Go(func() { <-ctx.Done(); stop() }) }
@@ -78,6 +84,12 @@ func Run(ctx context.Context, conf *config.Config, reload Reload, logTo io.Write
 	if err := a.wait(ctx); err != nil {
 		return err
 	}
+	var failure error
+	if ctx.Err() == nil {
+		failure = config.WithHint(fmt.Errorf("the node has stopped, because it cannot write to %s: %w", conf.Node.Dir, a.node.Failed()),
+			"check that drive in the kernel's log (`journalctl --dmesg`); the next start continues with what the drive has kept")
+		cancel()
+	}
 	notifySystemd(daemon.SdNotifyStopping)
 	a.log.Info("stopping", "sessions", len(a.server.Sessions()))
 	var err error
@@ -85,13 +97,13 @@ func Run(ctx context.Context, conf *config.Config, reload Reload, logTo io.Write
 		return config.WithHint(fmt.Errorf("the node did not stop within %v", limit),
 			"check the drive of "+conf.Node.Dir+"; "+nothingLost)
 	}
-	return err
+	return cmp.Or(failure, err)
 }
 
 // nothingLost is what holds after a stop that has timed out.
 const nothingLost = "no acknowledged write is lost, except the unflushed writes of write-back disks"
 
-// wait blocks until ctx ends, and then returns nil. If the node fails to start, wait returns the reason
+// wait blocks until ctx ends or the log fails, and then returns nil. If the node fails to start, wait returns the reason
 // instead. The start can fail this late because a node detects some problems only when it hears from the
 // other members.
 func (a *appliance) wait(ctx context.Context) error {
@@ -104,7 +116,10 @@ func (a *appliance) wait(ctx context.Context) error {
 		return offline.ExplainOpen(err)
 	}
 	a.log.Info("serving", "after", time.Since(a.started).Round(time.Millisecond).String())
-	<-ctx.Done()
+	select {
+	case <-ctx.Done():
+	case <-a.node.LogFailed():
+	}
 	return nil
 }
 
@@ -120,7 +135,9 @@ type appliance struct {
 	refused   atomic.Pointer[string]        // why the last reload was refused; nil if it succeeded
 	portals   listeners                     // bound at start, and kept until the target takes over their addresses
 	admin     adminListeners
-	peers     net.Listener // nil without cluster.listen
+	peers     *lateListener           // nil without cluster.listen
+	unbound   atomic.Pointer[[]error] // why the node does not listen on some of its addresses
+	announced []string                // the portals as last reported to the cluster; only reloads uses it
 	loops     *loop.Group
 	node      *cluster.Node
 	server    *target.Server
@@ -157,17 +174,18 @@ func (a *appliance) start(ctx context.Context) error {
 	a.reloadRequests = make(chan chan error)
 	a.followed = make(chan struct{})
 	a.live.Store(a.conf)
+	a.unbound.Store(new([]error))
 	if err := a.bind(); err != nil {
 		return err
 	}
 	if err := a.open(ctx); err != nil {
 		return err
 	}
-	remove, err := writePID(a.conf.Node.Dir)
-	if err != nil {
-		return err
+	if remove, err := writePID(a.conf.Node.Dir); err != nil { // a full system drive must not keep the node from serving
+		a.log.Warn("cannot write the file with the process ID", "err", err)
+	} else {
+		a.onRelease(remove)
 	}
-	a.onRelease(remove)
 	a.metrics = telemetry.NewMetrics(func() *meta.State { return a.exports.Names() })
 	iscsi := a.conf.ISCSI
 	a.exports = export.New(export.Config{Node: a.node, Portals: a.conf.Portals, Log: a.log, Loops: a.loops,
@@ -189,6 +207,7 @@ func (a *appliance) start(ctx context.Context) error {
 		a.exports.Follow(a.draining, func(s *meta.State) { a.naming.Do(func() { a.names.Update(s) }) })
 	}()
 	a.service = admin.New(admin.Config{Node: a.node, Exports: a.exports, Monitor: a.monitor, Log: a.log, Process: a.process()})
+	a.retryAddresses()
 	a.admin.serve(a.adminHandlers(), a.log)
 	return nil
 }
@@ -200,6 +219,7 @@ func (a *appliance) process() admin.Process {
 		ConfigProblems: func() (string, string) {
 			return *cmp.Or(a.refused.Load(), new("")), *cmp.Or(a.rejected.Load(), new(""))
 		},
+		Addresses:   func() ([]error, bool) { return *a.unbound.Load(), a.peers != nil && !a.peers.listens() },
 		Certificate: a.admin.certificate.Load, RecentLog: a.output.Recent.String, Reload: a.Reload}
 	if a.partition != nil {
 		p.Partition = a.partition.set
@@ -207,16 +227,15 @@ func (a *appliance) process() admin.Process {
 	return p
 }
 
-// bind binds all listening addresses, so that a conflict is found before anything is written.
-func (a *appliance) bind() (err error) {
-	if a.portals, err = bindPortals(a.conf.Portals); err != nil {
+// bind binds the listening addresses that are available, and opens the admin socket. See addresses.go for the others.
+func (a *appliance) bind() error {
+	a.portals = bindPortals(a.conf.Portals)
+	a.onRelease(a.portals.close)
+	if err := refuseMistake(a.conf, a.portals); err != nil {
 		return err
 	}
-	a.onRelease(a.portals.close)
 	if address := a.conf.Cluster.Listen; address != "" {
-		if a.peers, err = target.ListenTCP(address); err != nil {
-			return listenProblem("cluster.listen", address, err)
-		}
+		a.peers = newLateListener(address)
 		a.onRelease(func() { a.peers.Close() })
 	}
 	if err := os.MkdirAll(a.conf.Node.Dir, 0o700); err != nil {
@@ -250,7 +269,7 @@ func (a *appliance) open(ctx context.Context) (err error) {
 		opt.Dial = a.partition.dial
 	}
 	if a.peers != nil {
-		opt.Listener = a.peers
+		opt.Listener, opt.Dial = a.peers, a.peers.gate(opt.Dial)
 		if a.partition != nil {
 			opt.Listener = a.partition.listener(a.peers)
 		}

@@ -22,6 +22,7 @@ type configuredBrick struct {
 	env BrickEnv
 
 	mayLoseJournal bool // the loss was accepted for this brick in particular, not by Options.AcceptLoss
+	reopened       int  // how often the node has tried to open the brick again by itself
 
 	// The following fields are protected by brickList.mu.
 	unlisted bool    // the configuration has been reloaded without it

@@ -104,7 +104,8 @@ func (n *Node) reportBrickFailed(incarnation uint64, number uint32, why error) {
 	}
 	cmd := &metapb.BrickFailed{Node: uint32(n.self), Incarnation: incarnation, Brick: number, Why: strings.ToValidUTF8(why.Error(), "?"),
 		Locked: errors.Is(why, layout.ErrDriveLocked) && n.State().Supports(change.EncryptedBricks)}
-	cmd.JournalFailed = errors.As(why, new(*brick.JournalError)) && n.State().Supports(change.DriveClasses)
+	cmd.NoSpace = LacksOnlySpace(why) && n.State().Supports(change.FullBricks)
+	cmd.JournalFailed = !cmd.NoSpace && errors.As(why, new(*brick.JournalError)) && n.State().Supports(change.DriveClasses)
 	n.proposeUntilDecided(meta.Command(cmd), func(_ *meta.State, err error) {
 		if err != nil {
 			n.opt.Log.Error("could not record the failure of a brick in the cluster state", "brick", number, "error", err)

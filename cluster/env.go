@@ -53,6 +53,11 @@ type BrickEnv struct {
 	// Encrypted reports whether the directory lies on encrypted drives; nil means that it does not. Only the first
 	// call may wait for the drive.
 	Encrypted func() (bool, error)
+	// Mounted, if set, returns a text that changes when a drive is mounted or unmounted at the brick or its journal.
+	Mounted func() string
+	// Renew, if set, returns the storage for another attempt to open the brick, without the errors that this one remembers.
+	// It returns false if the directory has no superblock. It may wait for the drive.
+	Renew func() (BrickEnv, bool)
 }
 
 // Peer is another node of the cluster.

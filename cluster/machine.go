@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -123,8 +124,15 @@ func checkMounted(dir string, files ...string) error {
 
 // lazyBrickEnv returns the storage of a brick whose directory is opened at its first use.
 func lazyBrickEnv(b *BrickOptions, log *slog.Logger) BrickEnv {
-	path := b.Path
-	return BrickEnv{FS: vfs.Lazy(func() (vfs.FS, error) { return openBrickDir(path, log) }), Path: path, Encrypted: encryptionOf(path)}
+	o := *b
+	return BrickEnv{
+		FS: vfs.Lazy(func() (vfs.FS, error) { return openBrickDir(o.Path, log) }), Path: o.Path, Encrypted: encryptionOf(o.Path),
+		Mounted: func() string { return mounts.Of(o.Path) + "\n" + mounts.Of(cmp.Or(o.JournalPath, o.Path)) },
+		Renew: func() (BrickEnv, bool) {
+			_, err := os.Stat(filepath.Join(o.Path, "super"))
+			return lazyBrickEnv(&o, log), err == nil
+		},
+	}
 }
 
 // restoreIdentity recreates a lost identity file from the node's certificate. It returns nil if the node has

@@ -25,6 +25,7 @@ import (
 	"petal/cluster/times"
 	"petal/cluster/volume"
 	"petal/cluster/waits"
+	"petal/journal"
 	"petal/placement"
 )
 
@@ -66,6 +67,7 @@ type Node struct {
 	dataBytes  atomic.Uint64 // bytes used on the bricks, as last measured
 	introduced chan struct{} // closed when greetPeers has finished
 	ready      chan struct{} // closed when the node serves or has failed
+	logFailed  chan struct{} // see LogFailed
 
 	// These locks must be taken in the order in which they are listed, and before any lock of the node's
 	// parts.
@@ -100,6 +102,7 @@ func OpenWith(opt Options, env Env) (*Node, error) {
 		return nil, fmt.Errorf("cluster: the environment has %d bricks, but the options have %d", len(env.Bricks), len(opt.Bricks))
 	}
 	n := &Node{base: base{opt: opt, env: env, times: times.NewFollower(opt.Times)}, began: env.Clock.Now(), ready: make(chan struct{})}
+	n.logFailed = make(chan struct{})
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.state.Store(&meta.State{})
 	if err := n.open(); err != nil {
@@ -265,6 +268,10 @@ func (n *Node) Failed() error {
 // Ready is closed when the node serves or has failed.
 func (n *Node) Ready() <-chan struct{} { return n.ready }
 
+// LogFailed is closed when the node has stopped serving because a write to its log of the cluster state has failed; Failed
+// returns the error. Nobody knows what the drive has kept of that write, so only a new start, which reads the log, can continue.
+func (n *Node) LogFailed() <-chan struct{} { return n.logFailed }
+
 // fail stops the node's service permanently.
 func (n *Node) fail(err error) {
 	n.mu.Lock()
@@ -273,6 +280,9 @@ func (n *Node) fail(err error) {
 		n.failure = err
 		if !n.Started() {
 			close(n.ready)
+		}
+		if errors.Is(err, journal.ErrFailed) {
+			close(n.logFailed)
 		}
 	}
 	n.mu.Unlock()

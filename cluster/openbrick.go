@@ -14,6 +14,7 @@ import (
 	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
+	"petal/journal/vfs"
 	"petal/placement"
 )
 
@@ -24,16 +25,17 @@ import (
 //	            (assigns a number)     (records start)  (new link versions)
 //
 // If a brick cannot be opened, the node serves its other bricks. It tries the brick again when AddBricks is
-// called.
+// called, or when the cause has passed (reopen.go).
 type openingBrick struct {
 	*configuredBrick
 	n        *Node
 	required bool // the command Start has registered the brick, and the node does not start without it
 
-	examined   <-chan struct{} // closed when the next three fields are set
+	examined   <-chan struct{} // closed when the next four fields are set
 	super      *brick.Super    // nil if the directory holds no brick
 	unreadable error
-	newer      error // set if the brick is newer than the cluster state (R14), and explains how
+	mounted    string // see BrickEnv.Mounted
+	newer      error  // set if the brick is newer than the cluster state (R14), and explains how
 
 	givesUpJournal bool // see acceptJournalLoss; set together with super
 	restored       bool // the brick is an older copy of itself, even apart from that journal
@@ -61,6 +63,7 @@ func (n *Node) examineBricks() (list []*openingBrick) {
 }
 
 func (x *openingBrick) examine() {
+	x.mounted = x.env.mounts()
 	super, err := x.env.peek()
 	if seemsLocked(x.n.State().Node(x.n.self), x.configuredBrick, err) {
 		err = layout.ErrDriveLocked
@@ -287,7 +290,11 @@ func (x *openingBrick) open(number uint32) error {
 func (x *openingBrick) fail(err error) {
 	defer x.finish()
 	n, s := x.n, x.n.State()
+	if vfs.Full(err) {
+		err = noSpaceError{err}
+	}
 	n.bricks.markFailed(x.configuredBrick, err)
+	x.reopenLater(vfs.Full(err))
 	n.opt.Log.Error("a brick could not be opened; the node continues with its other bricks", "path", x.Path, "error", err, "hint", phrase.HintOf(err))
 	node := s.Node(n.self)
 	if node == nil {

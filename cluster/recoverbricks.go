@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"syscall"
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/layout"
+	"petal/journal/vfs"
 	"petal/placement"
 )
 
@@ -25,7 +25,7 @@ func (r *Recovery) readBricks(opt *Options) (bricks []closedBrick, err error) {
 			r.Unread = append(r.Unread, fmt.Errorf("brick %s is empty or not mounted", e.Path))
 			continue
 		}
-		if spare && errors.Is(err, syscall.EIO) {
+		if spare && vfs.Broken(err) {
 			r.Unread = append(r.Unread, fmt.Errorf("brick %s cannot be read: %w", e.Path, err))
 			continue
 		}

@@ -30,6 +30,7 @@ type Trust struct {
 	ring *keyring
 
 	renewing, revoking                  sync.Mutex
+	unstored                            bool        // the certificate in use is not on the drive; protected by renewing
 	replacing, publishing, reencrypting atomic.Bool // each is set while its command is being proposed
 }
 
@@ -154,17 +155,18 @@ func (x *Trust) renewIfDue() {
 	x.renewing.Lock()
 	defer x.renewing.Unlock()
 	replaced := x.outdated(own)
-	if !replaced && own.Due(x.env.Wall()) > 0 {
+	if !replaced && !x.unstored && own.Due(x.env.Wall()) > 0 {
 		return
 	}
-	if err := x.renewNow(own); err != nil {
+	err := x.renewNow(own)
+	if replaced && !x.outdated(own) { // the new certificate is in use, even if the drive has not taken it
+		t.Recheck()
+	}
+	if err != nil {
 		x.opt.Log.Error("this node's certificate could not be renewed", "until", own.NotAfter(), "error", err)
 		return
 	}
 	x.opt.Log.Info("certificate renewed", "until", own.NotAfter(), "new_authority", replaced)
-	if replaced {
-		t.Recheck()
-	}
 }
 
 // publicKey returns this node's public key if the key needs to be published, and nil otherwise. It needs to
@@ -318,7 +320,9 @@ func (x *Trust) renewNow(own *pki.Identity) error {
 	if err := a.Reissue(own, x.env.Wall()); err != nil {
 		return err
 	}
-	return storeCertificate(&x.opt, own)
+	err = storeCertificate(&x.opt, own)
+	x.unstored = err != nil
+	return err
 }
 
 // reencryptBatch is the maximum number of secrets in one command.

@@ -125,12 +125,15 @@ func (s *Server) Answer(from uint32, text []byte) []byte {
 }
 
 // acceptsGuests reports whether the server accepts guests for the target at an open portal for which match
-// returns true.
+// returns true. The origin may redirect a guest to any portal of a group, so a group with a missing address accepts none.
 func (s *Server) acceptsGuests(target string, match func(*portal) bool) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
+	complete := func(group uint16) bool {
+		return !slices.ContainsFunc(s.portals, func(p *portal) bool { return p.TPGT == group && p.listener == nil })
+	}
 	return s.serves() && s.moves.currentMode() == accepting && s.targets[target] != nil &&
-		slices.ContainsFunc(s.portals, func(p *portal) bool { return p.listener != nil && match(p) })
+		slices.ContainsFunc(s.portals, func(p *portal) bool { return match(p) && complete(p.TPGT) })
 }
 
 func (s *Server) answerWelcome(from uint32, q question) answer {

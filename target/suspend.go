@@ -1,8 +1,10 @@
 package target
 
 import (
+	"cmp"
 	"errors"
 	"net"
+	"strings"
 )
 
 // errSuspended is the reason for ending the sessions of a suspended node.
@@ -39,6 +41,18 @@ func (s *Server) Suspend() {
 	}
 	s.halfOpen.closeAll()
 	s.endSessions(func(*entry) bool { return true }, errSuspended)
+}
+
+// AddClosed adds a portal that cannot be opened at present, for the given reason. Resume tries to open it.
+func (s *Server) AddClosed(p Portal, why error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	bound := p.Listen
+	if strings.HasPrefix(bound, ":") {
+		bound = "[::]" + bound
+	}
+	p.Port = cmp.Or(p.Port, p.TPGT)
+	s.portals = append(s.portals, &portal{Portal: p, address: cmp.Or(p.Advertise, bound), bound: bound, err: why})
 }
 
 // Resume reopens the portals at their previous addresses. If some cannot be opened, the others still serve,

@@ -133,7 +133,7 @@ func (w *driveWatch) answerSpeeds(query.None) []byte {
 func (w *driveWatch) bricks(s *meta.State, own cluster.Status) (all []health.Brick) {
 	for _, b := range own.Bricks {
 		x := health.Brick{Number: b.Number, Path: b.Path, Available: b.Available, Total: b.Total, Kept: b.Kept, StateCopyStale: b.StateCopyStale,
-			Slow: b.Slow, WaitsForSpace: b.WaitsForSpace, JournalUnmoved: b.JournalUnmoved,
+			Slow: b.Slow, WaitsForSpace: b.WaitsForSpace, JournalUnmoved: b.JournalUnmoved, NoSpace: cluster.LacksOnlySpace(b.Failed),
 			Drives: append(w.under(s, b.Path, b.Path), w.under(s, b.Path, b.JournalDir)...)}
 		if !errors.Is(b.Failed, cluster.ErrOpening) {
 			x.Failed = b.Failed

@@ -45,10 +45,12 @@ type Process struct {
 	// ConfigProblems returns why the last reload failed, and why the cluster rejects a setting. Each result
 	// is "" if there is no such problem.
 	ConfigProblems func() (reload, cluster string)
-	Certificate    func() *keypair.Certificate // returns admin.certificate as it was last read
-	RecentLog      func() string
-	Reload         func(context.Context) error
-	Partition      func(on bool) // blocks or unblocks traffic with other nodes; nil if that is not possible
+	// Addresses returns an error for each address at which the node cannot listen, and whether cluster.listen is among them. It may be nil.
+	Addresses   func() (unbound []error, cluster bool)
+	Certificate func() *keypair.Certificate // returns admin.certificate as it was last read
+	RecentLog   func() string
+	Reload      func(context.Context) error
+	Partition   func(on bool) // blocks or unblocks traffic with other nodes; nil if that is not possible
 }
 
 // Service implements all operations of the API. Each embedded type has the operations for one kind of object.

@@ -81,6 +81,10 @@ func (a status) facts(s *meta.State, c api.Cluster, own cluster.Status) health.F
 		Sessions: health.SessionRoom{Count: a.server.SessionCount(), Max: target.MaxSessions, Files: own.FilesForSessions},
 		Memory:   a.memory(own), Waiting: !a.node.Started(),
 	}
+	f.Surroundings = health.Surroundings{Dir: a.conf.Node.Dir, Unsaved: a.node.RaftStatus().Unsaved, Stopped: a.node.Failed()}
+	if a.process.Addresses != nil {
+		f.Surroundings.Unbound, f.Surroundings.NoClusterAddress = a.process.Addresses()
+	}
 	f.ReloadRefused, f.ConfigIgnored = a.process.ConfigProblems()
 	for _, node := range s.Nodes() {
 		if !a.isUp(node, c.Quorum) || a.node.Silent(node.ID) {

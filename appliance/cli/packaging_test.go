@@ -54,6 +54,9 @@ func TestUnit(t *testing.T) {
 	if never := unit["RestartPreventExitStatus"][0]; never != fmt.Sprint(exitConfig) {
 		t.Errorf("the service is not started again after status %s, but %d is that of a wrong configuration", never, exitConfig)
 	}
+	if !slices.Equal(unit["StartLimitIntervalSec"], []string{"0"}) || unit["Restart"][0] != "on-failure" {
+		t.Error("systemd gives up on a node whose starts fail, although the cause may pass")
+	}
 	if r := unit["ExecReload"]; len(r) != 2 || !strings.HasSuffix(r[1], " config check "+config.DefaultFile) || r[0] != "/bin/sh -c 'kill -HUP $MAINPID'" {
 		t.Errorf("systemctl reload runs %q, not the check and the signal that makes a node reload its configuration", r)
 	}

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -224,7 +225,11 @@ func (n *Node) waitUntil(ctx context.Context, done func(api.Cluster) bool) error
 		case <-timeout:
 			return config.WithHint(fmt.Errorf("node %d %s after %v", n.index, problem, startTimeout), "see "+n.log())
 		}
-		if st, err := n.Client().Status(ctx); err == nil && done(st.Cluster) {
+		st, err := n.Client().Status(ctx)
+		if at := slices.IndexFunc(st.Conditions, func(c api.Condition) bool { return c.Code == "address-unavailable" }); at >= 0 {
+			return config.WithHint(fmt.Errorf("node %d: %s", n.index, st.Conditions[at].Message), "stop the program that uses the port, or choose another --port")
+		}
+		if err == nil && done(st.Cluster) {
 			n.incarnation = st.Incarnation
 			return nil
 		}

@@ -12,10 +12,16 @@ import (
 	"petal/target"
 )
 
-// Start serves the portals of Config at the addresses of the given listeners, which must be in the same order as the
+// Socket is the outcome of binding the address of a portal.
+type Socket struct {
+	Listener net.Listener // nil if Err is set
+	Err      error
+}
+
+// Start serves the portals of Config at the addresses of the given sockets, which must be in the same order as the
 // portals. It closes the listeners without accepting from them, and then applies the current state. The portals stay
-// closed while the node has no lease.
-func (e *Exporter) Start(listeners []net.Listener) {
+// closed while the node has no lease. Follow keeps trying to open those that could not be bound.
+func (e *Exporter) Start(sockets []Socket) {
 	e.node.Sessions.Serve(e.SessionCounts, e.loginsTo)
 	e.server.Suspend()
 	e.suspended = true
@@ -24,8 +30,12 @@ func (e *Exporter) Start(listeners []net.Listener) {
 			reply.Send(answer)
 		}
 	})
-	for i, l := range listeners {
-		e.server.Serve(l, e.portal(e.own[i]))
+	for i, s := range sockets {
+		if s.Err != nil {
+			e.server.AddClosed(e.portal(e.own[i]), s.Err)
+		} else {
+			e.server.Serve(s.Listener, e.portal(e.own[i]))
+		}
 	}
 	e.node.Watch(func(*meta.State) { e.wakeFollower() })
 	e.node.OnLease(func(leased bool) {
@@ -90,9 +100,7 @@ func (e *Exporter) applyState() {
 		e.log.Info("the portals are open")
 	}
 	if e.suspended = !leased; leased {
-		if err := e.server.Resume(); err != nil {
-			e.log.Error("a portal cannot be opened; trying again", "err", err)
-		}
+		_ = e.server.Resume() // the server's Portals have the errors, and Follow tries again
 	}
 }
 

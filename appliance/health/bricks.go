@@ -34,6 +34,8 @@ func brickFixes(s *meta.State, brick api.Subject) []api.Fix {
 	switch {
 	case b.Locked:
 		return []api.Fix{unlock(node.Name)}
+	case b.NoSpace:
+		return []api.Fix{makeRoomToOpen(node.Name, b.Path)}
 	case !known:
 		return []api.Fix{restart, remove, replace}
 	case b.JournalFailed:
@@ -64,6 +66,18 @@ func reopenBrick(s *meta.State, brick api.Subject, when string) api.Fix {
 		}
 	}
 	return restartNode(brick.Node, when)
+}
+
+// makeRoomToOpen returns the only fix for a brick whose file system is too full to open it.
+func makeRoomToOpen(node, path string) api.Fix {
+	return fixOn(node, fmt.Sprintf("the data is intact: free some space or inodes in the file system of %s on %s, or raise its quota, "+
+		"without deleting petal's files; the drive then returns by itself", path, node), "")
+}
+
+// lacksOnlySpace reports whether a brick of a running node is out of service because its file system is full.
+func lacksOnlySpace(s *meta.State, at placement.Brick) bool {
+	node := s.Node(at.Server)
+	return node != nil && node.Down.IsZero() && node.Brick(at.Number).NoSpace
 }
 
 // onlyJournalFailed reports whether a brick of a running node is out of service because of its journal on another device.

@@ -36,6 +36,9 @@ var (
 	clockWrong        = declare("clock-wrong", warning, byEvent)
 	clockJumped       = declare("clock-jumped", warning, onlyEvent)
 
+	addressUnavailable = declare("address-unavailable", warning, recordedByNode)
+	stateNotSaved      = declare("state-not-saved", critical, recordedByNode)
+
 	BrickFailed      = declare("brick-failed", critical, byEvent)
 	BrickMissing     = declare("brick-missing", warning, noAlert) // occurs briefly at every start of a node
 	brickSlow        = declare("brick-slow", warning, recordedByNode)

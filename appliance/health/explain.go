@@ -43,7 +43,8 @@ func (all *findings) addPart(code Code, l *linkView, message string, fixes ...ap
 	fixes = slices.DeleteFunc(slices.Clone(fixes), func(f api.Fix) bool { return f == api.Fix{} }) // l.giveUp may be zero
 
 	// Nodes in maintenance are expected back. If they are not, the end of their maintenance brings up the last resorts.
-	if l.onlyInMaintenance() {
+	// A drive that is only full returns too.
+	if l.onlyInMaintenance() || slices.ContainsFunc(l.members, func(m memberView) bool { return m.noSpace && m.inSync }) {
 		fixes = slices.DeleteFunc(fixes, func(f api.Fix) bool { return f.LosesData || f.Needs == api.NeedsMachine })
 	}
 	f := all.add(code.of(api.Subject{}, message, fixes...), l.buckets)

@@ -31,8 +31,13 @@ func Lost(s *meta.State) (out []api.LostData) {
 }
 
 // acceptLoss returns the fix that gives up bricks that are out of service. If one of them lacks only its journal, the fix
-// gives up no more than that.
+// gives up no more than that. If one is only full, the fix gives up nothing.
 func acceptLoss(s *meta.State, bricks []placement.Brick) api.Fix {
+	for _, b := range bricks {
+		if lacksOnlySpace(s, b) {
+			return makeRoomToOpen(s.NameOf(b.Server), s.Node(b.Server).Brick(b.Number).Path)
+		}
+	}
 	var nodes []string
 	for _, b := range bricks {
 		if onlyJournalFailed(s, b) {

@@ -69,6 +69,7 @@ type memberView struct {
 	lost      bool        // the node is no longer a member of the cluster
 	failed    time.Time   // when the brick failed; zero if it works
 	locked    bool        // the brick has failed only because its drive is locked
+	noSpace   bool        // the brick has failed only because its file system is full
 	brick     api.Subject // set only if the brick has failed, so that views of working bricks are equal
 	brickName string      // also set only if the brick has failed
 	state     *meta.State // also set only if the brick has failed
@@ -118,6 +119,7 @@ func viewBrick(s *meta.State, b placement.Brick) memberView {
 	}
 	view.maintenance = node.Maintenance
 	view.down, view.failed, view.locked = node.Down, node.Brick(b.Number).Failed, isLocked(s, b)
+	view.noSpace = lacksOnlySpace(s, b)
 	if !node.Down.IsZero() {
 		view.replace = layout.ReplaceCommand(node)
 	}
@@ -144,6 +146,9 @@ func replaced(s *meta.State, node *layout.Node) time.Time {
 func (m memberView) outage(source, spare bool) api.Condition {
 	if m.down.IsZero() && m.locked {
 		return lockedBrick(m.brick)
+	}
+	if m.noSpace {
+		return BrickFailed.of(m.brick, m.brickName+" cannot be opened, because its file system is full", brickFixes(m.state, m.brick)...)
 	}
 	if m.down.IsZero() {
 		return BrickFailed.of(m.brick, m.brickName+" failed at "+localTime(m.failed)+": the node is up, but does not serve the data on that brick",

@@ -47,7 +47,8 @@ type Facts struct {
 	ReloadRefused string // why the last reload was refused
 	ConfigIgnored string // why a part of petal.toml has no effect
 
-	SharedNames []SharedName
+	Surroundings Surroundings
+	SharedNames  []SharedName
 
 	Sessions SessionRoom
 	Memory   MemoryRoom
@@ -65,6 +66,7 @@ type Brick struct {
 	StateCopyStale   bool
 	Slow             bool  // its drive takes seconds for a write
 	WaitsForSpace    bool  // data stays in its journal until space is freed in its file system
+	NoSpace          bool  // Failed means only that its file system is too full to open it
 	JournalUnmoved   error // why its journal is not where the configuration wants it
 	Drives           []Drive
 }
@@ -73,6 +75,7 @@ type Brick struct {
 // the function Members and the type Disks.
 func Problems(s *meta.State, f Facts) []api.Condition {
 	c := newChecker(s, f)
+	checkSurroundings(c)
 	c.checkMembership()
 	c.checkUnreliable()
 	c.checkExports()
@@ -109,6 +112,7 @@ func Problems(s *meta.State, f Facts) []api.Condition {
 // another node can show them.
 func Own(s *meta.State, f Facts) []api.Condition {
 	c := newChecker(s, f)
+	checkSurroundings(c)
 	c.checkMembership()
 	c.checkExports()
 	c.checkBricks()
@@ -158,7 +162,11 @@ func (c *checker) add(code Code, subject api.Subject, message string, fixes ...a
 
 func (c *checker) checkMembership() {
 	leave := fixOn(c.self.Name, "stop this node; to let it join again, first empty its directory and its bricks", "systemctl stop petal")
-	if !c.Cluster.Quorum {
+	cause, remedy := c.Surroundings.cause(c.self.Name)
+	explained := cause != "" && len(c.Removed) == 0
+	if explained && !c.Cluster.Quorum && len(c.s.Nodes()) > 1 && c.Surroundings.Unsaved == nil {
+		c.add(NoQuorum, c.self, "this node takes no part in the cluster, because "+cause, remedy)
+	} else if !explained && !c.Cluster.Quorum {
 		message, fixes := "no quorum: this node cannot reach a majority of the voters, which are "+voterAddresses(c.s), c.quorumFixes()
 		if poweringOff(c.s) && len(c.Silent) > 0 {
 			message, fixes = awaitPowerOn(c.s, c.Silent)
@@ -178,7 +186,9 @@ func (c *checker) checkMembership() {
 	if c.Cluster.Lease {
 		return
 	}
-	if len(c.s.Nodes()) == 1 {
+	if explained {
+		c.add(noLease, c.self, "this node serves no disks, because "+cause, remedy)
+	} else if len(c.s.Nodes()) == 1 {
 		c.add(noLease, c.self, "this node serves no disks, because its drive responds too slowly",
 			look("check what else uses the drive, and read the kernel's log", "journalctl --dmesg"))
 	} else if c.s.SetAside(c.Self) {
@@ -271,6 +281,9 @@ func (c *checker) checkBricks() {
 		subject := subjectOf(c.s, change.AboutBrick(c.Self, b.Number, b.Path))
 		if errors.Is(b.Failed, layout.ErrDriveLocked) {
 			c.found = append(c.found, lockedBrick(subject))
+		} else if b.NoSpace {
+			c.add(BrickFailed, subject, fmt.Sprintf("brick %s cannot be opened, because its file system is full: %v", b.named(), b.Failed),
+				makeRoomToOpen(c.self.Name, b.Path))
 		} else if b.Failed != nil {
 			fixes := brickFixes(c.s, subject)
 			hint := phrase.HintOf(b.Failed)

@@ -116,7 +116,7 @@ fill`)
 intact
 journalctl -b -1 -o cat >/run/before
 fails grep 'Failed unmounting' /run/before
-printf '[Service]\nRestart=no\n' >/etc/systemd/system/petal.service.d/once.conf # a slow guest may never reach the limit of restarts
+printf '[Service]\nRestart=no\n' >/etc/systemd/system/petal.service.d/once.conf # systemd would otherwise keep trying
 systemctl mask tangd.socket`)
 	m.restart(m.t)
 	m.step("the machine boots without the key, and the node returns with it", `fails systemctl is-active petal

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"petal/journal/vfs"
 	"petal/target/scsi"
 )
 
@@ -43,7 +44,7 @@ func (d Device) ready(paths int) bool {
 // IsAt reports whether path is a device file for d, or is in the file system on d.
 func (d Device) IsAt(path string) bool {
 	var st unix.Stat_t
-	if err := unix.Stat(path, &st); err == unix.EIO { // XFS has shut down
+	if err := unix.Stat(path, &st); vfs.Broken(err) { // the file system has shut down, or is damaged
 		at, _, _ := d.mounts(path)
 		return at != nil
 	} else if err != nil {

@@ -10,6 +10,8 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+
+	"petal/journal/vfs"
 )
 
 // mounts returns the mounts of the device's file system that this process can see: the mount at dir (or nil),
@@ -50,7 +52,7 @@ func (d Device) Failed(dir string) (failed bool, elsewhere []string, err error) 
 			f.Close()
 		}
 	}
-	return errors.Is(probe, unix.EIO) || errors.Is(probe, unix.EROFS), elsewhere, nil
+	return vfs.Broken(probe), elsewhere, nil
 }
 
 // Busy reports whether the kernel still has a file system open on the device. That includes mounts in
