@@ -24,6 +24,7 @@ const (
 	CSIModules     Tool = "CSIModules" // nothing; the Go modules of the Kubernetes driver are in the module cache
 	Debian13       Tool = "Debian13"   // like Guest, with the packages of that release
 	Debootstrap    Tool = "Debootstrap"
+	Fio            Tool = "Fio"        // with the engine libiscsi
 	Guest          Tool = "Guest"      // the root file system of a Linux host
 	IPXE           Tool = "IPXE"       // qemu-system-x86_64, whose network cards boot with iPXE
 	Kubernetes     Tool = "Kubernetes" // the directory that kubelet.sh describes
@@ -67,11 +68,12 @@ var Sources = map[Tool]Source{
 	CSIModules:     {Script: "go -C ../../appliance/csi list -deps -test -tags guest ./... >/dev/null && true"},
 	Debian13:       {Script: "RELEASE=trixie ./guest.sh", Long: true},
 	Debootstrap:    {Debian: "debootstrap", Check: "command -v debootstrap", Long: true},
+	Fio:            {Debian: "gcc make pkg-config libiscsi-dev", Check: "pkg-config libiscsi && command -v make && command -v cc", Script: "./fio.sh"},
 	Guest:          {Script: "./guest.sh"},
 	IPXE:           {Debian: "qemu-system-x86 ipxe-qemu", Check: "command -v qemu-system-x86_64", Long: true},
 	Kubernetes:     {Script: "./kubelet.sh", Long: true},
 	Libiscsi:       {Debian: "libiscsi-bin", Check: "command -v iscsi-test-cu"},
-	Libvirt:        {Script: "MORE='libvirt-daemon libvirt-clients' ./guest.sh", Long: true},
+	Libvirt:        {Script: "MORE='libvirt-daemon libvirt-clients libvirt-daemon-driver-storage-iscsi-direct' ./guest.sh", Long: true},
 	Losetup:        {Debian: "mount", Check: "command -v losetup"},
 	Machine:        {Debian: "debootstrap e2fsprogs", Check: "command -v debootstrap && command -v debugfs", Script: "./machine.sh", Long: true},
 	MinIO:          {Script: "./conda.sh minio minio-server=2025.01.20.14.49.07", Long: true},
