@@ -89,7 +89,7 @@ func TestExamine(t *testing.T) {
 		{day, "A", "ata-failed", "[it has failed its own health check its attribute Reallocated_Sector_Ct has passed the maker's threshold] [it has"},
 		{8 * day, "A", "unsupported", "threshold] [] smartctl: /dev/vdb: Unable to detect device type"},
 		{day, "B", "unsupported", "[] [] smartctl"}, // another drive at the same path
-		{day, "B", nvme(2, 99, 0), "[] [] "},
+		{day, "B", nvme(2, 89, 0), "[] [] "},
 		{day, "B", nvme(1|8, 101, 3),
 			"[its spare blocks are nearly used up it has become read-only] [it has reported new defects (media errors: 3) it has used 101%"},
 		{day, "C", `{"smart_status": {"passed": true}, "scsi_grown_defect_list": 4}`, "[] [it has reported new defects (grown defects: 4)] "},

@@ -30,6 +30,8 @@ type Health struct {
 	Failing []string  `json:"failing,omitempty"` // the reasons why the drive considers itself to be failing
 	Worn    int       `json:"worn_percent,omitempty"`
 
+	SparesUsed int `json:"spares_used_percent,omitempty"` // of the spare blocks that an NVMe drive can use before it reports a failure
+
 	// Errors holds the counters of defects that are not zero, by name. Most count over the drive's life, and many drives
 	// work for years with a few defects. Only an increase is therefore a warning sign. See remember for counters that fall.
 	Errors map[string]uint64 `json:"errors,omitempty"`
@@ -38,6 +40,11 @@ type Health struct {
 
 // warnFor is how long an increase of a drive's errors is reported.
 const warnFor = 7 * 24 * time.Hour
+
+// warnWorn is the percentage of an SSD's rated writes or spare blocks from which it is reported. The rest must last for the
+// replacement of several drives, because the copies of a mirror wear at the same rate, and some makes turn read-only at 100.
+// It cannot be higher, because the figure of SandForce controllers stops there while they have spare blocks.
+const warnWorn = 90
 
 func (h *Health) roseLately(now time.Time) bool {
 	return !h.Rose.IsZero() && now.Sub(h.Rose).Abs() < warnFor // a time in the future comes from a wrong clock
@@ -71,8 +78,11 @@ func (h *Health) Warnings(now time.Time) (reasons []string) {
 		}
 		reasons = append(reasons, "it has reported new defects ("+strings.Join(counts, ", ")+")")
 	}
-	if h.Worn >= 100 {
+	if h.Worn >= warnWorn {
 		reasons = append(reasons, fmt.Sprintf("it has used %d%% of the writes that it is rated for", h.Worn))
+	}
+	if h.SparesUsed >= warnWorn {
+		reasons = append(reasons, fmt.Sprintf("it has used %d%% of the spare blocks that it can do without", h.SparesUsed))
 	}
 	return reasons
 }
@@ -86,6 +96,8 @@ type smartctlOutput struct {
 		Warning     int    `json:"critical_warning"`
 		Used        int    `json:"percentage_used"`
 		MediaErrors uint64 `json:"media_errors"`
+		Spare       uint8  `json:"available_spare"`
+		LeastSpare  uint8  `json:"available_spare_threshold"`
 	} `json:"nvme_smart_health_information_log"`
 	GrownDefects uint64 `json:"scsi_grown_defect_list"`
 	SCSIWorn     int    `json:"scsi_percentage_used_endurance_indicator"`
@@ -96,7 +108,7 @@ type smartctlOutput struct {
 var nvmeFailures = map[int]string{0: "its spare blocks are nearly used up", 2: "it reports that it has become unreliable",
 	3: "it has become read-only", 4: "its protection against power loss has failed"}
 
-// parseSmartctl returns the fields Failing, Worn and Errors of a drive's Health. It fails if smartctl has no verdict.
+// parseSmartctl returns the fields Failing, Worn, SparesUsed and Errors of a drive's Health. It fails if smartctl has no verdict.
 func parseSmartctl(text []byte) (h Health, err error) {
 	var out smartctlOutput
 	if err := json.Unmarshal(text, &out); err != nil {
@@ -119,6 +131,9 @@ func parseSmartctl(text []byte) (h Health, err error) {
 	}
 	if log := out.NVMe; log != nil {
 		h.Worn, h.Errors["media errors"] = log.Used, log.MediaErrors
+		if least := int(log.LeastSpare); 0 < least && least < 100 && log.Spare >= log.LeastSpare { // below the threshold, the drive is failing
+			h.SparesUsed = max(0, 100*(100-int(log.Spare))/(100-least))
+		}
 		for _, bit := range slices.Sorted(maps.Keys(nvmeFailures)) {
 			if log.Warning>>bit&1 != 0 {
 				h.Failing = append(h.Failing, nvmeFailures[bit])
