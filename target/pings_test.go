@@ -57,7 +57,7 @@ func TestDataIsProof(t *testing.T) {
 	}
 }
 
-// TestLateDataIsNoProof checks R13 for data that leaves a closed socket slowly: it proves only the time of its R2T.
+// TestLateDataIsNoProof checks that data which leaves a closed socket slowly proves only the time of its R2T.
 func TestLateDataIsNoProof(t *testing.T) {
 	for _, isid := range []iscsi.ISID{libiscsiISID, openISCSIISID} {
 		synctest.Test(t, func(t *testing.T) {
