@@ -99,10 +99,10 @@ func TestTidyAlerts(t *testing.T) {
 		if m == nil {
 			t.Fatalf("this rule lacks a severity, a summary or a description: %s", rule)
 		}
-		rules[m[1]] = m[3] + " " + m[2]
+		rules[m[1]] += m[3] + " " + m[2] + ";" // one name may have a rule for each severity
 	}
 	for _, m := range regexp.MustCompile("(?m)^\\| `(Petal\\w+)` \\| (\\w+) \\|.*\\| (\\w*) ?\\|$").FindAllStringSubmatch(pages(t)[monitoringPage], -1) {
-		table[m[1]] = m[2] + " " + m[3]
+		table[m[1]] += m[2] + " " + m[3] + ";"
 	}
 	if diff := cmp.Diff(rules, table); diff != "" || len(rules) == 0 {
 		t.Errorf("-alerts.yml +%s:\n%s", monitoringPage, diff)

@@ -87,8 +87,9 @@ func (a trash) TrashEntries(ctx context.Context) ([]api.TrashEntry, error) {
 	s, now, out := a.node.State(), a.node.Now(), []api.TrashEntry{}
 	sizes, states := a.sizes(ctx, s), health.NewDisks(s, a.hasQuorum())
 	for _, d := range s.Trash() {
+		h := states.Of(d)
 		out = append(out, api.TrashEntry{Name: d.Name, Disk: d.FormerName(), ID: meta.UUID(d.ID), Cause: string(d.Trash.Cause), Size: d.Size, Used: sizes[d],
-			Snapshots: len(slices.DeleteFunc(s.Snapshots(d.ID), (*disks.Snapshot).Internal)), Health: states.Of(d).State,
+			Snapshots: len(slices.DeleteFunc(s.Snapshots(d.ID), (*disks.Snapshot).Internal)), Health: h.State, DataLost: h.DataLost,
 			Since: d.Trash.Since, Expires: expiryOf(s, d, now), Locked: s.HasLocks(d.ID), Deleting: d.Trash.Ending})
 	}
 	return out, nil

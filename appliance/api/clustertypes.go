@@ -26,13 +26,14 @@ type Cluster struct {
 
 // Health describes whether a disk can be used, and which failures would interrupt it or lose data.
 type Health struct {
-	State  string     `json:"state" enum:"healthy,degraded,unavailable,unknown" doc:"degraded: less redundancy, or lost data; unavailable: not all data is served; unknown: this node has no quorum"`
+	State  string     `json:"state" enum:"healthy,degraded,unavailable,unknown" doc:"degraded: less redundancy, or data_lost; unavailable: not all data is served; unknown: this node has no quorum"`
 	Served int        `json:"served_percent" doc:"share of the disk that is served, in percent"`
 	Since  *time.Time `json:"since,omitempty"`
 	Why    []string   `json:"why,omitempty"`
 	Fix    []string   `json:"fix,omitempty" doc:"what to do about it"`
 	Risks  []Risk     `json:"risks,omitempty" doc:"effects that the failure of one more node would have"`
-	// A permanent loss is reported until an administrator clears it.
+	// A permanent loss is reported until an administrator clears it, or overwrites the lost blocks. State says only whether the disk is served.
+	DataLost   bool       `json:"data_lost,omitempty" doc:"the disk has permanently lost data, of any kind and in any state; the conditions say what"`
 	LostLinks  int        `json:"lost_links,omitempty" doc:"links that have permanently lost data; hosts read zeros or older data there"`
 	LostSince  *time.Time `json:"lost_since,omitempty"`
 	LastWrites bool       `json:"last_writes,omitempty" doc:"the loss is that of a journal: at most its writes are missing, and perhaps none"`

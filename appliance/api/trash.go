@@ -34,6 +34,7 @@ type TrashEntry struct {
 	Used      uint64    `json:"used" doc:"bytes that are freed when it is deleted after the older entries; an estimate"`
 	Snapshots int       `json:"snapshots"`
 	Health    string    `json:"health" enum:"healthy,degraded,unavailable,unknown"`
+	DataLost  bool      `json:"data_lost,omitempty" doc:"a part of it is permanently lost"`
 	Since     time.Time `json:"since"`
 	Expires   time.Time `json:"expires" doc:"when it is deleted permanently; later if the cluster is stopped meanwhile"`
 	Locked    bool      `json:"locked,omitempty" doc:"it has a locked snapshot, so nothing deletes it before the lock ends"`

@@ -25,15 +25,10 @@ func diskWord(d api.Disk) string {
 }
 
 func healthWord(h api.Health) string {
-	switch {
-	case h.State == api.DiskUnavailable:
-		return fmt.Sprintf("UNAVAILABLE, %d%% served", h.Served)
-	case h.LastWrites:
-		return "LAST WRITES MAY BE LOST"
-	case h.LostLinks > 0:
-		return "DATA LOST"
+	if h.State == api.DiskUnavailable {
+		return strings.TrimPrefix(fmt.Sprintf("%s, UNAVAILABLE, %d%% served", health.LossWord(h), h.Served), ", ")
 	}
-	return h.State
+	return health.Word(h)
 }
 
 // showHealth prints the conditions of disks with their fixes, and what further failures would do. A line that applies

@@ -10,6 +10,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/appliance/health"
 	"petal/cluster/phrase"
 )
 
@@ -44,7 +45,7 @@ func showTrashEntries(w io.Writer, entries []api.TrashEntry) {
 		} else if x.Locked {
 			expires += " (locked)"
 		}
-		rows[i] = []string{x.Name, x.Cause, age(x.Since), size(x.Size), size(x.Used), fmt.Sprint(x.Snapshots), x.Health, expires}
+		rows[i] = []string{x.Name, x.Cause, age(x.Since), size(x.Size), size(x.Used), fmt.Sprint(x.Snapshots), health.TrashWord(x), expires}
 	}
 	columns(w, []string{"entry", "cause", ">age", ">size", ">used", ">snapshots", "health", "expires"}, rows)
 }

@@ -56,6 +56,8 @@ func (c *controller) ControllerGetCapabilities(context.Context, *spec.Controller
 		spec.ControllerServiceCapability_RPC_CREATE_DELETE_SNAPSHOT,
 		spec.ControllerServiceCapability_RPC_LIST_SNAPSHOTS,
 		spec.ControllerServiceCapability_RPC_GET_SNAPSHOT,
+		spec.ControllerServiceCapability_RPC_GET_VOLUME_HEALTH,
+		spec.ControllerServiceCapability_RPC_LIST_VOLUME_HEALTH,
 	} {
 		out.Capabilities = append(out.Capabilities, &spec.ControllerServiceCapability{
 			Type: &spec.ControllerServiceCapability_Rpc{Rpc: &spec.ControllerServiceCapability_RPC{Type: can}}})

@@ -225,6 +225,7 @@ func (a assessment) health(disk api.Subject, quorum bool) api.Health {
 			f.Fixes = nil // fixes based on an outdated state may do harm
 		}
 		h.Conditions = append(h.Conditions, f.Condition)
+		h.DataLost = h.DataLost || Code(f.Code).IsLoss() || Code(f.Code) == diskPartLost
 	}
 	for _, c := range h.Conditions {
 		h.Why = append(h.Why, c.Message)

@@ -55,6 +55,7 @@ var (
 	descDiskRatio       = desc("petal_disk_served_ratio", "Part of a disk that the cluster serves now, from 0 to 1.", "disk")
 	descDiskHealthy     = desc("petal_disk_healthy", "1 while a disk has all its copies and shards.", "disk")
 	descDiskLost        = desc("petal_disk_lost_links", "Links of a disk that have permanently lost data, until `petal disk set --clear-loss`.", "disk")
+	descDiskDataLost    = desc("petal_disk_data_lost", "1 while a disk has permanently lost data, of any kind.", "disk")
 	descLease           = desc("petal_lease", "1 while the cluster lets this node serve disks.")
 	descQuorum          = desc("petal_quorum", "1 while this node can reach a majority of the voters.")
 	descNodes           = desc("petal_nodes", "Members of the cluster.", "state")
@@ -124,7 +125,7 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descCacheBudget, float64(st.Cache.Budget))
 	counter(descCacheHits, st.Cache.Hits)
 	counter(descCacheMisses, st.Cache.Misses)
-	collectConditions(gauge, st)
+	collectConditions(gauge, st, health.Momentary(c.Node.State(), c.Node.Now()))
 	gauge(descLease, one(st.Cluster.Lease))
 	gauge(descQuorum, one(st.Cluster.Quorum))
 	gauge(descNodes, float64(st.Cluster.Up), "up")
@@ -238,6 +239,7 @@ func (c nodeCollector) collectDisks(gauge func(*prometheus.Desc, float64, ...str
 		gauge(descDiskServed, float64(d.Health.Served), d.Name)
 		gauge(descDiskRatio, float64(d.Health.Served)/100, d.Name)
 		gauge(descDiskHealthy, one(d.Health.State == api.DiskHealthy), d.Name)
+		gauge(descDiskDataLost, one(d.Health.DataLost), d.Name)
 		gauge(descDiskLost, float64(d.Health.LostLinks), d.Name)
 		if p := d.Parity; p != nil {
 			gauge(descDiskParity, float64(p.Hot), d.Name, "hot")
@@ -279,14 +281,14 @@ func (c nodeCollector) collectLimits(ch chan<- prometheus.Metric) {
 }
 
 // collectConditions reports every code, with 0 if nothing has that condition, so that each series always
-// exists.
-func collectConditions(gauge func(*prometheus.Desc, float64, ...string), st api.Status) {
+// exists. A momentary condition counts its recent events.
+func collectConditions(gauge func(*prometheus.Desc, float64, ...string), st api.Status, momentary map[health.Code]int) {
 	gauge(descProblems, float64(len(st.Problems)))
 	subjects := map[string]float64{}
 	for _, c := range health.All(st) {
 		subjects[c.Code]++
 	}
-	for _, code := range health.Codes() {
-		gauge(descCondition, subjects[string(code)], string(code), code.Severity())
+	for _, code := range health.AllCodes() {
+		gauge(descCondition, max(subjects[string(code)], float64(momentary[code])), string(code), code.Severity())
 	}
 }

@@ -26,7 +26,7 @@ func toneOf(state string) tone {
 	switch state {
 	case api.DiskHealthy, "ok", "listening":
 		return good
-	case api.DiskUnavailable, api.SnapshotLost, api.SeverityCritical, "failed", "failing":
+	case api.DiskUnavailable, api.SnapshotLost, health.WordDataLost, health.WordLastWrites, api.SeverityCritical, "failed", "failing":
 		return bad
 	case "running", "waiting", api.SeverityInfo:
 		return neutral
@@ -172,12 +172,14 @@ func (a *alarm) addDisks(unwell []api.Unwell) {
 	var lost, doubtful []string
 	inState := map[string][]string{}
 	for _, u := range unwell {
-		if u.Health.LastWrites {
+		switch health.LossWord(u.Health) {
+		case health.WordLastWrites:
 			doubtful = append(doubtful, u.Disk)
-		} else if u.Health.LostLinks > 0 {
+		case health.WordDataLost:
 			lost = append(lost, u.Disk)
 		}
-		if onlyLoss := u.Health.LostLinks > 0 && len(u.Health.Conditions) == 1; !onlyLoss {
+		other := func(c api.Condition) bool { return !health.Code(c.Code).IsLoss() }
+		if u.Health.State == api.DiskUnavailable || slices.ContainsFunc(u.Health.Conditions, other) {
 			inState[u.Health.State] = append(inState[u.Health.State], u.Disk)
 		}
 	}

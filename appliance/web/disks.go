@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/health"
 )
 
 // diskRow is a disk with its current load.
@@ -33,7 +34,7 @@ var diskTable = table[diskRow]{
 			marks := []piece{pieceIf(d.Replica, tag("replica")), pieceIf(d.ReadOnly, tag("read-only")), pieceIf(d.Limits != nil, tag("limited"))}
 			return append(append(marks, first(labelTags(d.Labels), namesInCell)...), hint(d.waits))
 		}),
-		stateColumn("Health", func(d diskRow) string { return d.Health.State }),
+		stateColumn("Health", func(d diskRow) string { return health.Word(d.Health) }),
 		namesColumn("Hosts", func(d diskRow) []string { return d.Hosts }).showing(func(d diskRow) []piece { return hostsOf(*d.Disk) }),
 		textColumn("Open", func(d diskRow) string { return textIf(d.Open, "open") }).hidden(),
 		textColumn("Scheme", func(d diskRow) string { return d.Scheme }).styled("word").minor(),

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"petal/appliance/health"
 	"petal/cluster/phrase"
 )
 
@@ -16,7 +17,7 @@ import (
 var functions = template.FuncMap{
 	"size": size, "rate": byteRate, "iops": iops, "latency": latency, "count": phrase.Count[int], "number": phrase.Number[int], "span": span,
 	"when": when, "link": link, "static": static, "spans": spans, "percent": percent, "state": stateOf, "tone": toneOf,
-	"forecast": forecast, "join": strings.Join, "lower": strings.ToLower,
+	"forecast": forecast, "join": strings.Join, "lower": strings.ToLower, "health": health.Word,
 	"sum": func(a, b float64) float64 { return a + b },
 }
 

@@ -169,6 +169,15 @@ func TestAlarm(t *testing.T) {
 	}
 }
 
+// TestAlarmOfLostRanges checks that a disk with lost ranges is not described as one that only lacks copies.
+func TestAlarmOfLostRanges(t *testing.T) {
+	lost := api.Health{State: api.DiskDegraded, DataLost: true, Conditions: []api.Condition{{Code: "ranges-lost", Severity: api.SeverityCritical}}}
+	st := api.Status{Cluster: api.Cluster{Quorum: true, Lease: true}, Unhealthy: []api.Unwell{{Disk: "x", Health: lost}}}
+	if a := alarmOf(st); a.Headline != "Data is permanently lost: x." || a.Tone != bad {
+		t.Errorf("%+v", a)
+	}
+}
+
 // TestRingOfAnySize checks that nodes never overlap and that all coordinates are finite.
 func TestRingOfAnySize(t *testing.T) {
 	for n := 1; n <= 64; n++ {

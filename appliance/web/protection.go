@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/health"
 	"petal/cluster/phrase"
 )
 
@@ -126,7 +127,7 @@ var replicaTable = table[api.Disk]{
 	},
 	columns: []column[api.Disk]{
 		textColumn("Replica", func(d api.Disk) string { return d.Name }).linked("disk"),
-		stateColumn("Health", func(d api.Disk) string { return d.Health.State }),
+		stateColumn("Health", func(d api.Disk) string { return health.Word(d.Health) }),
 		textColumn("Sender's token", func(d api.Disk) string { return d.Sender }).called("sender"),
 		sizeColumn("Size", func(d api.Disk) uint64 { return d.Size }),
 		countColumn("Snapshots", func(d api.Disk) int { return d.Snapshots }),

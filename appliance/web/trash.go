@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/health"
 	"petal/cluster/phrase"
 )
 
@@ -12,7 +13,8 @@ var trashTable = table[api.TrashEntry]{
 	rows: func(v *view) []api.TrashEntry { return reversed(read(v, &v.d.lists.trashEntries)) },
 	columns: []column[api.TrashEntry]{
 		textColumn("Entry", func(e api.TrashEntry) string { return e.Name }).adding(func(e api.TrashEntry) []piece {
-			return []piece{pieceIf(e.Health != api.DiskHealthy, badge(toneOf(e.Health), e.Health)),
+			word := health.TrashWord(e)
+			return []piece{pieceIf(word != api.DiskHealthy, badge(toneOf(word), word)),
 				pieceIf(e.Locked, badge(neutral, "locked")), pieceIf(e.Deleting, badge(neutral, "being deleted"))}
 		}),
 		textColumn("Cause", func(e api.TrashEntry) string { return e.Cause }).styled("word"),

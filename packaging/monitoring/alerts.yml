@@ -112,6 +112,7 @@ groups:
         expr: |
           count by (job) (max by (job, disk) (petal_disk_healthy and on (job, instance) petal_quorum == 1) == 0
             unless max by (job, disk) (petal_disk_lost_links) > 0
+            unless max by (job, disk) (petal_disk_data_lost) > 0
             unless max by (job, disk) (petal_disk_served_ratio and on (job, instance) petal_quorum == 1) < 1)
           unless on (job) ALERTS{alertname=~"PetalNodeDown|PetalBrickFailed", alertstate="firing"}
         for: 1h
@@ -124,6 +125,7 @@ groups:
         expr: |
           count by (job) (petal_disk_lost_links > 0 and on (job, instance) petal_quorum == 1
             or petal_scrub_damage_bytes{kind=~"lost|differing"} > 0 and on (job, instance) petal_quorum == 1
+            or petal_condition{code=~".+-lost", severity="critical"} > 0 and on (job, instance) petal_quorum == 1
             or petal_unrecoverable_bytes > 0) > bool 0
         labels: {severity: critical}
         annotations:
@@ -209,12 +211,46 @@ groups:
           summary: "Notifications of {{ $labels.job }} by {{ $labels.receiver }} are not delivered."
           description: "`petal status` says why, and `petal cluster notify test` tries again."
 
-      - alert: PetalCondition
+  # Every condition alerts by its severity, including those of later versions. It is left out only while one of the
+  # alerts above is pending or firing for the same cause.
+  - name: petal-conditions
+    rules:
+      - record: petal:condition_explained
         expr: |
-          max by (job, code) (petal_condition{code=~"job-failing|job-behind|disk-overwritten|lock-weakening|locked-space|auto-lock-idle|merge-failing|copy-waiting|drain-blocked|snapshot-unavailable|snapshot-lost|resync-no-space|brick-missing|brick-state-copy-stale|not-served|target-not-offered|certificate-invalid|reload-refused|config-ignored|initiator-duplicate|sessions-near-limit|memory-near-limit"}
-            and on (job, instance) petal_quorum == 1) > 0
+          petal_condition{code=~".+-lost", severity="critical"} and on (job) ALERTS{alertname="PetalDataLost"}
+          or petal_condition{code=~"no-quorum|no-lease"} and on (job) ALERTS{alertname=~"PetalNoQuorum|PetalNoLease|PetalNodeDown"}
+          or petal_condition{code="node-down"} and on (job) ALERTS{alertname="PetalNodeDown"}
+          or petal_condition{code="node-cut-off"} and on (job) ALERTS{alertname="PetalNodeCutOff"}
+          or petal_condition{code="clock-wrong"} and on (job) ALERTS{alertname="PetalClockWrong"}
+          or petal_condition{code="brick-failed"} and on (job) ALERTS{alertname="PetalBrickFailed"}
+          or petal_condition{code="brick-filling"} and on (job) ALERTS{alertname=~"PetalNodeFilling|PetalNodeFull"}
+          or petal_condition{code="brick-full"} and on (job) ALERTS{alertname="PetalNodeFull"}
+          or petal_condition{code="brick-checksum-errors"} and on (job) ALERTS{alertname="PetalBrickChecksumErrors"}
+          or petal_condition{code="disk-unavailable"} and on (job) ALERTS{alertname="PetalDisksUnavailable"}
+          or petal_condition{code=~"disk-missing-copies|disk-missing-shards|snapshot-degraded|quorum-at-risk"}
+            and on (job) ALERTS{alertname=~"PetalNodeDown|PetalBrickFailed|PetalDisksDegraded"}
+          or petal_condition{code="scrub-copies-differ"} and on (job) ALERTS{alertname="PetalDataLost"}
+          or petal_condition{code="scrub-repair-failed"} and on (job) ALERTS{alertname="PetalScrubCannotMend"}
+          or petal_condition{code="scrub-overdue"} and on (job) ALERTS{alertname="PetalScrubOverdue"}
+          or petal_condition{code=~"replication-failing|replication-late"} and on (job) ALERTS{alertname=~"PetalReplication.*"}
+          or petal_condition{code=~"backup-failing|backup-late"} and on (job) ALERTS{alertname=~"PetalBackup.*"}
+          or petal_condition{code=~"schedule-failing|schedule-late"} and on (job) ALERTS{alertname="PetalScheduleFailing"}
+          or petal_condition{code="notify-failing"} and on (job) ALERTS{alertname="PetalNotificationsFailing"}
+          or petal_condition{severity="warning"} and on (job, instance) petal_quorum == 0
+            and on (job) ALERTS{alertname=~"PetalNoQuorum|PetalNodeDown"}
+
+      - alert: PetalCondition
+        expr: max by (job, code) (petal_condition{severity="critical"} > 0 unless petal:condition_explained)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has the condition {{ $labels.code }}."
+          description: "Run `petal status --cluster` and `petal status events`. The page troubleshooting.md of the manual explains the code."
+
+      - alert: PetalCondition
+        expr: max by (job, code) (petal_condition{severity="warning"} > 0 unless petal:condition_explained)
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} has the condition {{ $labels.code }}."
-          description: "Run `petal status` on the nodes. The page troubleshooting.md of the manual explains the code."
+          description: "Run `petal status --cluster` and `petal status events`. The page troubleshooting.md of the manual explains the code."

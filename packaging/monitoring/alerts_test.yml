@@ -458,3 +458,35 @@ tests:
         eval_time: 20m
         exp_samples:
           - {labels: 'ALERTS{alertname="PetalCondition", alertstate="firing", code="job-failing", job="petal", severity="warning"}', value: 1}
+
+  - name: the conditions that a dead node causes add no alert, but a failing drive does
+    interval: 1m
+    input_series:
+      - {series: 'petal_quorum{job="petal", instance="a"}', values: 1x20}
+      - {series: 'petal_quorum{job="petal", instance="c"}', values: 0x20}
+      - {series: 'petal_node_up{job="petal", instance="a", node="n3"}', values: 0x20}
+      - {series: 'petal_condition{job="petal", instance="a", code="node-down", severity="warning"}', values: 1x20}
+      - {series: 'petal_condition{job="petal", instance="a", code="disk-missing-copies", severity="warning"}', values: 9x20}
+      - {series: 'petal_condition{job="petal", instance="c", code="no-quorum", severity="critical"}', values: 1x20}
+      - {series: 'petal_condition{job="petal", instance="c", code="backup-late", severity="warning"}', values: 1x20}
+      - {series: 'petal_condition{job="petal", instance="c", code="drive-failing", severity="critical"}', values: 1x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PetalNodeDown", alertstate="firing", severity="warning", job="petal", node="n3"}', value: 1}
+          - {labels: 'ALERTS{alertname="PetalCondition", alertstate="firing", code="drive-failing", job="petal", severity="critical"}', value: 1}
+
+  - name: lost ranges are lost data, and no lack of copies
+    interval: 1m
+    input_series:
+      - {series: 'petal_quorum{job="petal", instance="a"}', values: 1x62}
+      - {series: 'petal_disk_healthy{job="petal", instance="a", disk="d"}', values: 0x62}
+      - {series: 'petal_disk_lost_links{job="petal", instance="a", disk="d"}', values: 0x62}
+      - {series: 'petal_disk_data_lost{job="petal", instance="a", disk="d"}', values: 1x62}
+      - {series: 'petal_condition{job="petal", instance="a", code="ranges-lost", severity="critical"}', values: 2x62}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 62m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PetalDataLost", alertstate="firing", severity="critical", job="petal"}', value: 1}

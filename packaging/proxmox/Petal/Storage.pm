@@ -101,7 +101,8 @@ sub describe {
         my ($volume) = $name =~ /\A($PATTERNS{'volume name'})\z/;
         next if !defined($volume) || $self->disk($volume) ne $disk->{name};
         my ($size, $used) = map { 0 + checked('number', $_) } $disk->@{qw(size used)};
-        return { name => $volume, size => $size, used => $used < $size ? $used : $size, created => seconds($disk->{created}) };
+        my $loss = $disk->{health}{data_lost} ? "DATA LOST: see `petal disk show " . $self->disk($volume) . '`' : undef;
+        return { name => $volume, size => $size, used => $used < $size ? $used : $size, created => seconds($disk->{created}), loss => $loss };
     }
     return;
 }
@@ -136,6 +137,14 @@ sub measure {
     open(my $device, '<', $self->device($volume)) or die "cannot open the device of $volume: $!\n";
     my $size = 0 + (sysseek($device, 0, SEEK_END) // die "cannot find the size of $volume: $!\n");
     return { name => $volume, size => $size, used => $size };
+}
+
+# loss returns a warning if a volume has lost data, and otherwise nothing. It returns within 2 s, and never dies, because
+# a guest must start without the API.
+sub loss {
+    my ($self, $volume) = @_;
+    my $found = eval { $self->volume($volume, limit => 1.9, once => 1) };
+    return $found && $found->{loss} ? "volume $volume: $found->{loss}" : ();
 }
 
 sub find_disk {

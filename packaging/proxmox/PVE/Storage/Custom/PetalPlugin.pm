@@ -214,6 +214,7 @@ sub list_images {
         my ($volid, $owner) = ("$storeid:$volume->{name}", ($class->parse_volname($volume->{name}))[2]);
         next if $vollist ? !$wanted{$volid} : defined($vmid) && $owner != $vmid;
         push @images, { volid => $volid, vmid => 0 + $owner, format => 'raw', size => $volume->{size}, ctime => $volume->{created} };
+        $images[-1]{notes} = $volume->{loss} if $volume->{loss};
     }
     return \@images;
 }
@@ -287,7 +288,10 @@ sub rename_volume {
 
 sub activate_volume {
     my ($class, $storeid, $scfg, $volname, $snapname) = @_;
-    storage($storeid, $scfg)->activate(volume_name($volname), snapshot_name($snapname));
+    my $storage = storage($storeid, $scfg);
+    $storage->activate(volume_name($volname), snapshot_name($snapname));
+    return 1 if $snapname || $volname =~ /-cloudinit\z/; # the latter is rewritten at each start
+    log_warn($_) for $storage->loss(volume_name($volname));
     return 1;
 }
 

@@ -1,0 +1,39 @@
+package integration
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// TestLostRangesInEveryListing gives up a node with a part of a striped disk. No listing may call that disk merely degraded.
+func TestLostRangesInEveryListing(t *testing.T) {
+	d, token := startProxmoxCluster(t, "--scale", "3")
+	const disk = "pve-fast.vm-100-disk-0"
+	p := newLocalProxmox(t)
+	p.do(fmt.Sprintf(`add_storage('fast', 'petal-nodes' => '%s', 'petal-token' => '%s', 'petal-scheme' => 'stripe');
+		activate_volumes([vdisk_alloc('fast', 100, 'raw', undef, 65536)]);
+		is_deeply(\@PVE::RESTEnvironment::WARNINGS, []);`, d.dashboard(1), token))
+	d.play("kill", 3)
+	eventually(t, healLimit, "n3 is given up", func() bool { return d.petal("cluster", "accept-loss", "n3", "--yes").status == 0 })
+	eventually(t, healLimit, "the rest is served", func() bool {
+		x, err := d.client().Disk(t.Context(), disk)
+		return err == nil && x.Health.State == "degraded"
+	})
+	for command, want := range map[string]string{
+		"disk list": "DATA LOST", "disk show " + disk: "DATA LOST", "status": "DATA LOST", "status --cluster": "DATA LOST",
+		"disk list --json": `"data_lost": true`, "status --json": `"data_lost": true`,
+	} {
+		if o := d.petal(strings.Fields(command)...); !strings.Contains(o.stdout, want) {
+			t.Errorf("petal %s does not say %s:\n%s%s", command, want, o.stdout, o.stderr)
+		}
+	}
+	d.wantMetrics(`petal_disk_data_lost\{disk="`+disk+`"\} 1`, `petal_condition\{code="copy-damaged",severity="critical"\} 0`)
+	p.do(`like(vdisk_list('fast', 100)->{fast}[0]{notes}, qr/DATA LOST/);
+		activate_volumes(['fast:vm-100-disk-0']);
+		like($PVE::RESTEnvironment::WARNINGS[0], qr/vm-100-disk-0: DATA LOST/);`)
+	d.well("disk", "delete", disk)
+	if out := d.well("disk", "trash", "list"); !strings.Contains(out, "DATA LOST") {
+		t.Errorf("the trash:\n%s", out)
+	}
+}
