@@ -23,6 +23,7 @@ type configuredBrick struct {
 
 	mayLoseJournal bool // the loss was accepted for this brick in particular, not by Options.AcceptLoss
 	reopened       int  // how often the node has tried to open the brick again by itself
+	requested      bool // see isRequested; set before the brick opens or fails
 
 	// The following fields are protected by brickList.mu.
 	unlisted bool    // the configuration has been reloaded without it
@@ -43,11 +44,12 @@ type brickList struct {
 	mu   sync.Mutex
 	list []*configuredBrick // replaced, never modified
 
+	history  brickHistory
 	flushing atomic.Int32 // number of bricks that are being closed and whose drives respond
 }
 
 func newBrickList(b *base) *brickList {
-	l := &brickList{base: b}
+	l := &brickList{base: b, history: brickHistory{base: b}}
 	for i, o := range b.opt.Bricks {
 		c := &configuredBrick{BrickOptions: o, env: b.env.Bricks[i], mayLoseJournal: o.AcceptLoss}
 		c.AcceptLoss = o.AcceptLoss || b.opt.AcceptLoss

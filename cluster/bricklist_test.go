@@ -28,6 +28,12 @@ func (c *memCluster) add(i int, path string, d memDisk) {
 	s.AddBricksIn(s.opt.Bricks, func(o *BrickOptions) BrickEnv { return BrickEnv{FS: d.disk, MapFS: d.maps, Path: o.Path} })
 }
 
+// addAgain is like add, for a drive that was removed.
+func (c *memCluster) addAgain(i int, path string, d memDisk) {
+	c.must(brick.Request(d.disk))
+	c.add(i, path, d)
+}
+
 // used waits until a node serves a brick.
 func (c *memCluster) used(i int, brick uint32) {
 	c.t.Helper()
@@ -117,7 +123,7 @@ func brickComesBackAtOnce(t *testing.T) {
 	s, d := c.nodes[0], newMemDisk()
 	for number := range uint32(3) {
 		s.opt.Bricks, s.more = s.opt.Bricks[:1], nil
-		c.add(0, "/second", d)
+		c.addAgain(0, "/second", d)
 		c.used(0, number+1)
 		if err := s.Submit(t.Context(), &metapb.RemoveBrick{Node: "n1", Brick: number + 1}); err != nil {
 			t.Fatal(err)
@@ -126,7 +132,7 @@ func brickComesBackAtOnce(t *testing.T) {
 			<-time.After(time.Millisecond)
 		}
 	}
-	c.add(0, "/second", d) // the configuration then omits it again
+	c.addAgain(0, "/second", d) // the configuration then omits it again
 	s.AddBricksIn(s.opt.Bricks[:1], nil)
 	for len(s.Status().Bricks) > 1 {
 		<-time.After(time.Second)
@@ -162,7 +168,7 @@ func removedBrickComesBack(t *testing.T) {
 		<-time.After(time.Second)
 	}
 	s.opt.Bricks, s.more = s.opt.Bricks[:1], nil
-	c.add(0, "/second", d)
+	c.addAgain(0, "/second", d)
 	c.used(0, 2)
 	if n := c.served(3); n != c.chunks {
 		t.Errorf("%d of %d chunks are readable", n, c.chunks)

@@ -52,6 +52,7 @@ type openingBrick struct {
 // that is stalled.
 func (n *Node) examineBricks() (list []*openingBrick) {
 	var reads []<-chan struct{}
+	n.bricks.history.load()
 	for _, c := range n.bricks.takeUntried() {
 		x := &openingBrick{configuredBrick: c, n: n, id: brick.Identity{Cluster: n.State().ClusterID(), Server: uint32(n.self)}, done: make(chan struct{})}
 		x.finish = sync.OnceFunc(func() { close(x.done) })
@@ -68,6 +69,7 @@ func (x *openingBrick) examine() {
 	if seemsLocked(x.n.State().Node(x.n.self), x.configuredBrick, err) {
 		err = layout.ErrDriveLocked
 	}
+	x.requested = x.isRequested(super)
 	x.env.isEncrypted() // the first call may wait for the drive, so it must happen here
 	if err != nil {
 		if !errors.Is(err, brick.ErrNoBrick) {
@@ -109,6 +111,7 @@ func isClosed(c <-chan struct{}) bool {
 // openBricks opens the bricks that examineBricks has returned. It waits for them only for a limited time, and the
 // rest continue in the background. It fails only if a required brick cannot be opened.
 func (n *Node) openBricks(incarnation uint64, list []*openingBrick) error {
+	n.bricks.history.note(n.State())
 	var known, empty []*openingBrick
 	var opened []<-chan struct{}
 	for _, x := range list {
@@ -196,6 +199,11 @@ func registerInTurn(list []*openingBrick, then func()) {
 		return
 	}
 	x, n := list[0], list[0].n
+	if err := x.checkWanted(n.State().Node(n.self)); err != nil {
+		x.fail(err)
+		registerInTurn(list[1:], then)
+		return
+	}
 	cmd := &metapb.OpenBrick{Node: uint32(n.self), Incarnation: x.incarnation, Id: x.id.Brick[:], Path: x.Path, AcceptLoss: x.AcceptLoss}
 	cmd.JournalLost = x.losesWrites && n.State().Supports(change.DriveClasses)
 	cmd.LastWrites = cmd.JournalLost && !x.restored && n.State().Supports(change.LastWrites)
@@ -265,7 +273,7 @@ func (x *openingBrick) open(number uint32) error {
 	}
 	confirm := &metapb.Confirm{Node: uint32(n.self), Incarnation: x.incarnation, Brick: number,
 		Encrypted: encryptionNews(n.State(), placement.Brick{Server: n.self, Number: number}, &x.env), Class: x.classNews(n.State(), n.self, number)}
-	n.proposeUntilDecided(meta.Command(confirm), func(_ *meta.State, err error) {
+	n.proposeUntilDecided(meta.Command(confirm), func(s *meta.State, err error) {
 		if err != nil {
 			b.Fail(err) // if the brick was replaced meanwhile, this lets closeRemoved close it
 			x.fail(err)
@@ -278,6 +286,7 @@ func (x *openingBrick) open(number uint32) error {
 		n.run(func() {
 			serve()
 			x.finish()
+			n.bricks.history.note(s)
 			if n.Started() {
 				n.reclaimer.resume()
 			}
@@ -294,6 +303,11 @@ func (x *openingBrick) fail(err error) {
 		err = noSpaceError{err}
 	}
 	n.bricks.markFailed(x.configuredBrick, err)
+	if slices.Contains(n.bricks.unused(), x.Path) {
+		n.opt.Log.Warn("the configuration lists a drive that is not used, because it may be one that was removed", "path", x.Path,
+			"hint", "`petal drive add "+phrase.ShellWord(x.Path)+"` adds it")
+		return
+	}
 	x.reopenLater(vfs.Full(err))
 	n.opt.Log.Error("a brick could not be opened; the node continues with its other bricks", "path", x.Path, "error", err, "hint", phrase.HintOf(err))
 	node := s.Node(n.self)
@@ -310,6 +324,8 @@ func (x *openingBrick) fail(err error) {
 		n.reportBrickFailed(x.incarnation, b.Number, err)
 		return
 	default: // it has never served
+		n.bricks.history.add(b)
+		n.run(n.bricks.history.save)
 		n.proposeUntilDecided(s.RemoveBrickCommand(node, b.Number), func(*meta.State, error) {})
 	}
 	n.logEvent(change.BrickNotOpened, fmt.Sprintf("brick %s of node %s could not be opened: %v", x.Path, node.Name, err), nil)

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"petal/cluster/brick"
@@ -21,6 +22,7 @@ type Status struct {
 
 	FilesForSessions int // the file descriptors that the bricks leave for the sessions of hosts
 	Bricks           []BrickStatus
+	UnusedBricks     []string // paths in the configuration that the node does not use, because a brick was or may have been removed there
 	Cache            CacheStatus
 	Path             volume.Stats
 }
@@ -58,7 +60,8 @@ func (n *Node) Status() Status {
 	st := Status{Incarnation: n.incarnation.Load(), Recovery: n.recovery, KeysExposed: n.env.keysExposed, FilesForSessions: brick.FilesForSessions()}
 	n.mu.Unlock()
 	if s := n.storage.Load(); s != nil {
-		st.Bricks = n.bricks.status(s)
+		st.UnusedBricks = n.bricks.unused()
+		st.Bricks = slices.DeleteFunc(n.bricks.status(s), func(b BrickStatus) bool { return slices.Contains(st.UnusedBricks, b.Path) })
 	}
 	cs := n.cache.Stats()
 	st.Cache = CacheStatus{Used: uint64(cs.Bytes), Budget: uint64(cs.Budget), Hits: cs.Hits, Misses: cs.Misses}

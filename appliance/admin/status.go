@@ -37,7 +37,7 @@ func (a status) Status(ctx context.Context) (api.Status, error) {
 		Cache:  api.Cache{Used: n.Cache.Used, Budget: n.Cache.Budget, Hits: n.Cache.Hits, Misses: n.Cache.Misses},
 		Config: a.conf.Source.File, Disks: len(state.Disks()), Snapshots: state.SnapshotCount(),
 		Targets: len(state.Targets()), Sessions: len(a.server.Sessions()), Access: a.api.ownAccess(ctx),
-		IQNBase: a.process.Config().ISCSI.IQNBase,
+		IQNBase: a.process.Config().ISCSI.IQNBase, UnusedBricks: n.UnusedBricks,
 	}
 	for _, p := range a.server.Portals() {
 		out.Portals = append(out.Portals, describePortal(p, export.GroupOf(p.TPGT)))

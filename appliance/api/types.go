@@ -267,6 +267,8 @@ type Status struct {
 	Config      string     `json:"config,omitempty" doc:"the node's configuration file; empty if it was started without one"`
 	Problems    []string   `json:"problems" doc:"problems that need an administrator; empty if there are none"`
 
+	UnusedBricks []string `json:"unused_bricks,omitempty" doc:"paths in petal.toml that the node does not use, because they may be drives that were removed"`
+
 	IQNBase string `json:"iqn_base,omitempty" doc:"the node's iscsi.iqn_base, with which the names of new targets begin; absent before petal 0.4"`
 
 	Access *Access `json:"access,omitempty" doc:"the caller's own token; absent on the admin socket, and before petal 0.3"`

@@ -24,7 +24,8 @@ var brickAddCommand = spec{
 	name: "add", usage: "add a drive, or a directory on one, to the local node", args: "[PATH]",
 	description: `With --drive, the command creates a file system on an empty drive, adds it to /etc/fstab
 and mounts it, as "petal setup" does. Otherwise PATH is an empty directory on a drive that
-you have mounted, and is created if it does not exist.
+you have mounted, and is created if it does not exist. PATH may also be a drive that was
+removed, whether or not petal.toml still lists it.
 
 The drive is encrypted if the node has a key. --encrypt gives the node a key if it has
 none; "petal setup --help" lists the sources.
@@ -87,6 +88,7 @@ type newBrick struct {
 	conf     *config.Config // the contents of file
 	replaces string         // path of the brick that it replaces, if any
 	removed  bool           // the cluster no longer has that brick, but petal.toml lists it
+	table    *config.Brick  // see inheritTable
 	former   formerJournal
 }
 
@@ -143,6 +145,9 @@ func (x *newBrick) add(dropOld func() error) error {
 	if x.Path == x.replaces {
 		return config.WithHint(fmt.Errorf("that is the old drive, which holds the brick %s", x.Path), "name the new drive")
 	}
+	if err := x.inheritTable(); err != nil {
+		return err
+	}
 	if err := x.checkJournal(); err != nil {
 		return err
 	}
@@ -163,13 +168,48 @@ func (x *newBrick) add(dropOld func() error) error {
 		}
 		return x.use()
 	}
-	if err = x.use(); err != nil && edited && !errors.Is(err, errStillOpening) { // restore the configuration
+	if err = x.use(); err == nil || errors.Is(err, errStillOpening) {
+		return err
+	}
+	offline.WithdrawBrick(x.Path)
+	if edited { // restore the configuration
 		if err := x.file.write(x.file.text); err != nil {
 			return err
 		}
 		x.node.Reload(context.Background()) // the error is ignored, because the node has loaded this file successfully before
 	}
 	return err
+}
+
+// inheritTable handles a path that petal.toml lists although the cluster has no brick there, as after a removal. The new brick gets
+// the settings of that table, except where a flag is given.
+func (x *newBrick) inheritTable() error {
+	at := slices.IndexFunc(x.conf.Bricks, func(b config.Brick) bool { return b.Path == x.Path })
+	if at < 0 || x.replaces != "" {
+		return nil
+	}
+	if known, err := x.isKnown(); known || err != nil {
+		return err
+	}
+	table := x.conf.Bricks[at]
+	x.table = &table
+	x.Journal, x.Capacity, x.Class = cmp.Or(x.Journal, table.Journal), cmp.Or(x.Capacity, table.Capacity), cmp.Or(x.Class, table.Class)
+	if !x.c.IsSet("journal-path") {
+		x.JournalPath = table.JournalPath
+	}
+	return nil
+}
+
+// isKnown reports whether the cluster has a brick of this node at the new brick's path.
+func (x *newBrick) isKnown() (bool, error) {
+	nodes, err := brickNodes(x.c.ctx(), x.node)
+	return hasOwnBrick(nodes, x.Path), err
+}
+
+func hasOwnBrick(nodes []api.Node, path string) bool {
+	return slices.ContainsFunc(nodes, func(n api.Node) bool {
+		return n.Self && slices.ContainsFunc(n.Bricks, func(b api.NodeBrick) bool { return b.Path == path })
+	})
 }
 
 // classForNewDisks returns the name of that class, or "" if the node does not tell it.
@@ -213,6 +253,7 @@ func (x *newBrick) mount(drive string) error {
 	for _, b := range st.Bricks {
 		node.Bricks = append(node.Bricks, b.Path)
 	}
+	node.Bricks = append(node.Bricks, st.UnusedBricks...)
 	if node.User, err = offline.NodeUser(x.conf); err != nil {
 		return err
 	}
@@ -224,26 +265,43 @@ func (x *newBrick) mount(drive string) error {
 // earlier, interrupted run of the command has already added the brick.
 func (x *newBrick) list() (edited bool, err error) {
 	isNew := func(b config.Brick) bool { return b.Path == x.Path }
-	repeatable := x.replaces != "" || x.c.String("drive") != ""
+	repeatable := x.replaces != "" || x.c.String("drive") != "" || x.table != nil
 	next := x.file.text
-	if edited = !repeatable || !slices.ContainsFunc(x.conf.Bricks, isNew); edited {
-		if next, err = config.AddBrick(x.file.name, x.file.text, x.Brick); err != nil {
-			return false, err
-		}
+	edited = !repeatable || !slices.ContainsFunc(x.conf.Bricks, isNew)
+	if x.table != nil && *x.table != x.Brick {
+		edited = true
+		next, err = config.DropBrick(x.file.name, next, x.Path)
+	}
+	if edited && err == nil {
+		next, err = config.AddBrick(x.file.name, next, x.Brick)
+	}
+	if err != nil {
+		return false, err
 	}
 	byHand := fmt.Sprintf("add these lines to that file, then run `systemctl reload petal`:\n\n%s\n", strings.Join(config.BrickLines(x.Brick), "\n"))
-	if err := x.file.writable(); err != nil {
+	if err := x.file.writable(); err != nil && (edited || x.table == nil) {
 		return false, config.WithHint(err, "run the command as root, or "+byHand)
 	}
 	others := *x.conf
 	others.Bricks = slices.DeleteFunc(slices.Clone(others.Bricks), isNew)
-	if err := setup.Local().PrepareBrick(x.c.ctx(), &others, x.Brick, x.file.pid, x.c.Bool("force")); err != nil || !edited {
+	if err := setup.Local().PrepareBrick(x.c.ctx(), &others, x.Brick, x.file.pid, x.c.Bool("force")); err != nil {
+		return false, err
+	}
+	if err := x.request(); err != nil || !edited {
 		return false, err
 	}
 	if err := x.file.write(next); err != nil {
 		return false, config.WithHint(err, byHand)
 	}
 	return true, nil
+}
+
+// request marks the directory as wanted, unless an earlier run has put its brick into service.
+func (x *newBrick) request() error {
+	if known, err := x.isKnown(); err != nil || known && offline.HoldsBrick(x.Path) {
+		return err
+	}
+	return offline.RequestBrick(x.conf, x.Path)
 }
 
 // use makes the node open the brick.
@@ -274,10 +332,7 @@ func checkNewBrick(ctx context.Context, node *api.Client, path string) error {
 			Advice: "`petal status --cluster` shows the progress of the upgrade"}
 	}
 	open := slices.ContainsFunc(st.Bricks, func(b api.Brick) bool { return b.Path == path && (b.State == "ok" || b.Opening) })
-	known := slices.ContainsFunc(nodes, func(n api.Node) bool {
-		return n.Self && slices.ContainsFunc(n.Bricks, func(b api.NodeBrick) bool { return b.Path == path })
-	})
-	if open && !known {
+	if open && !hasOwnBrick(nodes, path) {
 		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("brick %s was removed, and the node has not closed it yet", path),
 			Advice: "try again when `petal status` no longer lists it"}
 	}

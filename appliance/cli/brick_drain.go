@@ -64,7 +64,9 @@ var brickRemoveCommand = spec{
 	description: brickArgs + `The command is refused while the drive holds data; use "petal drive drain"
 first. The running node closes the drive. If you run the command on the node's machine,
 it waits until the drive is closed, and removes the drive from petal.toml. A node's only
-drive cannot be removed; see "petal drive replace".`,
+drive cannot be removed; see "petal drive replace".
+
+The drive stays out of use until "petal drive add", even if petal.toml lists it.`,
 	flags: nodeFlags(),
 	run:   runBrickRemove,
 }
@@ -85,8 +87,8 @@ func runBrickRemove(c *call) error {
 		err = forgetBrick(ctx, node, b.Path)
 	}
 	if err != nil {
-		c.say("petal: remove the [[brick]] table from petal.toml on %s yourself, "+
-			"or that node will create a new brick in %s at its next start (%v)", b.Node, b.Path, err)
+		c.say("petal: remove the [[brick]] table from petal.toml on %s yourself (%v); "+
+			"with petal 0.4 or older, that node would use %s again", b.Node, err, b.Path)
 	}
 	when := " when `petal status` on that node no longer lists it"
 	if b.own && c.awaitClosed(node, b.Path) {
@@ -121,7 +123,8 @@ func (c *call) awaitClosed(node *api.Client, path string) bool {
 func findUnopened(ctx context.Context, node *api.Client, name, brick string, notFound error) (listedBrick, error) {
 	st, err := node.Status(ctx)
 	path, _ := filepath.Abs(brick) // findBrick has reported any error
-	if err != nil || st.Node != name || !slices.ContainsFunc(st.Bricks, func(b api.Brick) bool { return b.Path == path && b.State != "ok" }) {
+	failed := slices.ContainsFunc(st.Bricks, func(b api.Brick) bool { return b.Path == path && b.State != "ok" })
+	if err != nil || st.Node != name || !failed && !slices.Contains(st.UnusedBricks, path) {
 		return listedBrick{}, notFound
 	}
 	return listedBrick{Node: name, NodeBrick: api.NodeBrick{Path: path}, own: true}, nil

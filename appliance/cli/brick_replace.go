@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -14,6 +13,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/appliance/offline"
 	"petal/appliance/setup"
 	"petal/cluster/phrase"
 )
@@ -115,7 +115,7 @@ func runBrickReplace(c *call) error {
 			if err := removeOld(); err != nil {
 				return err
 			}
-			return forgetBrick(c.ctx(), x.node, old) // a reload would otherwise create a brick on the old drive's bare mount point
+			return forgetBrick(c.ctx(), x.node, old)
 		})
 	}
 	if x.machine.DryRun {
@@ -151,7 +151,7 @@ func (x *newBrick) checkKeptTable(table config.Brick, class string) error {
 
 // prepareInPlace checks that an empty drive is mounted at the path of the brick that it replaces.
 func (x *newBrick) prepareInPlace() error {
-	if _, err := os.Stat(filepath.Join(x.Path, "super")); err == nil {
+	if offline.HoldsBrick(x.Path) {
 		return config.WithHint(fmt.Errorf("%s still holds a brick", x.Path), "name a new drive with --drive, or an empty directory with --with")
 	}
 	if err := x.checkJournal(); err != nil || x.machine.DryRun {

@@ -133,6 +133,11 @@ func showStatus(w io.Writer, st statusReport) {
 			lines = append(lines, "  drive", fmt.Sprintf("%v: health %s", drive.Drive{Path: d.Path, Model: d.Model, Serial: d.Serial}, health))
 		}
 	}
+	for _, path := range st.UnusedBricks {
+		word := phrase.ShellWord(path)
+		lines = append(lines, "not used", fmt.Sprintf("%s may be a drive that was removed: `petal drive add %s` adds it, "+
+			"and `petal drive remove %s %s` takes it out of petal.toml", path, word, phrase.ShellWord(st.Node), word))
+	}
 	if st.Space != nil {
 		lines = append(lines, provisionFacts(st.Space.Provision)...)
 	}

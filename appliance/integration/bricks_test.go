@@ -2,7 +2,9 @@ package integration
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -127,32 +129,57 @@ func TestDisksComeAndGo(t *testing.T) {
 	})
 }
 
-// TestRemovedBrickIsStillConfigured removes a brick remotely, so that petal.toml still lists it. At the next
-// start it must come back as a new brick, which can be removed and added like any other.
+// TestRemovedBrickIsStillConfigured removes a drive as the dashboard does, so that petal.toml still lists it. It must stay out of
+// use through reloads and restarts, also with an empty mount point, until `petal drive add` names it.
 func TestRemovedBrickIsStillConfigured(t *testing.T) {
+	t.Run("removed by this version", func(t *testing.T) { removedBrickIsStillConfigured(t, binary) })
+	t.Run("removed by 0.4", func(t *testing.T) { removedBrickIsStillConfigured(t, releasedBinary(t, testenv.Petal04)) })
+}
+
+func removedBrickIsStillConfigured(t *testing.T, program string) {
 	n := disked(t, "n1", 2)
-	must(t, runLimit, binary, "cluster", "init", "--config", n.file())
-	n.start(t)
-	eventually(t, healLimit, "it has both disks", func() bool { return n.brick(t, "n1", 1).State == "ok" })
-	n.createDisk(t, "data", 16<<20)
+	must(t, runLimit, program, "cluster", "init", "--config", n.file())
+	n.run(t, command(t, program, "serve", "--config", n.file()))
+	eventually(t, healLimit, "it has both drives", func() bool { return n.brick(t, "n1", 1).State == "ok" })
 	path := n.brick(t, "n1", 1).Path
-	if o := n.petal(t, "brick", "drain", "n1", path, "--wait"); o.status != 0 {
-		t.Fatalf("status %d\n%s", o.status, o.stderr)
+	listed, err := os.ReadFile(n.file())
+	if err == nil {
+		err = n.client().RemoveBrick(t.Context(), "n1", 1)
 	}
-	if err := n.client().RemoveBrick(context.Background(), "n1", 1); err != nil {
+	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, healLimit, "the disk is closed", func() bool { return len(n.status(t).Bricks) == 1 })
+	eventually(t, healLimit, "the drive is closed", func() bool { return len(n.status(t).Bricks) == 1 })
+	staysUnused := func(after string) {
+		t.Helper()
+		eventually(t, healLimit, "the node has looked at the drive", func() bool {
+			st := n.status(t)
+			return len(st.UnusedBricks) > 0 || len(st.Bricks) > 1 && !st.Bricks[1].Opening
+		})
+		if st := n.status(t); len(st.Bricks) != 1 || len(st.Problems) > 0 {
+			t.Fatalf("after %s, the drives are %+v, and the problems %q", after, st.Bricks, st.Problems)
+		}
+	}
 	n.stop()
 	n.start(t)
-	eventually(t, healLimit, "the disk is one more", func() bool { return n.brick(t, "n1", 2).State == "ok" })
-	if o := n.petal(t, "brick", "drain", "n1", path, "--wait"); o.status != 0 {
-		t.Fatalf("status %d\n%s", o.status, o.stderr)
+	staysUnused("a restart")
+	n.wants(t, 0, "petal drive add "+path, "status")
+	n.wants(t, 0, "is in use", "drive", "add", path, "--force", "--capacity", "2GiB")
+	if text, _ := os.ReadFile(n.file()); strings.Count(string(text), "256MiB") != 2 || !strings.Contains(string(text), `capacity = "2GiB"`) {
+		t.Errorf("petal.toml has become\n%s", text)
 	}
-	if o := n.petal(t, "brick", "remove", "n1", path); o.status != 0 || !strings.HasSuffix(o.stdout, "is removed: safe to pull\n") {
-		t.Fatalf("status %d\n%s%s", o.status, o.stdout, o.stderr)
+
+	n.wants(t, 0, "is removed: safe to pull\n", "drive", "remove", "n1", path)
+	if err := errors.Join(os.RemoveAll(path), os.Mkdir(path, 0o700), os.WriteFile(n.file(), listed, 0o600), n.client().Reload(t.Context())); err != nil {
+		t.Fatal(err)
 	}
-	if o := n.petal(t, "brick", "add", path, "--force", "--journal", "256MiB"); o.status != 0 || n.brick(t, "n1", 3).State != "ok" {
-		t.Errorf("adding it again: status %d\n%s", o.status, o.stderr)
+	staysUnused("a reload of the old file")
+	if files, _ := os.ReadDir(path); len(files) > 0 {
+		t.Errorf("the mount point has the files %v", files)
 	}
+	n.wants(t, 0, "is removed", "drive", "remove", "n1", path)
+	if unused := n.status(t).UnusedBricks; len(unused) > 0 {
+		t.Errorf("petal.toml still lists %q", unused)
+	}
+	n.wants(t, 0, "is in use", "drive", "add", path, "--force", "--journal", "256MiB")
 }

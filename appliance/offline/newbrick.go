@@ -16,6 +16,7 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/mounts"
 	"petal/cluster/phrase"
+	"petal/journal/vfs"
 )
 
 // PrepareBrick prepares a directory as an additional brick of a node. If the caller is root, it creates the
@@ -64,10 +65,42 @@ func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 	if why, advice := checkAccess(b.Path, owner, known); why != "" {
 		return refuse(why, advice)
 	}
-	if unmounted && len(names) == 0 { // the node would refuse the directory too
-		return errors.Join(os.MkdirAll(b.Path, 0o700), os.WriteFile(filepath.Join(b.Path, brick.CreateMarker), nil, 0o644))
-	}
 	return nil
+}
+
+// RequestFile is the name of the file with which RequestBrick marks a directory.
+const RequestFile = brick.CreateMarker
+
+// RequestBrick marks a directory that PrepareBrick has accepted. The node then uses it even if a brick was removed there, or no
+// drive is mounted there. The directory must not hold a brick that is open.
+func RequestBrick(conf *config.Config, path string) error {
+	_, err := os.Stat(path)
+	if owner, known := ownerOf(conf.Node.Dir); errors.Is(err, fs.ErrNotExist) && known && os.Geteuid() == 0 {
+		err = createOwned(path, owner)
+	} else if errors.Is(err, fs.ErrNotExist) {
+		err = os.MkdirAll(path, 0o700)
+	}
+	if err != nil {
+		return err
+	}
+	dir, err := vfs.NewOS(path)
+	if err != nil {
+		return err
+	}
+	return brick.Request(dir)
+}
+
+// WithdrawBrick undoes RequestBrick, unless the next attempt needs the marker to delete a half-created brick.
+func WithdrawBrick(path string) {
+	if names, err := contentsOf(path); err == nil && (len(names) == 0 || HoldsBrick(path)) {
+		os.Remove(filepath.Join(path, RequestFile))
+	}
+}
+
+// HoldsBrick reports whether a directory has a superblock.
+func HoldsBrick(path string) bool {
+	_, err := os.Stat(filepath.Join(path, "super"))
+	return err == nil
 }
 
 func createOwned(dir string, owner *syscall.Stat_t) error {

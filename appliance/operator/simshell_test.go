@@ -10,6 +10,7 @@ import (
 
 	"petal/appliance/config"
 	"petal/cluster"
+	"petal/cluster/brick"
 	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
@@ -199,6 +200,11 @@ func (w *simWorld) changeBricks(m *simMachine, line Line) error {
 		return errors.New("interrupted")
 	}
 	w.setClass(line, path)
+	if !slices.Contains(before, path) {
+		if err := brick.Request(m.BrickEnv(&cluster.BrickOptions{Path: path}).FS); err != nil {
+			return err
+		}
+	}
 	reload(append(slices.Clip(before), path))
 	err := poll(func() (bool, error) {
 		bricks := node.Status().Bricks

@@ -47,9 +47,10 @@ func TestEditsOfPetalAreNotByHand(t *testing.T) {
 	}
 	added := good(config.AddBrick("", setupOf04, config.Brick{Path: "/srv/#3", Journal: config.DefaultJournal, Capacity: 5 << 30, JournalPath: "/ssd"}))
 	for name, c := range map[string]struct{ text, keeps, refusal string }{
-		"drive add":          {text: added, keeps: "path = \"/srv/#3\"\njournal_path = \"/ssd\"\ncapacity = \"5GiB\""},
-		"drive remove":       {text: good(config.DropBrick("", setupOf04, "/var/lib/petal/disk1")), keeps: `class = "hdd"`},
-		"node config peers":  {text: good(config.SetPeers("", added, []string{"192.0.2.12:3259", "192.0.2.13:3259"})), keeps: `peers = ["192.0.2.12:3259", "192.0.2.13:3259"]`},
+		"drive add":    {text: added, keeps: "path = \"/srv/#3\"\njournal_path = \"/ssd\"\ncapacity = \"5GiB\""},
+		"drive remove": {text: good(config.DropBrick("", setupOf04, "/var/lib/petal/disk1")), keeps: `class = "hdd"`},
+		"node config peers": {text: good(config.SetPeers("", added, []string{"192.0.2.12:3259", "192.0.2.13:3259"})),
+			keeps: `peers = ["192.0.2.12:3259", "192.0.2.13:3259"]`},
 		"the package's file": {text: good(config.AddBrick("", "[node]\n", config.Brick{Path: "/srv/second"})), keeps: "/srv/second"},
 		"a key":              {text: added + "[log]\nlevel = \"debug\"\n", refusal: "log.level"},
 		"a value":            {text: strings.Replace(added, "24h", "48h", 1), refusal: "cluster.initial_trash"},

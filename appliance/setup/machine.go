@@ -116,7 +116,7 @@ func (m *Machine) inspect(ctx context.Context, o *Options) (*facts, error) {
 			return nil, err
 		}
 		for _, n := range names {
-			if n.Name() != "lost+found" {
+			if n.Name() != "lost+found" && n.Name() != offline.RequestFile {
 				f.entries = append(f.entries, n.Name())
 			}
 		}

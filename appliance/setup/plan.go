@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"petal/appliance/config"
+	"petal/appliance/offline"
 	"petal/cluster/phrase"
 )
 
@@ -116,9 +117,14 @@ func planSetup(f *facts, o *Options) (steps []step, err error) {
 		own("keep the data in "+o.Dir, o.Dir)
 		places = append(places, o.Dir)
 	}
+	extends := len(bricks) > 0 && !replaces
 	for _, path := range places {
-		if !slices.ContainsFunc(bricks, func(b config.Brick) bool { return b.Path == path }) {
-			bricks = append(bricks, config.Brick{Path: path, Class: o.Class})
+		if slices.ContainsFunc(bricks, func(b config.Brick) bool { return b.Path == path }) {
+			continue
+		}
+		bricks = append(bricks, config.Brick{Path: path, Class: o.Class})
+		if extends { // the node may once have had a drive there
+			add("", "runuser", "-u", f.user, "--", "touch", path+"/"+offline.RequestFile)
 		}
 	}
 	text := o.toml(f, bricks)

@@ -61,6 +61,7 @@ type Result struct {
 	members  []api.Node
 	onSystem []string // bricks on the system drive
 	empty    []string // unused drives
+	unused   []string // see api.Status.UnusedBricks
 	clear    []string // bricks of an encrypted node whose drives petal has not encrypted
 	classes  []string // a sentence for each brick that setup has given a class
 	onlyKey  bool     // setup has changed nothing but the node's key
@@ -203,7 +204,9 @@ func (m *Machine) result(ctx context.Context, onlyKey, replaced bool) (*Result, 
 	if err != nil {
 		return nil, err
 	}
-	r.Serving, r.hasDisks = true, st.Disks > 0
+	r.Serving, r.hasDisks, r.unused = true, st.Disks > 0, st.UnusedBricks
+	r.Bricks = slices.DeleteFunc(r.Bricks, func(path string) bool { return slices.Contains(r.unused, path) })
+	r.onSystem = slices.DeleteFunc(r.onSystem, func(path string) bool { return slices.Contains(r.unused, path) })
 	if r.Admin != "" && !onlyKey {
 		// The node is set up even if there is no link, as while another node runs petal 0.2. Print says how to get one.
 		if link, err := node.Users().Link(ctx); err == nil {
@@ -235,6 +238,9 @@ func (r *Result) Print(w io.Writer) {
 		return
 	}
 	fmt.Fprintf(w, "\nThe data is in %s.\n", describeBricks(r.Bricks, r.onSystem))
+	for _, path := range r.unused {
+		fmt.Fprintf(w, "%s is NOT used, because it may be a drive that was removed. `petal drive add %s` adds it.\n", path, phrase.ShellWord(path))
+	}
 	if len(r.classes) > 0 {
 		fmt.Fprintf(w, "%s. `petal drive set` changes a class.\n", phrase.And(r.classes))
 	}

@@ -110,7 +110,7 @@ func TestPlanSetup(t *testing.T) {
 			wish: Options{Role: RoleSingle, Dir: "/var/lib/petal/b"}, has: []string{"mv -f"}, hasNot: "systemctl"},
 		{name: "existing bricks stay", machine: func(f *facts) { f.bricks = []config.Brick{{Path: "/var/lib/petal/brick"}} },
 			wish: Options{Role: RoleSingle, Disks: []string{"EMPTY"}},
-			has:  []string{"path = \"/var/lib/petal/brick\"", "path = \"/var/lib/petal/disk1\""}},
+			has:  []string{"touch /var/lib/petal/disk1/creating", "path = \"/var/lib/petal/brick\"", "path = \"/var/lib/petal/disk1\""}},
 		{name: "an unused node is replaced", machine: started, wish: Options{Role: RoleSingle, Disks: []string{"EMPTY"}},
 			has: []string{"systemctl stop petal", "--unused-node discard", "mkfs", "path = \"/var/lib/petal/disk1\""}, hasNot: DefaultBrick},
 		{name: "an unused node stays if no place is named", machine: started, wish: Options{Role: RoleSingle}, has: []string{DefaultBrick}, hasNot: "discard"},

@@ -21,16 +21,10 @@ func Clear(fsys vfs.FS) error {
 	if _, err := fsys.Stat(superName); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	f, err := fsys.Create(CreateMarker, 0)
-	if err == nil {
-		err = f.Close()
-	} else if errors.Is(err, fs.ErrExist) {
-		err = nil
+	if err := Request(fsys); err != nil {
+		return err
 	}
-	if err = errors.Join(err, fsys.SyncDir(".")); err == nil {
-		err = errors.Join(fsys.Remove(superName), fsys.SyncDir("."))
-	}
-	if err != nil {
+	if err := errors.Join(fsys.Remove(superName), fsys.SyncDir(".")); err != nil {
 		return fmt.Errorf("brick: %w", err)
 	}
 	return nil

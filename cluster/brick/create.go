@@ -85,11 +85,19 @@ func (o *Options) prepareDirectory() error {
 				Advice: "specify an empty directory; if this directory was a brick, its superblock is missing: run `petal drive check` for details"}
 		}
 	}
-	f, err := o.FS.Create(CreateMarker, 0)
-	if err != nil {
-		return fmt.Errorf("brick: %w", err)
+	return Request(o.FS)
+}
+
+// Request durably creates the marker, unless it exists. A node takes it as the administrator's request to use the directory.
+// The directory must be empty or hold a closed brick, because a Create deletes what it takes for leftovers.
+func Request(fsys vfs.FS) error {
+	f, err := fsys.Create(CreateMarker, 0)
+	if err == nil {
+		err = f.Close()
+	} else if errors.Is(err, fs.ErrExist) {
+		err = nil
 	}
-	if err := errors.Join(f.Close(), o.FS.SyncDir(".")); err != nil {
+	if err := errors.Join(err, fsys.SyncDir(".")); err != nil {
 		return fmt.Errorf("brick: %w", err)
 	}
 	return nil

@@ -9,6 +9,7 @@ import (
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"petal/cluster"
+	"petal/cluster/brick"
 	"petal/cluster/meta"
 	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
@@ -69,7 +70,9 @@ func (m *machine) anyBrick() *store {
 func (m *machine) addBrick() *store {
 	m.added++
 	m.more = append(m.more, newStore(m, fmt.Sprint("brick", m.added), m.s.e.rng(fmt.Sprint("brick disk ", m.id, ".", m.added))))
-	return m.more[len(m.more)-1]
+	b := m.more[len(m.more)-1]
+	_ = brick.Request(b.mem) // as `petal drive add` does; it cannot fail on a new drive
+	return b
 }
 
 // env returns the brick as a process sees it.
@@ -170,7 +173,7 @@ func (n *nemesis) brickFault() {
 		number, _ := b.number(m, st)
 		m.kill("for a brick to be missing")
 		// The node will find an empty directory in place of the brick. Do this only to a brick that holds data,
-		// because otherwise the node would accept the directory as the brick's permanent replacement.
+		// because the node accepts the directory in place of a brick that has never served.
 		if number != 0 && len(st.PartsOn(m.id, number)) > 0 && !slices.ContainsFunc(m.bricks(), func(b *store) bool { return b.blank }) {
 			b.away = newStore(m, b.path, rng)
 		}

@@ -117,7 +117,7 @@ var nodeRows = []row{
 		fields: []field{{key: "node", pick: "node", subject: true}, {key: "brick", label: "Old drive", pick: "brick", subject: true}, driveField}},
 	{name: "replace-brick", route: "POST /v1/bricks/replace", label: "Move a drive into another", button: "Take the next step", when: never,
 		about: "This concerns the node that serves this page. A drive that is out of service is removed immediately. One that works is drained first: " +
-			"submit the form again when it is empty. Afterwards, remove its [[brick]] table from petal.toml.\n" +
+			"submit the form again when it is empty.\n" +
 			"To use a new drive, choose \"Replace the drive\" instead, which does all of this.",
 		fields: []field{{key: "old", label: "Path of the old drive"}, {key: "new", label: "Path of the drive that replaces it"},
 			{key: "accept_loss", label: "Give up the data that has no other copy", confirms: true, rare: true},
@@ -128,7 +128,7 @@ var nodeRows = []row{
 			case f.value("check") != "":
 				r.Done = "The replacement is possible. Nothing was changed."
 			case x.Finished:
-				r.Done = f.expand("Drive {old} was removed. Remove its [[brick]] table from petal.toml.")
+				r.Done = f.expand("Drive {old} was removed.")
 			default:
 				r.Done = f.expand("Drive {old} is being drained, and still holds ") + phrase.Count(x.Links, "link") + "."
 			}
@@ -139,9 +139,9 @@ var nodeRows = []row{
 		command: "petal drive drain {node} {brick} --off", fixed: off, about: aboutUndrain, done: "The drain of drive {brick} of {node} has ended."},
 	{name: "remove-brick", route: "DELETE /v1/nodes/{name}/bricks/{brick}", label: "Remove", title: "Remove {brick} of {node}",
 		command: "petal drive remove {node} {brick}", confirm: "{node}",
-		about: "Drive {brick} is {.path}.\nThe drive must hold no data, so drain it first. Afterwards, remove its [[brick]] table from petal.toml on {node}, " +
-			"or the node uses that path again at its next start. If you run the command below on {node}, it does both.",
-		done: "Drive {.path} was removed. Remove its [[brick]] table from petal.toml on {node}."},
+		about: "Drive {brick} is {.path}.\nThe drive must hold no data, so drain it first. It then stays out of use until you add it again. " +
+			"If you run the command below on {node}, it also takes the drive out of petal.toml.",
+		done: "Drive {.path} was removed."},
 	{name: "set-brick-class", route: "PUT /v1/nodes/{name}/bricks/{brick}/class", label: "Class", title: "Change the class of {brick} of {node}",
 		button: "Save", command: "petal drive set {node} {brick}", about: "Drive {brick} is {.path}.\nData of other classes then moves off the drive.",
 		fields: []field{{key: "class", label: "Class", pick: "class", open: true, help: "A word such as ssd or hdd, or default."}},

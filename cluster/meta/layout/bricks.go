@@ -171,6 +171,19 @@ func (v *Node) dropBrick(number uint32) {
 	v.numbered = max(v.numbered, number)
 }
 
+// RemovedBricks returns the numbers of the bricks that the node once had, in ascending order.
+func (v *Node) RemovedBricks() (numbers []uint32) {
+	if v.NoFirst {
+		numbers = append(numbers, 0)
+	}
+	for number := uint32(1); number <= v.numbered; number++ {
+		if !v.has(number) {
+			numbers = append(numbers, number)
+		}
+	}
+	return numbers
+}
+
 // newBrick returns a brick with the next unused number. The caller adds it to the node with SetBrick.
 func (v *Node) newBrick(path string) (Brick, error) {
 	b, last := Brick{Path: path}, v.numbered
