@@ -27,6 +27,7 @@ func TestController(t *testing.T) {
 		prefix string
 		test   func(*testing.T, *petal, client)
 	}{
+		{"health", testHealth},
 		{"access", testAccess}, {"modes", testModes}, {"foreign", testForeign}, {"class", testClass}, {"home", testHome}, {"outlive", testOutlive},
 		{"group", testGroup}, {"changes", testChanges}, {"cut", testCutShort}, {"policy", testPolicy}, {"token", testToken}, {"dead", testDeadNode},
 	} {

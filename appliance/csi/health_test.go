@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"testing"
 
+	spec "github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+
 	"petal/appliance/api"
 )
 
@@ -23,4 +26,18 @@ func TestVolumeHealth(t *testing.T) {
 			t.Errorf("%+v: %v, want %s", h, got, want)
 		}
 	}
+}
+
+// testHealth checks the calls for a healthy volume, and for one that does not exist.
+func testHealth(t *testing.T, _ *petal, c client) {
+	id := c.create("v", mib, "", nil)
+	eventually(t, "the new volume is healthy", func() bool {
+		one, err := c.ControllerGetVolumeHealth(t.Context(), &spec.ControllerGetVolumeHealthRequest{VolumeId: id})
+		check(t, err)
+		all, err := c.ControllerListVolumeHealth(t.Context(), &spec.ControllerListVolumeHealthRequest{})
+		check(t, err)
+		return one.VolumeHealth.VolumeId == id && len(one.VolumeHealth.HealthStatuses) == 0 && len(all.Entries) == 0
+	})
+	c.ok(c.DeleteVolume(t.Context(), &spec.DeleteVolumeRequest{VolumeId: id}))
+	c.refuses(codes.NotFound, "")(c.ControllerGetVolumeHealth(t.Context(), &spec.ControllerGetVolumeHealthRequest{VolumeId: id}))
 }

@@ -116,7 +116,7 @@ func feedQEMU(w io.Writer, j load.Job, length time.Duration) error {
 	return nil
 }
 
-// TestQEMUOnSlowLink checks that QEMU stays logged in while it always has data queued, so that any ping would hit it.
+// TestQEMUOnSlowLink checks that QEMU stays logged in if its data waits for the link, and so is late proof of its presence.
 func TestQEMUOnSlowLink(t *testing.T) {
 	testenv.Need(t, testenv.QEMU)
 	d := startDemo(t, t.TempDir(), "--size", fmt.Sprint(libiscsiDiskSize))

@@ -1,9 +1,13 @@
 package integration
 
 import (
+	"bytes"
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
+	"petal/appliance/api"
 	"petal/tools/testenv"
 )
 
@@ -59,4 +63,28 @@ func TestLibvirt(t *testing.T) {
 	if _, left := g.run(t, "ls /sys/class/iscsi_session"); left != "" {
 		t.Errorf("sessions are left: %s", left)
 	}
+}
+
+// TestLibvirtOnFullDrive refreshes a pool of the type iscsi-direct while a drive is over the first threshold. libvirt logs in
+// for each refresh, and stops the pool at any unit attention but 29/00. Many LUNs make each session long enough to get one.
+func TestLibvirtOnFullDrive(t *testing.T) {
+	testenv.Long(t)
+	needGuests(t)
+	root := testenv.Need(t, testenv.Libvirt)
+	d := startDemo(t, t.TempDir(), "--size", "1GiB", "--port", "3260", "--set", `brick.journal="256MiB"`, "--set", `brick.capacity="352MiB"`)
+	const target = "iqn.2026-11.petal:demo"
+	for i := range 30 {
+		d.well("disk", "create", fmt.Sprint("vm", i), "--size", "1MiB", "--target", target)
+	}
+	disk, lba := d.disk(1), uint64(0)
+	eventually(t, healLimit, "the drive is 80% full", func() bool {
+		if disk.Write(t.Context(), lba, bytes.Repeat([]byte{1}, 1<<20)) == nil { // it does no harm if the drive fills up
+			lba += 1 << 20 / 512
+		}
+		return slices.ContainsFunc(d.status().Conditions, func(c api.Condition) bool { return c.Code == "brick-filling" })
+	})
+	g := startGuest(t, root, 1)
+	g.must(t, libvirtSetup)
+	g.must(t, `virsh pool-create-as vms iscsi-direct --source-host 127.0.0.1 --source-dev `+target+` --source-initiator iqn.2026-11.example:kvm &&
+		(for i in {1..50}; do virsh pool-refresh vms || exit; done) && virsh vol-list vms | grep unit:0:0:30`)
 }
