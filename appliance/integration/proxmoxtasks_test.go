@@ -92,9 +92,11 @@ func TestProxmoxTasks(t *testing.T) {
 
 			# Only a volume that is attached has a size without the API.
 			local $Petal::Storage::DEVICES = $dir;
-			spew(path($disks[1]) . '', "\0" x 4096);
-			ok(timed(sub { is($guest->write_cloudinit($disks[1]), 4096) }, sub { 1 }) <= 3);
-			is($guest->write_cloudinit($disks[1]), 2**20);
+			my $cloudinit = vdisk_alloc('fast', 300, 'raw', 'vm-300-cloudinit', 1024);
+			spew(path($cloudinit) . '', "\0" x 4096);
+			ok(timed(sub { is($guest->write_cloudinit($cloudinit), 4096) }, sub { 1 }) <= 3);
+			is($guest->write_cloudinit($cloudinit), 2**20);
+			ok(timed(sub { activate_volumes([$disks[1]]) }, sub { 1 }) <= 2, 'the check for lost data gives up');
 			timed(sub { refused(sub { volume_size_info($disks[0], 5) }, qr/in time/) }, sub { 1 });`)
 	})
 
