@@ -337,6 +337,9 @@ const openingLate = 5 * time.Second
 // openAndRecordStart opens the brick, and stores the cluster state and the incarnation on it before it serves
 // (R14).
 func (x *openingBrick) openAndRecordStart(o brick.Options) (*brick.Brick, *brick.Recovery, error) {
+	if err := x.env.checkInodes(); err != nil {
+		return nil, nil, err
+	}
 	log := x.n.opt.Log
 	late := x.n.env.Clock.AfterFunc(openingLate, func() { log.Info("a brick is taking a long time to open", "path", o.Path) })
 	b, rec, err := x.openWithJournal(o)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"syscall"
 	"time"
 
 	"petal/cluster/brick"
@@ -86,6 +87,17 @@ func (x *openingBrick) findAgain() (env BrickEnv, found bool) {
 	}
 	_, found = node.BrickWithID(super.Brick)
 	return env, found
+}
+
+// checkInodes refuses a real file system that has space, but too few inodes to open the map. Pebble cannot be opened again in
+// this process if it runs out halfway. Without space the count means nothing on XFS, and the ballast provides both.
+func (e *BrickEnv) checkInodes() error {
+	const inodes, bytes = 8, 1 << 20
+	var st syscall.Statfs_t
+	if e.Renew == nil || syscall.Statfs(e.Path, &st) != nil || st.Files == 0 || st.Ffree >= inodes || st.Bavail*uint64(st.Bsize) < bytes {
+		return nil
+	}
+	return fmt.Errorf("only %d inodes are free: %w", st.Ffree, syscall.ENOSPC)
 }
 
 // hasRoom reports whether a file system takes the few files that the opening of a brick creates. It has to try, because the

@@ -115,15 +115,24 @@ func (m *Map) start(dir string, o *pebble.Options) (err error) {
 		return err
 	}
 	ended := make(chan struct{})
+	var db *pebble.DB
+	var openErr error
 	go func() {
 		defer close(ended)
-		m.DB, err = pebble.Open(dir, o)
+		db, openErr = pebble.Open(dir, o)
 	}()
-	<-ended
-	if m.DB == nil && err == nil {
+	select {
+	case <-ended:
+	case <-m.pebbleErrors.failed:
+		if m.pebbleErrors.gaveUp() { // Open would wait forever for a flush or compaction whose goroutine has ended
+			return m.pebbleErrors.why()
+		}
+		<-ended
+	}
+	if m.DB = db; db == nil && openErr == nil {
 		return m.pebbleErrors.why()
 	}
-	return err
+	return openErr
 }
 
 // AwaitLookups calls f when the lookups in flight have completed, by the rules of inflight.Counter.Await.
