@@ -34,6 +34,7 @@ var timerUsers = map[string]string{
 	"brickList.awaitUnlessHanging":    "stop: limits the wait for the bricks",
 	"brickList.watch":                 "probes the drives, also while the node has no lease",
 	"openingBrick.openAndRecordStart": "start: logs a slow brick",
+	"openingBrick.reopenLater":        "start: waits for the drive of a brick that could not be opened",
 	"registerBricks":                  "start: waits for old leases before a journal is given up",
 	"Node.destage":                    "start: replaces the brick's goroutine in a Manual node",
 	"Trust.renew":                     "start: the certificate must be valid before the node connects",

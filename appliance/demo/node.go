@@ -227,7 +227,8 @@ func (n *Node) waitUntil(ctx context.Context, done func(api.Cluster) bool) error
 		}
 		st, err := n.Client().Status(ctx)
 		if at := slices.IndexFunc(st.Conditions, func(c api.Condition) bool { return c.Code == "address-unavailable" }); at >= 0 {
-			return config.WithHint(fmt.Errorf("node %d: %s", n.index, st.Conditions[at].Message), "stop the program that uses the port, or choose another --port")
+			return config.WithHint(fmt.Errorf("node %d: %s", n.index, st.Conditions[at].Message),
+				"stop the program that uses the port, or choose another --port")
 		}
 		if err == nil && done(st.Cluster) {
 			n.incarnation = st.Incarnation
