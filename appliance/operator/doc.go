@@ -14,6 +14,9 @@
 //   - a block is lost although a good copy of it survived the failures (see oracle);
 //   - a host reads wrong data instead of an error, unless the operator has asked for older data.
 //
+// In the plans of NewLossPlan, an administrator goes on working between a loss and its repair; see Meddling. The same
+// rules apply, so whatever a returning drive holds must come back.
+//
 // World has two implementations. The tests of this package run the shipped CLI, API and nodes on the simulated
 // machines of package sim, and repeat exactly from their seeds. Package integration runs real processes.
 package operator

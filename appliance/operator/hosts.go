@@ -18,6 +18,17 @@ const (
 	diskBlocks  = 32 * chunkBlocks
 )
 
+// spacing places the chunks that hosts use on their disks. Its value is the number of unused chunks after each.
+type spacing int
+
+// spread gives each chunk a MiB, and so most of them a link, of its own.
+const spread spacing = 15
+
+// offset returns the position of a block in bytes. That of diskBlocks is the size of a disk.
+func (unused spacing) offset(block int) int {
+	return (block + block/chunkBlocks*chunkBlocks*int(unused)) * BlockSize
+}
+
 // ErrMedium is the error of a read that has ended with MEDIUM ERROR.
 var ErrMedium = errors.New("medium error")
 
@@ -59,9 +70,14 @@ type content []version
 // image is what a disk or a snapshot should hold.
 type image struct {
 	name   string // DISK or DISK@SNAPSHOT
-	scheme string
+	scheme string // at the time of the failures
 	blocks [diskBlocks]content
 	busy   [diskBlocks / chunkBlocks]bool // a command for the chunk is in flight
+}
+
+// copyAs returns an image with the same contents and another name.
+func (x *image) copyAs(name string) *image {
+	return &image{name: name, scheme: x.scheme, blocks: x.blocks}
 }
 
 // misread is a block that a host could not read, or read with wrong content.
@@ -84,6 +100,7 @@ func (m misread) String() string {
 
 // load writes and reads disks, and remembers what they should hold. It is safe for concurrent use.
 type load struct {
+	spacing
 	hosts Hosts
 	now   func() time.Duration
 
@@ -141,7 +158,7 @@ func (l *load) write(d *image, block, n int, done func(error)) {
 	for i := range n {
 		(first + version(i)).fill(data[i*BlockSize:])
 	}
-	l.hosts.Write(d.name, block*BlockSize, data, func(err error) {
+	l.hosts.Write(d.name, l.offset(block), data, func(err error) {
 		l.locked(func() {
 			for i := range n {
 				if err == nil {
@@ -156,7 +173,7 @@ func (l *load) write(d *image, block, n int, done func(error)) {
 
 // read reads n blocks of a disk, and calls done with the blocks that differ from the image.
 func (l *load) read(want *image, block, n int, done func([]misread, error)) {
-	l.hosts.Read(want.name, block*BlockSize, n*BlockSize, func(data []byte, err error) {
+	l.hosts.Read(want.name, l.offset(block), n*BlockSize, func(data []byte, err error) {
 		var wrong []misread
 		l.locked(func() {
 			for i := 0; i < n && err == nil; i++ {

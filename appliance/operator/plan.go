@@ -60,6 +60,12 @@ type Plan struct {
 	Failures      []Failure
 	// Scenario, if not nil, runs after the failures and before the operator.
 	Scenario func(*Script, World)
+	// Absences lists groups of nodes. After the scenario, each group loses power, is given up, and returns with its data.
+	Absences [][]string
+	// Meddling, if not nil, takes place during the absences, or else before the operator first deals with lost data.
+	Meddling *Meddling
+
+	spacing spacing
 }
 
 // NodeName returns the name of the node with index i. Index 0 is n1.
@@ -149,5 +155,9 @@ func (f Failure) String() string {
 }
 
 func (p Plan) String() string {
-	return fmt.Sprintf("seed %d: %d nodes with %d bricks each, disks %v, work %q, failures %v", p.Seed, p.Nodes, p.Bricks, p.Disks, p.Work, p.Failures)
+	text := fmt.Sprintf("seed %d: %d nodes with %d bricks each, disks %v, work %q, failures %v", p.Seed, p.Nodes, p.Bricks, p.Disks, p.Work, p.Failures)
+	if p.Meddling != nil {
+		text += fmt.Sprintf(", absences %v, meddling %+v", p.Absences, *p.Meddling)
+	}
+	return text
 }

@@ -49,18 +49,19 @@ type run struct {
 	oracle    oracle
 	snapshots []*image
 	clones    int
+	meddled   bool         // Plan.Meddling has begun
 	filler    bool         // whether the disk named "filler" exists; its content is not checked
 	busyUntil atomic.Int64 // a time.Duration; see stir
 }
 
 // Run carries out a plan. The error describes the first promise that petal has broken.
 func Run(w World, p Plan, t Timeouts, logf func(string, ...any)) (Outcome, error) {
-	r := &run{World: w, plan: p, load: load{hosts: w, now: w.Now, rng: rand.New(rand.NewPCG(p.Seed, 1)), paused: true}}
+	r := &run{World: w, plan: p, load: load{spacing: p.spacing, hosts: w, now: w.Now, rng: rand.New(rand.NewPCG(p.Seed, 1)), paused: true}}
 	r.operator = Operator{Site: w, Timeouts: t, Before: r.before, Codes: map[string]bool{}, runs: map[string][]view{},
 		Logf: func(format string, args ...any) { logf("%7.2f "+format, append([]any{w.Now().Seconds()}, args...)...) }}
 	logf("%v", p)
 	repair := r.operator.Repair
-	for _, step := range []func() error{r.build, r.fill, r.fail, r.scenario, repair, r.scrub, repair, r.verify, repair, r.judge} {
+	for _, step := range []func() error{r.build, r.fill, r.fail, r.scenario, r.giveUpAndReturn, repair, r.scrub, repair, r.verify, repair, r.judge} {
 		if err := step(); err != nil {
 			return r.Outcome, err
 		}
@@ -133,7 +134,7 @@ func (r *run) build() error {
 	for _, d := range r.plan.Disks {
 		if err == nil {
 			_, err = r.petal(fmt.Sprintf("disk create %s --size %dKiB --block-size %d --scheme %s --home %s",
-				d.Name, diskBlocks*BlockSize>>10, BlockSize, d.Scheme, cmp.Or(d.Home, api.NoHome)))
+				d.Name, r.load.offset(diskBlocks)>>10, BlockSize, d.Scheme, cmp.Or(d.Home, api.NoHome)))
 		}
 		r.load.disks = append(r.load.disks, &image{name: d.Name, scheme: d.Scheme})
 	}
@@ -192,7 +193,7 @@ func (r *run) fill() error {
 			if _, err := r.petal("snapshot create " + d.name + " --name " + snapshot); err != nil {
 				return err
 			}
-			r.snapshots = append(r.snapshots, &image{name: d.name + "@" + snapshot, scheme: d.scheme, blocks: d.blocks})
+			r.snapshots = append(r.snapshots, d.copyAs(d.name+"@"+snapshot))
 		}
 	}
 	return nil
@@ -291,6 +292,12 @@ func (r *run) before(_ api.Condition, f api.Fix) error {
 			return err
 		}
 		r.filler = false
+	}
+	if cleansUp(f) && r.plan.Meddling != nil && !r.meddled {
+		m := newMeddler(r)
+		if err := cmp.Or(m.prepare(), m.play(len(m.deck)), m.finish()); err != nil {
+			return err
+		}
 	}
 	if cleansUp(f) {
 		doomed := r.forget(f.Command)

@@ -74,16 +74,21 @@ func simulate(t *testing.T, p Plan, logf func(string, ...any)) (r result) {
 }
 
 // TestSeeds checks a few fixed seeds, or the one that -seed names.
-func TestSeeds(t *testing.T) {
+func TestSeeds(t *testing.T) { runSeeds(t, NewPlan, 1, 2, 6, 24, 74, 120, 369, 734, 843, HomesFrom) }
+
+// TestLossSeeds does the same with plans in which an administrator goes on working between a loss and its repair.
+func TestLossSeeds(t *testing.T) { runSeeds(t, NewLossPlan, 1) }
+
+func runSeeds(t *testing.T, newPlan func(uint64, []Kind) Plan, seeds ...uint64) {
 	if *seedFlag != 0 {
-		r := simulate(t, NewPlan(*seedFlag, Kinds), func(format string, args ...any) { fmt.Printf(format+"\n", args...) })
+		r := simulate(t, newPlan(*seedFlag, Kinds), func(format string, args ...any) { fmt.Printf(format+"\n", args...) })
 		if t.Logf("%+v", r.Outcome); r.Error != "" {
 			t.Fatal(r.Error)
 		}
 		return
 	}
-	for _, seed := range []uint64{1, 2, 6, 24, 74, 120, 369, 734, 843, HomesFrom} {
-		if r := simulate(t, NewPlan(seed, Kinds), nil); r.Error != "" {
+	for _, seed := range seeds {
+		if r := simulate(t, newPlan(seed, Kinds), nil); r.Error != "" {
 			t.Errorf("%s\n%s", strings.Join(r.Log, "\n"), r.Error)
 		}
 	}
@@ -97,20 +102,42 @@ func TestSameSeedSameRun(t *testing.T) {
 	}
 }
 
-// TestSoak runs many seeds, in one process for each core. A process cannot run two simulations concurrently.
+// TestSoak runs many seeds, and checks that they and the scenarios raise and clear every condition.
 func TestSoak(t *testing.T) {
 	testenv.Long(t)
-	if *childFlag {
-		for i := range *countFlag {
-			json.NewEncoder(os.Stdout).Encode(simulate(t, NewPlan(*firstFlag+i, Kinds), nil))
-		}
-		return
+	results := search(t, NewPlan, *firstFlag, *countFlag, testenv.Search(t, 20))
+	if !*childFlag {
+		summarize(t, append(results, runScenarios(t)...))
 	}
-	const batch = 20
+}
+
+// TestLossSoak runs many seeds of TestLossSeeds. In make soak they are fresh.
+func TestLossSoak(t *testing.T) {
+	testenv.Long(t)
+	first, count := *firstFlag, *countFlag
+	if !*childFlag {
+		count /= 5
+		if testenv.Soaking() {
+			first = uint64(time.Now().Unix())
+		}
+	}
+	results := search(t, NewLossPlan, first, count, testenv.Search(t, 20))
+	t.Logf("%d seeds from %d", len(results), first)
+}
+
+// search runs at least count seeds, and more until a deadline. It starts one process for each core, because a process
+// cannot run two simulations concurrently. Such a child runs the same test, and prints its results.
+func search(t *testing.T, newPlan func(uint64, []Kind) Plan, next, count uint64, until time.Time) (results []result) {
+	if *childFlag {
+		for i := range count {
+			json.NewEncoder(os.Stdout).Encode(simulate(t, newPlan(next+i, Kinds), nil))
+		}
+		return nil
+	}
+	const batch = 10
 	var mu sync.Mutex
 	var all sync.WaitGroup
-	var results []result
-	until, next, end := testenv.Search(t, 20), *firstFlag, *firstFlag+*countFlag
+	end := next + count
 	for range runtime.GOMAXPROCS(0) {
 		all.Go(func() {
 			mu.Lock()
@@ -119,7 +146,7 @@ func TestSoak(t *testing.T) {
 				first, last := next, next+batch
 				for next = last; first < last; {
 					mu.Unlock()
-					some := runChild(first, last)
+					some := runChild(t.Name(), first, last)
 					mu.Lock()
 					results, first = append(results, some...), first+uint64(len(some))
 					for _, r := range some {
@@ -132,12 +159,12 @@ func TestSoak(t *testing.T) {
 		})
 	}
 	all.Wait()
-	summarize(t, append(results, runScenarios(t)...))
+	return results
 }
 
 // runChild runs seeds in another process. If that crashes, the last result describes the crash.
-func runChild(first, end uint64) (results []result) {
-	cmd := exec.Command(os.Args[0], "-test.run=^TestSoak$", "-test.timeout=1h", "-child", fmt.Sprint("-first=", first), fmt.Sprint("-seeds=", end-first))
+func runChild(test string, first, end uint64) (results []result) {
+	cmd := exec.Command(os.Args[0], "-test.run=^"+test+"$", "-test.timeout=1h", "-child", fmt.Sprint("-first=", first), fmt.Sprint("-seeds=", end-first))
 	var errs bytes.Buffer
 	cmd.Env, cmd.Stderr, cmd.SysProcAttr = append(os.Environ(), "GOMAXPROCS=1"), &errs, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.Output()

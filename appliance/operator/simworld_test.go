@@ -3,6 +3,7 @@ package operator
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -53,6 +54,7 @@ type simWorld struct {
 	// node at which a command runs.
 	service *admin.Service
 	routes  http.Handler
+	used    map[string]bool // the methods and paths of the routes that commands have used
 
 	mu    sync.Mutex
 	steps []step // that blocked goroutines have scheduled
@@ -84,7 +86,7 @@ func (w *simWorld) FillLimit() int { return 96 << 20 }
 func newSimWorld(p Plan, log func(string, ...any), verbose bool) *simWorld {
 	time.Sleep(time.Until(time.Date(2026, 11, 21, 0, 0, 0, 0, time.UTC)))
 	w := &simWorld{lab: sim.NewLab(p.Seed, time.Now()), began: time.Now(), rng: rand.New(rand.NewPCG(p.Seed, 2)), log: log, verbose: verbose,
-		plan: p, machines: map[string]*simMachine{}, classes: map[string]string{}, service: new(admin.Service)}
+		plan: p, machines: map[string]*simMachine{}, classes: map[string]string{}, service: new(admin.Service), used: map[string]bool{}}
 	w.routes = server.Handler(w.service, "sim", http.NotFoundHandler())
 	return w
 }
@@ -161,14 +163,22 @@ func (w *simWorld) petal(m *simMachine, words []string) (r Result) {
 		if m.running() {
 			*w.service = *m.service
 			client = api.NewHandlerClient(http.HandlerFunc(func(answer http.ResponseWriter, request *http.Request) {
-				if ctx.Err() != nil {
-					http.Error(answer, "interrupted", http.StatusRequestTimeout)
+				if ctx.Err() != nil { // there are no signals, and a command that waits would ignore most other errors
+					answer.Header().Set("Content-Type", "application/json")
+					answer.WriteHeader(http.StatusNotFound)
+					json.NewEncoder(answer).Encode(api.Error{Kind: api.NotFound, Message: "interrupted"})
 					return
 				}
-				w.routes.ServeHTTP(answer, request.WithContext(ctx))
+				request = request.WithContext(ctx)
+				w.routes.ServeHTTP(answer, request)
+				w.used[request.Pattern] = true
 			}), "", "")
 		}
 		r.Status = cli.RunAt(client, words, strings.NewReader(""), &out, &errs)
+		if ctx.Err() != nil {
+			r.Status = 1
+			errs.WriteString("the operator has interrupted the command")
+		}
 	})
 	r.Out, r.Err = out.String(), errs.String()
 	return r

@@ -11,18 +11,14 @@ func (r *run) verify() error { return r.verifyImages(r.snapshots, r.load.disks) 
 // verifyImages reads every block of the given snapshots and disks. It reads each snapshot through a clone. It
 // overwrites any lost blocks, as a restore from a backup would.
 func (r *run) verifyImages(snapshots, disks []*image) error {
-	r.load.locked(func() { r.load.paused = true })
-	defer r.load.locked(func() { r.load.paused = false })
-	err := r.until("the commands of hosts end", func() (idle bool) {
-		r.load.locked(func() { idle = r.load.inFlight == 0 })
-		return idle
-	})
+	resume, err := r.pauseHosts()
+	defer resume()
 	if err != nil {
 		return err
 	}
 	for _, x := range snapshots {
 		r.clones++
-		clone := &image{name: fmt.Sprint("clone", r.clones), scheme: x.scheme, blocks: x.blocks}
+		clone := x.copyAs(fmt.Sprint("clone", r.clones))
 		if _, err := r.petal("snapshot clone " + x.name + " " + clone.name + " --open"); err != nil {
 			return err
 		}
@@ -44,6 +40,16 @@ func (r *run) verifyImages(snapshots, disks []*image) error {
 	return nil
 }
 
+// pauseHosts stops the load, and waits until its commands have ended.
+func (r *run) pauseHosts() (resume func(), _ error) {
+	r.load.locked(func() { r.load.paused = true })
+	resume = func() { r.load.locked(func() { r.load.paused = false }) }
+	return resume, r.until("the commands of hosts end", func() (idle bool) {
+		r.load.locked(func() { idle = r.load.inFlight == 0 })
+		return idle
+	})
+}
+
 // restoreListed overwrites the blocks of a disk that the status lists as lost, although hosts can still read them from a
 // node's cache. It leaves the blocks that had to survive as they are, so that later reads check them.
 func (r *run) restoreListed(d *image) error {
@@ -52,7 +58,10 @@ func (r *run) restoreListed(d *image) error {
 			continue
 		}
 		for _, lost := range x.Ranges {
-			for block := int(lost.Offset / BlockSize); block < int((lost.Offset+lost.Length)/BlockSize); block++ {
+			for block := range diskBlocks {
+				if at := uint64(r.load.offset(block)); at < lost.Offset || at >= lost.Offset+lost.Length {
+					continue
+				}
 				must, err := r.oracle.mustSurvive(misread{image: d, block: block, want: d.blocks[block]})
 				if err == nil && !must {
 					r.Lost++
