@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -49,8 +48,8 @@ func TestOperatorLosses(t *testing.T) {
 	}
 }
 
-// sourceChunks is three times what a resumed transfer repeats. Only one block of each chunk has data, which keeps the test cheap.
-const sourceChunks = 1536
+// sourceChunks is four times what a resumed transfer repeats. Only one block of each chunk has data, which keeps the test cheap.
+const sourceChunks = 2048
 
 // newTransfers makes an image, a stream and a chain of two backups with the same contents, and returns a transfer of each.
 func newTransfers(s *operator.Script, w *processWorld) (all []operator.Transfer) {
@@ -107,7 +106,17 @@ func (x *interruptedTransfer) Begin() error {
 	if !x.first.isHeld() {
 		return fmt.Errorf("petal %v has ended early: %s", x.words, &x.first.output)
 	}
-	if x.rng.IntN(3) > 0 {
+	eventually(x.w.t, healLimit, "half of the data has arrived", func() bool {
+		chunks := 0
+		for _, name := range x.temporaryDisks() {
+			api.NewClient(x.servingMachine().socket()).Changes(x.w.ctx, name, api.Contents{}, func(r api.Range) error {
+				chunks += int((r.Length + placement.ChunkSize - 1) / placement.ChunkSize)
+				return nil
+			})
+		}
+		return chunks >= sourceChunks/2
+	})
+	if x.rng.IntN(2) == 0 {
 		x.first.kill()
 		x.first = nil
 	}
@@ -166,13 +175,19 @@ func (x *interruptedTransfer) check() error {
 
 // deleteTemporary cancels the transfer in the way that the manual describes.
 func (x *interruptedTransfer) deleteTemporary() {
-	var all []api.Disk
-	json.Unmarshal([]byte(x.petal("disk", "list", "--json").Out), &all)
+	for _, name := range x.temporaryDisks() {
+		x.petal("disk", "delete", name, "--snapshots")
+	}
+}
+
+func (x *interruptedTransfer) temporaryDisks() (names []string) {
+	all, _ := api.NewClient(x.servingMachine().socket()).Disks(x.w.ctx)
 	for _, d := range all {
 		if strings.HasPrefix(d.Name, x.disk+".") {
-			x.petal("disk", "delete", d.Name, "--snapshots")
+			names = append(names, d.Name)
 		}
 	}
+	return names
 }
 
 func (x *interruptedTransfer) petal(words ...string) operator.Result {
@@ -183,7 +198,7 @@ func (x *interruptedTransfer) petal(words ...string) operator.Result {
 
 func (x *interruptedTransfer) servingMachine() (m *processMachine) {
 	eventually(x.w.t, healLimit, "a node serves", func() bool {
-		m = x.w.machines[x.w.names[x.rng.IntN(len(x.w.names))]]
+		m = x.w.machines[x.w.names[rand.IntN(len(x.w.names))]]
 		return m.running() && api.NewClient(m.socket()).Sync(x.w.ctx) == nil
 	})
 	return m
