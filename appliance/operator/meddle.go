@@ -116,8 +116,8 @@ func (m *meddler) try(format string, args ...any) (done bool, _ error) {
 	line := fmt.Sprintf(format, args...)
 	result, err := m.petal(line)
 	m.log("petal "+line, result)
-	if result.Status == refused {
-		return false, nil
+	if result.Status == refused || result.Status == damaged {
+		return result.Status == damaged, nil
 	}
 	return err == nil, err
 }

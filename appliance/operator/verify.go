@@ -19,7 +19,7 @@ func (r *run) verifyImages(snapshots, disks []*image) error {
 	for _, x := range snapshots {
 		r.clones++
 		clone := x.copyAs(fmt.Sprint("clone", r.clones))
-		if _, err := r.petal("snapshot clone " + x.name + " " + clone.name + " --open"); err != nil {
+		if result, err := r.petal("snapshot clone " + x.name + " " + clone.name + " --open"); err != nil && result.Status != damaged {
 			return err
 		}
 		if err := r.verifyDisk(clone); err != nil {
