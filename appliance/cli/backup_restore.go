@@ -169,7 +169,8 @@ func (r *restore) toDisk(ctx context.Context, node *api.Client, host string) err
 
 // giveToHost returns the disk as it is afterwards, even if that fails.
 func giveToHost(ctx context.Context, node *api.Client, d api.Disk, host string) (api.Disk, error) {
-	if _, err := node.Hosts().Change(api.BindDisk(ctx, d.Name, d.ID), host, api.HostChange{AddDisks: []string{d.Name}, RequireCHAP: []string{d.Name}}); err != nil {
+	give := api.HostChange{AddDisks: []string{d.Name}, RequireCHAP: []string{d.Name}}
+	if _, err := node.Hosts().Change(api.BindDisk(ctx, d.Name, d.ID), host, give); err != nil {
 		return d, config.WithHint(fmt.Errorf("the disk is restored, but host %s did not get it: %w", host, err),
 			fmt.Sprintf("%s; then run `petal host set %s --add-disk %s`", cmp.Or(phrase.HintOf(err), "check `petal status`"), host, d.Name))
 	}

@@ -184,7 +184,7 @@ func runChild(test string, first, end uint64) (results []result) {
 // raisedBy names the tests that raise and clear the conditions which need dm-crypt, a host that behaves like ransomware, or a second cluster.
 var raisedBy = map[health.Code]string{"brick-locked": "TestEncryption", "disk-overwritten": "TestLocks",
 	"cluster-replaced": "TestClusterRestore", "backup-inherited": "TestClusterRestore",
-	"address-unavailable": "TestLateAddresses", "state-not-saved": "TestFullSystemDrive"}
+	"address-unavailable": "TestLateAddresses", "state-not-saved": "TestFullSystemDrive", "retention-short": "TestStoredShortRetention"}
 
 func summarize(t *testing.T, results []result) {
 	var failed []uint64
