@@ -47,32 +47,32 @@ func shortRetentions(s *meta.State) (out []api.Condition) {
 		if length > 0 && length < every {
 			out = append(out, retentionShort.of(subjectOf(s, about),
 				fmt.Sprintf("%s for only %s, which is less than the interval of %s", what, phrase.Duration(length), phrase.Duration(every)),
-				look("give a longer time, such as 180d for six months", command+" TIME")))
+				look("give a longer time, such as 180d for six months", command)))
 		}
 	}
 	for _, x := range s.BackupPlans() {
 		if x.Policy == "" && x.KeepFor < x.Every {
 			names := DiskNames(s, x.Disks)
 			check(s.AboutPlan(x), fmt.Sprintf("the backups of %s in store %s are kept", phrase.Named("disk", names), x.Store), x.KeepFor, x.Every,
-				fmt.Sprintf("petal backup plan set %s --store %s --keep", strings.Join(names, ","), x.Store))
+				fmt.Sprintf("petal backup plan set %s --store %s --keep TIME", strings.Join(names, ","), x.Store))
 		}
 	}
 	for _, x := range s.Schedules() {
 		check(change.AboutName("schedule", x.Name), "schedule "+x.Name+" locks its snapshots", x.Lock, x.Every,
-			fmt.Sprintf("petal snapshot schedule set %s %s --lock", x.Name, strings.Join(DiskNames(s, x.Disks), ",")))
+			fmt.Sprintf("petal snapshot schedule set %s %s --lock TIME", x.Name, strings.Join(DiskNames(s, x.Disks), ",")))
 	}
 	for _, p := range s.Policies() {
-		about, command := plans.AboutPolicy(p.Name), "petal policy set "+p.Name
+		about := plans.AboutPolicy(p.Name)
 		if b := p.Backups; b.KeepFor < b.Every {
-			check(about, "policy "+p.Name+" keeps its backups", b.KeepFor, b.Every, command+" --backup-keep")
+			check(about, "policy "+p.Name+" keeps its backups", b.KeepFor, b.Every, "petal policy set "+p.Name+" --backup-keep TIME")
 		} else {
-			check(about, "policy "+p.Name+" locks its snapshots", p.Snapshots.Lock, p.Snapshots.Every, command+" --lock")
+			check(about, "policy "+p.Name+" locks its snapshots", p.Snapshots.Lock, p.Snapshots.Every, "petal policy set "+p.Name+" --lock TIME")
 		}
 	}
 	for _, x := range s.AutoLocks() {
 		if d := s.DiskByID(x.Disk); d.Trash == nil {
 			check(disks.AboutDisk(d), "the automatic lock of disk "+d.Name+" locks its snapshots", x.For, plans.MinAutoLock,
-				"petal snapshot lock auto "+d.Name+" --for")
+				"petal snapshot lock auto "+d.Name+" --for TIME")
 		}
 	}
 	return out

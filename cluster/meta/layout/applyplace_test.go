@@ -66,8 +66,9 @@ func TestEnoughLinks(t *testing.T) {
 	}
 	s = With(t, s, meta.Command(&metapb.Rebalance{Off: true}))
 	for i := 4; i < 24; i++ {
-		s = With(t, s, JoinCmd(fmt.Sprint("n", i), nil), StartCmd(i))
-		s = With(t, s, of("mirror"))
+		join := JoinCmd(fmt.Sprint("n", i), nil)
+		join.GetJoin().Release = 5
+		s = With(t, s, join, startOf(i, 5), of("mirror"))
 	}
 	if all := len(s.Links()); all > layout.EnoughLinks || all < layout.EnoughLinks/2 {
 		t.Errorf("there are %d links", all)
