@@ -48,8 +48,8 @@ func TestOperatorLosses(t *testing.T) {
 	}
 }
 
-// sourceChunks is four times what a resumed transfer repeats. Only one block of each chunk has data, which keeps the test cheap.
-const sourceChunks = 2048
+// A resumed transfer repeats 512 chunks, and a restore also one object of up to 16 MiB. The source has four times as much of each.
+const sourceChunks, sourceBytes = 2048, 64 << 20
 
 // newTransfers makes an image, a stream and a chain of two backups with the same contents, and returns a transfer of each.
 func newTransfers(s *operator.Script, w *processWorld) (all []operator.Transfer) {
@@ -58,7 +58,7 @@ func newTransfers(s *operator.Script, w *processWorld) (all []operator.Transfer)
 	image, stream := filepath.Join(w.dir, "image"), filepath.Join(w.dir, "stream")
 	want := make([]byte, sourceChunks*placement.ChunkSize)
 	for chunk := range slices.Chunk(want, placement.ChunkSize) {
-		random.Read(chunk[:operator.BlockSize])
+		random.Read(chunk[:sourceBytes/sourceChunks])
 	}
 	v := newVault(w.t, nil)
 	s.Do(func() error { return os.WriteFile(image, want, 0o600) })
@@ -100,8 +100,7 @@ type interruptedTransfer struct {
 
 // Begin holds the command's data back, at two thirds or just before the end of a stream. The command is killed or left waiting.
 func (x *interruptedTransfer) Begin() error {
-	const whole = sourceChunks * operator.BlockSize
-	limit := []int64{whole * 2 / 3, whole * 2 / 3, whole * 4 / 3}[x.rng.IntN(3)]
+	limit := []int64{sourceBytes * 2 / 3, 2 * sourceBytes}[x.rng.IntN(2)]
 	x.first = x.start(limit)
 	if !x.first.isHeld() {
 		return fmt.Errorf("petal %v has ended early: %s", x.words, &x.first.output)
@@ -127,7 +126,7 @@ func (x *interruptedTransfer) Begin() error {
 func (x *interruptedTransfer) Finish() error {
 	if x.first != nil {
 		x.deleteTemporary()
-		second := x.start(sourceChunks * operator.BlockSize / 4)
+		second := x.start(sourceBytes / 4)
 		second.isHeld()
 		defer second.kill()
 		if x.first.resume() == 0 {

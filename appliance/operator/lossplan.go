@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+
+	"petal/appliance/api"
 )
 
 // Transfer fills a new disk from a source that no failure affects, such as a backup.
@@ -77,13 +79,23 @@ func (r *run) giveUpAndReturn() error {
 	return s.Err
 }
 
-// giveUp accepts the loss of some nodes, as soon as the cluster has noticed that they are down.
+// giveUp stops waiting for some nodes, as soon as the status shows that they are down.
 func (r *run) giveUp(nodes []string) error {
-	line := "cluster accept-loss --yes " + strings.Join(nodes, " ")
-	r.operator.Logf("petal %s", line)
+	err := r.until("the nodes are down", func() bool {
+		r.Sleep(r.operator.Poll)
+		v := r.operator.look(false)
+		return v.via != "" && !slices.ContainsFunc(nodes, func(node string) bool {
+			return !slices.ContainsFunc(v.conditions, func(c api.Condition) bool { return c.Code == "node-down" && c.Subject.Name == node })
+		})
+	})
+	if err != nil {
+		return err
+	}
+	const line = "cluster accept-loss --yes"
 	return r.until("petal "+line, func() bool {
 		r.Sleep(r.operator.Poll)
-		_, err := r.petal(line)
+		result, err := r.petal(line)
+		r.operator.Logf("petal %s: status %d %s", line, result.Status, strings.TrimSpace(result.Err))
 		return err == nil
 	})
 }
