@@ -171,6 +171,15 @@ func (m *modelRun) do(site *modelSite, args ...string) string {
 	return stdout
 }
 
+// derive is do for a command that makes the disk d from other contents. It may report damage only if d has lost blocks.
+func (m *modelRun) derive(d *shadowDisk, args ...string) {
+	m.t.Helper()
+	_, refusal, repeated := m.try(d.site, args...)
+	if refusal != nil && !repeated && (refusal.Kind != "damage" || d.intact()) {
+		m.fatalf("petal %s is refused (%s): %v; %s", strings.Join(args, " "), refusal.Kind, refusal, refusal.Advice)
+	}
+}
+
 // refused gives a command that must be refused, with a hint.
 func (m *modelRun) refused(kind api.Kind, site *modelSite, args ...string) {
 	m.t.Helper()

@@ -163,7 +163,7 @@ func (m *modelRun) copyDisk(flags ...string) (from, to *shadowDisk) {
 	to = m.addDisk(from.site, m.newName("d"), m.pickScheme(from.site, ""), from.block, contents.data)
 	to.guarded, to.lost = from.guarded, slices.Clone(contents.lost)
 	to.classes, to.homed = from.classes.with(to.scheme), from.homed
-	m.do(from.site, append([]string{"disk", "copy", name, to.name, "--scheme", to.scheme}, flags...)...)
+	m.derive(to, append([]string{"disk", "copy", name, to.name, "--scheme", to.scheme}, flags...)...)
 	return from, to
 }
 
@@ -317,7 +317,7 @@ func (m *modelRun) clone(x *shadowSnapshot, command string, flags ...string) *sh
 	d := m.addDisk(x.disk.site, m.newName("d"), x.scheme, x.disk.block, x.data)
 	d.lost, d.clone, d.guarded = slices.Clone(x.lost), true, x.disk.guarded || len(flags) > 0
 	d.classes, d.homed = x.disk.classes, x.disk.homed
-	m.do(d.site, append([]string{"snapshot", command, x.String(), d.name}, flags...)...)
+	m.derive(d, append([]string{"snapshot", command, x.String(), d.name}, flags...)...)
 	return d
 }
 
