@@ -108,6 +108,8 @@ func TestBackupOfLostBlocks(t *testing.T) {
 	s.want(6, "has zeros there", s.vault.restore("data", "--image", filepath.Join(t.TempDir(), "image"))...)
 	s.want(0, "", "snapshot", "create", "data", "--name", "lossy")
 	s.want(6, "lacks the data that data@lossy has lost", "snapshot", "clone", "data@lossy", "clone")
+	s.want(5, "may still return", "disk", "copy", "data", "copy")
+	s.want(0, "", "drive", "remove", s.status(t).Node, s.second)
 	s.want(6, "unreadable blocks", "disk", "copy", "data", "copy")
 	eventually(t, healLimit, "the status lists the lost blocks of all three, without a scrub", func() bool {
 		return len(slices.DeleteFunc(s.status(t).Lost, func(x api.LostData) bool { return x.Disk == "data" || x.Snapshot != "" })) == 3
