@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"petal/appliance/api"
 )
 
 const year = 365 * day
@@ -133,6 +135,25 @@ func TestExemptionWithWrongDates(t *testing.T) {
 		t.Log(x)
 		r.wantSequences(1, 2, 7, 8, 9)
 	}
+}
+
+// TestExemptionOfUnreadableManifests checks that backups are exempt although their manifests cannot be read when that is decided.
+func TestExemptionOfUnreadableManifests(t *testing.T) {
+	r := onDirectory(t)
+	r.noBase = true
+	r.dailyWithError(0)
+	r.dailyWithError(0)
+	second := r.catalog().Backups[1]
+	r.KnownDamage = func(string) []Finding { return []Finding{{ID: unreadablePrefix + second.ID, Sequence: second.Sequence}} }
+	end := r.failReads(api.Unavailable, second.manifestKey())
+	r.ExpireFrom = map[string]time.Time{diskID: r.clock.Add(time.Hour)}
+	r.dailyWithError(0)
+	end()
+	r.KnownDamage = nil
+	for range 6 {
+		r.dailyWithError(0)
+	}
+	r.wantSequences(1, 2, 7, 8, 9)
 }
 
 // TestLossWithWrongDate checks that the last backup from before a loss stays although the repair has a date long past.

@@ -81,6 +81,9 @@ func (w *Writer) exemption(c *Catalog, diskID string, first bool) Exemption {
 			x.Through = max(x.Through, b.Sequence)
 		}
 	}
+	for _, sequence := range c.unreadable { // their dates are unknown
+		x.Through = max(x.Through, sequence)
+	}
 	return x
 }
 
