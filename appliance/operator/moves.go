@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"petal/appliance/api"
-	"petal/cluster/meta/disks"
 )
 
 // move is one thing that an administrator or a host does with a disk.
@@ -325,7 +325,7 @@ func (m *meddler) clearTemporary(*image) error {
 	var all []api.Disk
 	err := m.ask("disk list", &all)
 	for _, d := range all {
-		if d.Part || disks.IsRestoring(d.Name) {
+		if d.Part || strings.Contains(d.Name, ".restore-") {
 			err = cmp.Or(err, m.attempt("disk set %s --clear-loss", d.Name))
 		}
 	}
