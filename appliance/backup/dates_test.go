@@ -144,7 +144,9 @@ func TestExemptionOfUnreadableManifests(t *testing.T) {
 	r.dailyWithError(0)
 	r.dailyWithError(0)
 	second := r.catalog().Backups[1]
-	r.KnownDamage = func(string) []Finding { return []Finding{{ID: unreadablePrefix + second.ID, Sequence: second.Sequence}} }
+	r.KnownDamage = func(string) []Finding {
+		return []Finding{{ID: unreadablePrefix + second.ID, Sequence: second.Sequence}}
+	}
 	end := r.failReads(api.Unavailable, second.manifestKey())
 	r.ExpireFrom = map[string]time.Time{diskID: r.clock.Add(time.Hour)}
 	r.dailyWithError(0)

@@ -12,7 +12,7 @@ import (
 	"petal/appliance/stream"
 )
 
-// TestStreamWarnsOfLoss checks that `snapshot send` and `snapshot receive` warn of lost ranges, and still succeed.
+// TestStreamWarnsOfLoss checks that `snapshot send` and `snapshot receive` complete their work, and report lost ranges as damage.
 func TestStreamWarnsOfLoss(t *testing.T) {
 	for _, lost := range []bool{false, true} {
 		var sent bytes.Buffer
@@ -41,7 +41,7 @@ func TestStreamWarnsOfLoss(t *testing.T) {
 		for _, line := range []string{"snapshot send d@s", "snapshot receive e"} {
 			var out, stderr bytes.Buffer
 			status := Run(append([]string{"petal", "--admin", socket}, strings.Fields(line)...), bytes.NewReader(sent.Bytes()), &out, &stderr)
-			if status != 0 || strings.Contains(stderr.String(), "8 KiB of d@s is permanently lost") != lost {
+			if status != map[bool]int{true: 6}[lost] || strings.Contains(stderr.String(), "8 KiB of d@s is permanently lost") != lost {
 				t.Errorf("%s, lost %t: exit status %d\n%s", line, lost, status, &stderr)
 			}
 		}

@@ -35,8 +35,13 @@ func TestMovesCoverTheAPI(t *testing.T) {
 	if r := simulate(t, p, nil); r.Error != "" {
 		t.Fatalf("%s\n%s", strings.Join(r.Log, "\n"), r.Error)
 	}
+	parameter := regexp.MustCompile(`{\w+}`)
 	for _, route := range server.Operations(new(admin.Service)) {
-		covered := route.Method == http.MethodGet || world.used[route.Method+" "+route.Path]
+		request := regexp.MustCompile("^" + route.Method + " " + parameter.ReplaceAllString(route.Path, "[^/]+") + "$")
+		covered := route.Method == http.MethodGet
+		for used := range world.used {
+			covered = covered || request.MatchString(used)
+		}
 		for _, exempt := range withoutMove {
 			covered = covered || exempt.MatchString(route.Path)
 		}

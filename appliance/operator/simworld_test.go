@@ -54,7 +54,7 @@ type simWorld struct {
 	// node at which a command runs.
 	service *admin.Service
 	routes  http.Handler
-	used    map[string]bool // the methods and paths of the routes that commands have used
+	used    map[string]bool // the methods and paths of the requests so far
 
 	mu    sync.Mutex
 	steps []step // that blocked goroutines have scheduled
@@ -169,9 +169,8 @@ func (w *simWorld) petal(m *simMachine, words []string) (r Result) {
 					json.NewEncoder(answer).Encode(api.Error{Kind: api.NotFound, Message: "interrupted"})
 					return
 				}
-				request = request.WithContext(ctx)
-				w.routes.ServeHTTP(answer, request)
-				w.used[request.Pattern] = true
+				w.used[request.Method+" "+request.URL.Path] = true
+				w.routes.ServeHTTP(answer, request.WithContext(ctx))
 			}), "", "")
 		}
 		r.Status = cli.RunAt(client, words, strings.NewReader(""), &out, &errs)

@@ -54,6 +54,9 @@ func TestLastSoundChainStays(t *testing.T) {
 				ok(os.WriteFile(file, make([]byte, must(os.Stat(file)).Size()), 0o600))
 			}
 		}
+		for _, file := range must(filepath.Glob(fmt.Sprintf("%s/*/*/%s/%010d-*", store.URL, b.DiskID, b.Sequence))) {
+			ok(os.Chtimes(file, at, at)) // the store's clock agrees with the node's
+		}
 		ok(node.Submit(ctx, plan.Note(plans.Replicated{Sent: meta.ID{cut}, SentAt: at}, plans.BackupResult{})))
 	}
 	prove := func() { ok(p.prove(ctx, func(_, _, _ uint64) {}, "s", plan.ID, plan.Disks)) }

@@ -66,6 +66,7 @@ func TestNamesStayText(t *testing.T) {
 			t.Errorf("%s: %d\n%s", target, w.Code, w.Body)
 		}
 	}
+	s.Lists.Disks[0].Health = api.Health{State: hostile} // the word for a loss would replace the state
 	for _, name := range []string{"disks", "snapshots", "sessions", "events"} {
 		rows, err := csv.NewReader(s.get(link(name + ".csv")).Body).ReadAll()
 		if want := "'=1+1\"'`><script>alert(1)</script>;'@SUM(1)`,\n'-x"; err != nil || len(rows) != 2 ||
