@@ -56,6 +56,7 @@ var damageTable = []struct {
 	{files: "node/meta/raft/*", as: "meta/raft"},
 	{files: "node/meta/lock", harmless: true},
 	{files: "node/leased", harmless: true},
+	{files: "node/bricks.json", harmless: true},
 	{files: "node/tls/*", as: "certificate in"},
 }
 
