@@ -51,7 +51,7 @@ var mutations = []mutation{
 		"if e != nil || blockSum(to.block(i)) != at[i].sum && e != nil {"},
 	{"exclusion-before-the-lease-ends", "R6", "cluster/consensus/leader.go", "g.lastHeard(id)+g.cfg.Times.Guard\n", "g.lastHeard(id)+g.cfg.Times.Guard/20\n"},
 	{"barrier-without-members", "B", "cluster/barrier/barrier.go", "range s.LinksIn(s.Family(d.Family).GMap) {", "range []placement.LinkID(nil) {"},
-	{"barrier-does-not-wait", "B", "cluster/replica/barrier.go", "		if b.left > 0 {\n", "		if false {\n"},
+	{"barrier-does-not-wait", "B", "cluster/replica/barrier.go", "		if b.left > 0 && l.m.State() == link.Open {\n", "		if false {\n"},
 	{"preempted-keeps-vver", "Hosts", "cluster/meta/disks/applydisks.go", "	if c.Revokes {\n", "	if false {\n"},
 	{"repeated-without-barrier", "Hosts", "cluster/reservations.go", "return d == nil || r.barrierDone.Load() >= d.Revoked", "return true || d == nil"},
 	{"busy-without-cancel", "Hosts", "cluster/volume/retry.go", "	if !p.inDoubt {\n		p.end(err)", "	if true {\n		p.end(err)"},
