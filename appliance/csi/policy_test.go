@@ -8,15 +8,16 @@ import (
 
 // testPolicy checks that volumes with the locked snapshots of a policy can be deleted, and that the driver's token cannot weaken the policy.
 func testPolicy(t *testing.T, p *petal, c client) {
+	const week = 7 * 86400
 	ctx := t.Context()
-	for _, n := range []api.NewPolicy{{Name: "locking", Lock: 3600}, {Name: "plain"}} {
-		n.Match, n.Every, n.Keep = []string{"policy-*"}, 366*86400, api.Keep{Last: 1}
+	for _, n := range []api.NewPolicy{{Name: "locking", Lock: week}, {Name: "plain"}} {
+		n.Match, n.Every, n.Keep = []string{"policy-*"}, week, api.Keep{Last: 1}
 		c.ok(p.SetPolicy(ctx, n))
 	}
 	plain, outlived := c.create("plain", mib, "", nil), c.create("outlived", mib, "", nil)
 	eventually(t, "both volumes have their snapshots", func() bool {
 		check(t, p.Sync(ctx))
-		return p.disk(t, plain).PolicySnapshots+p.disk(t, outlived).PolicySnapshots == 4
+		return min(p.disk(t, plain).PolicySnapshots, p.disk(t, outlived).PolicySnapshots) >= 2 // more if a week has just begun
 	})
 
 	access, err := p.CreateAccess(ctx, api.NewAccess{Name: "tenant", Role: api.Admin, AccessLimits: api.AccessLimits{Prefix: "policy-"}})
