@@ -75,7 +75,7 @@ func Open(c Options) (_ *Map, err error) {
 	}()
 	defer RecoverFatal(&err)
 	o := &pebble.Options{
-		FS:                          orderedFS{c.FS},
+		FS:                          fatalDirFS{orderedFS{c.FS}, &m.pebbleErrors},
 		Cache:                       m.Cache,
 		DisableWAL:                  true,
 		ReadOnly:                    c.ReadOnly,

@@ -63,6 +63,35 @@ func (o orderedFS) Create(name string, c pebblefs.DiskWriteCategory) (pebblefs.F
 	return o.FS.Create(name, c)
 }
 
+// fatalDirFS makes a failed sync of a directory a fatal error of the map. Pebble would panic if that happened after it has moved a
+// marker, and so end the whole node.
+type fatalDirFS struct {
+	pebblefs.FS
+	errors *pebbleErrors
+}
+
+func (f fatalDirFS) Unwrap() pebblefs.FS { return f.FS }
+
+func (f fatalDirFS) OpenDir(name string) (pebblefs.File, error) {
+	dir, err := f.FS.OpenDir(name)
+	if err != nil {
+		return nil, err
+	}
+	return fatalDir{dir, f.errors}, nil
+}
+
+type fatalDir struct {
+	pebblefs.File
+	errors *pebbleErrors
+}
+
+func (d fatalDir) Sync() error {
+	if err := d.File.Sync(); err != nil {
+		d.errors.Fatalf("cannot sync its directory: %v", err)
+	}
+	return nil
+}
+
 // retryFS is the map's file system while a brick is open. It retries any operation that fails for lack of
 // space or file descriptors, because Pebble cannot recover from a failed write of its manifest and the brick
 // cannot work without the map.
