@@ -19,7 +19,7 @@ import (
 // configuredBrick is a brick that the configuration names.
 type configuredBrick struct {
 	BrickOptions
-	env BrickEnv
+	env BrickEnv // replaced under brickList.mu when the brick is examined
 
 	mayLoseJournal bool // the loss was accepted for this brick in particular, not by Options.AcceptLoss
 	reopened       int  // how often the node has tried to open the brick again by itself

@@ -65,6 +65,7 @@ func (n *Node) examineBricks() (list []*openingBrick) {
 
 func (x *openingBrick) examine() {
 	x.mounted = x.env.mounts()
+	x.renewStorage()
 	super, err := x.env.peek()
 	if seemsLocked(x.n.State().Node(x.n.self), x.configuredBrick, err) {
 		err = layout.ErrDriveLocked
@@ -82,6 +83,18 @@ func (x *openingBrick) examine() {
 		x.newer = checkNotOlder(x.n.State(), o, super)
 		x.acceptJournalLoss(o)
 	}
+}
+
+// renewStorage drops what the storage remembers from the time before x.mounted was read. The node has looked at its drives
+// before it had a quorum, and one of them may have been mounted since.
+func (x *openingBrick) renewStorage() {
+	if x.env.Renew == nil {
+		return
+	}
+	env, _ := x.env.Renew()
+	x.n.bricks.mu.Lock()
+	defer x.n.bricks.mu.Unlock()
+	x.env = env
 }
 
 // own reports whether the directory holds a brick of this node.

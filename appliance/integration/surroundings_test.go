@@ -158,6 +158,37 @@ func TestLateMount(t *testing.T) {
 	check()
 }
 
+// TestMountBeforeQuorum mounts a drive while its node waits for the others, as after a power cut. The brick must open at the first attempt.
+func TestMountBeforeQuorum(t *testing.T) {
+	if os.Geteuid() != 0 || exec.Command("unshare", "--mount", "true").Run() != nil {
+		testenv.Lacks(t, "an fstab for one node needs a mount namespace (root, and CAP_SYS_ADMIN)")
+	}
+	m := startMovable(t, 3)
+	first := m.nodes[2]
+	point := first.status(t).Bricks[0].Path
+	for _, n := range m.nodes {
+		n.kill()
+	}
+	drive, fstab := filepath.Join(t.TempDir(), "drive"), filepath.Join(t.TempDir(), "fstab")
+	if err := errors.Join(os.Rename(point, drive), os.Mkdir(point, 0o700), os.WriteFile(fstab, []byte(drive+" "+point+" none bind\n"), 0o644)); err != nil {
+		t.Fatal(err)
+	}
+	serve := command(t, "unshare", "--mount", "sh", "-c", `mount --bind "$0" /etc/fstab && exec "$@"`, fstab, binary, "serve", "--config", first.file())
+	first.run(t, serve)
+	must(t, runLimit, "nsenter", "--mount", "--target", fmt.Sprint(serve.Process.Pid), "mount", point)
+	m.nodes[0].start(t)
+	m.nodes[1].start(t)
+	var b api.Brick
+	eventually(t, healLimit, "the node has tried its brick", func() bool {
+		b = first.status(t).Bricks[0]
+		return b.State == "ok" || strings.Contains(first.log.String(), "could not be opened")
+	})
+	if strings.Contains(first.log.String(), "could not be opened") {
+		t.Fatalf("the brick is %+v", b)
+	}
+	m.awaitRecorded()
+}
+
 // fillSpace uses up the space of a file system. The result frees it.
 func fillSpace(t *testing.T, dir string) (free func()) {
 	t.Helper()
@@ -233,12 +264,9 @@ func TestFullSystemDrive(t *testing.T) {
 // TestFullDriveAtStart starts a node whose brick is on a file system without space or without inodes.
 func TestFullDriveAtStart(t *testing.T) {
 	testenv.Need(t, testenv.Losetup)
+	testenv.Need(t, testenv.Mkfs)
 	for _, mkfs := range []string{"mkfs.xfs -q -i maxpct=1", "mkfs.ext4 -q -N 512"} {
-		program := strings.Fields(mkfs)[0]
-		t.Run(program, func(t *testing.T) {
-			if _, err := exec.LookPath(program); err != nil {
-				testenv.Lacks(t, "%v: apt install xfsprogs e2fsprogs", err)
-			}
+		t.Run(strings.Fields(mkfs)[0], func(t *testing.T) {
 			image, drive := filepath.Join(t.TempDir(), "image"), t.TempDir()
 			must(t, runLimit, "sh", "-ec", `truncate -s 640M "$0"; `+mkfs+` "$0"`, image)
 			if o := run(t, runLimit, "mount", "-o", "loop", image, drive); o.status != 0 {

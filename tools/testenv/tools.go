@@ -33,6 +33,7 @@ const (
 	Losetup        Tool = "Losetup"
 	Machine        Tool = "Machine" // the image of a Debian with systemd
 	MinIO          Tool = "MinIO"
+	Mkfs           Tool = "Mkfs" // mkfs.xfs; mkfs.ext4 is installed too
 	Netfilter      Tool = "Netfilter"
 	Packages       Tool = "Packages" // the directory with petal's packages
 	Perl           Tool = "Perl"
@@ -77,6 +78,7 @@ var Sources = map[Tool]Source{
 	Losetup:        {Debian: "mount", Check: "command -v losetup"},
 	Machine:        {Debian: "debootstrap e2fsprogs", Check: "command -v debootstrap && command -v debugfs", Script: "./machine.sh", Long: true},
 	MinIO:          {Script: "./conda.sh minio minio-server=2025.01.20.14.49.07", Long: true},
+	Mkfs:           {Debian: "xfsprogs e2fsprogs", Check: "command -v mkfs.ext4 >/dev/null && command -v mkfs.xfs"},
 	Netfilter:      {Debian: "nftables", Check: "command -v nft", Long: true},
 	Packages:       {Script: "./packages.sh", Long: true},
 	Perl:           {Debian: "perl", Check: "perl -MJSON::PP -e 1 && command -v perl"},
