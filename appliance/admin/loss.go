@@ -17,26 +17,31 @@ import (
 	"petal/placement"
 )
 
-// AcceptLoss gives up the data on those bricks of the selected nodes that are out of service.
+// AcceptLoss gives up the data on those bricks of the selected nodes that are out of service, or the kept copies on the others.
+// The request must say which. Otherwise a request that is repeated, or comes too early, would erase what can repair the loss.
 func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedLoss, error) {
 	s := a.node.State()
+	if in.OlderCopies && len(in.Nodes) == 0 {
+		return api.AcceptedLoss{}, &api.Error{Kind: api.Invalid, Message: "no node is named whose older copies are to be given up",
+			Advice: "`petal status --cluster` shows the drives that keep such copies"}
+	}
 	ids, err := nodesToGiveUp(s, in.Nodes)
 	if err != nil {
 		return api.AcceptedLoss{}, err
 	}
 	out := api.AcceptedLoss{Nodes: []string{}}
 	var bricks []placement.Brick
-	var kept []layout.KeptCopy // on bricks in service
+	var kept []layout.KeptCopy
 	for _, id := range ids {
-		own, wanted := s.OutOfService(id), slices.DeleteFunc(s.Wanted(), func(k layout.KeptCopy) bool { return k.Node != id })
+		failed := s.OutOfService(id)
+		older := slices.DeleteFunc(s.Wanted(), func(k layout.KeptCopy) bool { return k.Node != id || !s.KeptReadable(k) })
 		switch {
-		case len(own) > 0:
-			bricks = append(bricks, own...)
-		case len(wanted) > 0:
-			kept = append(kept, wanted...)
+		case in.OlderCopies && len(older) > 0:
+			kept = append(kept, older...)
+		case !in.OlderCopies && len(failed) > 0:
+			bricks = append(bricks, failed...)
 		default:
-			return out, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("there is nothing to give up on node %s: its bricks are in service", s.NameOf(id)),
-				Advice: "`petal status --cluster` shows which nodes are down and which bricks have failed"}
+			return out, nothingToGiveUp(s.NameOf(id), in.OlderCopies, len(older) > 0)
 		}
 		out.Nodes = append(out.Nodes, s.NameOf(id))
 	}
@@ -46,14 +51,26 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 	if in.DryRun || len(given) == 0 {
 		return out, nil
 	}
-	err = checkMayLoseData(ctx, s)
-	if err == nil && len(bricks) > 0 {
+	if err = checkMayLoseData(ctx, s); err == nil && in.OlderCopies {
+		err = a.node.Submit(ctx, layout.ReleaseKept(kept))
+	} else if err == nil {
 		err = a.node.Submit(ctx, layout.AcceptLoss(bricks))
 	}
-	if err == nil && len(kept) > 0 {
-		err = a.node.Submit(ctx, layout.ReleaseKept(kept))
-	}
 	return out, a.commit(ctx, err, "loss accepted", "nodes", out.Nodes)
+}
+
+func nothingToGiveUp(node string, askedForOlder, keepsOlder bool) error {
+	refusal := &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("there is nothing to give up on node %s: ", node),
+		Advice: "`petal status --cluster` shows which nodes are down, which drives have failed, and which keep older copies"}
+	if askedForOlder {
+		refusal.Message += "no drive in service keeps an older copy of lost data"
+		return refusal
+	}
+	refusal.Message += "its drives are in service, or were given up already"
+	if keepsOlder {
+		refusal.Advice = "the node keeps an older copy of lost data, which `petal disk set DISK --clear-loss` uses; --older-copies gives that copy up"
+	}
+	return refusal
 }
 
 // nodesToGiveUp resolves node names. It also accepts the name of a node that is no longer a member, if the
@@ -142,7 +159,7 @@ func salvageResult(ctx context.Context, s *meta.State, disk meta.ID, earlier []*
 	case logged(disks.SalvageIncomplete):
 		return &api.Error{Kind: api.Invalid,
 			Message: fmt.Sprintf("some blocks of disk %q stay lost, because it is unknown which data of the older copy belongs there", d.Name),
-			Advice: "on a host, overwrite them from a backup; or give up the older copy with `petal cluster accept-loss NODE`, " +
+			Advice: "on a host, overwrite them from a backup; or give up the older copy with `petal cluster accept-loss --older-copies NODE`, " +
 				"and repeat this command to let hosts read zeros there"}
 	case len(away) > 0 && logged(disks.PartlySalvaged):
 		who := phrase.And(s.BrickNames(away))

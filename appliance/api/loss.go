@@ -21,6 +21,8 @@ type LostRange struct {
 type AcceptLoss struct {
 	Nodes  []string `json:"nodes,omitempty" doc:"default: all nodes that may have the only good copy of some data"`
 	DryRun bool     `json:"dry_run,omitempty" doc:"change nothing, and only return what would be lost"`
+
+	OlderCopies bool `json:"older_copies,omitempty" doc:"give up the older copies of lost data on the drives in service of the named nodes instead"`
 }
 
 // AcceptedLoss describes the effect of an AcceptLoss request.

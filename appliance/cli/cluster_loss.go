@@ -19,8 +19,8 @@ var clusterAcceptLossCommand = spec{
 it may have the only good copy of some data. This command gives up the data on the nodes
 that you name. Without names, it applies to all nodes that the cluster is waiting for. If a
 node is up, only its drives that are out of service are given up. This cannot be undone: if
-these nodes or drives return, their data is at most an older copy of lost blocks. For a node
-whose drives are all in service, the command gives up such older copies.
+these nodes or drives return, their data is at most an older copy of lost blocks. Only
+--older-copies gives up such a copy.
 
 The command first shows what will be lost, and asks for confirmation. Scripts need --yes.
 
@@ -29,6 +29,7 @@ I/O error when they read a lost block, until they overwrite or discard it. The s
 lists the lost ranges. If an outdated copy of these blocks remains, hosts
 cannot read it until you run "petal disk set DISK --clear-loss".`,
 	flags: nodeFlags(
+		&cli.BoolFlag{Name: "older-copies", Usage: "give up the older copies of lost blocks that the named nodes keep, instead of drives that have failed"},
 		&cli.BoolFlag{Name: "dry-run", Usage: "only show what would be lost"},
 		&cli.BoolFlag{Name: "yes", Usage: "do not ask"},
 	),
@@ -36,8 +37,8 @@ cannot read it until you run "petal disk set DISK --clear-loss".`,
 }
 
 func runAcceptLoss(c *call) error {
-	node := c.node()
-	plan, err := node.AcceptLoss(c.ctx(), api.AcceptLoss{Nodes: c.Args().Slice(), DryRun: true})
+	node, older := c.node(), c.Bool("older-copies")
+	plan, err := node.AcceptLoss(c.ctx(), api.AcceptLoss{Nodes: c.Args().Slice(), OlderCopies: older, DryRun: true})
 	if err != nil || c.Bool("dry-run") || len(plan.Nodes) == 0 {
 		return show(c, plan, err, showAcceptedLoss)
 	}
@@ -48,7 +49,7 @@ func runAcceptLoss(c *call) error {
 		return config.WithHint(errors.New("petal cluster accept-loss: nothing was changed"),
 			"if you can, bring "+phrase.And(plan.GivenUp)+" back into service; to confirm in a script, use --yes")
 	}
-	done, err := node.AcceptLoss(c.ctx(), api.AcceptLoss{Nodes: plan.Nodes})
+	done, err := node.AcceptLoss(c.ctx(), api.AcceptLoss{Nodes: plan.Nodes, OlderCopies: older})
 	return c.line(done, err, "gave up the data on %s; `petal status --cluster` lists the lost ranges", phrase.And(done.GivenUp))
 }
 

@@ -27,7 +27,7 @@ func (c *checker) checkKept() {
 			fixes = []api.Fix{fix("bring "+name+" back into service before you overwrite or delete the damaged data", "")}
 		}
 		fixes = append(fixes, look("for a damaged snapshot, clone it and clear the loss of the clone", "petal disk set CLONE --clear-loss"),
-			look("the brick erases the copy when nothing is lost any more; to give the copy up earlier", "petal cluster accept-loss "+node.Name))
+			look("the brick erases the copy when nothing is lost any more; to give the copy up earlier", "petal cluster accept-loss --older-copies "+node.Name))
 		c.add(copyKept, brickSubject(c.s, node, at.Number), name+" keeps an older copy of lost data of "+c.s.DisksOn(linksOn(c.s, wanted, at))+
 			", and meanwhile receives no new copy of that data", fixes...)
 	}

@@ -67,7 +67,7 @@ func (r *run) giveUpAndReturn() error {
 		for _, node := range nodes {
 			s.Inject(PowerOff, node)
 		}
-		s.Do(func() error { return r.giveUp(nodes) })
+		s.Do(func() error { return m.giveUp(nodes) })
 		s.Do(func() error { return m.play(len(m.deck) / periodsLeft) })
 		for _, node := range nodes {
 			s.On(node, "systemctl start petal")
@@ -79,11 +79,15 @@ func (r *run) giveUpAndReturn() error {
 	return s.Err
 }
 
-// giveUp stops waiting for some nodes, as soon as the status shows that they are down.
-func (r *run) giveUp(nodes []string) error {
-	err := r.until("the nodes are down", func() bool {
-		r.Sleep(r.operator.Poll)
-		v := r.operator.look(false)
+// giveUp stops waiting for some nodes. The first request comes before the cluster has noticed that they are down.
+func (m *meddler) giveUp(nodes []string) error {
+	m.givenUp = nodes
+	if err := m.giveUpAgain(nil); err != nil {
+		return err
+	}
+	err := m.until("the nodes are down", func() bool {
+		m.Sleep(m.operator.Poll)
+		v := m.operator.look(false)
 		return v.via != "" && !slices.ContainsFunc(nodes, func(node string) bool {
 			return !slices.ContainsFunc(v.conditions, func(c api.Condition) bool { return c.Code == "node-down" && c.Subject.Name == node })
 		})
@@ -92,10 +96,10 @@ func (r *run) giveUp(nodes []string) error {
 		return err
 	}
 	const line = "cluster accept-loss --yes"
-	return r.until("petal "+line, func() bool {
-		r.Sleep(r.operator.Poll)
-		result, err := r.petal(line)
-		r.operator.Logf("petal %s: status %d %s", line, result.Status, strings.TrimSpace(result.Err))
+	return m.until("petal "+line, func() bool {
+		m.Sleep(m.operator.Poll)
+		result, err := m.petal(line)
+		m.operator.Logf("petal %s: status %d %s", line, result.Status, strings.TrimSpace(result.Err))
 		return err == nil
 	})
 }

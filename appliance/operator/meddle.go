@@ -31,6 +31,7 @@ type meddler struct {
 	trashed []trashed
 	names   int // given so far
 
+	givenUp        []string // the nodes of the latest absence
 	absenceFollows bool
 }
 

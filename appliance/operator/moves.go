@@ -70,6 +70,8 @@ var moves = []move{
 	}},
 	{"remove a drive", (*meddler).removeDrive},
 	{"remove a node", (*meddler).removeNode},
+	{"give the same nodes up again", (*meddler).giveUpAgain},
+	{"repair one disk", (*meddler).repairDisk},
 	{"restart a node", func(m *meddler, _ *image) error {
 		_, err := m.once("systemctl restart petal")
 		return err
@@ -86,6 +88,22 @@ func (m *meddler) forAWhile(command, on, off string) error {
 	m.Sleep(m.operator.Lossy)
 	_, err := m.try("%s %s", command, off)
 	return err
+}
+
+// giveUpAgain repeats the command that has given nodes up. It must not cost their data, even if they have returned.
+func (m *meddler) giveUpAgain(*image) error {
+	if len(m.givenUp) == 0 {
+		return nil
+	}
+	return m.attempt("cluster accept-loss --yes %s", strings.Join(m.givenUp, " "))
+}
+
+// repairDisk fills the lost blocks of one disk while the others keep theirs. With a node absent, that would give its data up.
+func (m *meddler) repairDisk(d *image) error {
+	if len(m.givenUp) == 0 || len(m.operator.look(false).answering) < len(m.Nodes()) {
+		return nil
+	}
+	return m.verifyDisk(d)
 }
 
 // removeDrive drains and removes a drive of a node that is up. For an absent node, that would give its data up.

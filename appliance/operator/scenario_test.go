@@ -69,6 +69,18 @@ var scenarios = []scenario{
 		s.On("n3", "systemctl start petal")
 		s.Await("copy-kept")
 	}},
+	{"older copy is given up", 3, "mirror", nil, func(s *Script, _ *simWorld) {
+		s.Petal("disk create c --size 64MiB --scheme stripe")
+		s.Inject(PowerOff, "n3")
+		s.Await("node-down")
+		s.Petal("cluster accept-loss --yes n3")
+		s.On("n3", "systemctl start petal")
+		s.await("the node has returned", "node-down", false)
+		s.Await("copy-kept")
+		s.Petal("cluster accept-loss --yes --older-copies n3")
+		s.await("the copy is erased", "copy-kept", false)
+		s.Petal("disk delete c")
+	}},
 	{"maintenance", 3, "mirror", nil, func(s *Script, _ *simWorld) {
 		s.Petal("node maintenance n3 on")
 		s.Do(func() error {

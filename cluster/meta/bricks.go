@@ -59,7 +59,7 @@ func (s *State) checkNotWanted(node *layout.Node, b layout.Brick) error {
 		return nil
 	}
 	return change.Refuse(change.ErrInUse, layout.BrickThing(node, &b), "it keeps an older copy of lost data of "+s.DisksOn(links),
-		"`petal status --cluster` shows how to use that copy; `petal cluster accept-loss "+node.Name+"` gives it up")
+		"`petal status --cluster` shows how to use that copy; `petal cluster accept-loss --older-copies "+node.Name+"` gives it up")
 }
 
 func (n edit) replaceBrick(c *metapb.ReplaceBrick) error {

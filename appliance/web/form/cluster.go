@@ -3,6 +3,7 @@ package form
 import (
 	"cmp"
 	"encoding/json"
+	"slices"
 	"strings"
 
 	"petal/appliance/api"
@@ -66,7 +67,9 @@ var clusterRows = []row{
 		about: "The cluster waits for a node that is down, or a drive that has failed, if it may have the only good copy of some data. " +
 			"This ends the wait, and cannot be undone. Hosts get an I/O error when they read a lost block.",
 		fields: []field{{key: "nodes", label: "Nodes", required: true,
-			help: "Their names, separated by commas. Of a node that is up, only the failed drives are given up."}},
+			help: "Their names, separated by commas. Of a node that is up, only the failed drives are given up."},
+			{key: "older_copies", label: "Give up older copies instead", rare: true,
+				help: "A drive that has returned keeps an older copy of lost blocks. This erases that copy, so it cannot fill them any more."}},
 		explain: explainLoss, done: "The data on {nodes} was given up.", report: reporting(func(_ *Form, x api.AcceptedLoss, r *Result) {
 			r.Done, r.Warnings = "Given up: "+cmp.Or(phrase.And(x.GivenUp), "nothing")+".", append(r.Warnings, x.Losses...)
 		})},
@@ -88,7 +91,8 @@ func explainLoss(f *Form) {
 	if f.posted != nil {
 		return
 	}
-	plan, err := f.client.AcceptLoss(f.ctx, api.AcceptLoss{Nodes: f.values["nodes"], DryRun: true})
+	older := slices.Contains(f.values["older_copies"], "yes")
+	plan, err := f.client.AcceptLoss(f.ctx, api.AcceptLoss{Nodes: f.values["nodes"], OlderCopies: older, DryRun: true})
 	f.note(err)
 	if f.values["nodes"] = plan.Nodes; err == nil && len(plan.Nodes) == 0 {
 		f.About = append(f.About, "The cluster is not waiting for data on any node or drive.")

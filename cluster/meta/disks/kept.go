@@ -138,7 +138,7 @@ func (s *Catalog) CheckCopyable(d *Disk, x *Snapshot, unreadable ...placement.Li
 			"bring "+who+" back, and "+repair+"; if it will never return, first remove it with "+remove)
 	}
 	return change.Refuse(change.ErrInUse, thing, why+phrase.And(s.BrickNames(s.KeptBricks(copies)))+" keeps an older copy of them",
-		"first "+repair+"; if you do not need the older copy, or have used it already, give it up with `petal cluster accept-loss "+
+		"first "+repair+"; if you do not need the older copy, or have used it already, give it up with `petal cluster accept-loss --older-copies "+
 			s.NameOf(copies[0].Node)+"`")
 }
 
