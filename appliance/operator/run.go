@@ -63,11 +63,20 @@ func Run(w World, p Plan, t Timeouts, logf func(string, ...any)) (Outcome, error
 	repair := r.operator.Repair
 	for _, step := range []func() error{r.build, r.fill, r.fail, r.scenario, r.giveUpAndReturn, repair, r.scrub, repair, r.verify, repair, r.judge} {
 		if err := step(); err != nil {
+			r.describe()
 			return r.Outcome, err
 		}
 	}
 	r.Codes, r.Fixes = r.operator.Codes, len(r.operator.Fixes)
 	return r.Outcome, nil
+}
+
+// describe logs what the cluster holds and does, to explain a failure.
+func (r *run) describe() {
+	node := r.operator.look(false).via
+	for _, line := range []string{"disk list", "snapshot list", "disk trash list", "status jobs", "cluster scrub status"} {
+		r.operator.Logf("petal %s\n%s", line, r.Run(node, strings.Fields("petal "+line)...).Out)
+	}
 }
 
 // until waits for a condition, at most for Timeouts.GiveUp.
@@ -286,7 +295,7 @@ var olderData = []string{"petal cluster link force", "--clear-loss", "petal node
 
 // before prepares for a fix. If the fix will overwrite lost blocks or delete a snapshot, before first
 // verifies the affected disks or snapshots, while the evidence still exists.
-func (r *run) before(_ api.Condition, f api.Fix) error {
+func (r *run) before(c api.Condition, f api.Fix) error {
 	if cleansUp(f) && r.filler { // the disk named "filler" has no backup to restore from
 		if _, err := r.petal("disk delete filler --force"); err != nil {
 			return err
@@ -306,6 +315,12 @@ func (r *run) before(_ api.Condition, f api.Fix) error {
 			disks = nil
 		}
 		if err := r.verifyImages(doomed, disks); err != nil {
+			return err
+		}
+	}
+	clears := func(f api.Fix) bool { return strings.Contains(f.Command, "--clear-loss") }
+	if f.Needs == api.NeedsBackup && !slices.ContainsFunc(c.Fixes, clears) {
+		if err := r.overwriteUnused(c.Subject.Name); err != nil {
 			return err
 		}
 	}

@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -68,6 +69,28 @@ func (r *run) restoreListed(d *image) error {
 					err = r.write(d, block, 1)
 				}
 				if err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// overwriteUnused writes to the lost chunks of a disk that lie between those that hosts use. A copy of a gap has such chunks.
+func (r *run) overwriteUnused(disk string) error {
+	const chunkBytes = chunkBlocks * BlockSize
+	filling := bytes.Repeat([]byte{1}, chunkBytes)
+	for _, x := range r.operator.lost {
+		if x.Disk != disk || x.Snapshot != "" {
+			continue
+		}
+		for _, lost := range x.Ranges {
+			for at := int(lost.Offset - lost.Offset%chunkBytes); at < int(lost.Offset+lost.Length); at += chunkBytes {
+				if at%r.load.offset(chunkBlocks) == 0 {
+					continue
+				}
+				if err := r.insist("a write to "+disk, func(done func(error)) { r.Write(disk, at, filling, done) }); err != nil {
 					return err
 				}
 			}
