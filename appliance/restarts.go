@@ -16,10 +16,16 @@ import (
 
 // systemd starts a node that has failed again at once, so that hosts hardly notice a crash, and it never gives up. The node itself
 // therefore slows down the attempts that keep failing. A new process also gets a new view of the mounts, which the service's
-// sandbox may need after a drive was repaired.
+// sandbox may need after a drive was repaired. petal-pace.service slows down the attempts that fail before this code runs.
 
 // restartPause is the least time between two attempts that fail.
 const restartPause = 5 * time.Second
+
+// FailStart returns err, the reason why Run cannot be called. Under systemd it first pauses as Run does after an error.
+func FailStart(ctx context.Context, err error) error {
+	socket := filepath.Join(os.Getenv("RUNTIME_DIRECTORY"), filepath.Base(config.DefaultSocket))
+	return paceRestarts(ctx, socket, restartPause, func() error { return err })
+}
 
 // paceRestarts calls run, and returns its result. Under systemd it pauses after an error, and meanwhile answers every request at
 // the admin socket with that error. It also pauses before run if the previous process has crashed soon after its start.

@@ -47,6 +47,7 @@ fi
 # For a node.
 if [ -z "$CLIENT" ]; then
 	unit petal.service
+	unit petal-pace.service
 	unit petal-unlock.service
 	unit petal-smart.service
 	unit petal-smart.timer

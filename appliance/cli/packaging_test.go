@@ -57,6 +57,9 @@ func TestUnit(t *testing.T) {
 	if !slices.Equal(unit["StartLimitIntervalSec"], []string{"0"}) || unit["Restart"][0] != "on-failure" {
 		t.Error("systemd gives up on a node whose starts fail, although the cause may pass")
 	}
+	if !slices.Contains(unit["Wants"], "petal-pace.service") || !slices.Contains(unit["After"], "petal-pace.service") {
+		t.Error("nothing slows down the starts that fail before petal runs")
+	}
 	if r := unit["ExecReload"]; len(r) != 2 || !strings.HasSuffix(r[1], " config check "+config.DefaultFile) || r[0] != "/bin/sh -c 'kill -HUP $MAINPID'" {
 		t.Errorf("systemctl reload runs %q, not the check and the signal that makes a node reload its configuration", r)
 	}

@@ -50,7 +50,9 @@ func runServe(c *call) error {
 	read := func() (*config.Config, error) { return nodeConfig(c) }
 	conf, err := read()
 	if err != nil {
-		return err
+		ctx, cancel := c.untilSignal()
+		defer cancel()
+		return appliance.FailStart(ctx, err)
 	}
 	conf.AcceptLoss = c.Bool("accept-loss")
 	for _, path := range c.StringSlice("accept-loss-of") {
@@ -121,7 +123,7 @@ func nodeConfig(c *call) (*config.Config, error) {
 	case dir == "":
 		conf, err := config.Load(cmp.Or(file, config.DefaultFile))
 		if errors.Is(err, fs.ErrPermission) {
-			err = config.WithHint(err, "run the command as root; it switches to the node's user")
+			err = config.WithHint(err, "run the command as root, and it switches to the node's user; for the service, let the group petal read the file")
 		}
 		return conf, err
 	}

@@ -18,6 +18,17 @@ change() { # changes the cluster state until a change takes ten seconds
 		print $s "PATCH /v1/disks/data HTTP/1.0\r\nContent-Type: application/json\r\nContent-Length: ", length $b, "\r\n\r\n$b";
 		($answer = <$s>) =~ / 503 / and exit; $answer =~ / 200 / or die $answer, <$s> } die "the log does not fill"'
 }
+paced() { # restarts a service that cannot start; systemd must keep trying, but at most once in a second
+	fails systemctl restart petal
+	local began=$SECONDS restarts=$(systemctl show -P NRestarts petal)
+	await '[ $(systemctl show -P NRestarts petal) -gt $((restarts + 3)) ]'
+	[ $(($(systemctl show -P NRestarts petal) - restarts)) -le $((SECONDS - began)) ]
+}
+setting() { # replaces the drop-in of the service
+	mkdir -p /run/systemd/system/petal.service.d
+	printf '%s\n' '[Service]' "$@" >/run/systemd/system/petal.service.d/test.conf
+	systemctl daemon-reload
+}
 fill() {
 	: >/hog
 	for size in 1G 64M 1M 4K; do while fallocate -o $(stat -c %s /hog) -l $size /hog 2>/dev/null; do :; done; done
@@ -27,14 +38,15 @@ fill() {
 // TestSystemdRecovery checks that the service recovers by itself from a late address, a late drive and a full system drive, and
 // that systemd never gives up.
 func TestSystemdRecovery(t *testing.T) {
-	unit, err := filepath.Abs("../../packaging/petal.service")
+	units, err := filepath.Abs("../../packaging")
 	if err != nil {
 		t.Fatal(err)
 	}
-	m, _ := bootSystem(t, map[string]string{"petal": binary, "petal.service": unit})
+	m, _ := bootSystem(t, map[string]string{"petal": binary, "petal.service": units + "/petal.service",
+		"petal-pace.service": units + "/petal-pace.service"})
 	step := func(name, script string) { t.Helper(); m.step(t, name, recoveryTools+script) }
 	step("the node serves at one address of two", `install petal /usr/bin
-cp petal.service /etc/systemd/system
+cp petal.service petal-pace.service /etc/systemd/system
 useradd --system petal
 install -d -o petal -m 700 /var/lib/petal /var/lib/petal/disk1
 mkfs.xfs -q /dev/ubdb
@@ -90,6 +102,24 @@ await 'says "not running.*meta/lock"'
 [ $(systemctl show -P StartLimitIntervalUSec petal) = 0 ]
 chattr -i /var/lib/petal/meta/lock
 load --check`)
+	step("petal.toml is unreadable for a while", `chmod 600 /etc/petal/petal.toml
+fails systemctl restart petal
+await 'says "not running.*petal.toml: permission denied"'
+chmod 644 /etc/petal/petal.toml
+load --check`)
+	step("systemd cannot set up the sandbox for a while", `setting ReadWritePaths=/srv/late
+paced
+systemctl stop petal
+[ -z "$(systemctl show -P Job petal)" ]
+paced
+mkdir /srv/late
+load --check`)
+	step("the service can open no drive", `chmod 666 /dev/ubdc
+setpriv --reuid petal head -c 1 /dev/ubdc >/dev/null
+setting ExecReload= 'ExecReload=/usr/bin/head -c 1 /dev/urandom'
+systemctl reload petal
+setting ExecReload= 'ExecReload=/usr/bin/head -c 1 /dev/ubdc'
+fails systemctl reload petal`)
 	step("a write to the log fails", `node=$(main)
 chattr +i /var/lib/petal/meta/raft/*.seg
 fails petal disk set data --label while=failing

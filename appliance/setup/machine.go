@@ -99,8 +99,9 @@ func (m *Machine) inspect(ctx context.Context, o *Options) (*facts, error) {
 	st, err := m.node(f.config).Status(ctx)
 	f.running, f.name = err == nil, st.Node
 	if f.systemd && !f.running { // a service that is still starting does not respond yet, but counts as running
-		state, _ := m.run(ctx, "", "systemctl", "show", "--property=ActiveState", "petal")
-		f.running = !slices.Contains([]string{"ActiveState=inactive", "ActiveState=failed"}, strings.TrimSpace(state))
+		text, _ := m.run(ctx, "", "systemctl", "show", "--property=ActiveState,Job", "petal")
+		unit := parseSandbox(text) // it has a job while it waits for another unit
+		f.running = !slices.Contains([]string{"inactive", "failed"}, unit["ActiveState"]) || unit["Job"] != ""
 	}
 	f.unused = m.unused(ctx, f)
 	for _, b := range f.bricks {
