@@ -33,6 +33,13 @@ func TestProxmoxCodes(t *testing.T) {
 		like("@warnings", qr/is left.*petal detach.*is left/s);
 		refused(sub { $storage->remove_views('vm-1-a') }, qr/other words/);
 
+		# A clone of a snapshot with lost data exists, so that is only a warning. For other commands it is an error.
+		my $damage = [6 << 8, '{"name":"pve-b"}', '{"kind":"damage","message":"other words about a loss"}'];
+		@answers = ($damage, $damage);
+		is($storage->petal([qw(snapshot clone pve-a@s pve-b)])->{name}, 'pve-b');
+		like($warnings[-1], qr/about a loss/);
+		refused(sub { $storage->petal([qw(disk copy pve-a pve-b)]) }, qr/about a loss/);
+
 		# A rollback that petal would refuse because of a conversion fails before the guest is stopped.
 		my $answer = sub { [0, $_[0], ''] };
 		my $list = $answer->('[{"name":"s","contents":"1","scheme":"mirror"}]');
