@@ -40,31 +40,46 @@ data that DISK has lost.`,
 
 var noWaitFlag = &cli.BoolFlag{Name: "no-wait", Usage: "return immediately and copy in the background"}
 
-// awaitReplacement waits until a disk has switched to the new copy of its data, and returns the disk as it is
-// then. It also returns the copy as it was last seen, or the zero value if it has not seen a copy.
-func (c *call) awaitReplacement(d api.Disk) (now, to api.Disk, err error) {
+// conversion is the outcome of a command that replaces the data of a disk with a copy.
+type conversion struct {
+	disk       api.Disk // as it is afterwards
+	copy       api.Disk // as it was last seen; zero if the command has not seen it
+	unreadable string   // the text of the event about unreadable blocks in the copy, or ""
+}
+
+// awaitReplacement waits until a disk has switched to the new copy of its data.
+func (c *call) awaitReplacement(d api.Disk) (x conversion, err error) {
+	x.disk = d
 	if d.CopiedTo == "" || c.Bool("no-wait") {
-		return d, to, nil
+		return x, nil
 	}
-	if to, err = c.node().Disk(c.ctx(), d.CopiedTo); err == nil {
-		to, err = c.awaitCopy(to)
+	if x.copy, err = c.node().Disk(c.ctx(), d.CopiedTo); err == nil {
+		x.copy, err = c.awaitCopy(x.copy)
 	}
 	if !api.IsKind(err, api.NotFound) { // the temporary disk disappears once its data has replaced that of d
-		return d, to, err
+		return x, err
 	}
-	unreadable, canceled := "", false
-	if to.ID != "" {
-		unreadable, canceled = c.copyLoss(to)
-	}
-	if unreadable != "" {
-		c.say("petal: %s", unreadable)
+	canceled := false
+	if x.copy.ID != "" {
+		x.unreadable, canceled = c.copyLoss(x.copy)
 	}
 	if canceled {
-		return d, to, &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q is unchanged, because a part of its new data was lost", d.Name),
+		return x, &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q is unchanged, because a part of its new data was lost", d.Name),
 			Advice: "`petal status` on each node counts the read and checksum errors of its drives; replace a failing drive, and repeat the command"}
 	}
-	now, err = c.node().Disk(c.ctx(), d.Name)
-	return now, to, err
+	x.disk, err = c.node().Disk(c.ctx(), d.Name)
+	return x, err
+}
+
+// showConverted prints the disk. It returns the error of lacksData if the conversion is complete, and its result lacks data.
+func (c *call) showConverted(x conversion, err error) error {
+	if err := show(c, x.disk, err, showDisk); err != nil || c.Bool("no-wait") {
+		return err
+	}
+	if x.unreadable != "" {
+		return lacksData("%s", x.unreadable)
+	}
+	return lossOf(x.disk)
 }
 
 // copyLoss returns the text of the event about unreadable blocks in a finished copy, or "". It also reports whether the cluster
@@ -129,17 +144,18 @@ var diskFlattenCommand = spec{
 	description: `A clone shares data with the disk that it was created from. This command copies the
 shared data and the clone's snapshots, so that you can delete the original disk and get
 its space back.
-Hosts can keep using the clone.`,
+Hosts can keep using the clone. The exit status is 6 if the result lacks lost data.`,
 	flags: nodeFlags(noWaitFlag),
 	run: func(c *call) error {
 		d, err := c.node().ChangeDisk(c.ctx(), c.arg(0), api.DiskChange{Flatten: true})
-		if err == nil {
-			d, _, err = c.awaitReplacement(d)
+		if err != nil {
+			return err
 		}
-		if err == nil && d.CopiedTo == "" && d.Clone {
-			return copyCancelled(d)
+		x, err := c.awaitReplacement(d)
+		if err == nil && x.disk.CopiedTo == "" && x.disk.Clone {
+			return copyCancelled(x.disk)
 		}
-		return show(c, d, err, showDisk)
+		return c.showConverted(x, err)
 	},
 }
 

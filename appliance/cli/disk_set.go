@@ -66,17 +66,18 @@ func runDiskSet(c *call) error {
 			"give --write, --read-only, --scheme, --class, --sealed-class, --home, --offload, --sender, --label, --iops, --bandwidth, --burst or --clear-loss")
 	}
 	d, err := c.node().ChangeDisk(c.ctx(), c.arg(0), change)
-	var to api.Disk
-	if err == nil && converts(change, d) { // otherwise a copy of the disk is somebody else's, such as the move of a home
-		d, to, err = c.awaitReplacement(d)
+	if err != nil || !converts(change, d) { // a copy of the disk is then somebody else's, such as the move of a home
+		return show(c, d, err, showDisk)
 	}
+	x, err := c.awaitReplacement(d)
+	d, to := x.disk, x.copy
 	// The classes may have been renamed during the copy, so the disk need not have the names that were asked for.
 	hasClasses := d.HasClasses(c.String("class"), c.String("sealed-class")) || to.ID != "" && d.Class == to.Class && d.SealedClass == to.SealedClass
 	if err == nil && d.CopiedTo == "" && (change.Scheme != nil && !hasScheme(d, *change.Scheme) || change.Home != nil && !hasHome(d, *change.Home) ||
 		!hasClasses) {
 		return copyCancelled(d)
 	}
-	return show(c, d, err, showDisk)
+	return c.showConverted(x, err)
 }
 
 // converts reports whether a change, whose result is d, asks for a conversion.
