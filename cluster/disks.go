@@ -114,6 +114,8 @@ type DiskChange struct {
 
 	Labels       []string // "key=value"; replace the labels with the same keys
 	RemoveLabels []string // keys
+
+	IfReceived string // a condition for the change; see disks.Catalog.CheckReceived
 }
 
 // LimitsChange lists changes to the limits of a disk. Nil fields are left unchanged.
@@ -127,6 +129,11 @@ func (n *Node) UpdateDisk(ctx context.Context, name string, c DiskChange) (*disk
 	n.resizing.Lock()
 	defer n.resizing.Unlock()
 	before := n.State().Disk(name)
+	if before != nil { // the command has the condition only if all nodes know it
+		if err := n.State().CheckReceived(before, c.IfReceived); err != nil {
+			return nil, err
+		}
+	}
 	if before != nil && c.Size != nil && *c.Size > before.Size {
 		if err := n.trim(ctx, before); err != nil {
 			return nil, err
@@ -142,6 +149,9 @@ func (n *Node) UpdateDisk(ctx context.Context, name string, c DiskChange) (*disk
 	cmd := &metapb.UpdateDisk{Name: name, Size: c.Size, WriteBack: c.WriteBack, ReadOnly: c.ReadOnly, AllowShrink: c.Shrink,
 		ClearLoss: c.ClearLoss, Rename: c.Name, Limits: c.Limits, ByMap: c.ByMap, Sender: c.Sender}
 	cmd.Labels, cmd.RemoveLabels = c.Labels, c.RemoveLabels
+	if n.State().Supports(change.ProvenTransfers) {
+		cmd.IfReceived = c.IfReceived
+	}
 	if before != nil && c.Size != nil {
 		cmd.IfSize = &before.Size // otherwise the disk could shrink meanwhile, and then grow over untrimmed data
 	}

@@ -78,9 +78,15 @@ func (x *Targets) lunRule(ctx context.Context, target string) metapb.LunRule {
 	return metapb.LunRule_RESET_IF_EMPTY
 }
 
-// UnmapLUN removes a LUN from a target and keeps the disk. For inUse, see Node.DeleteDisk.
-func (x *Targets) UnmapLUN(ctx context.Context, target string, lun uint16, inUse bool) error {
-	return x.Submit(ctx, &metapb.UnmapLun{Target: target, Number: uint32(lun), InUse: inUse && x.State().Supports(change.LUNReuse)})
+// UnmapLUN removes a LUN from a target and keeps the disk. If another disk than l.Disk has the LUN, the error is change.ErrInUse;
+// that needs change.BoundLUNs. For inUse, see Node.DeleteDisk.
+func (x *Targets) UnmapLUN(ctx context.Context, target string, l exports.LUN, inUse bool) error {
+	s := x.State()
+	cmd := &metapb.UnmapLun{Target: target, Number: uint32(l.Number), InUse: inUse && s.Supports(change.LUNReuse)}
+	if s.Supports(change.BoundLUNs) {
+		cmd.Disk = l.Disk[:]
+	}
+	return x.Submit(ctx, cmd)
 }
 
 // SetACL sets the initiators and groups that may log in to a target; an empty list admits all. The names must

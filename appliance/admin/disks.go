@@ -249,7 +249,7 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 		}
 	}
 	change := cluster.DiskChange{Size: c.Size, Shrink: c.Shrink, WriteBack: c.WriteBack, ReadOnly: c.ReadOnly,
-		ClearLoss: c.ClearLoss, Limits: limitsChange(c.Limits), ByMap: c.OffloadByMap, Sender: c.Sender}
+		ClearLoss: c.ClearLoss, Limits: limitsChange(c.Limits), ByMap: c.OffloadByMap, Sender: c.Sender, IfReceived: server.IfVersion(ctx)}
 	if c.Name != nil {
 		if err := disks.CheckDiskName(*c.Name); err != nil { // also refuses an empty name
 			return api.Disk{}, apierr.From(err)

@@ -238,5 +238,5 @@ func (a restores) setSettings(ctx context.Context, s *meta.State, x *plans.Resto
 	for range s.DisksWithPrefix(disks.RestoringPrefix(x.Name)) { // a command has begun the restore, so some of the data has its space
 		return spec.Home, nil
 	}
-	return spec.Home, a.checkRoom(ctx, x.Name, b.Bytes, kind, *spec.Classes)
+	return spec.Home, a.checkRoom(ctx, transfer.Demand{Disk: x.Name, Bytes: b.Bytes, Scheme: kind, Classes: *spec.Classes})
 }

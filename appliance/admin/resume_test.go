@@ -17,6 +17,8 @@ import (
 	"petal/appliance/stream"
 	"petal/appliance/transfer"
 	"petal/cluster"
+	"petal/cluster/job"
+	"petal/cluster/meta"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
@@ -75,8 +77,8 @@ func (x sample) stream(t *testing.T, from, to uint64) *bytes.Buffer {
 	return &out
 }
 
-// check fails unless a disk has these contents.
-func (x sample) check(t *testing.T, a *core, name string) {
+// checkData fails unless a disk has these contents.
+func (x sample) checkData(t *testing.T, a *core, name string) {
 	t.Helper()
 	s, err := stream.NewReader(streamOf(t, a, name, api.Contents{}))
 	succeeds(t)(nil, err)
@@ -93,6 +95,12 @@ func (x sample) check(t *testing.T, a *core, name string) {
 	if want := x.size / mib * dataPerMiB; right != want || s.Size() != x.size {
 		t.Errorf("disk %s has the size %d, and %d of its %d bytes of data", name, s.Size(), right, want)
 	}
+}
+
+// check is checkData for a disk whose transfer is complete.
+func (x sample) check(t *testing.T, a *core, name string) {
+	t.Helper()
+	x.checkData(t, a, name)
 	if d, err := a.api.Disk(t.Context(), name); err != nil || len(d.Labels) > 0 || a.node.State().Disk(name).Loss != (disks.Loss{}) {
 		t.Errorf("disk %s has a loss, or the labels %v: %v", name, d.Labels, err)
 	}
@@ -380,61 +388,78 @@ func (s beforeNaming) ChangeDisk(ctx context.Context, name string, c api.DiskCha
 	return s.Destination.ChangeDisk(ctx, name, c)
 }
 
-// TestStalledRestore continues a restore that was cancelled and started again while it stalled, as a job and as a client.
+// TestStalledRestore continues a restore that was cancelled and started again while it stalled, as a job and as a client, and with and
+// without a fixed ID.
 func TestStalledRestore(t *testing.T) {
 	a, ctx, first := loneService(t), t.Context(), sample{id: "a", size: 2 * mib}
 	chain := chainOf(t, first, sample{id: "b", size: 2 * mib})
-	for name, to := range map[string]transfer.Destination{"job": a.api, "client": remoteClient(t, a, api.NewAccess{Name: "x", Role: api.Operator})} {
-		restart := sync.OnceFunc(func() {
-			temporary := transfer.TemporaryDisk(name, chain.Backups[1].ID, false)
-			succeeds(t)(nil, a.api.DeleteDisk(ctx, temporary, api.DeleteDisk{Snapshots: true}))
-			succeeds(t)(a.api.Receive(ctx, temporary, api.Receive{}, first.stream(t, 0, first.size)))
-		})
-		_, err := (&transfer.Restore{Chain: chain, Disk: api.RestoredDisk{Name: name}}).Run(ctx, beforeNaming{to, restart})
-		if err == nil || a.node.State().Disk(name) != nil {
-			t.Errorf("%s: the unfinished disk of the second restore has got its name: %v", name, err)
+	for kind, to := range map[string]transfer.Destination{"job": a.api, "client": remoteClient(t, a, api.NewAccess{Name: "x", Role: api.Operator})} {
+		for name, id := range map[string]string{kind: "", kind + "-fixed": meta.UUID(a.node.NewID())} {
+			restart := sync.OnceFunc(func() {
+				temporary := transfer.TemporaryDisk(name, chain.Backups[1].ID, false)
+				succeeds(t)(nil, a.api.DeleteDisk(ctx, temporary, api.DeleteDisk{Snapshots: true}))
+				succeeds(t)(a.api.Receive(ctx, temporary, api.Receive{ID: id}, first.stream(t, 0, first.size)))
+			})
+			_, err := (&transfer.Restore{Chain: chain, Disk: api.RestoredDisk{Name: name, ID: id}}).Run(ctx, beforeNaming{to, restart})
+			if !api.IsKind(err, api.InUse) || a.node.State().Disk(name) != nil {
+				t.Errorf("%s: the unfinished disk of the second restore has got its name: %v", name, err)
+			}
 		}
 	}
 }
 
-// TestTransfersLeaveRoom sends 12 MiB to a node that has room for 6 MiB.
-func TestTransfersLeaveRoom(t *testing.T) {
-	ctx, must, dir := t.Context(), succeeds(t), t.TempDir()
-	node, err := cluster.Open(cluster.Options{Dir: filepath.Join(dir, "node"), Name: "n1", CacheBytes: 4 * mib, Times: times.Default().Scale(15),
-		Bricks: []cluster.BrickOptions{{Path: filepath.Join(dir, "a"), Journal: 64 * mib, Segment: 4 * mib, Capacity: 128 * mib}}})
+// TestMishapBeforeNaming checks that a complete disk does not get its name if something happens to it at the last moment.
+func TestMishapBeforeNaming(t *testing.T) {
+	a, x := loneService(t), sample{id: "a", size: 2 * mib}
+	r := &transfer.Restore{Chain: chainOf(t, x), Disk: api.RestoredDisk{Name: "new"}}
+	_, err := r.Run(t.Context(), beforeNaming{a.api, func() { mishaps["cleared loss"](t, a, temporaryDisks(a)[0]) }})
+	if !api.IsKind(err, api.InUse) || a.node.State().Disk("new") != nil {
+		t.Errorf("the changed disk has got its name: %v", err)
+	}
+}
+
+// TestCommandStartsOver checks that a restore outside the job leaves nothing in the trash when it starts over.
+func TestCommandStartsOver(t *testing.T) {
+	a, ctx, must, x := loneService(t), t.Context(), succeeds(t), sample{id: "a", size: 2 * mib}
+	must(a.api.SetTrash(ctx, api.TrashChange{Keep: 3600}))
+	chain := chainOf(t, x)
+	_, _ = (&transfer.Restore{Chain: chain, Disk: api.RestoredDisk{Name: "new"}}).Run(ctx, neverNaming{a.api})
+	mishaps["cleared loss"](t, a, temporaryDisks(a)[0])
+	must((&transfer.Restore{Chain: chain, Disk: api.RestoredDisk{Name: "new"}}).Run(ctx, a.api))
+	x.check(t, a, "new")
+	if trash := a.node.State().Trash(); len(trash) > 0 {
+		t.Errorf("%s is in the trash", trash[0].Name)
+	}
+}
+
+// TestResumeAtUnreadableBlock checks that a stream repeats a block that has become unreadable in its part.
+func TestResumeAtUnreadableBlock(t *testing.T) {
+	ctx, must, dir, x := t.Context(), succeeds(t), t.TempDir(), sample{id: "a", size: largeDisk}
+	node, err := cluster.Open(cluster.Options{Dir: filepath.Join(dir, "node"), Name: "n1", CacheBytes: 4 * mib,
+		Times:  times.Default().Scale(4), // lost blocks are listed after half a lease
+		Bricks: []cluster.BrickOptions{{Path: filepath.Join(dir, "a"), Journal: 64 * mib, Segment: 4 * mib, Capacity: 256 * mib}}})
 	must(nil, err)
 	t.Cleanup(func() { node.Close(context.Background()) })
-	a, x := serviceOf(t, node), sample{id: "a", size: 12 * mib}
-	total := min(node.Status().Bricks[0].Total, 128*mib)
-	filler := sample{id: "f", size: max(total-total/20, 7*mib)/mib*mib - 6*mib}
-	must(a.api.Receive(ctx, "filler", api.Receive{}, filler.stream(t, 0, filler.size)))
-	restore := func(samples ...sample) error {
-		return errorOf((&transfer.Restore{Chain: chainOf(t, samples...), Disk: api.RestoredDisk{Name: "new"}}).Run(ctx, a.api))
-	}
-	refused := func(what, text string, err error) {
-		t.Helper()
-		if left := temporaryDisks(a); !api.IsKind(err, api.NoSpace) || !strings.Contains(err.Error(), text) || len(left) > 0 {
-			t.Errorf("%s has left %d disks: %v", what, len(left), err)
+	a := serviceOf(t, node)
+	v, err := a.node.Volume(interruptStream(t, a, "data", x).ID)
+	must(nil, err)
+	must(job.Wait(ctx, func(done func(any, error)) { v.Lose(mib+8192, 4096, func(err error) { done(nil, err) }) }))
+	listed := make(chan struct{})
+	report := sync.OnceFunc(func() { close(listed) })
+	check := func(s *meta.State) {
+		if len(s.ListLost()) > 0 {
+			report()
 		}
 	}
-	families := func() (last uint64) {
-		for _, f := range node.State().Families() {
-			last = uint64(f.ID)
-		}
-		return last
+	a.node.Watch(check)
+	check(a.node.State())
+	select {
+	case <-listed:
+	case <-time.After(time.Minute):
+		t.Fatal("the cluster state does not list the lost block")
 	}
-	before := families()
-	refused("a restore of known size", "needs at least", restore(sample{id: "a", size: x.size, random: true}))
-	large := backup.Backup{Size: x.size, Bytes: x.size}
-	refused("a restore by the cluster", "needs at least", errorOf(a.api.setSettings(ctx, node.State(), &plans.Restore{Name: "new"}, api.RestoredDisk{}, large)))
-	if families() != before {
-		t.Error("the restore has begun")
+	if at := resumeStream(t, a, "data", x); at != mib {
+		t.Errorf("the stream has resumed at offset %d", at)
 	}
-	refused("a restore", "reserved for hosts", restore(x))
-	refused("an increment of a restore", "reserved for hosts", restore(sample{id: "s", size: mib}, x))
-	refused("a stream", "reserved for hosts", errorOf(a.api.Receive(ctx, "data", api.Receive{}, x.stream(t, 0, x.size))))
-	refused("a replication", "reserved for hosts", errorOf(a.api.Receive(ctx, "data", api.Receive{Replica: true}, x.stream(t, 0, x.size))))
-	if _, err := a.api.CreateDisk(ctx, api.NewDisk{Name: "copy", From: "filler", Copy: true}); !api.IsKind(err, api.NoSpace) {
-		t.Errorf("a copy: %v", err)
-	}
+	x.check(t, a, "data")
 }

@@ -177,7 +177,7 @@ func TestWriteDuringReceive(t *testing.T) {
 	x.sessions(func() map[string]int {
 		if counts++; counts == 2 { // the first count precedes the stream
 			x.write("copy", 7)
-			if err := x.node.Targets.UnmapLUN(t.Context(), copyTarget, 0, false); err != nil {
+			if err := x.node.Targets.UnmapLUN(t.Context(), copyTarget, x.node.State().Target(copyTarget).LUNs[0], false); err != nil {
 				t.Error(err)
 			}
 		}
@@ -235,4 +235,29 @@ func TestSnapshotReplacedDuringRollback(t *testing.T) {
 		t.Errorf("the error is %v", err)
 	}
 	x.want(7)
+}
+
+// TestUnmapKeepsLaterDisk gives a LUN to another disk while a request looks for the sessions of the target.
+func TestUnmapKeepsLaterDisk(t *testing.T) {
+	x, ctx, must := newExportedCopy(t), t.Context(), succeeds(t)
+	for name, remove := range map[string]func() error{
+		"unmap":  func() error { return x.api.UnmapLUN(ctx, copyTarget, 0, false) },
+		"delete": func() error { return x.api.DeleteTarget(ctx, copyTarget, false) },
+	} {
+		must(x.node.CreateDisk(ctx, cluster.DiskSpec{Name: name, Size: 1 << 20, BlockSize: 512}))
+		replaced := false
+		x.sessions(func() map[string]int {
+			if !replaced {
+				replaced = true
+				err := x.node.Targets.UnmapLUN(ctx, copyTarget, x.node.State().Target(copyTarget).LUNs[0], false)
+				if _, failed := x.node.Targets.MapLUN(ctx, copyTarget, name, new(uint16(0))); err != nil || failed != nil {
+					t.Error(err, failed)
+				}
+			}
+			return nil
+		})
+		if err, s := remove(), x.node.State(); !api.IsKind(err, api.InUse) || len(s.Exports(s.Disk(name).ID)) != 1 {
+			t.Fatalf("%s has removed the later disk: %v", name, err)
+		}
+	}
 }

@@ -128,7 +128,7 @@ func New(c Config) *Service {
 	k.api.restores = newRestores(k)
 	k.receiver = &transfer.Receiver{Node: c.Node, Log: c.Log, Publish: k.publish, Cut: k.cutDisks, RollBack: k.rollBack,
 		WithSnapshot: k.withSnapshot, Layout: k.layout, Home: resolveHome, DeleteDisk: k.api.DeleteDisk, CheckUnused: k.checkAbandoned,
-		CheckRoom: k.checkRoom}
+		CheckRoom: k.checkRoom, NoteFilled: k.noteFilled}
 	query.DriveSpeeds.Answer(c.Node.Queries(), k.watch.answerSpeeds)
 	query.Jobs.Answer(c.Node.Queries(), status{k}.answerJobs)
 	query.Attempts.Answer(c.Node.Queries(), hosts{k}.answerAttempts)
@@ -149,6 +149,7 @@ type core struct {
 	watch    *driveWatch
 	admit    admission
 	receiver *transfer.Receiver
+	overruns overruns
 	log      *slog.Logger
 	auditLog *slog.Logger
 	process  Process

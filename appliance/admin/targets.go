@@ -97,7 +97,7 @@ func (a targets) DeleteTarget(ctx context.Context, name string, force bool) erro
 		return err
 	}
 	for _, l := range t.LUNs {
-		if err := a.node.Targets.UnmapLUN(ctx, name, l.Number, inUse); err != nil {
+		if err := a.node.Targets.UnmapLUN(ctx, name, l, inUse); err != nil {
 			return a.publish(ctx, err)
 		}
 	}
@@ -107,8 +107,8 @@ func (a targets) DeleteTarget(ctx context.Context, name string, force bool) erro
 // checkTargetUnused returns the named target. Unless force is true, it fails if an initiator is logged in to
 // the target. The result inUse reports that hosts may still try to use the target, either because force has
 // skipped the check or because a host without a session may return.
-func (a targets) checkTargetUnused(ctx context.Context, name string, force bool) (t api.Target, inUse bool, err error) {
-	t, err = a.Target(ctx, name)
+func (a targets) checkTargetUnused(ctx context.Context, name string, force bool) (t *exports.Target, inUse bool, err error) {
+	t, err = findTarget(a.node.State(), name)
 	if err != nil || force {
 		return t, force, err
 	}
@@ -158,11 +158,15 @@ func usesLUN(t *exports.Target, d *disks.Disk, lun *uint16) bool {
 
 func (a targets) UnmapLUN(ctx context.Context, name string, lun uint16, force bool) error {
 	name = targetName(name)
-	_, inUse, err := a.checkTargetUnused(ctx, name, force)
+	t, inUse, err := a.checkTargetUnused(ctx, name, force)
 	if err != nil {
 		return err
 	}
-	_, err = a.afterChange(ctx, name, fmt.Sprintf("unmapped %d", lun), a.node.Targets.UnmapLUN(ctx, name, lun, inUse))
+	meant := exports.LUN{Number: lun}
+	if at := slices.IndexFunc(t.LUNs, func(l exports.LUN) bool { return l.Number == lun }); at >= 0 {
+		meant = t.LUNs[at]
+	}
+	_, err = a.afterChange(ctx, name, fmt.Sprintf("unmapped %d", lun), a.node.Targets.UnmapLUN(ctx, name, meant, inUse))
 	return err
 }
 

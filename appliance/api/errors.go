@@ -37,11 +37,12 @@ var kindStatus = map[Kind]int{
 // Code tells errors of one kind apart, where programs need that. Most errors have none, and later versions may add codes.
 type Code string
 
-// The codes. Archived belongs to the kind Invalid, and the others to InUse.
+// The codes. Archived belongs to the kind Invalid, DriveFilled to NoSpace, and the others to InUse.
 const (
 	HasSessions Code = "has_sessions" // the disk or target has iSCSI sessions
 	NodeSilent  Code = "node_silent"  // no session is known, but a node that may have one has not answered
 	Archived    Code = "archived"     // a file of a backup store must first be retrieved from an archive
+	DriveFilled Code = "drive_filled" // a stream was stopped at the space that a drive reserves for hosts
 )
 
 // Error is the body of every response that reports a failure.
@@ -49,7 +50,7 @@ type Error struct {
 	Kind    Kind   `json:"kind"`
 	Message string `json:"message" doc:"what happened, and to which object"`
 	Advice  string `json:"hint,omitempty" doc:"what to do about it"`
-	Code    Code   `json:"code,omitempty" doc:"the cause, for programs: has_sessions, node_silent or archived; most errors have none"`
+	Code    Code   `json:"code,omitempty" doc:"the cause, for programs: has_sessions, node_silent, archived or drive_filled; most errors have none"`
 }
 
 func (e *Error) Error() string { return e.Message }

@@ -133,7 +133,8 @@ const NotExported = "none"
 
 // IfVersion returns a context under which SetACL, MaskLUN, ShareDisk and DeleteTarget fail with the kind Unavailable unless the target
 // still has the given Target.Version. Use it to write back a list that you have read and changed. DeleteSnapshot fails with the kind InUse
-// unless the version is Snapshot.Contents. An empty version sets no condition. Nodes before petal 0.4 ignore the condition.
+// unless the version is Snapshot.Contents. So does ChangeDisk, unless the disk has received such a snapshot and is not Stale.
+// An empty version sets no condition. Nodes before petal 0.4 ignore the condition, and for ChangeDisk those before 0.5.
 func IfVersion(ctx context.Context, version string) context.Context {
 	return context.WithValue(ctx, protocol.VersionKey{}, version)
 }

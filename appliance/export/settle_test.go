@@ -74,7 +74,7 @@ func settleOutwaitsOrphans(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Fatal("the node has kept its lease")
 	}
-	if err := e.node.Targets.UnmapLUN(t.Context(), name, 0, true); err != nil {
+	if err := e.node.Targets.UnmapLUN(t.Context(), name, e.node.State().Target(name).LUNs[0], true); err != nil {
 		t.Fatal(err)
 	}
 	e.Apply(e.node.State())

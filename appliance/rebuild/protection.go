@@ -13,7 +13,8 @@ import (
 // so that a repeated run keeps the changes that an administrator has made since the first.
 type protection struct {
 	done      names
-	whole     names // those that are done, or have arrived with their whole group
+	whole     names             // those that are done, or have arrived with their whole group
+	ids       map[string]string // of all disks, by the names that this run knows for them
 	stores    map[string]bool
 	plans     []api.NewBackupPlan // without those of policies
 	schedules []api.Schedule
@@ -40,6 +41,9 @@ func (r *run) prepareProtection(ctx context.Context) error {
 		return err
 	}
 	x.done, x.stores, x.autoLocks = names{}, map[string]bool{}, map[string]bool{}
+	for name, d := range r.here.byName {
+		x.ids[name] = d.ID
+	}
 	for _, d := range s.Disks {
 		if now, exists := r.here.byID[d.ID]; exists && !disks.IsRestoring(now.Name) {
 			if x.whole[d.Name] = now.Name; r.here.isDone(now) {
@@ -114,7 +118,21 @@ func (x *protection) rename(saved string) {
 			plan.Disks[at] = saved
 		}
 	}
+	x.ids[saved] = x.ids[x.whole[saved]]
 	x.whole[saved] = saved
+}
+
+// maxBound is the number of disks whose names and IDs fit into the headers of a request.
+const maxBound = 128
+
+// bind returns a context for a request that names some disks. It fails if another disk has taken one of the last maxBound names.
+func (x *protection) bind(ctx context.Context, disks ...string) context.Context {
+	for _, name := range disks[max(0, len(disks)-maxBound):] {
+		if id, known := x.ids[name]; known {
+			ctx = api.BindDisk(ctx, name, id)
+		}
+	}
+	return ctx
 }
 
 // protect adds the disks of a group that have just been exported to their plans and schedules, and turns their automatic locks
@@ -140,7 +158,7 @@ func (r *run) protect(ctx context.Context, g *group) {
 	for _, d := range r.settings.Disks {
 		if name, done := x.done[d.Name]; done && d.AutoLock > 0 && !x.autoLocks[name] && concerns(d.Name) {
 			x.autoLocks[name] = r.try(ctx, "the automatic lock of disk "+name, func() error {
-				return only(r.node.SetAutoLock(ctx, name, api.Lock{For: d.AutoLock}))
+				return only(r.node.SetAutoLock(x.bind(ctx, name), name, api.Lock{For: d.AutoLock}))
 			})
 		}
 	}
@@ -172,6 +190,7 @@ func (r *run) setPlan(ctx context.Context, plan api.NewBackupPlan) {
 		plan = x.plans[at]
 	}
 	plan.Disks, plan.DeleteNow = slices.Concat(plan.Disks, disks), false
+	ctx = x.bind(ctx, plan.Disks...)
 	if r.try(ctx, "the backups of disk "+disks[0]+" to store "+plan.Store, func() error { return only(r.node.SetBackupPlan(ctx, plan)) }) {
 		x.plans = put(x.plans, at, plan)
 	}
@@ -188,6 +207,7 @@ func (r *run) setSchedule(ctx context.Context, schedule api.Schedule) {
 		return
 	}
 	schedule.Disks, schedule.DeleteNow = slices.Concat(schedule.Disks, disks), false
+	ctx = x.bind(ctx, schedule.Disks...)
 	if r.try(ctx, "schedule "+schedule.Name, func() error { return only(r.node.SetSchedule(ctx, schedule)) }) {
 		x.schedules = put(x.schedules, at, schedule)
 	}
@@ -207,7 +227,7 @@ func (r *run) setPolicies(ctx context.Context) {
 			}
 		}
 		policy.Add, policy.DeleteNow = add, false
-		r.try(ctx, "policy "+policy.Name, func() error { return only(r.node.SetPolicy(ctx, policy)) })
+		r.try(ctx, "policy "+policy.Name, func() error { return only(r.node.SetPolicy(r.protection.bind(ctx, add...), policy)) })
 	}
 }
 

@@ -27,10 +27,14 @@ type run struct {
 	protection protection
 }
 
+func (p *Plan) newRun() *run {
+	return &run{Plan: p, node: p.config.Node, badGroups: map[string]error{}, protection: protection{whole: names{}, ids: map[string]string{}}}
+}
+
 // Run carries out a plan that Check has accepted, once, and records the results in its Report. It continues after the failure of
 // a disk or a setting. It returns an error, and stops, if ctx ends, the new cluster stays unreachable, or the old one returns.
 func (p *Plan) Run(ctx context.Context) error {
-	r := &run{Plan: p, node: p.config.Node, badGroups: map[string]error{}, protection: protection{whole: names{}}}
+	r := p.newRun()
 	if p.Drill {
 		return r.restoreAll(ctx, p.groups)
 	}
@@ -196,7 +200,7 @@ func (r *run) giveNames(ctx context.Context, g *group) error {
 	x := &r.protection
 	for _, m := range g.members {
 		if m.State == Held {
-			x.whole[m.Name] = m.as.Name
+			x.whole[m.Name], x.ids[m.as.Name] = m.as.Name, m.as.ID
 		}
 	}
 	if len(r.here.policies) > 0 && !r.Drill {
@@ -207,11 +211,8 @@ func (r *run) giveNames(ctx context.Context, g *group) error {
 			if d, err := r.node.Disk(ctx, m.Name); err == nil && d.ID == m.as.ID { // an earlier attempt has renamed it
 				return nil
 			}
-			if d, err := r.node.Disk(ctx, m.as.Name); err == nil && d.Stale {
-				return refuse(api.Invalid, "run the command again; it restores this disk from the beginning",
-					"it has lost data or was changed while it waited for the other disks of its group")
-			}
-			return only(r.node.ChangeDisk(api.BindDisk(ctx, m.as.Name, m.as.ID), m.as.Name, api.DiskChange{Name: &m.Name}))
+			ctx := api.IfVersion(api.BindDisk(ctx, m.as.Name, m.as.ID), m.backup.Contents)
+			return only(r.node.ChangeDisk(ctx, m.as.Name, api.DiskChange{Name: &m.Name}))
 		})
 		if err == nil {
 			x.rename(m.Name)

@@ -37,13 +37,25 @@ type Receiver struct {
 	WithSnapshot func(ctx context.Context, disk, purpose string, use func(snapshot string) error) error
 	// CheckUnused fails if a host is logged in to the disk. It may wait for one that is reconnecting.
 	CheckUnused func(context.Context, *disks.Disk) error
-	// CheckRoom fails if some bytes of data for the named disk certainly do not fit into a scheme and classes.
-	CheckRoom func(ctx context.Context, disk string, bytes uint64, kind placement.Scheme, classes placement.Classes) error
+	// CheckRoom fails if a stream certainly does not fit, or if its last attempt has failed with as much room as there is now.
+	CheckRoom func(context.Context, Demand) error
+	// NoteFilled records for CheckRoom that a stream has filled a drive. The part must still exist.
+	NoteFilled func(ctx context.Context, x Demand, part *disks.Disk)
 	// Layout returns the scheme and the classes of a new disk, given the requested ones. The placement is nil.
 	Layout func(ctx context.Context, from *placement.GMap, scheme, class, sealedClass string) (string, placement.Classes, error)
 	// Home returns the home that a request selects for the disk d, which is nil if the disk is new.
 	Home       func(s *meta.State, d *disks.Disk, class placement.Class, requested string) (placement.NodeID, error)
 	DeleteDisk func(ctx context.Context, name string, o api.DeleteDisk) error
+}
+
+// Demand describes the space that a stream needs. It is comparable, and is the same for all attempts to update a replica
+// until one succeeds, even if they send different snapshots.
+type Demand struct {
+	Disk    string
+	Base    string // the contents on which the stream is based; empty for a full stream
+	Bytes   uint64 // of data that it has at least; 0 if unknown
+	Scheme  placement.Scheme
+	Classes placement.Classes
 }
 
 // receiving is the state of an incoming stream. The data goes to a temporary disk, called the part. If the

@@ -66,6 +66,9 @@ func (in *receiving) fillPart(ctx context.Context, earlier *disks.Disk, s *strea
 		err = unusable
 	case errors.Is(err, syscall.ENOSPC):
 		err = in.noRoom()
+		if in.ask.Replica { // nobody decides whether a replication is repeated
+			in.noteFilled(context.WithoutCancel(ctx), now)
+		}
 	case !errors.Is(err, errPartChanged):
 		return now, badStream(err)
 	}
@@ -92,15 +95,27 @@ func (in *receiving) presentPart(part *disks.Disk) (*disks.Disk, error) {
 	return now, nil
 }
 
-// checkRoom refuses a stream whose sender has announced more data than fits.
+// demand describes the stream, whose data is stored with the given scheme and classes.
+func (in *receiving) demand(kind placement.Scheme, classes placement.Classes) Demand {
+	return Demand{Disk: in.name, Base: in.h.SinceID, Bytes: in.ask.Needs, Scheme: kind, Classes: classes}
+}
+
+func (in *receiving) noteFilled(ctx context.Context, part *disks.Disk) {
+	if s := in.Node.State(); s.Family(part.Family) != nil {
+		g := s.PlacementOf(part.Family)
+		in.NoteFilled(ctx, in.demand(g.Scheme, g.Classes), part)
+	}
+}
+
+// checkRoom refuses a stream whose sender has announced more data than fits, and a replication that would fail as before.
 func (in *receiving) checkRoom(ctx context.Context) error {
 	s := in.Node.State()
-	if in.ask.Needs == 0 {
+	if in.ask.Needs == 0 && !in.ask.Replica {
 		return nil
 	}
 	if d := s.Disk(in.name); d != nil {
 		g := s.PlacementOf(d.Family)
-		return in.CheckRoom(ctx, in.name, in.ask.Needs, g.Scheme, g.Classes)
+		return in.CheckRoom(ctx, in.demand(g.Scheme, g.Classes))
 	}
 	scheme, classes, err := in.Layout(context.Background(), nil, in.ask.Scheme, in.ask.Class, in.ask.SealedClass) // without its warnings
 	if err != nil {
@@ -110,11 +125,11 @@ func (in *receiving) checkRoom(ctx context.Context) error {
 	if err != nil {
 		return nil // the cluster refuses an invalid scheme
 	}
-	return in.CheckRoom(ctx, in.name, in.ask.Needs, kind, classes)
+	return in.CheckRoom(ctx, in.demand(kind, classes))
 }
 
 func (in *receiving) noRoom() error {
-	return &api.Error{Kind: api.NoSpace,
+	return &api.Error{Kind: api.NoSpace, Code: api.DriveFilled,
 		Message: fmt.Sprintf("there is not enough space for disk %q: a drive is nearly full, and its remaining space is reserved for hosts",
 			disks.WithoutTemporarySuffix(in.name)),
 		Advice: "the transfer has given its space back; add a drive, or delete unneeded snapshots or other data; then try again"}

@@ -131,8 +131,7 @@ func (r replicator) send(t *job.Task, x *plans.Replication, cut []*disks.Snapsho
 		progress := progressOf(t, cut, i)
 		replica, err := findReplica(ctx, remote, status, x.Names[i], requestOf(x))
 		if err == nil {
-			wasFull := errorKind(t.LastError()) == api.NoSpace
-			err = sendSnapshot(ctx, r.node, remote, snapshot, x.Names[i], replica != nil, wasFull, requestOf(x), limit, progress)
+			err = sendSnapshot(ctx, r.node, remote, snapshot, x.Names[i], replica != nil, requestOf(x), limit, progress)
 		}
 		if err != nil {
 			return err
@@ -210,10 +209,7 @@ func WithStrongTokens(ctx context.Context, node *cluster.Node) []*plans.Replicat
 
 // sendSnapshot updates a replica to snapshot x. It sends the changes since the latest common snapshot, or all
 // data if the replica does not exist.
-//
-// If the other cluster was full at the last attempt, sendSnapshot announces the amount of data, so that the attempts do not fill
-// that cluster again and again. It does not do so at first, because the amount includes written zeros, which a replica does not store.
-func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x *disks.Snapshot, name string, exists, wasFull bool, ask api.Receive,
+func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x *disks.Snapshot, name string, exists bool, ask api.Receive,
 	limit bandwidth, progress progressFunc) (err error) {
 	state := node.State()
 	d := state.DiskByID(x.Disk)
@@ -244,30 +240,10 @@ func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x
 	if from.Offset == 0 && hasContents(has, x) {
 		base = x // the disk was rolled back, and the replica follows on a stream without data
 	}
-	if wasFull && base != x {
-		if ask.Needs, err = storedSince(ctx, node, d, x, base); err != nil {
-			return err
-		}
-	}
 	send := func(ctx context.Context, w io.Writer) error {
 		return sendSince(ctx, node, "replication", x, base, from.Offset, true, w, progress)
 	}
 	return explainUsedName(pipe(ctx, remote, name, ask, limit, send), has, x)
-}
-
-// storedSince returns the bytes of data that a snapshot of d has in addition to base, which may be nil.
-func storedSince(ctx context.Context, node *cluster.Node, d *disks.Disk, x, base *disks.Snapshot) (bytes uint64, _ error) {
-	of := api.Contents{Snapshot: x.Name}
-	if base != nil {
-		of.Since = base.Name
-	}
-	err := Changes(ctx, node, d.Name, of, func(r api.Range) error {
-		if !r.Zero {
-			bytes += r.Length
-		}
-		return nil
-	})
-	return bytes, err
 }
 
 // findReplica returns a replica in the other cluster, or nil if it does not exist yet. It fails if the name belongs to an

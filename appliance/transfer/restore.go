@@ -41,7 +41,7 @@ type Restore struct {
 	// Progress, if not nil, is called as in backup.ReadOptions, and Skipped instead for whole backups that an earlier attempt has sent.
 	Progress, Skipped func(bytes uint64)
 
-	// FreeID, if not nil, removes the disk with the ID Disk.ID from the trash. It is called when the restore has deleted that disk.
+	// FreeID, if not nil, is called when the restore has deleted its temporary disk.
 	FreeID func(context.Context) error
 
 	to      Destination
@@ -53,7 +53,7 @@ type Restore struct {
 func (r *Restore) last() backup.Backup { return r.Chain.Backups[len(r.Chain.Backups)-1] }
 
 // Run returns the new disk, which is durable and not exported. A disk that already has both the requested name and ID counts as
-// the result of an earlier attempt. If the data does not fit, Run deletes what has arrived.
+// the result of an earlier attempt. If the data has filled a drive, Run deletes what has arrived.
 func (r *Restore) Run(ctx context.Context, to Destination) (api.Disk, error) {
 	r.to = to
 	switch d, err := to.Disk(ctx, r.Disk.Name); {
@@ -87,13 +87,23 @@ func (r *Restore) Run(ctx context.Context, to Destination) (api.Disk, error) {
 		return api.Disk{}, err
 	}
 	d, err = r.sendChain(ctx, temporary, d)
-	if api.IsKind(err, api.NoSpace) && d.ID != "" {
-		return api.Disk{}, cmp.Or(r.discard(ctx, d), err)
+	if refusal, ok := errors.AsType[*api.Error](err); ok && refusal.Kind == api.NoSpace && d.ID != "" {
+		return api.Disk{}, r.lackOfSpace(ctx, d, *refusal)
 	}
 	if err != nil {
 		return api.Disk{}, err
 	}
-	return to.ChangeDisk(bind(ctx, d), temporary, finalChange(r.Disk))
+	return to.ChangeDisk(api.IfVersion(bind(ctx, d), r.last().Contents), temporary, finalChange(r.Disk))
+}
+
+// lackOfSpace returns the error for an increment that does not fit. The temporary disk d stays, unless hosts need its space.
+func (r *Restore) lackOfSpace(ctx context.Context, d api.Disk, refusal api.Error) error {
+	if refusal.Code == api.DriveFilled {
+		return cmp.Or(r.discard(ctx, d), error(&refusal))
+	}
+	refusal.Advice += fmt.Sprintf("; disk %s keeps what has arrived, so that the restore can resume; "+
+		"to get that space back instead, run `petal disk delete %[1]s --snapshots`", d.Name)
+	return &refusal
 }
 
 // sendChain sends the backups that the temporary disk lacks. d is that disk, or zero if it does not exist. sendChain returns it as

@@ -37,7 +37,6 @@ const (
 type RestoreService interface {
 	Destination
 	ChangeHost(ctx context.Context, name string, c api.HostChange) (api.Host, error)
-	EmptyTrash(ctx context.Context, entry string) (api.Emptied, error)
 }
 
 // Restorer carries out the restores of the cluster state. A restore stays with its node while that is up. A node whose attempt
@@ -249,22 +248,7 @@ func (a *restoring) cleanUp() error {
 			}
 		}
 	}
-	if err := a.freeID(a.t.Context()); err != nil {
-		return err
-	}
 	return a.note(plans.RestoreStatus{Phase: plans.RestoreCancelled})
-}
-
-// freeID removes the temporary disk of the restore from the trash. An older disk stays there. Otherwise an operator could destroy
-// any disk, by giving it the temporary name.
-func (a *restoring) freeID(ctx context.Context) error {
-	s := a.node.State()
-	d := s.DiskByID(a.x.Disk)
-	if d == nil || d.Trash == nil || !s.Removable(d) || !disks.IsRestoring(d.FormerName()) || d.Created.Unix() < a.x.Started.Unix() {
-		return nil
-	}
-	_, err := a.service.EmptyTrash(ctx, d.Name)
-	return unlessNotFound(err)
 }
 
 // restore creates the disk, gives it to the host, and records the result.
@@ -281,7 +265,7 @@ func (a *restoring) restore(from *plans.BackupStore, key backup.Key) error {
 		return err
 	}
 	progress := newRestoreProgress(a, chain)
-	r := &Restore{Chain: chain, Salvage: x.Salvage, Disk: restoredDisk(x), Progress: progress.add, Skipped: progress.skip, FreeID: a.freeID}
+	r := &Restore{Chain: chain, Salvage: x.Salvage, Disk: restoredDisk(x), Progress: progress.add, Skipped: progress.skip}
 	complete := a.completeDisk(r.snapshotOf(r.last()))
 	if complete != nil {
 		r.Disk.Name = complete.Name

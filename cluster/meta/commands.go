@@ -78,6 +78,9 @@ func releaseOfFields(msg proto.Message) uint32 {
 	case *metapb.UpdateDisk:
 		in3 = c.Rename != "" || c.Limits != nil || c.ByMap != nil
 		in4 = len(c.Labels)+len(c.RemoveLabels) > 0 || c.Sender != nil
+		in6 = c.IfReceived != ""
+	case *metapb.UnmapLun:
+		in6 = len(c.Disk) > 0
 	case *metapb.Access:
 		in4 = logins.HasLimits(c) || c.Role == logins.ReplicaRole
 	case *metapb.Schedule:

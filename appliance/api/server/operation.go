@@ -126,7 +126,8 @@ func IfVersion(ctx context.Context) string {
 	if c := callOf(ctx); c != nil {
 		return c.version
 	}
-	return ""
+	version, _ := ctx.Value(protocol.VersionKey{}).(string) // a job calls the service directly
+	return version
 }
 
 // withBoundDisks returns a context in which api.BoundDisks returns what the client has bound.

@@ -127,6 +127,8 @@ const (
 	ProtectionAlerts Feature = 6 // a command that reduces the protection of a disk logs an event
 	FullBricks       Feature = 6 // the state records that a brick has failed only for lack of space
 	LastingRepairs   Feature = 6 // whatever a kept copy can repair stays repairable through merges, conversions and further losses
+	ProvenTransfers  Feature = 6 // only a transfer can label a disk as its own; such a disk bypasses the trash, and its rename can demand its contents
+	BoundLUNs        Feature = 6 // a command that unmaps a LUN can state which disk it means
 	UsableDisks      Feature = 6 // a new disk gets no link that is out of service
 )
 

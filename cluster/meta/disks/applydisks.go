@@ -124,10 +124,17 @@ func (n Edit) updateDisk(c *metapb.UpdateDisk) error {
 		why := fmt.Sprintf("another request has changed its size from %s to %s", exactSize(*c.IfSize), exactSize(d.Size))
 		return change.Refuse(change.ErrStale, DiskThing(c.Name), why, "check its size with `petal disk list`")
 	}
+	if err := n.CheckReceived(d, c.IfReceived); err != nil {
+		return err
+	}
+	old := *d
 	if err := n.renameDisk(d, c.Rename); err != nil {
 		return err
 	}
 	if d.Labels, err = changeLabels(d.Labels, c.Labels, c.RemoveLabels); err != nil {
+		return err
+	}
+	if err := n.checkNotDisguised(&old, d); err != nil {
 		return err
 	}
 	if c.Size != nil || c.ReadOnly != nil || c.ClearLoss {

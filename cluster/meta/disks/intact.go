@@ -15,6 +15,9 @@ import (
 //	a change by an administrator     replaces the label with ChangedLabel
 //	a rename to an ordinary name     removes the label
 //	a write by a host                is impossible, because a disk with the label cannot be exported
+//
+// No existing disk can come to have both the label and a temporary name. A disk that has both therefore holds nothing that a host
+// has written, and does not go into the trash.
 
 // The key of that label, and its form after a change.
 const (
@@ -39,7 +42,7 @@ func IsTemporary(name string) bool { return IsPart(name) || IsRestoring(name) }
 
 // InTransfer reports whether d is a temporary disk that has the label.
 func (d *Disk) InTransfer() bool {
-	return IsTemporary(d.Name) && slices.ContainsFunc(d.Labels, func(l string) bool { return strings.HasPrefix(l, TransferKey+"=") })
+	return IsTemporary(d.FormerName()) && slices.ContainsFunc(d.Labels, func(l string) bool { return strings.HasPrefix(l, TransferKey+"=") })
 }
 
 // Stale reports whether d is a temporary disk that may no longer hold what its transfer has written.
@@ -55,4 +58,28 @@ func (s *Catalog) Stale(d *Disk) bool {
 func RefuseInTransfer(d *Disk) error {
 	return change.Refuse(change.ErrInUse, DiskThing(d.Name), "it holds an incomplete transfer, so hosts cannot use it",
 		"repeat the transfer to complete it; to use the data as it is, first rename the disk with `petal disk rename`")
+}
+
+// CheckReceived returns change.ErrInUse unless d has received a snapshot with the given contents, and is not stale. Empty contents
+// set no condition. The ID of a disk does not prove that a restore is complete, because the restore may have begun again with that ID.
+func (s *Catalog) CheckReceived(d *Disk, contents string) error {
+	const advice = "repeat the restore"
+	hasContents := func(x *Snapshot) bool { return slices.Contains(x.Labels, ReceivedLabel+contents) }
+	switch {
+	case contents == "":
+	case !slices.ContainsFunc(s.Snapshots(d.ID), hasContents):
+		return change.Refuse(change.ErrInUse, DiskThing(d.Name), "it lacks the snapshot that was restored; another restore may have begun it again", advice)
+	case s.Stale(d):
+		return change.Refuse(change.ErrInUse, DiskThing(d.Name), "it has lost data or was changed during its restore", advice+"; it starts from the beginning")
+	}
+	return nil
+}
+
+// checkNotDisguised refuses a change of name or labels that would make a disk pass for the temporary disk of a transfer.
+func (s *Catalog) checkNotDisguised(old, now *Disk) error {
+	if old.InTransfer() || !now.InTransfer() || !s.Supports(change.ProvenTransfers) {
+		return nil
+	}
+	return change.Refuse(change.ErrInvalid, DiskThing(now.Name), "such a name with the label "+TransferKey+" is reserved for incomplete transfers",
+		"choose another name, or another label")
 }

@@ -199,9 +199,12 @@ func (s *Catalog) TrashSizes(entries []*Disk, size func(placement.Family, placem
 // so it is good for nothing else.
 func (s *Catalog) trial() Edit { return Edit{Catalog: new(*s)} }
 
-// UsesTrash reports whether the trash keeps the data of a disk. Unfinished copies and partly received streams are
+// UsesTrash reports whether the trash keeps the data of a disk. Unfinished copies, streams and restores are
 // left out, because their sources still have the data.
 func (s *Catalog) UsesTrash(d *Disk) bool {
+	if d.InTransfer() && s.Supports(change.ProvenTransfers) {
+		return false
+	}
 	return s.trash.Keep > 0 && d.Copy == nil && !IsPart(d.Name)
 }
 
@@ -297,7 +300,7 @@ func (n Edit) RestoreAsDisk(d *Disk, name string) error {
 	if err := CheckDiskName(name); err != nil {
 		return err
 	}
-	if err := n.checkKeepsTrash(d, name); err != nil {
+	if err := cmp.Or(n.checkKeepsTrash(d, name), n.checkNotDisguised(d, &Disk{Name: name, Labels: d.Labels})); err != nil {
 		return err
 	}
 	if n.Disk(name) != nil {

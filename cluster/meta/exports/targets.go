@@ -283,6 +283,10 @@ func (n Edit) unmapLUN(c *metapb.UnmapLun) error {
 	if at < 0 {
 		return change.Refuse(change.ErrNotFound, fmt.Sprintf("LUN %d of %s", c.Number, targetThing(c.Target)), "", "see `petal target list`")
 	}
+	if len(c.Disk) > 0 && !bytes.Equal(t.LUNs[at].Disk[:], c.Disk) {
+		return change.Refuse(change.ErrInUse, fmt.Sprintf("LUN %d of %s", c.Number, targetThing(c.Target)),
+			"another disk has taken this LUN while the command was running", "check the LUNs with `petal target list` before you repeat the command")
+	}
 	if d := n.Catalog.DiskByID(t.LUNs[at].Disk); d != nil {
 		n.Log("target.unmapped", change.AboutName("target", t.Name), "unmapped disk %s from LUN %d of %s", d.Name, c.Number, t.Name)
 	}

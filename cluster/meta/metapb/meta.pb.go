@@ -17603,6 +17603,7 @@ type UpdateDisk struct {
 	Sender        *string                `protobuf:"bytes,400,opt,name=sender,proto3,oneof" json:"sender,omitempty"`                           // empty: no token with the role replica may update it
 	Labels        []string               `protobuf:"bytes,490,rep,name=labels,proto3" json:"labels,omitempty"`                                 // "key=value"; replace the labels with the same keys
 	RemoveLabels  []string               `protobuf:"bytes,491,rep,name=remove_labels,json=removeLabels,proto3" json:"remove_labels,omitempty"` // keys
+	IfReceived    string                 `protobuf:"bytes,1130,opt,name=if_received,json=ifReceived,proto3" json:"if_received,omitempty"`      // refuse the command unless the disk has received these contents, and is not stale; since petal 0.5
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -17726,6 +17727,13 @@ func (x *UpdateDisk) GetRemoveLabels() []string {
 		return x.RemoveLabels
 	}
 	return nil
+}
+
+func (x *UpdateDisk) GetIfReceived() string {
+	if x != nil {
+		return x.IfReceived
+	}
+	return ""
 }
 
 type DeleteDisk struct {
@@ -18419,6 +18427,7 @@ type UnmapLun struct {
 	Target        string                 `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
 	Number        uint32                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
 	InUse         bool                   `protobuf:"varint,3,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"` // hosts may be logged in, and so may remember the LUN
+	Disk          []byte                 `protobuf:"bytes,1130,opt,name=disk,proto3" json:"disk,omitempty"`              // if not empty, the disk that the proposer expects at that LUN; since petal 0.5
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -18472,6 +18481,13 @@ func (x *UnmapLun) GetInUse() bool {
 		return x.InUse
 	}
 	return false
+}
+
+func (x *UnmapLun) GetDisk() []byte {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
 }
 
 type SetAcl struct {
@@ -21458,7 +21474,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05round\x18\x04 \x01(\rR\x05round\"8\n" +
 	"\x0eDeleteSnapshot\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"\xe7\x03\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\x89\x04\n" +
 	"\n" +
 	"UpdateDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
@@ -21475,7 +21491,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06by_map\x18\x97\x01 \x01(\bH\x04R\x05byMap\x88\x01\x01\x12\x1c\n" +
 	"\x06sender\x18\x90\x03 \x01(\tH\x05R\x06sender\x88\x01\x01\x12\x17\n" +
 	"\x06labels\x18\xea\x03 \x03(\tR\x06labels\x12$\n" +
-	"\rremove_labels\x18\xeb\x03 \x03(\tR\fremoveLabelsB\a\n" +
+	"\rremove_labels\x18\xeb\x03 \x03(\tR\fremoveLabels\x12 \n" +
+	"\vif_received\x18\xea\b \x01(\tR\n" +
+	"ifReceivedB\a\n" +
 	"\x05_sizeB\r\n" +
 	"\v_write_backB\f\n" +
 	"\n" +
@@ -21537,11 +21555,12 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04make\x18\x06 \x01(\bR\x04make\x12\x10\n" +
 	"\x03acl\x18\a \x03(\tR\x03acl\x12\x12\n" +
 	"\x04mask\x18s \x03(\tR\x04mask\x12(\n" +
-	"\x05guard\x18\x84\x02 \x01(\v2\x11.petal.meta.GuardR\x05guard\"Q\n" +
+	"\x05guard\x18\x84\x02 \x01(\v2\x11.petal.meta.GuardR\x05guard\"f\n" +
 	"\bUnmapLun\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x15\n" +
-	"\x06in_use\x18\x03 \x01(\bR\x05inUse\"f\n" +
+	"\x06in_use\x18\x03 \x01(\bR\x05inUse\x12\x13\n" +
+	"\x04disk\x18\xea\b \x01(\fR\x04disk\"f\n" +
 	"\x06SetAcl\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x10\n" +
 	"\x03acl\x18\x02 \x03(\tR\x03acl\x12\x12\n" +
