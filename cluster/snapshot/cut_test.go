@@ -111,9 +111,8 @@ func TestJobsCutByID(t *testing.T) {
 			seen := With(t, s, CutOf(s, "a", 1, &metapb.CutDisk{Snapshot: "source"}, disks.SourceLabel)...)
 			d := seen.Disk("a")
 			reference := disks.Reference{At: 1, End: 2, Source: disks.Source{Disk: d.ID, Snapshot: "source"}}
-			r := newSwapRig(t, With(t, seen,
-				meta.Command(&metapb.AddReference{Disk: d.ID[:], Family: uint32(d.Family), Epoch: uint32(d.Epoch), Vver: d.VVer, Reference: reference.Encode()}),
-				meta.Command(&metapb.DeleteSnapshot{Disk: "a", Name: "source"})))
+			add := &metapb.AddReference{Disk: d.ID[:], Family: uint32(d.Family), Epoch: uint32(d.Epoch), Vver: d.VVer, Reference: reference.Encode()}
+			r := newSwapRig(t, With(t, seen, meta.Command(add), meta.Command(&metapb.DeleteSnapshot{Disk: "a", Name: "source"})))
 			items := r.cleanupItems()
 			r.swap()
 			r.run(t, items...)
