@@ -35,6 +35,7 @@ array has an access list or needs CHAP, give --initiator, or --user and --secret
 The source must not change during the import. Zeros take no space. Damaged images and
 images with a backing file are refused. A raw file or a pipe must hold a partition table,
 a file system or a volume that fits its size; --format raw imports any data unchanged.
+A pipe needs --size if its contents do not record the size, as with LUKS.
 
 The disk appears when it is complete. Until then the data is in a disk named NAME.part-....
 If the command is interrupted, delete that disk, or run the command again. It then reads
@@ -257,5 +258,6 @@ func (s *importSource) openLUN(ctx context.Context) error {
 	}
 	s.Source = image.FromReaderAt(lunReader{ctx, d}, d.Capacity.Blocks*uint64(d.Capacity.BlockLength), func(at uint64) uint64 { return at })
 	s.BlockSize = int(d.Capacity.BlockLength)
+	s.AsIs = s.format == "raw"
 	return nil
 }

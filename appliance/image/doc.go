@@ -10,7 +10,7 @@
 //     controls the contents of its raw image, and could make them look like another format. If the contents
 //     contradict the name, the file is refused.
 //   - A file or a pipe counts as raw data only if the caller says so, or if it begins with a partition table, a file system
-//     or a volume that fits its size.
+//     or a volume that fits its size. Any other source may have unknown contents, but known ones must fit too.
 //   - An image must not refer to other files, because it could then make the import read any file on this machine.
 //     The one exception is a VMDK descriptor, whose extents must be regular files in its own directory.
 //

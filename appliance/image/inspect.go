@@ -1,6 +1,7 @@
 package image
 
 import (
+	"cmp"
 	"fmt"
 
 	"petal/cluster/phrase"
@@ -50,6 +51,9 @@ func (x *inspector) release() error {
 		if err := x.checkSize(s.Size); err != nil {
 			return err
 		}
+	} else if s.guessed && (x.layout.needs == 0 || x.layout.unsure) {
+		return &Refusal{Text: fmt.Sprintf("the %s in %s does not show where the disk ends, so a truncated pipe would go unnoticed", x.layout.name, s.name),
+			Advice: "give the size of the disk with --size" + asRaw}
 	}
 	if x.to.h.BlockSize == 0 {
 		x.to.h.BlockSize = sectorSize
@@ -66,18 +70,10 @@ func (x *inspector) finish() error {
 	if err := x.release(); err != nil || x.source.Size != 0 {
 		return err
 	}
-	if err := x.checkSize(x.to.end); err != nil {
-		return err
-	}
-	if x.source.guessed && x.layout.needs == 0 {
-		x.source.warn(fmt.Sprintf("a %s does not show whether %s has ended early; compare the size of the disk with that of the original",
-			x.layout.name, x.source.name))
-	}
-	return nil
+	return x.checkSize(x.to.end)
 }
 
-// checkSize compares the size of the source, in bytes, with its contents. Only a guess is refused. In all other cases, something
-// other than the contents has said where the disk ends.
+// checkSize compares the size of the source, in bytes, with its contents.
 func (x *inspector) checkSize(size uint64) error {
 	l, s := x.layout, x.source
 	if l.name == "" || l.fits(size) {
@@ -87,10 +83,14 @@ func (x *inspector) checkSize(size uint64) error {
 	if l.needs == 0 {
 		problem = fmt.Sprintf("its %s ends in the middle of a sector, after %d bytes", l.name, size)
 	}
-	if !s.guessed {
+	if s.AsIs {
 		s.warn("the source may be incomplete: " + problem)
 		return nil
 	}
-	return &Refusal{Damaged: true, Text: s.name + " is incomplete: " + problem,
-		Advice: "copy or download it again, and check the program that has written it" + asRaw}
+	anyway := asRaw
+	if s.decoded {
+		anyway = "; to import it anyway, convert it with `qemu-img convert -O raw`, and use --format raw"
+	}
+	return &Refusal{Damaged: true, Text: cmp.Or(s.name, "the source") + " is incomplete: " + problem,
+		Advice: "copy or download it again, and check the program that has written it" + anyway}
 }

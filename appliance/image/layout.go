@@ -26,6 +26,7 @@ type layout struct {
 	name      string // for messages
 	needs     uint64 // the least size of the disk, in bytes; 0 if the contents do not record it
 	blockSize uint64 // in bytes, if the contents work with only one; otherwise 0
+	unsure    bool   // needs assumes sectors of 512 bytes, and is too small if they are larger
 }
 
 // fits reports whether the contents can be complete in size bytes.
@@ -47,6 +48,7 @@ func (h Head) layout(blockSize int) layout {
 	if found.name == "" {
 		return volume
 	}
+	found.unsure = found.unsure && volume.needs == 0
 	if volume.needs > found.needs {
 		found.name, found.needs = volume.name, volume.needs
 	}
@@ -57,13 +59,14 @@ func (h Head) layout(blockSize int) layout {
 func (h Head) gpt() layout {
 	for _, block := range []uint64{512, 4096} {
 		if h.has(block, "EFI PART") {
-			return layout{"GUID partition table", times(max(h.le(block+32, 8), 1), block, block), block}
+			return layout{name: "GUID partition table", needs: times(max(h.le(block+32, 8), 1), block, block), blockSize: block}
 		}
 	}
 	return layout{}
 }
 
 // mbr reads the table of a master boot record. That does not record the size of a sector, but the place of a file system shows it.
+// An extended partition encloses its logical ones, so their tables are not needed.
 func (h Head) mbr(blockSize int) layout {
 	const table, entrySize, bootable = 446, 16, 0x80
 	var first, end uint64 = math.MaxUint32, 0
@@ -71,7 +74,7 @@ func (h Head) mbr(blockSize int) layout {
 		if h[at]&^bootable != 0 {
 			return layout{}
 		}
-		if start, count := h.le(at+8, 4), h.le(at+12, 4); h[at+4] != 0 && count != 0 {
+		if start, count := h.le(at+8, 4), h.le(at+12, 4); count != 0 { // Linux also uses an entry of type 0
 			first = min(first, start)
 			end = max(end, start+count)
 		}
@@ -79,11 +82,16 @@ func (h Head) mbr(blockSize int) layout {
 	if end == 0 || !h.has(510, "\x55\xaa") {
 		return layout{}
 	}
-	block := uint64(512)
-	if h.from(first*512).volume().name == "" && (blockSize == 4096 || h.from(first*4096).volume().name != "") {
-		block = 4096
+	l := layout{name: "MBR partition table", blockSize: 512}
+	switch {
+	case h.from(first*512).volume().name != "":
+	case blockSize == 4096 || h.from(first*4096).volume().name != "":
+		l.blockSize = 4096
+	default:
+		l.unsure = blockSize == 0
 	}
-	return layout{"MBR partition table", end * block, block}
+	l.needs = end * l.blockSize
+	return l
 }
 
 // volume returns the file system or volume that begins at the head. Of several, it returns the largest.
@@ -99,11 +107,10 @@ func (h Head) volume() (found layout) {
 func (h Head) volumes() (all []layout) {
 	add := func(present bool, name string, needs, blockSize uint64) {
 		if present {
-			all = append(all, layout{name, needs, blockSize})
+			all = append(all, layout{name: name, needs: needs, blockSize: blockSize})
 		}
 	}
-	const super = 1024 // the offset of several superblocks
-	const mdMagic, luksMagic = "\xfc\x4e\x2b\xa9\x01\x00\x00\x00", "LUKS\xba\xbe"
+	const super = 1024    // the offset of several superblocks
 	sector := h.le(11, 2) // of FAT and NTFS
 	exfatSector := uint64(1) << h.le(108, 1)
 
@@ -119,10 +126,8 @@ func (h Head) volumes() (all []layout) {
 	add(h.has(0x8001, "CD001"), "ISO 9660 file system", h.le(0x8050, 4)*h.le(0x8080, 2), 0)
 	add(h.has(0x8001, "BEA01"), "UDF file system", 0, 0)
 	add(h.has(512, "LABELONE\x01") && h.has(536, "LVM2 001"), "LVM physical volume", h.le(512+h.le(532, 4)+32, 8), 0)
-	add(h.has(4096, mdMagic) && h.le(4096+144, 8) == 8, "Linux RAID member", times(h.le(4096+136, 8), 512, times(h.le(4096+128, 8), 512, 0)), 0)
 	add(h.has(4086, "SWAPSPACE2"), "swap area", (h.le(super+4, 4)+1)*4096, 0)
-	add(h.has(0, luksMagic), "LUKS volume", 0, 0)
-	add(h.has(3, "-FVE-FS-"), "BitLocker volume", 0, sector)
+	add(h.has(0, "LUKS\xba\xbe"), "LUKS volume", 0, 0)
 	return all
 }
 

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"petal/appliance/stream"
+	"petal/cluster/phrase"
 )
 
 // madeDisks returns the files in testdata, by name. They are the starts of real disks; see make.sh there.
@@ -100,14 +101,79 @@ func TestMBRWithGivenBlockSize(t *testing.T) {
 	wantRefusal(t, s.WriteStream(t.Context(), io.Discard, stream.Header{BlockSize: 4096}), "needs 8388608")
 }
 
-// TestSizeNotInSectors checks the contents that record no size, or one that does not end at a sector.
-func TestSizeNotInSectors(t *testing.T) {
+// TestContentsWithoutSize checks that a pipe whose contents cannot show its end is refused at its start, unless something else shows it.
+func TestContentsWithoutSize(t *testing.T) {
+	const size = 8 << 20
 	disks := madeDisks(t)
-	for name, size := range map[string][2]int64{"luks1": {3 << 20, 3<<20 - 100}, "luks2": {3 << 20, 3<<20 - 100}, "udf": {2 << 20, 2<<20 - 100},
-		"squashfs": {4096, 128}} {
-		bothWays(t, disks[name], size[0], "", func(_ int, err error) { check(t, err) })
-		bothWays(t, disks[name], size[1], "", func(_ int, err error) { wantRefusal(t, err, "incomplete") })
+	disks["table of 4096-byte sectors"] = disks["mbr-4096"][:4096]
+	disks["only logical partitions"] = withPartition(make([]byte, 512), 0, extended, 2048, 4096)
+	for _, name := range []string{"luks1", "luks2", "udf", "table of 4096-byte sectors", "only logical partitions"} {
+		data := append(slices.Clone(disks[name]), make([]byte, size-len(disks[name]))...)
+		pipe := func(length int, format string, size uint64) (unread int, _ error) {
+			r := bytes.NewReader(data[:length])
+			s, err := FromPipe(r, "pipe", format, size)
+			check(t, err)
+			_, err = blockSizeOf(t, s)
+			return r.Len(), err
+		}
+		if unread, err := pipe(size, "", 0); unread == 0 || err == nil || !strings.Contains(phrase.HintOf(err), "--size") {
+			t.Errorf("%s: %v, with %d bytes left", name, err, unread)
+		}
+		_, err := pipe(size/2, "", size)
+		wantRefusal(t, err, "ended after")
+		_, err = pipe(size, "", size)
+		check(t, err)
+		_, err = pipe(size, "raw", 0)
+		check(t, err)
 	}
+	_, err := imported(t, saved(t, "d.img", disks["luks2"]), "")
+	check(t, err)
+	_, err = imported(t, saved(t, "d.img", disks["luks2"][:4000]), "")
+	wantRefusal(t, err, "incomplete")
+}
+
+// TestSizeNotInSectors checks contents whose size does not end at a sector.
+func TestSizeNotInSectors(t *testing.T) {
+	squashfs := madeDisks(t)["squashfs"]
+	bothWays(t, squashfs, 4096, "", func(_ int, err error) { check(t, err) })
+	bothWays(t, squashfs, 128, "", func(_ int, err error) { wantRefusal(t, err, "incomplete") })
+}
+
+const extended = 0x0f // the type of a partition that holds logical ones
+
+// withPartition returns a disk with one more entry in its master boot record. The start and the count are in sectors.
+func withPartition(disk []byte, entry int, kind byte, start, count uint32) []byte {
+	disk = slices.Clone(disk)
+	at := disk[446+16*entry:]
+	at[4] = kind
+	binary.LittleEndian.PutUint32(at[8:], start)
+	binary.LittleEndian.PutUint32(at[12:], count)
+	copy(disk[510:], "\x55\xaa")
+	return disk
+}
+
+// TestEveryPartitionIsWhole checks that no sector of a partition can be missing, whatever its type and its place in the table. An extended
+// partition encloses its logical ones. Linux also uses an entry of type 0.
+func TestEveryPartitionIsWhole(t *testing.T) {
+	const mib = 2048 // sectors
+	mbr := madeDisks(t)["mbr"]
+	for _, kind := range []byte{0x83, extended, 0} {
+		disk := withPartition(withPartition(mbr, 1, kind, 9*mib, mib), 3, 0x83, 8*mib, mib)
+		bothWays(t, disk, 10<<20, "", func(_ int, err error) { check(t, err) })
+		bothWays(t, disk, 10<<20-512, "", func(_ int, err error) { wantRefusal(t, err, "needs 10485760") })
+	}
+}
+
+// TestContentsLargerThanSource checks the sources that have a size of their own: a device or a LUN, and an image that is not raw.
+func TestContentsLargerThanSource(t *testing.T) {
+	half := append(madeDisks(t)["gpt"], make([]byte, 4<<20)...)[:4<<20]
+	_, err := blockSizeOf(t, FromReaderAt(bytes.NewReader(half), 4<<20, func(at uint64) uint64 { return at }))
+	wantRefusal(t, err, "needs 8388608")
+
+	path := filepath.Join(t.TempDir(), "d.qcow2")
+	qemuImg(t, "convert", "-f", "raw", "-O", "qcow2", saved(t, "d.img", half), path)
+	_, err = imported(t, path, "")
+	wantRefusal(t, err, "needs 8388608")
 }
 
 // TestUnknownData checks that data which is no disk needs --format raw, even if it holds one.

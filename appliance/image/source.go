@@ -22,8 +22,11 @@ type Source struct {
 	Copy func(ctx context.Context, to io.WriterAt) error
 	// Warn, if not nil, is told of doubts that do not prevent the import.
 	Warn func(text string)
+	// AsIs means that the user has named the format raw, so contents that exceed the size cause only a warning.
+	AsIs bool
 
-	name    string // for messages; set if guessed is
+	name    string // for messages; may be empty
+	decoded bool   // the contents come from an image that is not raw
 	guessed bool   // only the contents can show that the source is a disk, and that it is complete
 }
 
@@ -59,13 +62,15 @@ func Open(ctx context.Context, f *os.File, name, format string) (*Source, error)
 	if err != nil {
 		return nil, err
 	}
+	s.name, s.decoded = name, format != "raw"
+	s.AsIs = named && format == "raw"
 	if !before.Mode().IsRegular() {
 		if format == "raw" {
 			s.BlockSize, err = unix.IoctlGetInt(int(f.Fd()), unix.BLKSSZGET)
 		}
 		return s, err
 	}
-	s.name, s.guessed = name, !named && format == "raw"
+	s.guessed = !named && format == "raw"
 	copyAll := s.Copy
 	s.Copy = func(ctx context.Context, to io.WriterAt) error {
 		if err := copyAll(ctx, to); err != nil {
@@ -186,6 +191,7 @@ func cannotRead(offset uint64, err error) error {
 
 // FromPipe returns a source for raw data that can only be read sequentially. If size is not 0, the pipe must
 // deliver exactly size bytes. If format is empty, the data must look like a whole disk, and like no other format.
+// Without a size, its contents must then show where it ends.
 func FromPipe(r io.Reader, name, format string, size uint64) (*Source, error) {
 	const onlyRaw = "save it to a file and import that: only raw data can come from a pipe"
 	if format != "" && format != "raw" {
@@ -201,7 +207,7 @@ func FromPipe(r io.Reader, name, format string, size uint64) (*Source, error) {
 		}
 		return nil
 	}
-	return &Source{Size: size, name: name, guessed: format == "", Copy: func(_ context.Context, to io.WriterAt) error {
+	return &Source{Size: size, AsIs: format == "raw", name: name, guessed: format == "", Copy: func(_ context.Context, to io.WriterAt) error {
 		in := bufio.NewReader(r)
 		head, err := in.Peek(headSize)
 		switch {
