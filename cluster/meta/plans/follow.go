@@ -126,8 +126,16 @@ func (f follower) follow(id uuid.ID) {
 // pauseRetention sets m.Paused if the policy begins to take snapshots of a disk that has some under its name.
 func (f follower) pauseRetention(d *disks.Disk, m *Member, p *Policy) {
 	continues := f.old.Member(d.ID, p.Name) != nil && f.old.policies.Get(p.Name).TakesSnapshots()
-	if !continues && p.TakesSnapshots() && f.NewestScheduled(d.ID, p.scheduleName()) != nil {
-		m.Paused, f.paused[p.Name] = f.disks().NewDeadline(disks.WeakeningDelay), append(f.paused[p.Name], d.Name)
+	if continues || !p.TakesSnapshots() || f.NewestScheduled(d.ID, p.scheduleName()) == nil {
+		return
+	}
+	m.Paused = f.disks().NewDeadline(disks.WeakeningDelay)
+	f.paused[p.Name] = append(f.paused[p.Name], d.Name)
+	// PinPaused holds the snapshots that are dated up to the beginning of the pause. That must be all present ones, whichever date is wrong.
+	for _, x := range f.Scheduled(d.ID, p.scheduleName()) {
+		if end := x.Created.Add(disks.WeakeningDelay); end.After(m.Paused.At) && f.Supports(change.ProtectionAlerts) {
+			m.Paused.At = end
+		}
 	}
 }
 

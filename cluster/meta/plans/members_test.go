@@ -34,6 +34,19 @@ func TestEarlierSnapshotsWait(t *testing.T) {
 	}
 }
 
+// TestEarlierSnapshotsWaitWithWrongDate begins the pause while the calendar is behind that of an earlier snapshot.
+func TestEarlierSnapshotsWaitWithWrongDate(t *testing.T) {
+	for _, behind := range []time.Duration{time.Hour, 400 * LockDay} {
+		s := scheduled(t, OnTime(t, WithStores(t), policyCmd(hourly("p", "?"))), "a", "policy/p", 1)
+		s = With(t, s, Dated(-behind, meta.Command(&metapb.RemovePolicy{Name: "p"}), policyCmd(hourly("p", "?")))...)
+		id := s.Disk("a").ID
+		held := func(s *meta.State) bool { return s.Pins(id).Has(s.Snapshot(id, "s1"), plans.PinPaused) }
+		if !held(s) || !held(pass(t, s, disks.WeakeningDelay-time.Minute)) || held(pass(t, s, disks.WeakeningDelay+time.Minute)) {
+			t.Errorf("with a calendar that is %v behind, the snapshot is not held for exactly the delay", behind)
+		}
+	}
+}
+
 func TestReleaseOutlastsTheTrash(t *testing.T) {
 	s := OnTime(t, WithStores(t), meta.Command(&metapb.SetTrash{KeepS: 3600}), policyCmd(hourly("p", "*", locking)))
 	id := s.Disk("a").ID

@@ -14,7 +14,8 @@ import (
 	"petal/cluster/phrase"
 )
 
-// ProtectionReduced alerts when a command has ended or weakened the snapshots, the backups or the replication of disks.
+// ProtectionReduced alerts when a command has ended or weakened the snapshots, the backups or the replication of disks, or
+// has begun to give one a scheme with fewer copies.
 const ProtectionReduced change.EventCode = "protection.reduced"
 
 // protection is one way in which a disk is protected.
@@ -122,7 +123,7 @@ func (n Edit) ReportReductions(old *Plans) {
 			}
 		}
 	}
-	var texts []string
+	texts := n.weakerSchemes(old)
 	for _, loss := range slices.Sorted(maps.Keys(affected)) {
 		texts = append(texts, phrase.Named("disk", slices.Sorted(slices.Values(affected[loss])))+": "+loss)
 	}
@@ -141,6 +142,21 @@ func (n Edit) ReportReductions(old *Plans) {
 	if len(texts) > 0 {
 		n.Log(ProtectionReduced, change.About{}, "protection was reduced: %s", strings.Join(phrase.First(8, texts), "; "))
 	}
+}
+
+// weakerSchemes describes the conversions that have begun since old, and whose schemes survive fewer failures than their disks do.
+func (s *Plans) weakerSchemes(old *Plans) (texts []string) {
+	for _, x := range s.Copies() {
+		if !x.Copy.Replaces || old.DiskByID(x.ID) != nil {
+			continue
+		}
+		d := s.DiskByID(x.Copy.Of)
+		from, to := s.PlacementOf(d.Family).Scheme, s.PlacementOf(x.Family).Scheme
+		if to.Copies() < from.Copies() {
+			texts = append(texts, fmt.Sprintf("disk %s: its scheme changes from %v to %v, which survives fewer failures", d.Name, from, to))
+		}
+	}
+	return texts
 }
 
 // disksWithOtherPlans returns the IDs of the disks whose protections may be fewer or weaker than in old. It ignores progress.

@@ -95,3 +95,19 @@ func TestReducedProtectionAlerts(t *testing.T) {
 		t.Error("the event is logged although nodes of petal 0.4 would not log it")
 	}
 }
+
+// TestFewerCopiesAlert checks that a conversion alerts once if its scheme survives fewer failures, and that a mere copy does not.
+func TestFewerCopiesAlert(t *testing.T) {
+	for _, x := range []struct {
+		from, to string
+		replaces bool
+		alerts   int
+	}{{"mirror", "stripe", true, 1}, {"mirror3", "mirror", true, 1}, {"mirror", "mirror", true, 0}, {"stripe", "mirror", true, 0}, {"mirror", "stripe", false, 0}} {
+		begin := CopyOf("copy", 2, "a", x.to)
+		begin.GetCreateDisk().Replaces = x.replaces
+		s := With(t, ClusterOf(t, 3), DiskOf("a", 1, x.from), begin, DiskOf("b", 3, "stripe"))
+		if got := countEvents(s, plans.ProtectionReduced); got != x.alerts {
+			t.Errorf("%+v: %d alerts", x, got)
+		}
+	}
+}
