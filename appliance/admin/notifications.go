@@ -67,6 +67,10 @@ func (n notifiedNode) View(receiver string) notify.View {
 	v := notify.View{Self: uint32(node.Self()), Quorum: n.a.hasQuorum(), Removed: len(node.Removed()) > 0,
 		Agrees: len(s.Nodes()) > 0 && s.Supports(change.Deliveries), LastEvent: health.LastEvent(s),
 		Progress: notify.Progress{Turn: d.Turn, Through: d.Through, Sender: uint32(d.Node), Sending: d.Sending, Failures: d.Failures, Failed: d.Failed}}
+	v.Duplicate = !node.Leased() && len(node.Superseded()) > 0
+	if self := s.Node(node.Self()); self != nil && self.Down.IsZero() {
+		v.Unleased = !node.Leased()
+	}
 	for _, srv := range s.Nodes() {
 		if srv.ID < node.Self() && node.Connected(srv.ID) {
 			v.Before++

@@ -16,10 +16,10 @@ type Code string
 // The table of all conditions. Each needs a section in docs/troubleshooting.md.
 var (
 	NoQuorum      = declare("no-quorum", critical, byNotifier)
-	noLease       = declare("no-lease", critical, noAlert) // a node without a lease must not record anything
-	noWitness     = declare("no-witness", warning, noAlert)
-	quorumAtRisk  = declare("quorum-at-risk", warning, noAlert) // node-down already alerts for the missing voter, unless that node is in maintenance
-	healthUnknown = declare("health-unknown", warning, noAlert)
+	NoLease       = declare("no-lease", critical, byNotifier) // a node without a lease must not record anything
+	noWitness     = declare("no-witness", warning, recorded)
+	quorumAtRisk  = declare("quorum-at-risk", warning, recordedIfAlone)
+	healthUnknown = declare("health-unknown", warning, noAlert) // no-quorum alerts
 
 	NodeDown          = declare("node-down", warning, byEvent)
 	NodeInMaintenance = declare("node-in-maintenance", info, noAlert)
@@ -28,9 +28,9 @@ var (
 	nodeCutOff        = declare("node-cut-off", warning, byEvent)
 	NodeSetAside      = declare(meta.SetAsideTrouble, warning, byEvent)
 	NodeUnreliable    = declare(meta.UnreliableTrouble, warning, byEvent)
-	nodeLost          = declare("node-lost", warning, noAlert)
-	nodeDuplicate     = declare("node-duplicate", critical, noAlert)
-	nodeRemoved       = declare("node-removed", warning, noAlert)
+	nodeLost          = declare("node-lost", warning, recordedIfAlone)
+	NodeDuplicate     = declare("node-duplicate", critical, byNotifier)
+	nodeRemoved       = declare("node-removed", warning, noAlert) // the node is no member, and speaks for no cluster
 	nodeStartFailed   = declare("node-start-failed", warning, onlyEvent)
 	nodeStateLost     = declare("node-state-lost", warning, onlyEvent)
 	clockWrong        = declare("clock-wrong", warning, byEvent)
@@ -40,7 +40,7 @@ var (
 	stateNotSaved      = declare("state-not-saved", critical, recordedByNode)
 
 	BrickFailed      = declare("brick-failed", critical, byEvent)
-	BrickMissing     = declare("brick-missing", warning, noAlert) // occurs briefly at every start of a node
+	BrickMissing     = declare("brick-missing", warning, recorded) // occurs briefly at every start of a node
 	brickSlow        = declare("brick-slow", warning, recordedByNode)
 	driveFailing     = declare("drive-failing", critical, recordedByNode)
 	driveSuspect     = declare("drive-suspect", warning, recordedByNode)
@@ -56,23 +56,23 @@ var (
 	keysNotEncrypted  = declare("keys-not-encrypted", warning, recordedByNode)
 	encryptionOff     = declare("encryption-off", warning, onlyEvent)
 
-	diskLacksCopies = declare("disk-missing-copies", warning, noAlert) // the failure that caused it already alerts
-	diskLacksShards = declare("disk-missing-shards", warning, noAlert)
+	diskLacksCopies = declare("disk-missing-copies", warning, recordedIfAlone)
+	diskLacksShards = declare("disk-missing-shards", warning, recordedIfAlone)
 	diskUnavailable = declare("disk-unavailable", critical, recorded)
 	diskPartLost    = declare("disk-part-lost", critical, recorded)
 	dataLost        = declare("data-lost", critical, byEvent)
 	blocksLost      = declare("blocks-lost", critical, recordedByNode)
 	rangesLost      = declare("ranges-lost", critical, byEvent)
 	copyAwaited     = declare("copy-awaited", critical, byEvent)
-	copyKept        = declare("copy-kept", warning, noAlert) // a loss alerts by itself
+	copyKept        = declare("copy-kept", warning, recorded)
 	CopyDamaged     = declare("copy-damaged", critical, onlyEvent)
 	copyCanceled    = declare("copy-canceled", warning, onlyEvent)
 
-	snapshotDegraded    = declare("snapshot-degraded", warning, noAlert) // the failure that caused it already alerts
+	snapshotDegraded    = declare("snapshot-degraded", warning, recordedIfAlone)
 	snapshotUnavailable = declare("snapshot-unavailable", warning, recorded)
 	snapshotLost        = declare("snapshot-lost", critical, recorded)
 
-	trashDamaged   = declare("trash-damaged", warning, noAlert) // the failure that caused it already alerts
+	trashDamaged   = declare("trash-damaged", warning, recordedIfAlone)
 	trashGaveWay   = declare("trash-gave-way", warning, onlyEvent)
 	trashShortened = declare("trash-shortened", warning, onlyEvent)
 
@@ -122,7 +122,7 @@ var (
 	reloadRefused      = declare("reload-refused", warning, recordedByNode)
 	configIgnored      = declare("config-ignored", warning, recordedByNode)
 	notifyChanged      = declare("notify-changed", warning, onlyEvent)
-	notifyFailing      = declare("notify-failing", warning, noAlert)
+	notifyFailing      = declare("notify-failing", warning, recorded) // another receiver may work
 )
 
 const critical, warning, info = api.SeverityCritical, api.SeverityWarning, api.SeverityInfo
@@ -131,12 +131,13 @@ const critical, warning, info = api.SeverityCritical, api.SeverityWarning, api.S
 type alerting int
 
 const (
-	noAlert        alerting = iota
-	byEvent                 // the change that causes the condition also writes an event; see the table alerts
-	onlyEvent               // like byEvent, but the condition is momentary, so the status never shows it
-	byNotifier              // package notify sends it without an event
-	recorded                // all nodes see the condition; the Recorder of the first data node that is up records it as a trouble
-	recordedByNode          // only one node sees the condition, and records it as a trouble; the subject is that node, or its brick or job
+	noAlert         alerting = iota
+	byEvent                  // the change that causes the condition also writes an event; see the table alerts
+	onlyEvent                // like byEvent, but the condition is momentary, so the status never shows it
+	byNotifier               // package notify sends it without an event
+	recorded                 // all nodes see the condition; the Recorder of the first data node that is up records it as a trouble
+	recordedIfAlone          // like recorded, but only while the status has none of the outages, which alert by themselves or are intended
+	recordedByNode           // only one node sees the condition, and records it as a trouble; the subject is that node, or its brick or job
 )
 
 type declaration struct {

@@ -43,3 +43,12 @@ func TestCodesThatAlertByEvent(t *testing.T) {
 		}
 	}
 }
+
+// TestEveryConditionAlerts checks that a new warning or critical condition cannot be silent by oversight.
+func TestEveryConditionAlerts(t *testing.T) {
+	for code, d := range declared {
+		if d.alerting == noAlert && d.severity != info && code != healthUnknown && code != nodeRemoved {
+			t.Errorf("%s is %s, but reaches no webhook and no mail", code, d.severity)
+		}
+	}
+}

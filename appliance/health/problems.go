@@ -187,12 +187,12 @@ func (c *checker) checkMembership() {
 		return
 	}
 	if explained {
-		c.add(noLease, c.self, "this node serves no disks, because "+cause, remedy)
+		c.add(NoLease, c.self, "this node serves no disks, because "+cause, remedy)
 	} else if len(c.s.Nodes()) == 1 {
-		c.add(noLease, c.self, "this node serves no disks, because its drive responds too slowly",
+		c.add(NoLease, c.self, "this node serves no disks, because its drive responds too slowly",
 			look("check what else uses the drive, and read the kernel's log", "journalctl --dmesg"))
 	} else if c.s.SetAside(c.Self) {
-		c.add(noLease, c.self, "this node serves no disks while it is set aside", advice(c.s.Unreliability(c.Self).Advice)...)
+		c.add(NoLease, c.self, "this node serves no disks while it is set aside", advice(c.s.Unreliability(c.Self).Advice)...)
 	} else {
 		next := fix("restore the quorum", "")
 		if t := c.s.Unreliability(c.Self); t != nil {
@@ -200,10 +200,10 @@ func (c *checker) checkMembership() {
 		} else if c.Cluster.Quorum {
 			next = restartNode(c.self.Name, "if this lasts")
 		}
-		c.add(noLease, c.self, "this node serves no disks until a majority of the voters confirms that it is in service", next)
+		c.add(NoLease, c.self, "this node serves no disks until a majority of the voters confirms that it is in service", next)
 	}
 	if len(c.Superseded) > 0 {
-		c.add(nodeDuplicate, c.self, "another process runs with this node's identity, according to "+phrase.And(c.Superseded)+
+		c.add(NodeDuplicate, c.self, "another process runs with this node's identity, according to "+phrase.And(c.Superseded)+
 			", or this machine was reverted to a snapshot",
 			fixOn(c.self.Name, "stop this process, and start it again only if no other machine runs with this node's directory", "systemctl stop petal"))
 	}

@@ -28,12 +28,18 @@ const (
 var worsensTo = map[Code]Code{replicationLate: replicationFailing, backupLate: backupFailing, driveSuspect: driveFailing,
 	diskUnavailable: diskPartLost, snapshotUnavailable: snapshotLost}
 
+// outages are the usual causes of the conditions that are recordedIfAlone. The alert of an outage ends when its node or drive is
+// given up, whereas its consequences may last.
+var outages = []Code{NodeDown, NodeInMaintenance, NodeSetAside, BrickFailed, BrickLocked, BrickMissing, nodeCatchingUp}
+
 // Recorder records lasting conditions as troubles in the cluster state, so that they alert. It handles only
 // the conditions that have no event of their own. Each node has one Recorder. The zero value is ready for
 // use. It is not safe for concurrent use.
 type Recorder struct {
 	since map[conditionKey]time.Time // when this node first saw each present condition
 }
+
+func (a alerting) byFirstNode() bool { return a == recorded || a == recordedIfAlone }
 
 // Commands returns the commands that bring the troubles of s up to date with the status of node self. It is
 // meant to be called periodically: if a command fails, the next call returns it again.
@@ -49,10 +55,15 @@ func (r *Recorder) Commands(s *meta.State, self placement.NodeID, st api.Status,
 	for _, t := range s.AllTroubles() {
 		count[t.Kind]++
 	}
-	for _, c := range All(st) {
+	conditions := All(st)
+	explained := slices.ContainsFunc(conditions, func(c api.Condition) bool { return slices.Contains(outages, Code(c.Code)) })
+	for _, c := range conditions {
 		key, a := keyOf(c), declared[Code(c.Code)].alerting
 		r.since[key] = cmp.Or(before[key], now)
-		mine := a == recordedByNode || a == recorded && first
+		if a == recordedIfAlone && explained {
+			r.since[key] = now
+		}
+		mine := a == recordedByNode || a.byFirstNode() && first
 		if !mine || now.Sub(r.since[key]) < recordAfter || count[c.Code] >= maxRecorded || s.Trouble(c.Code, key.subject) != nil {
 			continue
 		}
@@ -66,7 +77,7 @@ func (r *Recorder) Commands(s *meta.State, self placement.NodeID, st api.Status,
 	}
 	for _, t := range s.AllTroubles() {
 		a := declared[Code(t.Kind)].alerting
-		mine := a == recorded && first || a == recordedByNode && (t.About.Node == self || first && s.Node(t.About.Node) == nil)
+		mine := a.byFirstNode() && first || a == recordedByNode && (t.About.Node == self || first && s.Node(t.About.Node) == nil)
 		_, present := r.since[conditionKey{t.Kind, t.Subject}]
 		_, worse := r.since[conditionKey{string(worsensTo[Code(t.Kind)]), t.Subject}]
 		// A node that has just started may not have detected all conditions yet, so it ends no troubles.

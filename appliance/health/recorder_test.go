@@ -36,8 +36,8 @@ func recorder(t *testing.T) {
 	round(2, working, "", late, own)
 	round(2, working, "ATTENTION: reload-refused n2", late, own) // only the first node records the other one
 	round(2, working, "", late, own)
-	round(1, working, "", late, noWitness.of(wholeCluster, "never alerts"))
-	round(1, working, "ATTENTION: replication-late ", late, noWitness.of(wholeCluster, "never alerts"))
+	round(1, working, "", late, NodeSilent.of(wholeCluster, "never alerts"))
+	round(1, working, "ATTENTION: replication-late ", late, NodeSilent.of(wholeCluster, "never alerts"))
 	if got := codesOf(Problems(s, Facts{Self: 1, Cluster: working})); got != "no-witness" {
 		t.Errorf("recorded conditions come back as problems: %q", got)
 	}
@@ -45,4 +45,35 @@ func recorder(t *testing.T) {
 	round(1, api.Cluster{Quorum: true}, "") // without a lease the status may be out of date
 	round(1, working, "resolved: replication-late ")
 	round(2, working, "resolved: reload-refused n2")
+}
+
+// TestConsequenceOutlastsItsCause checks that missing copies alert once the alert for their cause has ended.
+func TestConsequenceOutlastsItsCause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agree := agreeing(t)
+		s := agree(start(1), join("n2"), start(2), create("d", 1, "mirror"))
+		lacks := diskLacksCopies.of(subjectOf(s, disks.AboutDisk(s.Disk("d"))), "lacks copies")
+		down := NodeDown.of(subjectOf(s, change.AboutNode(2)), "down")
+		r, now := new(Recorder), time.Now()
+		for i, x := range []struct {
+			conditions []api.Condition
+			want       string
+		}{
+			{[]api.Condition{lacks, down}, ""},
+			{[]api.Condition{lacks, down}, ""},
+			{[]api.Condition{lacks}, "ATTENTION: disk-missing-copies"},
+			{[]api.Condition{lacks, down}, ""},
+			{nil, "resolved: disk-missing-copies"},
+		} {
+			seen, got := LastEvent(s), ""
+			now = now.Add(recordAfter)
+			s = agree(r.Commands(s, 1, api.Status{Cluster: working, Conditions: x.conditions}, now)...)
+			for _, e := range Events(s, seen) {
+				got += e.Mark() + e.Condition
+			}
+			if got != x.want {
+				t.Errorf("round %d: events %q, want %q", i, got, x.want)
+			}
+		}
+	})
 }

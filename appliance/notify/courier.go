@@ -42,13 +42,13 @@ type courier struct {
 	outage func() time.Duration
 	log    *slog.Logger
 
-	ownFailure atomic.Pointer[string] // why the events in quorumWatch.own could not be delivered; nil if they were
+	ownFailure atomic.Pointer[string] // why the events in ownWatch.own could not be delivered; nil if they were
 	works      atomic.Bool            // a test message was delivered since the method look last ran
 
 	conf        config.Notify // petal.toml when the method look last ran
 	destination Destination   // likewise; zero unless the field stored is set
 	backlog
-	quorumWatch
+	ownWatch
 }
 
 // backlog is a courier's position in the cluster's event log.
@@ -64,14 +64,35 @@ type backlog struct {
 	missedTo uint64      // number of the last dropped event
 }
 
-// quorumWatch tracks whether the node has a quorum. A node without a quorum cannot add events to the
-// cluster's log, so the courier queues the events about the quorum here.
-type quorumWatch struct {
-	lost     time.Time   // when the quorum was lost; zero while the node has one
-	reported bool        // an event about the loss is queued in own, or was delivered
-	own      []api.Event // unsent events about the quorum
+// A fault is a condition in which a node cannot add events to the cluster's log, and so sends its own.
+type fault struct {
+	condition    health.Code
+	kind         string // of its events
+	began, ended string // the codes of its events
+	text, relief string // their texts, after the name of the node
+	extraDelay   time.Duration
+}
+
+var (
+	duplicate = &fault{health.NodeDuplicate, "node-duplicate", "node-duplicate.began", "node-duplicate.ended",
+		" runs twice, or was reverted to a snapshot; stop the process whose status reports that", " no longer runs twice", 0}
+	noQuorum = &fault{health.NoQuorum, "quorum", "quorum.lost", "quorum.regained",
+		" has lost the quorum and serves no disks", " has the quorum again", 0}
+	noLease = &fault{health.NoLease, "no-lease", "no-lease.began", "no-lease.ended",
+		" has no lease and serves no disks", " has a lease again", time.Minute} // normal after a start
+)
+
+// ownWatch tracks the faults of the node, and queues the events about them.
+type ownWatch struct {
+	faults   map[*fault]faultState
+	own      []api.Event // unsent events about faults
 	failures uint32
 	tried    time.Time
+}
+
+type faultState struct {
+	since    time.Time // zero while the node does not have the fault
+	reported bool      // an event about its beginning is queued in own, or was delivered
 }
 
 // look runs the courier's job once, and sends a message if one is due. It returns the result of the delivery,
@@ -83,7 +104,7 @@ func (c *courier) look(t *job.Task) error {
 	}
 	var wanted bool
 	if c.destination, wanted = c.settings(conf); !wanted {
-		c.quorumWatch = quorumWatch{}
+		c.ownWatch = ownWatch{}
 		c.ownFailure.Store(nil)
 		t.Recovered()
 		return job.ErrInterrupted
@@ -91,10 +112,10 @@ func (c *courier) look(t *job.Task) error {
 	v := c.node.View(c.name)
 	share := c.share(v)
 	if share.idle {
-		c.quorumWatch = quorumWatch{}
+		c.ownWatch = ownWatch{}
 		c.ownFailure.Store(nil)
 	} else {
-		c.watchQuorum(v)
+		c.watchFaults(v)
 	}
 	if len(c.own) == 0 && v.Progress.Failures == 0 { // another node may have delivered the message
 		t.Recovered()
@@ -126,25 +147,38 @@ func (c *courier) retryAfter(failures uint32) time.Duration {
 	return min(c.conf.Gather<<min(failures, 16)/2, longestRetry*c.conf.Gather)
 }
 
-// watchQuorum queues an event in c.own when the quorum is lost, and when it returns.
-func (c *courier) watchQuorum(v View) {
+// watchFaults queues an event in c.own when a fault has lasted for some time, and when it ends.
+func (c *courier) watchFaults(v View) {
+	if c.faults == nil {
+		c.faults = map[*fault]faultState{}
+	}
+	c.watch(v, duplicate, v.Duplicate)
+	c.watch(v, noQuorum, !v.Quorum)
+	c.watch(v, noLease, v.Unleased && (v.Quorum && !v.Duplicate || c.faults[noLease].reported))
+}
+
+func (c *courier) watch(v View, f *fault, present bool) {
 	add := func(at time.Time, code, text string) {
 		name := c.node.Status().Node
-		c.own = append(c.own[max(0, len(c.own)+1-maxOwn):], api.Event{Time: at, Kind: "quorum", Code: code, Node: name, Text: "node " + name + text,
-			Attention: !v.Quorum, Resolved: v.Quorum, Subject: "quorum " + name, Condition: string(health.NoQuorum), Severity: health.NoQuorum.Severity()})
+		c.own = append(c.own[max(0, len(c.own)+1-maxOwn):], api.Event{Time: at, Kind: f.kind, Code: code, Node: name, Text: "node " + name + text,
+			Attention: present, Resolved: !present, Subject: f.kind + " " + name, Condition: string(f.condition), Severity: f.condition.Severity()})
 	}
-	switch {
-	case v.Quorum:
-		if c.reported {
-			add(time.Now(), "quorum.regained", " has the quorum again")
+	delay := c.outage() + c.conf.Gather + f.extraDelay
+	if f == noQuorum { // the connected nodes have this fault too
+		delay += time.Duration(v.Before) * quorumStagger
+	}
+	switch state := c.faults[f]; {
+	case !present:
+		if state.reported {
+			add(time.Now(), f.ended, f.relief)
 		}
-		c.lost, c.reported = time.Time{}, false
+		delete(c.faults, f)
 	case v.Removed: // the administrator has removed the node on purpose
-	case c.lost.IsZero():
-		c.lost = time.Now()
-	case !c.reported && time.Since(c.lost) >= c.outage()+c.conf.Gather+time.Duration(v.Before)*quorumStagger:
-		add(c.lost, "quorum.lost", " has lost the quorum and serves no disks")
-		c.reported = true
+	case state.since.IsZero():
+		c.faults[f] = faultState{since: time.Now()}
+	case !state.reported && time.Since(state.since) >= delay:
+		add(state.since, f.began, f.text)
+		c.faults[f] = faultState{since: state.since, reported: true}
 	}
 }
 

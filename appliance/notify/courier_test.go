@@ -34,6 +34,8 @@ type world struct {
 }
 
 type testNode struct {
+	duplicate, unleased bool
+
 	w        *world
 	id       uint32
 	notifier *Notifier
@@ -167,7 +169,7 @@ func (n *testNode) Status() api.Status { return api.Status{Node: fmt.Sprint("n",
 func (n *testNode) View(receiver string) (v View) {
 	n.w.do(func() {
 		p := *n.w.progressOf(receiver)
-		v = View{Removed: n.removed, Self: n.id, Quorum: !n.cut, Agrees: true,
+		v = View{Removed: n.removed, Self: n.id, Quorum: !n.cut, Agrees: true, Duplicate: n.duplicate, Unleased: n.unleased,
 			LastEvent: n.w.last, Progress: p, SenderUp: p.Sender != 0 && !n.w.nodes[p.Sender].down}
 		if n.before {
 			v.Before = 1
@@ -347,6 +349,21 @@ func TestQuorumIsLost(t *testing.T) {
 		w.do(func() { w.nodes[1].cut, w.nodes[1].send = false, nil })
 		w.after(6*time.Minute, "petal n1: resolved: node n1 has the quorum again (and 1 more)")
 		w.wantFailure("")
+	})
+}
+
+// TestOwnFaults checks the other conditions that a node cannot record in the cluster state.
+func TestOwnFaults(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.do(func() { w.nodes[1].unleased = true })
+		w.after(30*time.Second, "") // a start
+		w.after(time.Minute, "petal n1: ATTENTION: node n1 has no lease and serves no disks")
+		w.do(func() { w.nodes[1].unleased = false })
+		w.after(time.Minute, "petal n1: resolved: node n1 has a lease again")
+
+		w.do(func() { w.nodes[2].duplicate, w.nodes[2].unleased, w.nodes[2].before = true, true, true })
+		w.after(time.Minute, "petal n2: ATTENTION: node n2 runs twice, or was reverted to a snapshot; stop the process whose status reports that")
+		w.after(time.Hour, "")
 	})
 }
 

@@ -14,7 +14,7 @@
 // node fails after sending a message but before recording that, the message is sent twice. It is never lost.
 //
 // A node without a quorum can neither log an event nor take a turn, so it sends a message about its lost
-// quorum without coordinating with other nodes.
+// quorum without coordinating with other nodes. So does a node that runs twice, or lacks a lease.
 package notify
 
 import (
@@ -52,6 +52,8 @@ type Node interface {
 type View struct {
 	Self      uint32
 	Quorum    bool
+	Duplicate bool // another process runs with this node's identity
+	Unleased  bool // the node has no lease, and the cluster state does not show it as down
 	Removed   bool // other nodes report that this node is not a member
 	Agrees    bool // all nodes run a version that can store Progress
 	Before    int  // number of connected nodes with lower numbers
