@@ -73,6 +73,9 @@ func (r *rig) chooseAndRestore(reference string, at time.Time, want Backup) erro
 	r.Helper()
 	c, err := r.Store.ListDisk(r.Context(), Filter{}, "data")
 	r.ok(err)
+	for i, b := range c.Backups { // the days of the rig do not pass for the server
+		c.Backups[i].Stored = b.Written
+	}
 	b, err := c.Choose(reference, at, func(string) {})
 	if err != nil {
 		return err

@@ -319,6 +319,7 @@ func TestFind(t *testing.T) {
 	one := Backup{ID: strings.Repeat("1", 32), Origin: "a", DiskID: "x", Disk: "data", Snapshot: "mon", Sequence: 1, Created: noon.Add(time.Millisecond)}
 	two := Backup{ID: strings.Repeat("2", 32), Origin: "a", DiskID: "x", Disk: "data", Snapshot: "tue", Sequence: 2, Created: noon.Add(day),
 		Cut: "tue", With: []string{"log"}}
+	one.Written, two.Written = one.Created, two.Created
 	c := newCatalog([]Backup{two, one}, nil)
 	for _, x := range []struct {
 		name string

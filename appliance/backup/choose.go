@@ -157,35 +157,28 @@ func (c *Catalog) IsUnreadable(id string) bool {
 }
 
 // Find returns the newest backup of a disk that matches name, which is an ID or its first 12 or more digits, the name
-// of a snapshot, or empty to match all. If none matches and at is not zero, Find returns the last backup of UpTo.
+// of a snapshot, or empty. If name selects none and at is not zero, Find returns the last backup of UpTo, or its refusal.
 // The backup may bear an earlier or later name of the disk. Find refuses to choose between disks that have or have had the
 // same name, and between origins, because anybody who can write to the store can add an origin.
 func (c *Catalog) Find(disk, name string, at time.Time) (Backup, error) {
-	return c.find(disk, name, at, func(string) {})
-}
-
-func (c *Catalog) find(disk, name string, at time.Time, warn func(string)) (Backup, error) {
 	const hint = "`petal backup list STORE --origin all` shows the backups, under the names that their disks had then"
 	all := c.Of(disk)
 	if len(all) == 0 {
 		return Backup{}, cmp.Or(c.CheckDescribed(disk), refuse(api.NotFound, hint, "the store has no backup of disk %q", disk))
 	}
-	list := only(all, func(b Backup) bool { return len(name) >= 12 && strings.HasPrefix(b.ID, name) })
+	list := only(all, func(b Backup) bool { return b.HasID(name) })
 	if len(list) == 0 {
-		list = only(all, func(b Backup) bool { return name == "" || b.Snapshot == name })
+		list = only(all, func(b Backup) bool { return name == "" && at.IsZero() || name != "" && b.Snapshot == name })
 	}
 	explicit := name != "" && len(list) > 0
-	var doubts []string
 	if len(list) == 0 && !at.IsZero() {
-		for _, ofDisk := range byDisk(all) {
-			taken, doubt := UpTo(ofDisk, at)
-			if list = append(list, taken...); doubt != "" {
-				doubts = append(doubts, doubt)
-			}
+		var err error
+		if list, err = UpTo(all, at, func(b Backup) string { return c.candidate(disk, b) }); err != nil {
+			return Backup{}, err
 		}
 	}
 	if len(list) == 0 {
-		none := refuse(api.NotFound, hint, "disk %q has no backup that matches %q%s", disk, name, strings.Join(slices.Insert(doubts, 0, ""), "; "))
+		none := refuse(api.NotFound, hint, "disk %q has no backup that matches %q", disk, name)
 		if err := c.CheckDescribed(disk); err != nil {
 			return Backup{}, fmt.Errorf("%v; %w", none, err)
 		}
@@ -214,10 +207,22 @@ func (c *Catalog) find(disk, name string, at time.Time, warn func(string)) (Back
 	if err := c.CheckNext(last); err != nil && !explicit {
 		return Backup{}, err
 	}
-	for _, doubt := range doubts {
-		warn(doubt)
-	}
 	return last, nil
+}
+
+// HasID reports whether a text is the ID of b, or its first 12 or more digits.
+func (b Backup) HasID(text string) bool { return len(text) >= 12 && strings.HasPrefix(b.ID, text) }
+
+// candidate returns DISK@ID for a backup that a name may select, and says if it is not of the disk that has the name now.
+func (c *Catalog) candidate(disk string, b Backup) string {
+	switch now := c.names.nameOf(b.DiskID); {
+	case c.names == nil || now == disk:
+		return b.String()
+	case now == "":
+		return b.String() + " of a deleted disk"
+	default:
+		return fmt.Sprintf("%s of the disk that is now named %s", b, now)
+	}
 }
 
 // Choose is Find for a reference of the form DISK or DISK@NAME. It passes to warn why the result may not be the backup that was meant.
@@ -226,7 +231,7 @@ func (c *Catalog) Choose(reference string, at time.Time, warn func(string)) (Bac
 	if disk == "" || named && name == "" {
 		return Backup{}, refuse(api.Invalid, "write DISK, DISK@ID or DISK@SNAPSHOT", "%q does not name a backup", reference)
 	}
-	b, err := c.find(disk, name, at, warn)
+	b, err := c.Find(disk, name, at)
 	if err != nil {
 		return b, err
 	}

@@ -9,49 +9,68 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/cluster/phrase"
 )
 
 const year = 365 * day
 
-// TestChoiceByTime makes a backup on each day from 1 on. A word of "clocks" gives the errors of the node's clock and of the
-// store's at one backup, in hours. The digits of "want" are the backups that are chosen for the noon of day 0, 1 and so on.
+// TestChoiceByTime makes a backup on each day from 1 on. A word of "clocks" gives the errors of the node's clock and of the store's at
+// one backup, and a further error of the node's at its snapshot, in hours. The characters of "want" are the backups that are chosen
+// for the noon of day 0, 1 and so on. A question mark is a refusal, which must offer the right backup.
 func TestChoiceByTime(t *testing.T) {
 	start := time.Now().Add(-10 * day).Truncate(time.Second)
-	for _, x := range []struct{ name, clocks, want, warns string }{
-		{"right clocks", "0/0 0/0 0/0", "0123", ""},
-		{"a node is years behind", "0/0 -30000/0 0/0 0/0", "01234", "01"},
-		{"it is behind for the newest", "0/0 0/0 -30000/0", "0123", "012"},
-		{"it is behind for the oldest", "-30000/0 0/0 0/0", "0123", "0"},
-		{"it is behind for the only one", "-30000/0", "01", "0"},
-		{"it stays behind", "0/0 -30000/0 -30000/0 -30000/0", "01234", "0123"},
-		{"it is hours behind", "0/0 -18/0 0/0", "0123", "1"},
-		{"the store has the same clock", "0/0 -30000/-30000 0/0", "0113", "012"},
-		{"a node is a year ahead", "0/0 9000/0 0/0", "0123", ""},
-		{"the store is ahead with it", "0/0 9000/9000 0/0", "0113", "012"},
-		{"a store is ahead once", "0/0 0/9000 0/0", "0123", "2"},
-		{"a store is behind once", "0/0 0/-9000 0/0", "0123", "01"},
-		{"a store is always ahead", "0/9000 0/9000 0/9000", "0123", "123"},
-		{"the store was copied", "0/80 0/56 0/32 0/8 0/0", "012345", "123"},
-		{"the copy has a wrong date", "0/80 -30000/56 0/32 0/8 0/0", "011345", "0123"},
+	for _, x := range []struct{ name, clocks, want string }{
+		{"right clocks", "0/0 0/0 0/0", "0123"},
+		{"a node is years behind", "0/0 -30000/0 0/0 0/0", "0?234"},
+		{"it is behind for the newest", "0/0 0/0 -30000/0", "01?3"},
+		{"it is behind for the oldest", "-30000/0 0/0 0/0", "?123"},
+		{"it is behind for the only one", "-30000/0", "?1"},
+		{"it stays behind", "0/0 -30000/0 -30000/0 -30000/0", "0???4"},
+		{"it is always behind", "-48/0 -48/0 -48/0", "???3"},
+		{"it is hours behind", "0/0 -18/0 0/0", "0?23"},
+		{"it is corrected before the first upload", "0/0/-30000 0/0", "?12"},
+		{"it is corrected before a later upload", "0/0 0/0/-30000 0/0", "0?23"},
+		{"it is set back before an upload", "0/0 0/0/9000 0/0", "01?3"},
+		{"the store has the same clock", "0/0 -30000/-30000 0/0", "???3"},
+		{"a node is a year ahead", "0/0 9000/0 0/0", "01?3"},
+		{"the store is ahead with it", "0/0 9000/9000 0/0", "????"},
+		{"a store is ahead once", "0/0 0/9000 0/0", "01?3"},
+		{"a store is behind once", "0/0 0/-9000 0/0", "0?23"},
+		{"a store is always ahead", "0/9000 0/9000 0/9000", "0???"},
+		{"the store was copied", "0/80 0/56 0/32 0/8 0/0", "0???45"},
+		{"the copy has a wrong date", "0/80 -30000/56 0/32 0/8 0/0", "0???45"},
+		{"the copy has a wrong date that is in order", "0/80 -18/56 0/32 0/8 0/0", "0???45"},
 	} {
 		var all []Backup
 		for i, word := range strings.Fields(x.clocks) {
-			var node, store time.Duration
-			fmt.Sscanf(word, "%d/%d", &node, &store)
+			var node, store, snapshot time.Duration
+			fmt.Sscanf(word, "%d/%d/%d", &node, &store, &snapshot)
 			made := start.Add(time.Duration(i+1) * day)
-			all = append(all, Backup{ID: fmt.Sprint(i + 1), DiskID: diskID, Disk: "data", Sequence: uint64(i + 1),
-				Created: made.Add(node*time.Hour - time.Hour), Written: made.Add(node * time.Hour), Stored: made.Add(store * time.Hour)})
+			all = append(all, Backup{ID: fmt.Sprintf("%012d", i+1), DiskID: diskID, Disk: "data", Sequence: uint64(i + 1),
+				Created: made.Add((node + snapshot - 1) * time.Hour), Written: made.Add(node * time.Hour), Stored: made.Add(store * time.Hour)})
 		}
-		got, warns := "", ""
+		c, got := newCatalog(all, nil), ""
 		for i := range len(x.want) {
-			warned := false
-			b, err := newCatalog(all, nil).Choose("data@time", start.Add(time.Duration(i)*day+day/2), func(string) { warned = true })
-			if got += fmt.Sprint(b.Sequence); warned || err != nil && strings.Contains(err.Error(), "clock") {
-				warns += fmt.Sprint(i)
+			at := start.Add(time.Duration(i)*day + day/2)
+			b, err := c.Choose("data@time", at, func(string) {})
+			if plain, _ := c.Find("data", "", at); plain.ID != b.ID {
+				t.Errorf("%s: without a text after the name, day %d gives backup %d", x.name, i, plain.Sequence)
+			}
+			if !api.IsKind(err, api.Invalid) {
+				got += fmt.Sprint(b.Sequence)
+				continue
+			}
+			got += "?"
+			if i == 0 {
+				continue
+			}
+			right := all[i-1]
+			if b, _ = c.Choose(right.String(), at, func(string) {}); b.ID != right.ID || !strings.Contains(phrase.HintOf(err), right.String()) {
+				t.Errorf("%s: day %d has no way to %s: %s", x.name, i, right, phrase.HintOf(err))
 			}
 		}
-		if got != x.want || warns != x.warns {
-			t.Errorf("%s: chose %s, want %s; warned on the days %q, want %q", x.name, got, x.want, warns, x.warns)
+		if got != x.want {
+			t.Errorf("%s: chose %s, want %s", x.name, got, x.want)
 		}
 	}
 }
@@ -105,6 +124,49 @@ func TestAlternatingClocks(t *testing.T) {
 		r.backUpWithError(time.Duration(i%2) * year)
 	}
 	r.wantSequences(1, 2, 3, 4, 5, 6, 7)
+}
+
+// backUpOnSharedClock moves the clock of both the node and the store, makes a backup, and deletes the expired ones.
+func (r *rig) backUpOnSharedClock(jump time.Duration) {
+	r.Helper()
+	r.clock = r.clock.Add(jump)
+	r.backUpWithError(0)
+}
+
+// TestSharedClockJumpsBackAndForth has a machine that starts with a wrong calendar again and again, and holds its own store.
+func TestSharedClockJumpsBackAndForth(t *testing.T) {
+	r := onDirectory(t)
+	r.noBase = true
+	r.backUpOnSharedClock(0)
+	for range 4 {
+		r.backUpOnSharedClock(year)
+		r.backUpOnSharedClock(-year)
+	}
+	r.wantSequences(1, 2, 3, 4, 5, 6, 7, 8, 9)
+	for range 5 { // the backups with a future date stay two intervals longer
+		r.backUpOnSharedClock(day)
+	}
+	r.wantSequences(12, 13, 14)
+}
+
+// TestSharedClockKeepsJumping has a clock that jumps forward again and again while the node runs, also by less than two intervals.
+func TestSharedClockKeepsJumping(t *testing.T) {
+	for _, jump := range []time.Duration{year, day} {
+		r := onDirectory(t)
+		r.noBase = true
+		elapsed := time.Duration(0)
+		r.Stopwatch = func() Stopwatch { return Stopwatch{"node", elapsed.Milliseconds()} }
+		for range 6 {
+			elapsed += time.Minute
+			r.backUpOnSharedClock(jump)
+		}
+		r.wantSequences(1, 2, 3, 4, 5, 6)
+		for range 4 {
+			elapsed += day
+			r.backUpOnSharedClock(day)
+		}
+		r.wantSequences(8, 9, 10)
+	}
 }
 
 // TestJumpBeforePrune checks that a node which starts with a calendar that is ahead deletes nothing.

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"iter"
 	"maps"
+	"slices"
 	"strings"
-	"time"
 
 	"petal/appliance/api"
 	"petal/cluster/phrase"
@@ -58,11 +58,11 @@ func (s *Store) manifestNames(ctx context.Context, origin string, each func(key 
 }
 
 // CheckCopy checks that a store has the backups of an origin that it should have. It returns a description of the first thing
-// that it lacks, or "". The map gives, by disk ID, the time of a snapshot that the store must have reached.
+// that it lacks, or "". The map gives, by disk ID, the Contents of a snapshot of which the store must have a backup.
 //
 // CheckCopy looks for all files of each disk's newest backup, but does not read their data. Unless original is nil, it also
 // looks for every manifest of that store, which may change meanwhile.
-func (s *Store) CheckCopy(ctx context.Context, original *Store, origin string, reached map[string]time.Time) (lacks string, _ error) {
+func (s *Store) CheckCopy(ctx context.Context, original *Store, origin string, reached map[string]string) (lacks string, _ error) {
 	disks, err := s.Disks(ctx, origin)
 	if err != nil {
 		return "", err
@@ -86,9 +86,17 @@ func (s *Store) CheckCopy(ctx context.Context, original *Store, origin string, r
 	}
 	left := maps.Clone(reached)
 	for _, b := range newest {
-		if !b.Created.Before(left[b.DiskID].Truncate(time.Second)) {
-			delete(left, b.DiskID)
+		contents, wanted := left[b.DiskID]
+		if wanted && b.Contents != contents { // a backup may have arrived that its plan has not recorded yet
+			c, err := s.List(ctx, Filter{Origin: origin, DiskID: b.DiskID})
+			if err != nil {
+				return "", err
+			}
+			if !slices.ContainsFunc(c.Backups, func(x Backup) bool { return x.Contents == contents }) {
+				continue
+			}
 		}
+		delete(left, b.DiskID)
 	}
 	if len(left) > 0 {
 		return "the newest backups of " + phrase.Count(len(left), "disk"), nil

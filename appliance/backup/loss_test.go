@@ -192,7 +192,7 @@ func TestNamesAreNotIdentities(t *testing.T) {
 	noon := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 	made := func(id, diskID, name string, days uint64) Backup {
 		return Backup{ID: strings.Repeat(id, 32), Origin: "o", DiskID: diskID, Disk: name, Snapshot: "s" + id, Sequence: days,
-			Created: noon.Add(time.Duration(days) * day)}
+			Created: noon.Add(time.Duration(days) * day), Written: noon.Add(time.Duration(days) * day)}
 	}
 	before, after, other := made("1", "x", "old", 1), made("2", "x", "new", 2), made("3", "y", "old", 3)
 	want := func(c *Catalog, disk, name string, at time.Time, b Backup) {

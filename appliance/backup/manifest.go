@@ -38,6 +38,7 @@ type Backup struct {
 	Written     time.Time `json:"written"`               // when the backup was complete, by the sender's clock
 	Stored      time.Time `json:"stored,omitzero"`       // the same by the store's clock, which the sender cannot influence
 	LockedUntil time.Time `json:"locked_until,omitzero"` // zero if the backup has no lock
+	Stopwatch   Stopwatch `json:"stopwatch,omitzero"`    // read together with Written; zero if petal 0.4 has written the backup
 
 	Loss *Loss `json:"loss,omitempty"` // nil if petal 0.3 has written the backup, which did not record losses
 	// AfterLoss means that a loss has been cleared since the previous backup, which may be from before that loss.

@@ -81,3 +81,20 @@ func (s *Store) Ping(ctx context.Context) error {
 	}
 	return s.scan(ctx, probesTree, func(version) error { return errEnough })
 }
+
+// Lead returns how far the store's clock is ahead of this machine's. In a directory, it writes and deletes a small file.
+func (s *Store) Lead(ctx context.Context) (lead time.Duration, _ error) {
+	if b, ok := s.backend.(*bucket); ok {
+		err := s.Ping(ctx)
+		return time.Duration(b.transport.skew.Load()), err
+	}
+	key, err := s.writeProbe(ctx, false)
+	if err != nil {
+		return 0, err
+	}
+	_, err = s.removeAll(ctx, key, func(v version) (bool, error) {
+		lead = time.Until(v.stored)
+		return true, nil
+	})
+	return lead, err
+}

@@ -208,10 +208,11 @@ func TestWrongAddressFailsQuickly(t *testing.T) {
 // TestCheckCopy copies a bucket to a directory file by file, and checks that only the whole copy is accepted.
 func TestCheckCopy(t *testing.T) {
 	r, copied := onS3(t), open(t, Config{URL: t.TempDir()})
+	first := r.daily()
 	r.daily()
-	r.daily()
+	r.clock = r.clock.Add(-year) // the newest backup has the oldest date
 	last := r.daily()
-	reached := map[string]time.Time{diskID: last.Created}
+	reached := map[string]string{diskID: last.Contents}
 	want := func(original *Store, lacks string) {
 		t.Helper()
 		if got, err := copied.CheckCopy(t.Context(), original, last.Origin, reached); err != nil || !strings.HasPrefix(got, lacks) || lacks == "" && got != "" {
@@ -236,6 +237,8 @@ func TestCheckCopy(t *testing.T) {
 	want(r.Store, "the file "+manifests[1].key)
 	transfer(manifests[1])
 	want(r.Store, "")
+	reached[diskID] = first.Contents // the plan has not recorded the later ones
+	want(nil, "")
 	if disks := must(copied.Disks(t.Context(), "")); len(disks) != 1 || disks[0].Backups != 3 || disks[0].DiskID != diskID {
 		t.Errorf("the copy has %+v", disks)
 	}

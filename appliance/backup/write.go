@@ -39,6 +39,7 @@ type Writer struct {
 	Recipients []string // public keys of age; each of the private keys can decrypt the backups
 	Policy     Policy
 	Now        func() time.Time // nil means time.Now
+	Stopwatch  func() Stopwatch // such as ReadStopwatch; if nil, only the calendars measure the age of backups
 
 	// Stalled means that backups are failing, so a long time since the last one is no jump of the clock.
 	Stalled bool
@@ -329,7 +330,8 @@ func (u *upload) send(ctx context.Context, src Source) error {
 // finish writes the manifest.
 func (u *upload) finish(ctx context.Context) (_ Backup, err error) {
 	m := u.m
-	m.Written, m.Loss.Bytes = u.now(), min(u.lost, m.Size)
+	m.Written, m.Stopwatch = u.now(), u.stopwatch()
+	m.Loss.Bytes = min(u.lost, m.Size)
 	for _, p := range m.Indexes {
 		m.Bytes += p.Bytes
 	}

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -32,7 +33,7 @@ func clusterNames(ctx context.Context, c *call) (names backup.Names, origins []s
 }
 
 // useSavedNames gives a catalog the names from the settings that its cluster has saved last. Without readable settings, the names
-// in the backups must suffice.
+// in the backups must suffice, and it says so.
 func useSavedNames(ctx context.Context, c *call, store *backup.Store, catalog *backup.Catalog, disk string, before time.Time) {
 	list := catalog.Of(disk)
 	if len(list) == 0 {
@@ -42,21 +43,36 @@ func useSavedNames(ctx context.Context, c *call, store *backup.Store, catalog *b
 	if keys == nil || len(list) == 0 || slices.ContainsFunc(list, func(b backup.Backup) bool { return b.Origin != list[0].Origin }) {
 		return
 	}
-	saved, err := store.LastSettings(ctx, list[0].Origin, before)
+	names, err := savedNames(ctx, store, list[0].Origin, before, keys)
 	if err != nil {
+		c.say("petal: the store has no readable settings of the cluster, so a disk that was renamed after its last backup has its former name")
 		return
+	}
+	catalog.UseNames(names, list[0].Origin)
+}
+
+func savedNames(ctx context.Context, store *backup.Store, origin string, before time.Time, keys backup.Keys) (backup.Names, error) {
+	saved, err := store.LastSettings(ctx, origin, before)
+	if err != nil {
+		return nil, err
 	}
 	text, err := saved.Open(keys)
 	if err != nil {
-		return
+		return nil, err
 	}
 	settings, err := rebuild.ParseSettings(text)
 	if err != nil {
-		return
+		return nil, err
 	}
 	names := backup.Names{}
 	for _, d := range settings.Disks {
 		names[d.Name] = d.ID
 	}
-	catalog.UseNames(names, list[0].Origin)
+	return names, nil
+}
+
+// describeChoice says which backup a command has chosen, and of which disk.
+func describeChoice(b backup.Backup) string {
+	return fmt.Sprintf("%s, the snapshot %s of %s, of the disk with the ID %s, which was then named %s",
+		b, b.Snapshot, b.Created.Local().Format(time.DateTime), b.DiskID, b.Disk)
 }

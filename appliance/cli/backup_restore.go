@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -84,7 +83,7 @@ func runBackupRestore(c *call) error {
 		if err != nil {
 			return err
 		}
-		c.say("petal: restoring %s, the snapshot %s of %s", b, b.Snapshot, b.Created.Local().Format(time.DateTime))
+		c.say("petal: restoring %s", describeChoice(b))
 		for _, text := range catalog.Caveats(b) {
 			c.warn(text)
 		}

@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -110,7 +109,7 @@ func serveAddress(c *call) (netip.AddrPort, error) {
 }
 
 func introduceServed(c *call, catalog *backup.Catalog, b backup.Backup, address netip.Addr) {
-	c.say("petal: serving %s, the snapshot %s of %s, until this command is interrupted", b, b.Snapshot, b.Created.Local().Format(time.DateTime))
+	c.say("petal: serving %s, until this command is interrupted", describeChoice(b))
 	if b.HasLoss() {
 		c.say("petal: warning: %s", b.Loss)
 	}

@@ -27,7 +27,8 @@ var clusterRestoreCommand = spec{
 CHAP secrets; and the store, schedules, plans and policies. Disks that were backed up
 together return as of one moment, and are exported when all of them are complete. With
 DISK, only those disks and their companions are restored, and with @TIME from their last
-backups up to that time. The private key stays in this command.
+backups up to that time. The ID of a backup can stand in place of TIME. The private key
+stays in this command.
 
 The command first shows its plan. Except in a drill, it asks to confirm it, or needs --yes.
 ALL OLD NODES MUST BE OFF, AND NO HOST MAY STILL HAVE ONE OF THE DISKS MOUNTED. Otherwise
@@ -116,12 +117,18 @@ func (r *clusterRestore) configure() error {
 	if time.Until(offSince) > time.Minute { // it would confirm uploads that have not happened yet
 		return c.misuse("--off-since is in the future", "check the date and the time zone; it is now "+time.Now().Format(time.RFC3339))
 	}
-	names, until := slices.Clone(c.Args().Tail()), map[string]time.Time{}
+	names, until := slices.Clone(c.Args().Tail()), map[string]rebuild.Limit{}
 	for i, reference := range names {
-		if name, _, timed := strings.Cut(reference, "@"); timed {
-			if names[i], until[name] = name, momentOf(reference); until[name].IsZero() {
-				return c.misuse(fmt.Sprintf("%q does not end with a time", reference), "write a disk and a time such as db@2026-12-24T18:00")
-			}
+		name, text, limited := strings.Cut(reference, "@")
+		names[i] = name
+		switch at := momentOf(reference); {
+		case !limited:
+		case !at.IsZero():
+			until[name] = rebuild.Limit{Time: at}
+		case len(text) >= 12 && strings.Trim(text, "0123456789abcdef") == "":
+			until[name] = rebuild.Limit{ID: text}
+		default:
+			return c.misuse(fmt.Sprintf("%q does not end with a time or the ID of a backup", reference), "write a disk and a time such as db@2026-12-24T18:00")
 		}
 	}
 	cfg, err := storeConfig(c, c.arg(0))

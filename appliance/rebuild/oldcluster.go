@@ -86,30 +86,49 @@ func (p *Plan) Check(ctx context.Context) error {
 	if p.Drill {
 		return nil
 	}
-	return cmp.Or(p.old.check(ctx, p.targetsOf(p.groups...)), p.checkLastUpload(time.Now()))
+	if err := p.old.check(ctx, p.targetsOf(p.groups...)); err != nil {
+		return err
+	}
+	lead, err := p.config.Store.Lead(ctx)
+	if err != nil && p.config.OffSince.IsZero() {
+		return refuse(api.Invalid, confirmOff, "the old cluster may still be running: the store's clock cannot confirm the age of its last upload: %v", err)
+	}
+	return p.checkLastUpload(time.Now(), lead)
 }
+
+const confirmOff = "two disks with the same WWID would corrupt each other's data; " +
+	"check that all its nodes are off, and give --off-since with the time since which they are"
 
 // checkLastUpload returns an error if the last upload suggests that the old cluster runs, unless Config.OffSince accounts for it.
 // This is the only sign of a node whose address the new cluster has taken over. The confirmation is a time, so that a command
 // that is repeated unchanged does not confirm a later upload.
-func (p *Plan) checkLastUpload(now time.Time) error {
-	last, off := p.LastUpload.Truncate(time.Second), p.config.OffSince
+//
+// The store's clock is ahead of now by lead. The upload counts as recent if the store, this machine or the old cluster dates it so.
+func (p *Plan) checkLastUpload(now time.Time, lead time.Duration) error {
+	const slack = time.Minute // a smaller difference is an error of the measurement
+	if lead.Abs() < slack {
+		lead = 0
+	}
+	last, off := p.LastUpload.Add(-lead).Truncate(time.Second), p.config.OffSince
+	recent := func(t time.Time) bool { return now.Sub(t) < silence }
 	var when string
 	switch {
 	case !off.IsZero() && !last.After(off):
+		return nil
+	case !off.IsZero() && last.Sub(now) > silence: // the date is wrong, and no confirmation could cover it
 		return nil
 	case !off.IsZero():
 		when = "after the time of --off-since"
 	case slices.ContainsFunc(p.marks, func(x backup.Succession) bool { return p.LastUpload.After(x.Stored) }):
 		when = "after this restore began"
-	case now.Sub(last) < silence:
+	case recent(last):
 		when = "less than " + phrase.Duration(silence) + " ago"
+	case recent(p.LastUpload) || recent(p.Saved):
+		when = "but another clock shows less than " + phrase.Duration(silence) + " since then"
 	default:
 		return nil
 	}
-	return refuse(api.Invalid, "two disks with the same WWID would corrupt each other's data; "+
-		"check that all its nodes are off, and give --off-since with the time since which they are",
-		"the old cluster may still be running: its last upload was at %s, %s", last.Local().Format(time.RFC3339), when)
+	return refuse(api.Invalid, confirmOff, "the old cluster may still be running: its last upload was at %s, %s", last.Local().Format(time.RFC3339), when)
 }
 
 // recheck is like check, but trusts a recent result of its own. A restore can take days, in which the old nodes may return.

@@ -31,8 +31,8 @@ type Config struct {
 	Origin string    // its first digits; may be empty if the store has only one
 	Before time.Time // ignore what the store received from then on; zero for no limit
 	Disks  []string  // restore only the groups of these disks; empty for all
-	// Until maps some of Disks to a time. Their backups of later moments are ignored, but later settings are not.
-	Until map[string]time.Time
+	// Until maps some of Disks to a limit. Their backups of later moments are ignored, but later settings are not.
+	Until map[string]Limit
 
 	OffSince time.Time // the administrator confirms that no old node has run since then; may be zero
 
@@ -47,6 +47,29 @@ type Config struct {
 	Temporary func(disk string, b backup.Backup) string
 	// Arrived is called, concurrently, when Restore has succeeded for a disk.
 	Arrived func(disk string)
+}
+
+// Limit names the last backup of a disk that a restore may use. One of its fields is set.
+type Limit struct {
+	Time time.Time // the last backup of a snapshot from up to this second
+	ID   string    // the backup with this ID, or with these first 12 or more digits
+}
+
+const listHint = "`petal backup list URL` shows the backups"
+
+// apply returns the backups of a disk up to the limit. Both lists are ordered from oldest to newest.
+func (l Limit) apply(disk string, list []backup.Backup) ([]backup.Backup, error) {
+	if l.ID == "" {
+		return backup.UpTo(list, l.Time, func(b backup.Backup) string { return disk + "@" + b.ShortID() })
+	}
+	at := slices.IndexFunc(list, func(b backup.Backup) bool { return b.HasID(l.ID) })
+	switch {
+	case at < 0:
+		return nil, refuse(api.NotFound, listHint, "disk %s has no backup with the ID %s", disk, l.ID)
+	case list[at].Broken:
+		return nil, refuse(api.Invalid, listHint, "backup %s cannot be restored, because an earlier one of its chain is missing", list[at])
+	}
+	return list[:at+1], nil
 }
 
 // Plan is a restore that is ready to run.
@@ -253,21 +276,20 @@ func (p *Plan) groupsOf(ctx context.Context, disks []history) (groups []*group, 
 			}
 		}
 		whole := *c
-		if until, limited := p.config.Until[d.Name]; limited {
-			var doubt string
-			if c.Backups, doubt = backup.UpTo(c.Backups, until); doubt != "" {
-				m.note("%s", doubt)
+		limit, limited := p.config.Until[d.Name]
+		if limited {
+			if c.Backups, err = limit.apply(d.Name, c.Backups); err != nil {
+				return nil, err
 			}
 			if disks[i].backups = withChains(c.Backups); len(disks[i].backups) == 0 && len(c.Undescribed) == 0 {
-				return nil, refuse(api.NotFound, strings.TrimPrefix(doubt+"; `petal backup list URL` shows the backups", "; "),
-					"disk %s has no backup from up to %s", d.Name, localTime(until))
+				return nil, refuse(api.NotFound, listHint, "disk %s has no backup from up to %s", d.Name, localTime(limit.Time))
 			}
 		}
 		last := backup.Backup{Origin: p.Origin, DiskID: d.ID, Disk: d.Name}
 		if n := len(c.Backups); n > 0 {
 			last = c.Backups[n-1]
 		}
-		if err := whole.CheckNext(last); err != nil { // an older backup must not take the place of an archived one
+		if err := whole.CheckNext(last); err != nil && limit.ID == "" { // an older backup must not take the place of an archived one
 			m.fail(Failed, err)
 			disks[i].backups = nil
 		}

@@ -9,6 +9,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/backup"
+	"petal/cluster/phrase"
 )
 
 // TestPlace checks what a plan does with a disk, in a cluster of one node with 100 bytes of space.
@@ -82,6 +83,8 @@ func TestLastUpload(t *testing.T) {
 	ago := func(hours int) time.Time { return now.Add(-time.Duration(hours) * time.Hour) }
 	for _, x := range []struct {
 		upload, began, off int // 0 for none
+		saved              int // the upload by the old cluster's clock
+		behind             int // by how much the store's clock is behind this machine's
 		want               string
 	}{
 		{upload: 5},
@@ -91,16 +94,47 @@ func TestLastUpload(t *testing.T) {
 		{upload: 5, began: 6, want: "after this restore began"},
 		{upload: 5, began: 6, off: 7, want: "after the time of --off-since"},
 		{upload: 5, began: 6, off: 4},
+		{upload: 9001, behind: 9000, want: "less than"},
+		{upload: 9005, behind: 9000},
+		{upload: 9001, behind: 9000, off: 3, want: "after the time of --off-since"},
+		{upload: 9001, saved: 1, want: "another clock"}, // the store's clock has been corrected since
+		{upload: -8995, behind: -9000, want: "another clock"},
+		{upload: -8995, behind: -9000, off: 4},
+		{upload: -8995, behind: -9000, off: 6, want: "after the time of --off-since"},
+		{upload: -9000, off: 1},
 	} {
 		p := &Plan{Report: Report{LastUpload: ago(x.upload)}, here: new(newCluster)}
 		if x.off > 0 {
 			p.config.OffSince = ago(x.off)
 		}
+		if x.saved > 0 {
+			p.Saved = ago(x.saved)
+		}
 		if x.began > 0 {
 			wantText(t, p.checkSuccessors([]backup.Succession{{Stored: ago(x.began)}}), "")
 		}
-		wantText(t, p.checkLastUpload(now), x.want)
+		wantText(t, p.checkLastUpload(now, -time.Duration(x.behind)*time.Hour), x.want)
 	}
+}
+
+// TestLimitInCopiedStore checks that a time selects no backup of a copied store, and that the reference which the refusal offers does.
+func TestLimitInCopiedStore(t *testing.T) {
+	now := time.Now()
+	var all []backup.Backup
+	for i := range 3 {
+		made := now.AddDate(0, 0, i-5)
+		all = append(all, backup.Backup{ID: fmt.Sprintf("%012d", i), Disk: "former", Created: made, Written: made, Stored: now})
+	}
+	_, err := Limit{Time: now.AddDate(0, 0, -4)}.apply("db", all)
+	wantText(t, phrase.HintOf(err), "DISK@ID: db@000000000001 ")
+	if list, err := (Limit{ID: "000000000001"}).apply("db", all); err != nil || len(list) != 2 {
+		t.Errorf("%d backups are left: %v", len(list), err)
+	}
+	_, err = Limit{ID: "000000000007"}.apply("db", all)
+	wantText(t, err, "has no backup")
+	all[1].Broken = true
+	_, err = Limit{ID: "000000000001"}.apply("db", all)
+	wantText(t, err, "cannot be restored")
 }
 
 // TestWarnings checks the warnings about stale settings, a target that does not return, and the cluster of a drill.

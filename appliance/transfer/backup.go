@@ -394,5 +394,5 @@ func openWriter(node *cluster.Node, s *meta.State, x *plans.BackupPlan) (*backup
 		return findingsOf(s.ProofOf(x.Store, id))
 	}
 	return &backup.Writer{Store: store, Secret: secrets.Signing, Recipients: to.Recipients, ExpireFrom: expireFrom, KnownDamage: findings,
-		Policy: backup.Policy{Keep: x.KeepFor, Every: x.Every, Lock: x.Lock}}, nil
+		Policy: backup.Policy{Keep: x.KeepFor, Every: x.Every, Lock: x.Lock}, Stopwatch: backup.ReadStopwatch}, nil
 }

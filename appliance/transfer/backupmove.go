@@ -3,7 +3,6 @@ package transfer
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"petal/appliance/api"
 	"petal/appliance/backup"
@@ -37,13 +36,13 @@ func CheckMove(ctx context.Context, node *cluster.Node, old, x *plans.BackupStor
 		Advice: "check the address, or copy the files again; --force moves the store anyway, and disks whose last backup is missing begin with a full one"}
 }
 
-// newestBackups returns, by disk ID, the time of the last snapshot that a plan has backed up to a store.
-func newestBackups(s *meta.State, store string) map[string]time.Time {
-	newest := map[string]time.Time{}
+// newestBackups returns, by disk ID, the ContentsID of the last snapshot that a plan has backed up to a store.
+func newestBackups(s *meta.State, store string) map[string]string {
+	newest := map[string]string{}
 	for _, x := range s.BackupPlans() {
 		for _, id := range x.Disks {
 			if sent := s.LastBackup(x, id); x.Store == store && sent != nil {
-				newest[meta.UUID(id)] = sent.Created
+				newest[meta.UUID(id)] = ContentsID(sent)
 			}
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/cluster/meta/plans"
 )
 
@@ -30,7 +32,8 @@ type SettingsSource interface {
 }
 
 // The settings are saved within settingsDelay after a change. A cluster that changes all the time saves them settingsBurst
-// times, and then once in settingsPace, because each file stays for weeks.
+// times, and then once in settingsPace, because each file stays for weeks. A name that has changed its meaning does not wait for that,
+// because a restore without the cluster would take the wrong disk.
 const (
 	settingsDelay = 3 * time.Second
 	settingsBurst = 20
@@ -50,11 +53,33 @@ type settingsSaver struct {
 
 // savedIn is what this node has last done in a store.
 type savedIn struct {
-	index           uint64 // of the last state whose settings the store is known to have
+	state           *meta.State // the last one whose settings the store is known to have; nil if there is none
 	sum             [sha256.Size]byte
 	compared, saved time.Time
 	pruned          time.Time
 	pace            *rate.Limiter
+}
+
+// due reports whether the settings of s may have changed, and must be compared with the saved ones now.
+func (last savedIn) due(s *meta.State) bool {
+	if last.state == nil {
+		return true
+	}
+	if last.state == s || time.Since(last.compared) < settingsDelay {
+		return false
+	}
+	return last.pace.Tokens() >= 1 || last.misnames(s)
+}
+
+// misnames reports whether a saved disk has another name in s, or its name belongs to another disk.
+func (last savedIn) misnames(s *meta.State) bool {
+	return slices.ContainsFunc(last.state.Disks(), func(saved *disks.Disk) bool {
+		if holder := s.Disk(saved.Name); holder != nil {
+			return holder.ID != saved.ID
+		}
+		d := s.DiskByID(saved.ID)
+		return d != nil && d.Trash == nil
+	})
 }
 
 // SettingsJobs returns the job that saves the cluster's settings, and the one that reports what follows from restoring them.
@@ -88,9 +113,8 @@ func (x *settingsSaver) items() (items []job.Item) {
 			last.pace = rate.NewLimiter(rate.Every(settingsPace), settingsBurst)
 		}
 		x.stores[store.Origin] = last
-		changed := last.index != s.Index() && time.Since(last.compared) >= settingsDelay && last.pace.Tokens() >= 1
 		items = append(items, job.Item{Subject: store.Name, Name: "the copy of the cluster's settings in store " + store.Name,
-			Version: string(store.Secrets), Idle: !changed && !hourAfter(last.saved) && !hourAfter(last.pruned),
+			Version: string(store.Secrets), Idle: !last.due(s) && !hourAfter(last.saved) && !hourAfter(last.pruned),
 			Run: func(t *job.Task) error { return x.run(t.Context(), store.Name, last) }})
 	}
 	return items
@@ -130,7 +154,8 @@ func (x *settingsSaver) run(ctx context.Context, name string, last savedIn) erro
 		last.sum, last.saved = sum, time.Now()
 		x.log.Debug("settings saved", "store", name, "index", s.Index())
 	}
-	if last.index, last.compared = s.Index(), time.Now(); !hourAfter(last.pruned) {
+	last.state, last.compared = s, time.Now()
+	if !hourAfter(last.pruned) {
 		return nil
 	}
 	if err := x.with(store, func(w *backup.Writer) error { return w.PruneSettings(ctx) }); err != nil {
