@@ -102,7 +102,10 @@ func TestFewerCopiesAlert(t *testing.T) {
 		from, to string
 		replaces bool
 		alerts   int
-	}{{"mirror", "stripe", true, 1}, {"mirror3", "mirror", true, 1}, {"mirror", "mirror", true, 0}, {"stripe", "mirror", true, 0}, {"mirror", "stripe", false, 0}} {
+	}{
+		{"mirror", "stripe", true, 1}, {"mirror3", "mirror", true, 1},
+		{"mirror", "mirror", true, 0}, {"stripe", "mirror", true, 0}, {"mirror", "stripe", false, 0},
+	} {
 		begin := CopyOf("copy", 2, "a", x.to)
 		begin.GetCreateDisk().Replaces = x.replaces
 		s := With(t, ClusterOf(t, 3), DiskOf("a", 1, x.from), begin, DiskOf("b", 3, "stripe"))
