@@ -29,17 +29,22 @@ func (a *core) checkRoom(ctx context.Context, x transfer.Demand) error {
 	s := a.node.State()
 	room, certain := a.roomFor(ctx, x)
 	start := fmt.Sprintf("there is not enough space for disk %q: ", disks.WithoutTemporarySuffix(x.Disk))
-	has := fmt.Sprintf("the drives have room for %s%s", phrase.Size(room), s.InClass(x.Classes.Shards))
+	has := func(room uint64) string {
+		return fmt.Sprintf("the drives have room for %s%s", phrase.Size(room), s.InClass(x.Classes.Shards))
+	}
 	advice := "add a drive (`" + health.BrickAddCommand(s, x.Classes.Shards) + "`), or delete unneeded snapshots or other data"
 	if certain && x.Bytes > room {
-		return &api.Error{Kind: api.NoSpace, Message: fmt.Sprintf("%sit needs at least %s, and %s", start, phrase.Size(x.Bytes), has),
-			Advice: advice + "; then try again"}
+		if soon := room + a.beingFreed(ctx); x.Bytes > soon {
+			return &api.Error{Kind: api.NoSpace, Message: fmt.Sprintf("%sit needs at least %s, and %s", start, phrase.Size(x.Bytes), has(soon)),
+				Advice: advice + "; then try again"}
+		}
 	}
 	if !failed {
 		return nil
 	}
+	// Data that is being freed does not count here. An attempt that overtook the freeing would raise the limit for the next one too far.
 	if room < last.enough() && time.Now().Before(last.until) {
-		return &api.Error{Kind: api.NoSpace, Message: start + "its last transfer has filled a drive, and " + has,
+		return &api.Error{Kind: api.NoSpace, Message: start + "its last transfer has filled a drive, and " + has(room),
 			Advice: fmt.Sprintf("%s; the next transfer is accepted when there is room for %s, or at %s",
 				advice, phrase.Size(last.enough()), last.until.UTC().Format(time.RFC3339))}
 	}
@@ -47,8 +52,8 @@ func (a *core) checkRoom(ctx context.Context, x transfer.Demand) error {
 	return nil
 }
 
-// roomFor estimates how many bytes of data fit into the scheme and the classes of x. It includes the trash, and the data that is
-// being freed. certain is false if a node has not answered, or if too few nodes accept data.
+// roomFor estimates how many bytes of data fit into the scheme and the classes of x. It includes the trash.
+// certain is false if a node has not answered, or if too few nodes accept data.
 func (a *core) roomFor(ctx context.Context, x transfer.Demand) (room uint64, certain bool) {
 	s, class := a.node.State(), x.Classes.Shards
 	nodes := len(newDiskNodes(s, class, time.Now()))
@@ -63,15 +68,20 @@ func (a *core) roomFor(ctx context.Context, x transfer.Demand) (room uint64, cer
 		_, answered := space[v.ID]
 		return !answered
 	})
+	return room, certain
+}
+
+// beingFreed estimates the bytes of deleted data that still take space.
+func (a *core) beingFreed(ctx context.Context) (bytes uint64) {
 	stored := a.stored(ctx, 0)
-	for _, f := range s.Families() {
+	for _, f := range a.node.State().Families() {
 		for epoch := range f.Epochs() {
 			if f.Dropped || epoch.Dropped {
-				room += stored(f.ID, epoch.ID)
+				bytes += stored(f.ID, epoch.ID)
 			}
 		}
 	}
-	return room, certain
+	return bytes
 }
 
 // roomAt returns how many bytes of data fit on some nodes, if each of them gains the given bytes. A node holds at most one copy of a block.
