@@ -197,13 +197,6 @@ func (r *clusterRestore) restoreDisk(ctx context.Context, b backup.Backup, as ap
 		return backup.Loss{}, err
 	}
 	one := &transfer.Restore{Chain: chain, Disk: as, Snapshot: rebuild.Marker, Progress: r.advance, Skipped: r.advance}
-	one.FreeID = func(ctx context.Context) error {
-		entries, err := x.Node.TrashEntries(ctx)
-		if at := slices.IndexFunc(entries, func(e api.TrashEntry) bool { return e.ID == as.ID }); at >= 0 {
-			_, err = x.Node.EmptyTrash(ctx, entries[at].Name)
-		}
-		return err
-	}
 	if _, err := one.Run(ctx, x.Node); err != nil {
 		return backup.Loss{}, err
 	}

@@ -41,9 +41,6 @@ type Restore struct {
 	// Progress, if not nil, is called as in backup.ReadOptions, and Skipped instead for whole backups that an earlier attempt has sent.
 	Progress, Skipped func(bytes uint64)
 
-	// FreeID, if not nil, is called when the restore has deleted its temporary disk.
-	FreeID func(context.Context) error
-
 	to      Destination
 	lost    []api.Range
 	losses  *backup.Losses // nil if the manifests show that no blocks are lost
@@ -153,11 +150,7 @@ func (r *Restore) discard(ctx context.Context, d api.Disk) error {
 		return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("the restore cannot continue in disk %q, because hosts may have written to it", d.Name),
 			Advice: fmt.Sprintf("rename that disk to keep it, or run `petal disk delete %s --snapshots`; then repeat the restore", d.Name)}
 	}
-	err = r.to.DeleteDisk(bind(ctx, d), d.Name, api.DeleteDisk{Snapshots: true})
-	if err != nil || r.FreeID == nil {
-		return err
-	}
-	return r.FreeID(ctx)
+	return r.to.DeleteDisk(bind(ctx, d), d.Name, api.DeleteDisk{Snapshots: true})
 }
 
 // mayHaveWrites reports whether a host may have written to a temporary disk. That is possible only without its label, as after a rename.
