@@ -31,10 +31,10 @@ func barrierPassesDeadDrive(t *testing.T, hangs bool) {
 	c.start(2)
 	c.used(2, 1)
 	d := modelledIn(c, "mirror", modelledLinks*mebi)
-	mend := sync.OnceFunc(func() { c.kill(2); c.start(2) })
+	repair := sync.OnceFunc(func() { c.kill(2); c.start(2) })
 	if hangs {
-		mend = sync.OnceFunc(drive.begin())
-		defer mend()
+		repair = sync.OnceFunc(drive.begin())
+		defer repair()
 	} else {
 		c.nodes[2].more[0].disk.Stop(syscall.EIO)
 	}
@@ -64,7 +64,7 @@ func barrierPassesDeadDrive(t *testing.T, hangs bool) {
 
 	d.want = append([]byte(nil), data...)
 	d.touchLinks(0)
-	mend()
+	repair()
 	d.until("the drive is complete again", whole)
 	d.die(1) // the drive is then the only source of some blocks
 	d.holds("data", d.want)
