@@ -7,7 +7,6 @@ import (
 	"math/bits"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"petal/cluster/badsector"
@@ -27,14 +26,27 @@ import (
 func (n *Node) salvageJob() job.Job {
 	lease := n.times.Current().Lease
 	return job.Job{Name: "salvage", Local: true, Every: lease / 2, Scale: n.times, Pause: lease / 2, MaxPause: 8 * lease,
-		ReportAfter: 30 * lease, Gone: "has ended", Items: func() []job.Item { return n.salvageItems() }}
+		ReportAfter: 30 * lease, Gone: "has ended", Items: func() []job.Item { return n.salvageItems(n.State()) }}
 }
 
 // salvageItems returns an item for each disk and kept copy. The newest copy of a link goes first, because a block is
 // filled only once. The links in the disk's gaps go before the others, whose salvages follow references into them.
-func (n *Node) salvageItems() (items []job.Item) {
-	s := n.State()
-	for _, k := range s.Kept() {
+func (n *Node) salvageItems(s *meta.State) (items []job.Item) {
+	kept := s.Kept()
+	fillsGap := func(k layout.KeptCopy, d *disks.Disk) bool {
+		return d != nil && d.Gaps.Lost().In(k.Link.Position) != nil
+	}
+	gapsRemain := map[meta.ID]bool{}
+	for _, k := range kept {
+		for _, disk := range k.Salvages {
+			gapsRemain[disk] = gapsRemain[disk] || fillsGap(k, s.DiskByID(disk))
+		}
+	}
+	until := ""
+	if !s.Supports(change.LastingRepairs) { // older nodes cannot record that blocks stay lost
+		until = "all nodes run petal " + change.Version(uint32(change.LastingRepairs))
+	}
+	for _, k := range kept {
 		at, exists := s.KeptAt(k)
 		if !exists || k.Node != n.self {
 			continue
@@ -42,15 +54,11 @@ func (n *Node) salvageItems() (items []job.Item) {
 		all := s.KeptOf(k.Link)
 		newer := all[1+slices.IndexFunc(all, func(o layout.KeptCopy) bool { return o.Brick == k.Brick }):]
 		for _, disk := range k.Salvages {
-			if slices.ContainsFunc(newer, func(o layout.KeptCopy) bool { return o.Salvaging(disk) }) {
-				continue
-			}
 			d := s.DiskByID(disk)
-			if d == nil {
+			if d == nil || slices.ContainsFunc(newer, func(o layout.KeptCopy) bool { return o.Salvaging(disk) }) {
 				continue
 			}
-			fillsGap := func(o layout.KeptCopy) bool { return o.Salvaging(disk) && d.Gaps.Lost().In(o.Link.Position) != nil }
-			if s.Supports(change.LastingRepairs) && !fillsGap(k) && slices.ContainsFunc(s.Kept(), fillsGap) {
+			if gapsRemain[disk] && !fillsGap(k, d) {
 				continue
 			}
 			type key struct {
@@ -59,8 +67,9 @@ func (n *Node) salvageItems() (items []job.Item) {
 				gap   bool
 			}
 			type lane uint32
-			items = append(items, job.Item{Subject: fmt.Sprintf("%x", disk[:]), Key: key{k.Link, at.Number, fillsGap(k)}, Lane: lane(at.Number),
-				Name: "the filling of the lost blocks of disk " + d.Name, Run: func(t *job.Task) error { return n.runSalvage(t, k, disk) }})
+			items = append(items, job.Item{Subject: fmt.Sprintf("%x", disk[:]), Key: key{k.Link, at.Number, fillsGap(k, d)}, Lane: lane(at.Number),
+				Name: "the filling of the lost blocks of disk " + d.Name, PausedUntil: until,
+				Run: func(t *job.Task) error { return n.runSalvage(t, k, disk) }})
 		}
 	}
 	return items
@@ -78,8 +87,8 @@ type salvage struct {
 	*salvageOrigin // the one that is being read
 
 	readErrors badsector.Errors // of the kept copy
-	reported   atomic.Bool      // an event has reported bad sectors of the kept copy
-	incomplete bool             // the kept copy may have lost blocks that the salvage cannot fill
+	lostAt     *uint64          // the offset of a block of the disk that stays lost, or nil
+	incomplete bool             // nothing marks some of those blocks as lost, so the gap must stay, and older copies must not be used
 
 	mu        sync.Mutex
 	postponed []source // chunks with read errors, and the older sources of these chunks, in order
@@ -89,37 +98,53 @@ func (n *Node) runSalvage(t *job.Task, k layout.KeptCopy, disk meta.ID) (err err
 	s := n.State()
 	d := s.DiskByID(disk)
 	at, exists := s.KeptAt(k)
-	if !exists || d == nil {
+	i := slices.IndexFunc(s.KeptOf(k.Link), func(o layout.KeptCopy) bool { return o.Brick == k.Brick })
+	if !exists || d == nil || i < 0 {
 		return job.ErrInterrupted
 	}
-	x := salvage{n: n, state: s, kept: k, from: n.brickAt(at.Number), disk: d}
+	x := salvage{n: n, state: s, kept: s.KeptOf(k.Link)[i], from: n.brickAt(at.Number), disk: d}
 	if x.from == nil {
 		return errors.New("the brick with the older copy is not open")
 	}
 	if x.to, err = n.Volume(disk); err != nil {
 		return err
 	}
-	g := s.GMap(k.Link.GMap)
-	for _, x.salvageOrigin = range x.origins() {
-		if err := x.copies(t, g.Chunks(x.family.ID, k.Link.Position)); err != nil {
+	x.to = x.to.ForJob("salvage")
+	origins, untraceable := x.origins()
+	for _, x.salvageOrigin = range origins {
+		if err := x.fillFromOrigin(t); err != nil {
 			return err
 		}
-		if err := x.shards(t, g.Scheme, k.Link.Position); err != nil {
-			return err
-		}
-		if err := x.retry(t, 0); err != nil {
-			return err
-		}
-		if err := x.zeroRest(t, g.Chunks(x.family.ID, k.Link.Position)); err != nil {
-			return err
-		}
+	}
+	if err := x.checkReferences(t, untraceable); err != nil {
+		return err
 	}
 	if err := cmp.Or(n.snapshots.AwaitCheckpoint(t, k.Link.GMap), x.current()); err != nil {
 		return err
 	}
 	end := k.Salvaged(disk)
-	end.Incomplete = x.incomplete
+	end.Incomplete, end.LostAt = x.incomplete, x.lostAt
 	return n.proposeIn(t, meta.Command(end))
+}
+
+// fillFromOrigin writes all that the kept copy has of the present origin to the disk, and then deals with the other blocks.
+func (x *salvage) fillFromOrigin(t *job.Task) error {
+	if err := x.copies(t); err != nil {
+		return err
+	}
+	if err := x.shards(t); err != nil {
+		return err
+	}
+	if err := x.retry(t, 0); err != nil {
+		return err
+	}
+	if err := x.zeroRest(t); err != nil {
+		return err
+	}
+	if err := x.loseDamaged(t); err != nil {
+		return err
+	}
+	return x.checkRest(t)
 }
 
 // current returns job.ErrInterrupted if the salvage has been canceled, even if it was requested again.
@@ -145,11 +170,11 @@ type source struct {
 const salvageChunks = 16
 
 // copies fills the disk from the chunks of the former copy.
-func (x *salvage) copies(t *job.Task, chunks func(placement.Chunk) placement.Chunk) error {
+func (x *salvage) copies(t *job.Task) error {
 	var found []source
 	var newer placement.Mask // the blocks of the present chunk that are read from newer epochs
 	for after, more := (placement.Key{}), true; more; {
-		list, err := x.from.List(x.family.ID, chunks, after, shard.ListMax)
+		list, err := x.from.List(x.family.ID, x.chunks, after, shard.ListMax)
 		if err != nil {
 			return err
 		}
@@ -159,7 +184,8 @@ func (x *salvage) copies(t *job.Task, chunks func(placement.Chunk) placement.Chu
 			}
 			after = c.Key
 			held := c.Valid | c.Zero | c.Missing | c.Seals.Mask
-			if !x.reads(c.Key.Node, c.Key.Chunk, held&^newer) {
+			x.sealed = x.sealed || c.Seals.Mask != c.Seals.Lost()
+			if x.superseded(c.Key.Node) || !x.reads(c.Key.Node, c.Key.Chunk, held&^newer) {
 				continue
 			}
 			if len(found) == 0 || found[len(found)-1].chunk != c.Key.Chunk {
@@ -167,9 +193,8 @@ func (x *salvage) copies(t *job.Task, chunks func(placement.Chunk) placement.Chu
 			}
 			last := &found[len(found)-1]
 			last.epochs = append(last.epochs, c.Key.Node)
-			last.blocks |= held &^ x.doubtful[c.Key.Chunk]
+			last.blocks |= held
 			newer |= held
-			x.elsewhere = x.elsewhere || c.Missing|c.Seals.Mask != 0
 		}
 		ready := len(found)
 		if more = len(list) == shard.ListMax; more {
@@ -186,8 +211,9 @@ func (x *salvage) copies(t *job.Task, chunks func(placement.Chunk) placement.Chu
 	return nil
 }
 
-// shards fills the disk from the former data shards, beginning with those of the newest data.
-func (x *salvage) shards(t *job.Task, scheme placement.Scheme, position uint32) error {
+// shards fills the disk from the former data shards, beginning for each chunk with that of the newest data.
+func (x *salvage) shards(t *job.Task) error {
+	scheme, position := x.state.GMap(x.kept.Link.GMap).Scheme, x.kept.Link.Position
 	k, _ := scheme.Shards()
 	for place := 0; place < k && scheme.Seals(); place++ {
 		var labels []shard.Label
@@ -201,13 +227,20 @@ func (x *salvage) shards(t *job.Task, scheme placement.Scheme, position uint32) 
 			}
 			labels = append(labels, page...)
 		}
-		slices.SortFunc(labels, func(a, b shard.Label) int { return cmp.Or(cmp.Compare(b.Epoch, a.Epoch), cmp.Compare(b.Seal, a.Seal)) })
+		slices.SortFunc(labels, func(a, b shard.Label) int {
+			return cmp.Or(cmp.Compare(a.First, b.First), cmp.Compare(b.Epoch, a.Epoch), cmp.Compare(b.Seal, a.Seal))
+		})
+		x.sealed = x.sealed || len(labels) > 0
 		for _, l := range labels {
 			key, chunk := placement.ShardKey(x.family.ID, position, l.Seal, place, k), l.First+placement.Chunk(place)
 			if !x.reads(l.Epoch, chunk, l.Blocks[place]) {
 				continue
 			}
-			if err := x.try(t, source{key, []placement.Epoch{key.Node}, chunk, l.Blocks[place] &^ x.doubtful[chunk]}); err != nil {
+			discarded, err := x.unwritten(t, l.Epoch, chunk) // a label still names such blocks
+			if err != nil {
+				return err
+			}
+			if err := x.try(t, source{key, []placement.Epoch{key.Node}, chunk, l.Blocks[place] &^ discarded}); err != nil {
 				return err
 			}
 			if err := x.retry(t, postponedMax); err != nil {
@@ -258,23 +291,6 @@ func (x *salvage) retry(t *job.Task, most int) error {
 	return nil
 }
 
-// waitsFor records the blocks of a chunk that the drive with the kept copy has failed to read, and returns those that must be read
-// again. The brick erases its copy after the salvage, so a block is left out only if it stays unreadable. An event reports that.
-func (x *salvage) waitsFor(t *job.Task, c source, failed placement.Mask) (again placement.Mask, _ error) {
-	if failed != 0 {
-		again = failed &^ x.readErrors.Lasting(c.read, nil, failed, t.Now(), x.n.times.Current().GiveUp())
-	}
-	if x.readErrors.End(c.read, ^again); again == failed || x.reported.Swap(true) {
-		return again, nil
-	}
-	text := fmt.Sprintf("some blocks of the older copy of disk %s on node %s are unreadable, for example near offset %d; "+
-		"they are not used to fill lost blocks", x.disk.Name, x.n.State().NameOf(x.n.self), uint64(c.chunk)*placement.ChunkSize)
-	_, err := job.Call(t, func(done func(*meta.State, error)) {
-		x.n.ProposeAsync(change.Note("loss.salvage", disks.AboutDisk(x.disk), text), done)
-	})
-	return again, err
-}
-
 // fill reads a chunk from the brick, and offers its intact blocks to the disk. It returns the blocks that must be tried again,
 // because this drive or that with the current copy has read errors that may pass.
 func (x *salvage) fill(t *job.Task, c source) (again placement.Mask, err error) {
@@ -293,28 +309,66 @@ func (x *salvage) fill(t *job.Task, c source) (again placement.Mask, err error) 
 			err = t.Sleep(wait)
 		}
 	}
-	unknown := bad | op.Missing | op.Seals.Mask | op.Absent
-	if !x.state.Supports(change.LastingRepairs) { // older heads would allocate space for zeros
-		unknown |= op.Zero
-	}
-	if err == nil {
-		again, err = x.offer(t, c.chunk, c.blocks&^unknown, data)
-	}
 	if err != nil {
 		return 0, err
 	}
-	if !op.DriveFailed() {
-		bad = 0
+	var waits placement.Mask
+	if failed := bad & c.blocks; failed != 0 && op.DriveFailed() {
+		waits = failed &^ x.readErrors.Lasting(c.read, nil, failed, t.Now(), x.n.times.Current().GiveUp())
 	}
-	waits, err := x.waitsFor(t, c, bad&c.blocks)
+	x.readErrors.End(c.read, ^waits)
+	blocks := x.leaveOut(c, (bad|op.Missing|op.Seals.Lost())&^waits)
+	again, err = x.offer(t, c.chunk, blocks&^(waits|op.Seals.Mask|op.Absent), data, x.ifAbsent)
 	return again | waits, err
+}
+
+// leaveOut records the blocks that a source should have but cannot supply. It returns the blocks of the source that may be used.
+func (x *salvage) leaveOut(c source, lacking placement.Mask) placement.Mask {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	blocks := c.blocks &^ (x.damaged[c.chunk] | x.doubtful[c.chunk])
+	switch lacking &= blocks; {
+	case lacking == 0:
+	case c.read.Family.IsShards(): // the other shards may yield the block
+		x.doubtful[c.chunk] |= lacking
+	default:
+		x.damaged[c.chunk] |= lacking
+	}
+	return blocks &^ lacking
 }
 
 // offer writes some blocks of a chunk of the origin to the disk, wherever the disk cannot be read. data has the whole chunk. offer
 // returns the blocks that must be tried again, because the drive with the current copy has read errors that may pass.
-func (x *salvage) offer(t *job.Task, chunk placement.Chunk, blocks placement.Mask, data []byte) (again placement.Mask, _ error) {
+func (x *salvage) offer(t *job.Task, chunk placement.Chunk, blocks placement.Mask, data []byte, ifAbsent bool) (again placement.Mask, _ error) {
+	err := x.eachRun(chunk, blocks, func(r blockRun) (placement.Mask, error) {
+		run := data[r.first*placement.BlockSize:][:r.bytes]
+		settled, err := job.Call(t, func(done func(placement.Mask, error)) { x.to.WriteIfLost(r.off, run, ifAbsent, done) })
+		if failing, ok := errors.AsType[*volume.MediumError](err); ok && failing.Drive {
+			again |= placement.Span(r.first, r.count)
+			return r.mask(), nil
+		}
+		return settled, err
+	})
+	return again, err
+}
+
+// blockRun is a run of blocks of the origin, and the part of one chunk of the disk that it supplies.
+type blockRun struct {
+	first, count int    // in the chunk of the origin
+	off          uint64 // in the disk
+	bytes        int
+}
+
+// mask returns the blocks of the run in the chunk of the disk.
+func (r blockRun) mask() placement.Mask {
+	return placement.Span(int(r.off%placement.ChunkSize/placement.BlockSize), r.count)
+}
+
+// eachRun calls do with runs of some blocks of a chunk of the origin, until it has settled them at all their destinations. do returns
+// the blocks of the disk's chunk that it has settled.
+func (x *salvage) eachRun(chunk placement.Chunk, blocks placement.Mask, do func(blockRun) (settled placement.Mask, _ error)) error {
 	for i, off := range x.destinations(chunk) {
-		// left has the blocks that remain to be offered to the disk's chunk at off, which begins with block i of data
+		// left has the blocks that remain in the disk's chunk at off, which begins with block i of the origin's chunk
 		for left := shifted(blocks, i); left != 0; {
 			first := bits.TrailingZeros16(uint16(left))
 			count := bits.TrailingZeros16(^uint16(left >> first))
@@ -323,20 +377,16 @@ func (x *salvage) offer(t *job.Task, chunk placement.Chunk, blocks placement.Mas
 				break
 			}
 			if err := x.current(); err != nil {
-				return 0, err
+				return err
 			}
-			run := data[(i+first)*placement.BlockSize:][:min(uint64(count)*placement.BlockSize, x.disk.Size-at)]
-			settled, err := job.Call(t, func(done func(placement.Mask, error)) { x.to.ForJob("salvage").WriteIfLost(at, run, done) })
-			if failing, ok := errors.AsType[*volume.MediumError](err); ok && failing.Drive {
-				settled = placement.Span(first, count)
-				again |= shifted(settled, -i)
-			} else if err != nil {
-				return 0, err
+			settled, err := do(blockRun{i + first, count, at, int(min(uint64(count)*placement.BlockSize, x.disk.Size-at))})
+			if err != nil {
+				return err
 			}
 			left &^= settled
 		}
 	}
-	return again, nil
+	return nil
 }
 
 // shifted returns a mask in which block i of m is the first. i may be negative.

@@ -76,10 +76,9 @@ func TestSalvageOutlastsReadErrors(t *testing.T) {
 			d.beginSalvage()
 			<-time.After(holder.opt.Times.GiveUp())
 			d.salvageEnds()
-			clear(d.block(1, 3))
-			d.holds("data", d.want)
-			if codes := lossEvents(d.nodes[0].State()); !slices.Contains(codes, "loss.salvage") {
-				t.Errorf("the events are %v", codes)
+			d.lacksExactly(blockAt(placement.ChunkSize + 3*placement.BlockSize))
+			if !d.leftBlocksLost() {
+				t.Error("no event reports the remaining loss")
 			}
 		})
 	})

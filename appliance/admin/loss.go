@@ -126,13 +126,17 @@ const salvageWait = 20 * time.Second
 // salvage clears the loss of a disk after filling its lost blocks from the kept copies. If that takes long, it continues
 // in the background.
 func (a diskService) salvage(ctx context.Context, d *disks.Disk) error {
+	if err := checkSalvageable(a.node.State(), d); err != nil {
+		return err
+	}
 	earlier := a.node.State().Events()
 	if err := a.node.Submit(ctx, &metapb.Salvage{Disk: d.ID[:]}); err != nil {
 		return apierr.From(err)
 	}
 	for end := time.Now().Add(salvageWait); slices.ContainsFunc(a.node.State().Kept(), func(k layout.KeptCopy) bool { return k.Salvaging(d.ID) }); {
 		if time.Now().After(end) {
-			api.Warn(ctx, "the lost blocks are still being filled from an older copy; the loss is cleared afterwards (see `petal status jobs`)")
+			api.Warn(ctx, "the lost blocks are still being filled from an older copy; `petal status jobs` shows the progress, "+
+				"and `petal status events` the result; "+salvageCaveat)
 			return nil
 		}
 		select {
@@ -143,6 +147,18 @@ func (a diskService) salvage(ctx context.Context, d *disks.Disk) error {
 	}
 	return salvageResult(ctx, a.node.State(), d.ID, earlier)
 }
+
+// checkSalvageable refuses a salvage during an upgrade, because older nodes cannot record that blocks stay lost.
+func checkSalvageable(s *meta.State, d *disks.Disk) error {
+	if err := s.CheckSupported(change.LastingRepairs); err != nil {
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the lost blocks of disk %q cannot be filled during an upgrade: %v", d.Name, err),
+			Advice: "finish the upgrade, and repeat this command; the older copy is kept meanwhile; remove a node that will never return"}
+	}
+	return nil
+}
+
+// salvageCaveat states what a salvage cannot guarantee, however it ends.
+const salvageCaveat = "the filled blocks lack later writes, and blocks that no drive has kept read as zeros or older data: check the data on a host"
 
 // salvageResult tells the caller how the salvage of a disk has ended. The last argument has the events from before it began.
 func salvageResult(ctx context.Context, s *meta.State, disk meta.ID, earlier []*change.Event) error {
@@ -158,9 +174,9 @@ func salvageResult(ctx context.Context, s *meta.State, disk meta.ID, earlier []*
 	switch away := s.KeptBricks(s.GivesUp(d)); {
 	case logged(disks.SalvageIncomplete):
 		return &api.Error{Kind: api.Invalid,
-			Message: fmt.Sprintf("some blocks of disk %q stay lost, because it is unknown which data of the older copy belongs there", d.Name),
-			Advice: "on a host, overwrite them from a backup; or give up the older copy with `petal cluster accept-loss --older-copies NODE`, " +
-				"and repeat this command to let hosts read zeros there"}
+			Message: fmt.Sprintf("some blocks of disk %q stay lost, because no older copy can supply them; elsewhere, %s", d.Name, salvageCaveat),
+			Advice: "on a host, overwrite the lost ranges that `petal status` and `petal status events` name, and repeat this command; " +
+				"if too much stays lost, give up the older copy with `petal cluster accept-loss --older-copies NODE` before you repeat it"}
 	case len(away) > 0 && logged(disks.PartlySalvaged):
 		who := phrase.And(s.BrickNames(away))
 		api.Warn(ctx, fmt.Sprintf("other blocks of disk %s stay lost, because %s may still return with them; repeat this command after it has "+
@@ -169,6 +185,6 @@ func salvageResult(ctx context.Context, s *meta.State, disk meta.ID, earlier []*
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the filling of the lost blocks of disk %q was interrupted, so its loss remains", d.Name),
 			Advice: "`petal status events` shows the reason; repeat the command"}
 	}
-	api.Warn(ctx, "the lost blocks were filled from an older copy, which lacks later writes: check the data on a host")
+	api.Warn(ctx, "the lost blocks were filled from an older copy; "+salvageCaveat)
 	return nil
 }

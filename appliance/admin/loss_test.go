@@ -65,5 +65,11 @@ func TestSalvageResult(t *testing.T) {
 		t.Errorf("while a drive is away, blocks are lost: %t; error %v", lost, err)
 	}
 	_, err := salvage(s, true)
-	wantWords(t, []string{fmt.Sprint(err)}, `some blocks of disk "data" stay lost`)
+	wantWords(t, []string{fmt.Sprint(err)}, `some blocks of disk "data" stay lost`, "zeros or older data")
+
+	if err := checkSalvageable(s, s.Disk("data")); err != nil {
+		t.Error(err)
+	}
+	err = checkSalvageable(metatest.AtRelease(s, 5), s.Disk("data"))
+	wantWords(t, []string{fmt.Sprint(err)}, "during an upgrade", "upgrade n1 and n2 and n3 first")
 }

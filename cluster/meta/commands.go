@@ -118,7 +118,8 @@ func releaseOfFields(msg proto.Message) uint32 {
 	case *metapb.NoteBackup:
 		in5 = c.Result.GetLoss() != "" || len(c.Disks) > 0
 	case *metapb.UpdateKept:
-		in6 = c.Incomplete || slices.ContainsFunc(c.More, (*metapb.UpdateKept).GetIncomplete)
+		leavesLost := func(c *metapb.UpdateKept) bool { return c.Incomplete || c.LostAt != nil }
+		in6 = leavesLost(c) || slices.ContainsFunc(c.More, leavesLost)
 	case *metapb.Scrubbed:
 		in4, in5 = c.Awaited > 0, len(c.Kept) > 0
 	case *metapb.Filled:

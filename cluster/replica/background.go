@@ -28,10 +28,7 @@ func (t *task) background() {
 	case Erase:
 		r.Kind, r.Key.Node = brick.Absent, d.lineage[0]
 	case Lose:
-		r.Seals = new(placement.Seals)
-		for i := range r.Mask.All() {
-			r.Seals.Set(i, placement.LostSeal, 0)
-		}
+		r.Seals = lostSeals(r.Mask)
 	case MoveSeals:
 		if err := t.findSeals(); err != nil || r.Mask == 0 {
 			t.reply(t.s.statusOf(err))
@@ -39,6 +36,15 @@ func (t *task) background() {
 		}
 	}
 	t.admit()
+}
+
+// lostSeals returns the seals that mark some blocks as lost.
+func lostSeals(blocks placement.Mask) *placement.Seals {
+	seals := new(placement.Seals)
+	for i := range blocks.All() {
+		seals.Set(i, placement.LostSeal, 0)
+	}
+	return seals
 }
 
 // findSeals adds to the record the seals that the child epoch of a merge has and its parent lacks. It sets

@@ -61,6 +61,9 @@ type Op struct {
 	// status is Medium, and the caller must offer them again later.
 	// From must be the start of a block.
 	IfLost bool
+	// IfAbsent limits IfLost to the blocks that lie in a gap or come from a reference. Blocks that were written since stay as they are,
+	// even if they are unreadable. A Lose may have both flags too. All nodes must have change.LastingRepairs.
+	IfAbsent bool
 	// Job is set if the op is for a background job. It then waits for its turn at the drive (package share).
 	Job bool
 	// Timed asks for Result.Trace. All nodes must have change.TimedCommands.

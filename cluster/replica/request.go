@@ -40,7 +40,9 @@ func (s *Server) request(from placement.NodeID, m *wire.Message) {
 	r.s, r.from, r.link, r.room = s, from, m.Link, m.Keep()
 	r.ID, r.Key, r.From, r.To, r.VVer, r.Ver, r.Age, r.Sum = m.Op, m.Key, m.From, m.To, m.VVer, m.Ver, m.Age, m.Sum
 	r.Lazy, r.Local, r.Again = m.Flags&wire.FlagLazy != 0, m.Flags&wire.FlagLocal != 0, m.Code&CodeAgain != 0
-	r.Ahead, r.Job, r.IfLost = aheadOf(m.Code), m.Flags&wire.FlagJob != 0, m.Kind == wire.Write && m.Flags&wire.FlagIfLost != 0
+	r.Ahead, r.Job = aheadOf(m.Code), m.Flags&wire.FlagJob != 0
+	r.IfAbsent = m.Flags&wire.FlagIfAbsent != 0
+	r.IfLost = m.Flags&wire.FlagIfLost != 0 && (m.Kind == wire.Write || m.Kind == wire.Lose && r.IfAbsent)
 	r.Timed, r.Arrived = m.Flags&wire.FlagTimed != 0, m.Arrived
 	st := wire.OK
 	switch m.Kind {

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"petal/cluster/brick"
-	"petal/cluster/meta/layout"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -20,7 +19,7 @@ func (t *task) nothingLost() {
 	t.reply(wire.OK)
 }
 
-// replaceLost continues a Write with IfLost whose read has failed. It writes the first run of the lost blocks. Zeros take no space.
+// replaceLost continues a Write or a Lose with IfLost whose read has failed. It writes the first run of the lost blocks. Zeros take no space.
 func (t *task) replaceLost() {
 	op, r := t.op, t.rec
 	lost, err := t.lostBlocks()
@@ -36,36 +35,72 @@ func (t *task) replaceLost() {
 	}
 	first := bits.TrailingZeros16(uint16(lost))
 	count := bits.TrailingZeros16(^uint16(lost >> first))
-	op.Bad, t.buf = placement.Span(first, count), t.s.c.Pool.Get(count*bs)
+	op.Bad = placement.Span(first, count)
 	t.l.readErrors.End(op.Key, op.Bad)
-	mem, skip := t.buf.Bytes(), (first-op.first())*bs
-	clear(mem[copy(mem, op.Buf.Bytes()[skip:op.bytes()]):]) // a disk may end inside a block
-	kind := brick.Write
-	if onlyZeros(mem) {
-		t.buf.Release()
-		kind, t.buf = brick.Zero, nil
+	if op.Kind == Lose {
+		r.Kind, r.Seals = brick.Seal, lostSeals(op.Bad)
 	} else {
-		t.sum(mem)
+		r.Kind = t.takeRun(first, count)
 	}
-	r.Kind, r.Buf, r.Key, r.Mask, r.Link, r.Bucket, r.Op = kind, t.buf, op.Key, op.Bad, t.l.id, t.bucket, op.ID
+	r.Buf, r.Key, r.Mask, r.Link, r.Bucket, r.Op = t.buf, op.Key, op.Bad, t.l.id, t.bucket, op.ID
 	r.Key.Node = t.d.target()
 	t.admit()
 }
 
-// lostBlocks returns those of the unreadable blocks that may be replaced. It leaves out the blocks that a gap merely
-// hides, because they are newer than a kept copy, unless that is the copy whose loss made the gap.
+// takeRun copies some blocks of a Write to t.buf, unless they are zeros. It returns the kind of their record.
+func (t *task) takeRun(first, count int) brick.Kind {
+	op := t.op
+	t.buf = t.s.c.Pool.Get(count * bs)
+	mem, skip := t.buf.Bytes(), (first-op.first())*bs
+	clear(mem[copy(mem, op.Buf.Bytes()[skip:op.bytes()]):]) // a disk may end inside a block
+	if onlyZeros(mem) {
+		t.buf.Release()
+		t.buf = nil
+		return brick.Zero
+	}
+	t.sum(mem)
+	return brick.Write
+}
+
+// lostBlocks returns those of the unreadable blocks that may be replaced.
 func (t *task) lostBlocks() (placement.Mask, error) {
-	op, lost, s := t.op, t.op.Bad, t.s.view.Load().state
+	op, lost := t.op, t.op.Bad
+	if op.IfAbsent {
+		if t.reader.floor() == 0 {
+			return 0, nil
+		}
+		lost &= t.reader.rd.Absent
+	}
 	above, inGap := t.d.gapAt(op.Key.Family, op.Key.Chunk)
-	if !inGap || slices.ContainsFunc(s.KeptOf(t.l.id), func(k layout.KeptCopy) bool { return k.Latest && s.KeptReadable(k) }) {
+	if !inGap {
 		return lost, nil
 	}
-	hidden, err := t.l.store.Provisioned(op.Key.Family, t.d.lineage[len(above):], op.Key.Chunk, true)
+	newer := t.newerThanKept(t.d.lineage[len(above):])
+	if len(newer) == 0 {
+		return lost, nil
+	}
+	hidden, err := t.l.store.Provisioned(op.Key.Family, newer, op.Key.Chunk, true)
 	if err != nil {
 		return 0, err
 	}
 	written, err := t.l.store.Provisioned(op.Key.Family, above, op.Key.Chunk, true)
 	return lost &^ (hidden &^ written), err
+}
+
+// newerThanKept returns those of the hidden epochs for which no kept copy in service is known to be newer than this member. A salvage
+// leaves their blocks alone.
+func (t *task) newerThanKept(hidden []placement.Epoch) []placement.Epoch {
+	s, gap := t.s.view.Load().state, t.d.gaps.In(t.l.id.Position)
+	var bound placement.Epoch
+	for _, k := range s.KeptOf(t.l.id) {
+		if s.KeptReadable(k) {
+			bound = max(bound, gap.BoundOf(k))
+		}
+	}
+	for len(hidden) > 0 && hidden[len(hidden)-1] < bound {
+		hidden = hidden[:len(hidden)-1]
+	}
+	return hidden
 }
 
 // badSectors returns those of some blocks that the drive has failed to read for Times.GiveUp. The time starts over whenever a

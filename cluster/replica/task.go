@@ -179,10 +179,10 @@ func (t *task) begin() {
 func (t *task) locked() {
 	op := t.op
 	switch {
-	case op.Kind >= Erase:
-		t.background()
 	case op.IfLost:
 		t.reader.start(op.first(), op.count(), (*task).nothingLost)
+	case op.Kind >= Erase:
+		t.background()
 	case op.Kind == CompareAndWrite:
 		t.reader.start(op.first(), op.count(), (*task).compare)
 	case op.Kind == Zero && (op.partialFirst() || op.partialLast() && !t.endsDisk()):

@@ -48,6 +48,7 @@ const (
 // the same merge for a moment, they write the same data.
 func (m *Manager) mergeItems() (items []job.Item) {
 	s, mergers := m.c.State(), m.mergers()
+	keepsReferences := s.KeepsReferences()
 	for _, f := range s.Families() {
 		merges, name := s.Merges(f), "(deleted)"
 		if len(merges) == 0 || job.Assign(fmt.Sprint(uint32(f.ID)), mergers) != m.c.Self {
@@ -69,7 +70,7 @@ func (m *Manager) mergeItems() (items []job.Item) {
 		}
 		for _, x := range merges {
 			until := until
-			if s.KeepsReferences(x) {
+			if keepsReferences(x) {
 				until = "the lost data is repaired, and its older copy is given up"
 			}
 			items = append(items, job.Item{
@@ -210,7 +211,7 @@ func (m *Manager) endMerge(t *job.Task, x disks.Merge) error {
 		return nil
 	}
 	// A member that has left during the last moves needs the child too, because it may have the only good copy of a block.
-	if s := m.c.State(); !reached || s.MergesPaused(s.Family(x.Family)) || !s.MergeMayComplete(x, m.c.Wall()) || s.KeepsReferences(x) {
+	if s := m.c.State(); !reached || s.MergesPaused(s.Family(x.Family)) || !s.MergeMayComplete(x, m.c.Wall()) || s.KeepsReferences()(x) {
 		t.Postpone(m.c.Times.Current().Renewal)
 		return nil
 	}

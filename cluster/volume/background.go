@@ -45,9 +45,9 @@ func (v *Volume) Lose(off uint64, n int, done func(error)) {
 }
 
 // WriteIfLost writes the first run of blocks within the range of data that cannot be read, and passes to done the blocks that need
-// not be offered again (see replica.Op.IfLost).
-// The check and the write are atomic. off must be a multiple of 4 KiB. All nodes must run petal 0.4 or later.
-func (v *Volume) WriteIfLost(off uint64, data []byte, done func(settled placement.Mask, err error)) {
+// not be offered again (see replica.Op.IfLost and replica.Op.IfAbsent).
+// The check and the write are atomic. off must be a multiple of 4 KiB. All nodes must have change.LastingRepairs.
+func (v *Volume) WriteIfLost(off uint64, data []byte, ifAbsent bool, done func(settled placement.Mask, err error)) {
 	if off%placement.BlockSize != 0 || len(data) == 0 || spansOf(off, uint64(len(data))) != 1 {
 		done(0, syscall.EINVAL)
 		return
@@ -59,7 +59,7 @@ func (v *Volume) WriteIfLost(off uint64, data []byte, done func(settled placemen
 	}
 	copy(vec[0], data)
 	p := loan.(*writeOp).ops[0]
-	p.IfLost = true
+	p.IfLost, p.IfAbsent = true, ifAbsent
 	v.Write(loan, true, func(err error) {
 		if err != nil { // p may still be in use by a node
 			done(0, err)
@@ -69,7 +69,16 @@ func (v *Volume) WriteIfLost(off uint64, data []byte, done func(settled placemen
 	})
 }
 
+// LoseIfAbsent is like WriteIfLost with ifAbsent, but marks the blocks as lost.
+func (v *Volume) LoseIfAbsent(off uint64, n int, done func(settled placement.Mask, err error)) {
+	v.backgroundIf(true, replica.Lose, off, n, done)
+}
+
 func (v *Volume) background(kind replica.OpKind, off uint64, n int, done func(placement.Mask, error)) {
+	v.backgroundIf(false, kind, off, n, done)
+}
+
+func (v *Volume) backgroundIf(absent bool, kind replica.OpKind, off uint64, n int, done func(placement.Mask, error)) {
 	st := v.state.Load()
 	err := v.checkWrite(st, off, uint64(n))
 	if err == nil && (n <= 0 || spansOf(off, uint64(n)) != 1) {
@@ -84,6 +93,7 @@ func (v *Volume) background(kind replica.OpKind, off uint64, n int, done func(pl
 	}
 	op := v.newWriteOp(off, n)
 	p := v.newChunkOp(op, kind, spanAt(off, uint64(n)))
+	p.IfLost, p.IfAbsent = absent, absent
 	p.slot, op.ops = 0, append(op.ops, p)
 	op.done = func(err error) {
 		if err != nil { // p may still be in use by a node

@@ -107,7 +107,7 @@ func (p *chunkOp) free() {
 	bufs := p.Bufs
 	p.Result = replica.Result{Bufs: bufs}
 	p.Buf, p.v, p.owner, p.next, p.prev = nil, nil, nil, nil, nil
-	p.Again, p.Lazy, p.IfLost, p.Local, p.Age, p.Deadline, p.Ahead = false, false, false, false, 0, 0, 0
+	p.Again, p.Lazy, p.IfLost, p.IfAbsent, p.Local, p.Age, p.Deadline, p.Ahead = false, false, false, false, false, 0, 0, 0
 	p.held, p.inDoubt, p.wasInDoubt, p.cancelling, p.relocated, p.orphan, p.atReplica = false, false, false, false, false, false, false
 	p.place, p.cancelErr, p.padding, p.counted = unlisted, nil, 0, nil
 	p.hedge, p.second, p.mayFetch, p.streamFrom, p.Timed, p.transit = nil, false, false, 0, false, 0

@@ -289,6 +289,12 @@ func (c *Coordinator) sendRemote(p *chunkOp, r *route, to placement.NodeID) {
 	if p.Job && c.volumes.now.Load().Supports(change.JobMessages) {
 		m.Flags |= wire.FlagJob
 	}
+	if p.IfLost {
+		m.Flags |= wire.FlagIfLost
+	}
+	if p.IfAbsent {
+		m.Flags |= wire.FlagIfAbsent
+	}
 	if p.Timed {
 		m.Flags, p.timedFrom = m.Flags|wire.FlagTimed, c.clock.Now()
 	}
@@ -298,9 +304,7 @@ func (c *Coordinator) sendRemote(p *chunkOp, r *route, to placement.NodeID) {
 			m.Flags |= wire.FlagLocal
 		}
 	case replica.Write:
-		if m.Sum = p.Sum; p.IfLost {
-			m.Flags |= wire.FlagIfLost
-		}
+		m.Sum = p.Sum
 		m.Data.Add(p.Buf, int(p.From%placement.BlockSize), int(p.To-p.From))
 	case replica.CompareAndWrite:
 		m.Data.Add(p.Buf, 0, p.Buf.Len())

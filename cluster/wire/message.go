@@ -297,9 +297,10 @@ const (
 	FlagMerge    Flags = 1 << 5  // Replicate: a record of a merge, which may use the brick's reserve; since petal 0.3
 	FlagErase    Flags = 1 << 6  // Replicate, with FlagZero: remove the blocks from the epoch; since petal 0.3
 	FlagMove     Flags = 1 << 7  // Replicate, with FlagZero: move the blocks from the epoch in VVer to the epoch in Key; since petal 0.3
+	FlagIfAbsent Flags = 1 << 11 // Write or Lose, with FlagIfLost: replace only blocks that the disk does not hold itself; since petal 0.5
 	FlagIfLost   Flags = 1 << 12 // Write: replace only blocks that are lost; since petal 0.4
 	FlagJob      Flags = 1 << 13 // an operation, its Replicate, or a Call that reads: for a background job, not for a host; since petal 0.4
 	FlagTimed    Flags = 1 << 14 // a request: its answer should have a Trace; an answer: it has one; since petal 0.4
 
-	flagsKnown = FlagTimed | FlagJob | FlagIfLost | FlagLazy | FlagZero | FlagRecovery | FlagMore | FlagLocal | FlagMerge | FlagErase | FlagMove
+	flagsKnown = FlagTimed | FlagJob | FlagIfLost | FlagIfAbsent | FlagLazy | FlagZero | FlagRecovery | FlagMore | FlagLocal | FlagMerge | FlagErase | FlagMove
 )

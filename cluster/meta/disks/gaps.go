@@ -1,7 +1,6 @@
 package disks
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
@@ -19,7 +18,25 @@ type Gap struct {
 	Links placement.Positions
 	Below placement.Epoch // reads in the gap ignore the epochs with lower numbers, which are called hidden
 	Size  uint64          // bytes that the disk had at the time of the loss
-	First placement.Epoch // if the links have lost data repeatedly, the value of Below after the first loss; otherwise 0
+
+	Earlier []placement.Epoch // if the links have lost data repeatedly, the former values of Below, ascending; not modified
+}
+
+// BoundOf returns the value that Below got when a kept copy was given up. That copy has the latest writes to the epochs with lower numbers,
+// unless an earlier loss has taken them. The result is 0 if the loss of the copy is no cause of the gap. g may be nil.
+func (g *Gap) BoundOf(k layout.KeptCopy) placement.Epoch {
+	switch {
+	case g == nil || k.Rank() == 0 || int(k.LaterLosses) > len(g.Earlier):
+		return 0
+	case k.Latest:
+		return g.Below
+	}
+	return g.Earlier[len(g.Earlier)-int(k.LaterLosses)]
+}
+
+// BeganWith reports whether a kept copy was the link's current one until the gap began, and lists every block that the link had then. g may be nil.
+func (g *Gap) BeganWith(k layout.KeptCopy) bool {
+	return g != nil && k.Intact && int(k.LaterLosses) == len(g.Earlier)
 }
 
 // Gaps holds the gaps of a disk or snapshot. No two of them share a link. A Gaps is immutable, and nil if there are no gaps.
@@ -76,9 +93,21 @@ func (x *Gaps) Hide(epoch placement.Epoch) bool {
 	return slices.ContainsFunc(x.all(), func(g Gap) bool { return epoch < g.Below })
 }
 
-// HasBound reports whether any gap has this value of Below.
+// HasBound reports whether any gap has or had this value of Below.
 func (x *Gaps) HasBound(below placement.Epoch) bool {
-	return slices.ContainsFunc(x.all(), func(g Gap) bool { return g.Below == below })
+	return slices.ContainsFunc(x.all(), func(g Gap) bool { return g.Below == below || slices.Contains(g.Earlier, below) })
+}
+
+// overlap reports whether any gap includes one of the links.
+func (x *Gaps) overlap(links placement.Positions) bool {
+	for _, g := range x.all() {
+		for i := range links {
+			if g.Links[i]&links[i] != 0 {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // without returns a copy of x in which no gap includes the given links. It then appends the additional gaps
@@ -106,7 +135,9 @@ func (n Edit) addGaps(links []placement.LinkID) (names []string) {
 	for _, id := range links {
 		n.lostBlocks.Remove(id)
 		n.layout().ChangeKept(id, func(k *layout.KeptCopy) {
-			k.WasLatest = k.WasLatest || k.Latest && n.Supports(change.LastingRepairs)
+			if k.Rank() > 0 && n.Supports(change.LastingRepairs) {
+				k.LaterLosses++
+			}
 			k.Checked, k.Latest = false, false
 		})
 	}
@@ -128,7 +159,7 @@ func (n Edit) addGaps(links []placement.LinkID) (names []string) {
 				g.Links[i] &= positions[i]
 			}
 			if g.Links != (placement.Positions{}) && n.Supports(change.LastingRepairs) {
-				added = added.without(g.Links, Gap{g.Links, f.NextEpoch, size, cmp.Or(g.First, g.Below)})
+				added = added.without(g.Links, Gap{g.Links, f.NextEpoch, size, append(slices.Clip(g.Earlier), g.Below)})
 			}
 		}
 		return old.without(positions, added.list...)
@@ -211,12 +242,15 @@ func (f *Family) separates(epoch, child placement.Epoch) bool {
 	return slices.ContainsFunc(f.GapBounds, func(below placement.Epoch) bool { return epoch < below && below <= child })
 }
 
-// pruneGapBounds removes the values from Family.GapBounds that no gap uses as its Gap.Below any more.
+// pruneGapBounds removes the values from Family.GapBounds that no gap has in Below or Earlier any more.
 func (n Edit) pruneGapBounds() {
 	used := map[placement.Key]bool{}
 	note := func(f placement.Family, gaps *Gaps) {
 		for _, g := range gaps.all() {
 			used[placement.Key{Family: f, Node: g.Below}] = true
+			for _, below := range g.Earlier {
+				used[placement.Key{Family: f, Node: below}] = true
+			}
 		}
 	}
 	for _, d := range n.disks.All() {
@@ -242,7 +276,8 @@ func (n Edit) pruneGapBounds() {
 
 func (x *Gaps) encode() []*metapb.Gap {
 	return conv.Map(x.all(), func(g Gap) *metapb.Gap {
-		return &metapb.Gap{Links: g.Links[:], Below: uint32(g.Below), Size: g.Size, First: uint32(g.First)}
+		earlier := conv.Map(g.Earlier, func(e placement.Epoch) uint32 { return uint32(e) })
+		return &metapb.Gap{Links: g.Links[:], Below: uint32(g.Below), Size: g.Size, Earlier: earlier}
 	})
 }
 
@@ -251,7 +286,8 @@ func gapsOf(in []*metapb.Gap) (*Gaps, error) {
 		if len(p.Links) != len(placement.Positions{}) || p.Size == 0 {
 			return Gap{}, fmt.Errorf("meta: the record of a lost part of a disk is invalid (size %d, list of links of %d bytes)", p.Size, len(p.Links))
 		}
-		return Gap{placement.Positions(p.Links), placement.Epoch(p.Below), p.Size, placement.Epoch(p.First)}, nil
+		earlier := conv.Map(p.Earlier, func(e uint32) placement.Epoch { return placement.Epoch(e) })
+		return Gap{placement.Positions(p.Links), placement.Epoch(p.Below), p.Size, earlier}, nil
 	})
 	if len(list) == 0 {
 		return nil, err

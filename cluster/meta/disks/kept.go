@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"sync"
 
 	"petal/cluster/meta/change"
+	"petal/cluster/meta/internal/conv"
 	"petal/cluster/meta/internal/uuid"
 	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
@@ -22,15 +24,17 @@ func (s *Catalog) Needed() []layout.KeptCopy {
 	if len(kept) == 0 {
 		return nil
 	}
-	gaps := map[placement.LinkID]bool{}
+	gaps := map[uint32]*placement.Positions{} // by gmap
+	for _, k := range kept {
+		gaps[k.Link.GMap] = new(placement.Positions)
+	}
 	note := func(f placement.Family, x *Gaps) {
-		if x = x.Lost(); x == nil {
-			return
-		}
-		gmap := s.families.Get(f).GMap
-		for _, k := range kept {
-			id := k.Link
-			gaps[id] = gaps[id] || id.GMap == gmap && x.In(id.Position) != nil
+		for _, g := range x.Lost().all() {
+			if links := gaps[s.families.Get(f).GMap]; links != nil {
+				for i := range links {
+					links[i] |= g.Links[i]
+				}
+			}
 		}
 	}
 	for _, d := range s.disks.All() {
@@ -41,7 +45,7 @@ func (s *Catalog) Needed() []layout.KeptCopy {
 	}
 	return slices.DeleteFunc(kept, func(k layout.KeptCopy) bool {
 		_, exists := s.KeptAt(k)
-		return !exists || !gaps[k.Link] && s.Scrubbed(k.Link).Lost == 0 && s.lostBlocks.Get(k.Link) == nil
+		return !exists || !gaps[k.Link.GMap].Has(k.Link.Position) && s.Scrubbed(k.Link).Lost == 0 && s.lostBlocks.Get(k.Link) == nil
 	})
 }
 
@@ -142,11 +146,17 @@ func (s *Catalog) CheckCopyable(d *Disk, x *Snapshot, unreadable ...placement.Li
 			s.NameOf(copies[0].Node)+"`")
 }
 
-// KeepsReferences reports whether a merge must wait, because it would replace references that a salvage needs. A kept copy lacks the
-// data that such a merge writes, and the source's lost blocks could not be traced any more.
-func (s *Catalog) KeepsReferences(x Merge) bool {
-	f := s.Family(x.Family)
-	return x.Itself() && f != nil && slices.ContainsFunc(s.Needed(), func(k layout.KeptCopy) bool { return k.Link.GMap == f.GMap })
+// KeepsReferences returns a function that reports whether a merge must wait, because it would replace references that a salvage needs. A
+// kept copy lacks the data that such a merge writes, and the source's lost blocks could not be traced any more. The function visits the
+// disks and snapshots at most once.
+func (s *Catalog) KeepsReferences() func(Merge) bool {
+	gmaps := sync.OnceValue(func() []uint32 {
+		return slices.Compact(conv.Map(s.Needed(), func(k layout.KeptCopy) uint32 { return k.Link.GMap }))
+	})
+	return func(x Merge) bool {
+		f := s.Family(x.Family)
+		return x.Itself() && f != nil && slices.Contains(gmaps(), f.GMap)
+	}
 }
 
 // Wanted returns the result of Needed without the copies that were given up and have not returned.
@@ -245,7 +255,7 @@ func (n Edit) updateKept(c *metapb.UpdateKept) error {
 	salvaged, interrupted, err := n.layout().UpdateKept(c)
 	if salvaged && n.disks.Get(uuid.ID(c.Salvaged)) != nil {
 		if n.Supports(change.LastingRepairs) {
-			n.linkSalvaged(uuid.ID(c.Salvaged), layout.LinkID(c.Gmap, c.Position), c.Incomplete)
+			n.linkSalvaged(uuid.ID(c.Salvaged), c)
 		}
 		n.clearIfSalvaged(uuid.ID(c.Salvaged))
 	}
@@ -255,44 +265,89 @@ func (n Edit) updateKept(c *metapb.UpdateKept) error {
 
 // The events of a salvage that does not clear the loss.
 const (
-	PartlySalvaged    change.EventCode = "disk.salvaged-partly"    // gaps remain
+	PartlySalvaged    change.EventCode = "disk.salvaged-partly"    // some of the loss remains
 	SalvageIncomplete change.EventCode = "disk.salvage-incomplete" // blocks stay lost although a kept copy may have them
 )
 
 // linkSalvaged ends the gap of a disk in a link once all the link's copies have filled it. If sources of the disk have lost
 // blocks in the link too, the copies then fill the disk a second time, because only now do its reads follow the references.
-func (n Edit) linkSalvaged(disk uuid.ID, id placement.LinkID, incomplete bool) {
-	d := n.disks.Get(disk)
-	if incomplete {
+func (n Edit) linkSalvaged(disk uuid.ID, c *metapb.UpdateKept) {
+	d, id := n.disks.Get(disk), layout.LinkID(c.Gmap, c.Position)
+	if c.LostAt != nil {
+		n.Log(SalvageIncomplete, AboutDisk(d), "some blocks of disk %s stay lost, for example at offset %d, because no older copy can supply them",
+			d.Name, *c.LostAt)
+	} else if c.Incomplete {
+		n.Log(SalvageIncomplete, AboutDisk(d), "some blocks of disk %s stay lost, because it is unknown which older copy has their data", d.Name)
+	}
+	if c.Incomplete {
 		n.layout().ChangeKept(id, func(k *layout.KeptCopy) { k.EndSalvage(disk) }) // the other copies have older data
-		n.Log(SalvageIncomplete, AboutDisk(d), "some blocks of disk %s stay lost, because it is unknown which data of the older copy belongs there", d.Name)
+	}
+	if n.salvagesIn(disk, id) {
 		return
 	}
-	if slices.ContainsFunc(n.KeptOf(id), func(k layout.KeptCopy) bool { return k.Salvaging(disk) }) {
-		return
-	}
-	if n.endGap(disk, id) && n.anyLacks(n.SourcesOf(d), id) {
-		n.beginSalvages(disk, slices.DeleteFunc(slices.Clone(n.KeptOf(id)), func(k layout.KeptCopy) bool { return !n.KeptReadable(k) }))
+	switch hasGap, sourcesLack := d.Gaps.Lost().In(id.Position) != nil, n.anyLacks(n.SourcesOf(d), id); {
+	case hasGap && !c.Incomplete:
+		n.endGap(disk, id)
+		if sourcesLack {
+			n.beginSalvages(disk, slices.DeleteFunc(slices.Clone(n.KeptOf(id)), func(k layout.KeptCopy) bool { return !n.KeptReadable(k) }))
+		}
+	case !hasGap && sourcesLack:
+		n.recordUnfilled(d, id, c.Incomplete)
 	}
 }
 
-// clearIfSalvaged clears the loss of a disk, unless it waits for another copy. The gaps that a kept copy may still fill remain.
+// salvagesIn reports whether a disk waits for any kept copy of a link.
+func (s *Catalog) salvagesIn(disk uuid.ID, id placement.LinkID) bool {
+	return slices.ContainsFunc(s.KeptOf(id), func(k layout.KeptCopy) bool { return k.Salvaging(disk) })
+}
+
+// recordUnfilled records in Loss.Lost whether references of a disk still lead to lost blocks in a link. No gap and no list shows such blocks.
+func (n Edit) recordUnfilled(old *Disk, id placement.LinkID, unfilled bool) {
+	if !unfilled && !old.Lost.Has(id.Position) {
+		return
+	}
+	d := *old
+	if unfilled {
+		d.Lost.Add(id.Position)
+		d.LostSince, d.LastWrites = cmp.Or(d.LostSince, conv.Time(max(n.UnixMs, 1))), false
+	} else {
+		d.Lost.Remove(id.Position)
+	}
+	if d.Lost == (placement.Positions{}) {
+		d.Loss = Loss{Gaps: d.Gaps}
+	}
+	n.disks.Set(d.ID, &d)
+}
+
+// clearIfSalvaged clears the loss of a disk, unless it waits for another copy. The losses that a kept copy may still fill remain.
 func (n Edit) clearIfSalvaged(disk uuid.ID) {
 	if slices.Contains(n.SalvagingDisks(), disk) {
 		return
 	}
 	d := new(*n.disks.Get(disk))
 	var others placement.Positions
-	repairable := n.CanRepair(d)
 	for _, id := range n.LinksIn(n.families.Get(d.Family).GMap) {
-		if !n.Supports(change.LastingRepairs) || !slices.ContainsFunc(repairable, func(k layout.KeptCopy) bool { return k.Link == id }) {
-			others.Add(id.Position)
+		others.Add(id.Position)
+	}
+	var forSources []layout.KeptCopy // the copies in service from which the disk can get blocks of its sources
+	if n.Supports(change.LastingRepairs) {
+		sources := n.SourcesOf(d)
+		for _, k := range n.CanRepair(d) {
+			others.Remove(k.Link.Position)
+			if d.Gaps.Lost().In(k.Link.Position) == nil && n.KeptReadable(k) && !n.waitsForReturn(k) && n.anyLacks(sources, k.Link) {
+				forSources = append(forSources, k)
+			}
 		}
 	}
-	if left := d.Gaps.Lost().without(others); left != nil {
+	left := d.Gaps.Lost().without(others)
+	switch {
+	case len(forSources) > 0 && d.Gaps.Lost().overlap(others): // the end of these gaps uncovers further references
+		d.Gaps = left
+		n.beginSalvages(disk, forSources)
+	case left != nil || slices.ContainsFunc(forSources, func(k layout.KeptCopy) bool { return d.Lost.Has(k.Link.Position) }):
 		n.Log(PartlySalvaged, AboutDisk(d), "filled some lost blocks of disk %s from an older copy; others stay lost", d.Name)
 		d.Gaps = left
-	} else {
+	default:
 		n.Log("disk.salvaged", AboutDisk(d), "filled the lost blocks of disk %s from an older copy, as far as that copy had them", d.Name)
 		n.clearLoss(d)
 	}

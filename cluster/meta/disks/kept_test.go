@@ -94,3 +94,34 @@ func TestLostJournalRestartsWork(t *testing.T) {
 		t.Errorf("the merge %v has become %v, and %d copies continue", early, s.Merges(s.Family(family)), len(s.Copies()))
 	}
 }
+
+// TestRevertedCopyIsNotExact checks that a copy no longer vouches for its unwritten blocks if its drive returns in an older state.
+func TestRevertedCopyIsNotExact(t *testing.T) {
+	s := With(t, withBrickIDs(t), DiskOf("data", 1, "stripe"), giveUpKeeping(3))
+	exact := func(s *meta.State) bool {
+		k := Reloaded(t, s).Kept()[0]
+		return s.Disk("data").Gaps.In(k.Link.Position).BeganWith(k)
+	}
+	reverted := Clone(s)
+	if _, _, err := EditLayout(reverted).BlankCopies(reverted.Node(3), 0, layout.SetBack); err != nil {
+		t.Fatal(err)
+	}
+	if !exact(s) || exact(reverted) {
+		t.Errorf("the copy is exact: %t; after the revert: %t", exact(s), exact(reverted))
+	}
+}
+
+// TestSalvageEndsItsGap checks that a gap outlasts the report that it is overwritten while it is being filled. The end of the salvage starts
+// the round for the disk's sources only if it also ends the gap.
+func TestSalvageEndsItsGap(t *testing.T) {
+	s := With(t, withBrickIDs(t), DiskOf("data", 1, "stripe"), giveUpKeeping(3))
+	d, link := s.Disk("data"), s.Kept()[0].Link
+	overwritten := meta.Command(&metapb.LostBlocks{Gmap: link.GMap, Position: link.Position, Ver: s.Link(link).Ver,
+		Overwritten: []*metapb.OverwrittenGap{{Disk: d.ID[:], Family: uint32(d.Family), Epoch: uint32(d.Epoch)}}})
+	hasGap := func(cmds ...*metapb.Command) bool {
+		return With(t, s, cmds...).Disk("data").Gaps.In(link.Position) != nil
+	}
+	if idle, filling := hasGap(overwritten), hasGap(meta.Command(&metapb.Salvage{Disk: d.ID[:]}), overwritten); idle || !filling {
+		t.Errorf("the gap remains without a salvage: %t; during one: %t", idle, filling)
+	}
+}

@@ -92,6 +92,9 @@ func (n Edit) setLostBlocks(c *metapb.LostBlocks) error {
 		if old == nil || old.Gaps.In(c.Position) == nil || uint32(old.Family) != x.Family || uint32(old.Epoch) != x.Epoch {
 			continue
 		}
+		if n.Supports(change.LastingRepairs) && n.salvagesIn(id, l.ID) { // the salvage ends the gap, and then follows the references
+			continue
+		}
 		d := *old
 		d.Gaps = d.Gaps.without(link)
 		if n.disks.Set(id, &d); d.Gaps == nil {

@@ -197,7 +197,7 @@ func (n Edit) adopt(f *Family, epochs []placement.Epoch, certain bool, r *Eviden
 	}
 	if d.Loss = n.lossEverywhere(family); !certain {
 		f = f.clone()
-		f.GapBounds, d.Gaps = []placement.Epoch{1}, &Gaps{[]Gap{{linksWithin(n.GMap(f.GMap), family, d.Size, d.Lost), 1, d.Size, 0}}}
+		f.GapBounds, d.Gaps = []placement.Epoch{1}, &Gaps{[]Gap{{linksWithin(n.GMap(f.GMap), family, d.Size, d.Lost), 1, d.Size, nil}}}
 		n.setFamily(f)
 	}
 	n.disks.Set(d.ID, d)

@@ -144,8 +144,9 @@ func (n Edit) BeginAcceptLoss(c *metapb.AcceptLoss) (a Acceptance, _ error) {
 func (n Edit) FinishAcceptLoss(a Acceptance) {
 	for _, x := range a.latest {
 		n.ChangeKept(x.link, func(k *KeptCopy) {
-			at, exists := n.KeptAt(*k)
-			k.Latest = k.Latest || exists && at == x.at
+			if at, exists := n.KeptAt(*k); exists && at == x.at {
+				k.Latest, k.Intact = true, n.Supports(change.LastingRepairs)
+			}
 		})
 	}
 }

@@ -1,6 +1,7 @@
 package layout
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -30,8 +31,23 @@ type KeptCopy struct {
 	Latest   bool      // the link got its last gap because this copy was given up, so it is newer than what the gap hides
 	Salvages []uuid.ID // the disks that wait for its blocks, oldest request first; replaced, not modified
 
-	WasLatest bool  // Latest was set until the link lost data again
-	SinceMs   int64 // time of the command that last kept the copy; 0 if a node lacked change.LastingRepairs then
+	// These fields stay zero while a node lacks change.LastingRepairs.
+	LaterLosses uint32 // if Latest was set, the number of times that the link has lost data since
+	Intact      bool   // Latest is or was set, and the brick has lost no write since, so it lists every block that the link had
+	SinceMs     int64  // time of the command that last kept the copy
+}
+
+// Rank tells which of two copies of a link is known to be newer. It is 0 unless the link got a gap because the copy was given up.
+// Copies with another rank in common have the same blocks.
+func (k KeptCopy) Rank() int64 {
+	if !k.Latest && k.LaterLosses == 0 {
+		return 0
+	}
+	rank := 2 * (1<<32 - int64(k.LaterLosses))
+	if k.Intact {
+		rank++
+	}
+	return rank
 }
 
 // Interrupted lists the disks whose salvages a change of kept copies has canceled. The layout does not know their names,
@@ -79,10 +95,12 @@ func (s *Layout) Kept() []KeptCopy { return slices.Concat(s.kept.Values()...) }
 
 // SalvagingDisks returns the disks that wait for the blocks of any kept copy, in the order of the links.
 func (s *Layout) SalvagingDisks() (disks []uuid.ID) {
+	seen := map[uuid.ID]bool{}
 	for _, copies := range s.kept.All() {
 		for _, k := range copies {
 			for _, id := range k.Salvages {
-				if !slices.Contains(disks, id) {
+				if !seen[id] {
+					seen[id] = true
 					disks = append(disks, id)
 				}
 			}
@@ -177,6 +195,15 @@ func (n Edit) keep(id placement.LinkID, at placement.Brick, givenUp bool) Interr
 	return n.CancelSalvages(waiting...)
 }
 
+// distrustKept records that the kept copies on a brick may lack writes that they had.
+func (n Edit) distrustKept(b placement.Brick) {
+	for _, x := range n.Kept() {
+		if at, exists := n.KeptAt(x); exists && at == b && x.Intact {
+			n.ChangeKept(x.Link, func(k *KeptCopy) { k.Intact = k.Intact && k.Brick != x.Brick })
+		}
+	}
+}
+
 // CancelSalvages ends the salvages of some disks from all copies. The disks keep their losses, so the copies stay too.
 func (n Edit) CancelSalvages(disks ...uuid.ID) Interrupted {
 	for _, disk := range disks {
@@ -194,7 +221,7 @@ func (k *KeptCopy) EndSalvage(disk uuid.ID) {
 	k.Salvages = append([]uuid.ID(nil), slices.DeleteFunc(slices.Clone(k.Salvages), func(x uuid.ID) bool { return x == disk })...)
 }
 
-// ChangeKept calls change with a modifiable copy of each kept copy of a link. Those with Latest then come last.
+// ChangeKept calls change with a modifiable copy of each kept copy of a link. Those with Latest then come last, by Rank.
 func (n Edit) ChangeKept(id placement.LinkID, change func(*KeptCopy)) {
 	var older, latest []KeptCopy
 	for _, k := range n.kept.Get(id) {
@@ -204,6 +231,7 @@ func (n Edit) ChangeKept(id placement.LinkID, change func(*KeptCopy)) {
 			older = append(older, k)
 		}
 	}
+	slices.SortStableFunc(latest, func(a, b KeptCopy) int { return cmp.Compare(a.Rank(), b.Rank()) })
 	if all := append(older, latest...); len(all) > 0 {
 		n.kept.Set(id, all)
 	}
@@ -251,7 +279,7 @@ func (s *Layout) encodeKept(p *metapb.State) {
 	for id, all := range s.kept.All() {
 		p.Kept = append(p.Kept, &metapb.KeptCopies{Gmap: id.GMap, Position: id.Position, Copies: conv.Map(all, func(k KeptCopy) *metapb.KeptCopy {
 			return &metapb.KeptCopy{Node: uint32(k.Node), Brick: k.Brick[:], GivenUp: k.GivenUp, Checked: k.Checked, Latest: k.Latest,
-				WasLatest: k.WasLatest, SinceMs: k.SinceMs,
+				LaterLosses: k.LaterLosses, Intact: k.Intact, SinceMs: k.SinceMs,
 				Salvages: conv.Map(k.Salvages, func(disk uuid.ID) *metapb.Salvage { return &metapb.Salvage{Disk: disk[:]} })}
 		})})
 	}
@@ -262,7 +290,7 @@ func (n Edit) decodeKept(p *metapb.State) error {
 		id := LinkID(x.Gmap, x.Position)
 		all, err := conv.TryMap(x.Copies, func(c *metapb.KeptCopy) (k KeptCopy, err error) {
 			k = KeptCopy{Link: id, Node: placement.NodeID(c.Node), GivenUp: c.GivenUp, Checked: c.Checked, Latest: c.Latest,
-				WasLatest: c.WasLatest, SinceMs: c.SinceMs}
+				LaterLosses: c.LaterLosses, Intact: c.Intact, SinceMs: c.SinceMs}
 			if k.Brick, err = uuid.Decode(c.Brick, "brick id"); err != nil {
 				return k, err
 			}

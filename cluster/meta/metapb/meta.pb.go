@@ -12823,10 +12823,10 @@ func (x *BrickResponds) GetBrick() uint32 {
 // Gap is a part of a disk or snapshot whose contents are unknown.
 type Gap struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Links         []byte                 `protobuf:"bytes,1,opt,name=links,proto3" json:"links,omitempty"`  // as in Disk.lost
-	Below         uint32                 `protobuf:"varint,2,opt,name=below,proto3" json:"below,omitempty"` // the epochs with lower numbers are hidden
-	Size          uint64                 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`   // bytes that the disk had at the time of the loss
-	First         uint32                 `protobuf:"varint,4,opt,name=first,proto3" json:"first,omitempty"` // after repeated losses, the value of below after the first one
+	Links         []byte                 `protobuf:"bytes,1,opt,name=links,proto3" json:"links,omitempty"`             // as in Disk.lost
+	Below         uint32                 `protobuf:"varint,2,opt,name=below,proto3" json:"below,omitempty"`            // the epochs with lower numbers are hidden
+	Size          uint64                 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`              // bytes that the disk had at the time of the loss
+	Earlier       []uint32               `protobuf:"varint,4,rep,packed,name=earlier,proto3" json:"earlier,omitempty"` // after repeated losses, the former values of below; since petal 0.5
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12882,11 +12882,11 @@ func (x *Gap) GetSize() uint64 {
 	return 0
 }
 
-func (x *Gap) GetFirst() uint32 {
+func (x *Gap) GetEarlier() []uint32 {
 	if x != nil {
-		return x.First
+		return x.Earlier
 	}
-	return 0
+	return nil
 }
 
 // AcceptLoss gives up bricks that are out of service.
@@ -13067,13 +13067,14 @@ func (x *KeptCopies) GetCopies() []*KeptCopy {
 type KeptCopy struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
-	Brick         []byte                 `protobuf:"bytes,2,opt,name=brick,proto3" json:"brick,omitempty"`                           // its ID
-	GivenUp       bool                   `protobuf:"varint,3,opt,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"`       // by an administrator, so nothing waits for the brick
-	Checked       bool                   `protobuf:"varint,4,opt,name=checked,proto3" json:"checked,omitempty"`                      // the link has been scrubbed since the brick returned
-	Salvages      []*Salvage             `protobuf:"bytes,5,rep,name=salvages,proto3" json:"salvages,omitempty"`                     // the disks that wait for its blocks
-	Latest        bool                   `protobuf:"varint,6,opt,name=latest,proto3" json:"latest,omitempty"`                        // the link got its last gap because this copy was given up
-	WasLatest     bool                   `protobuf:"varint,7,opt,name=was_latest,json=wasLatest,proto3" json:"was_latest,omitempty"` // latest was set until the link lost data again
-	SinceMs       int64                  `protobuf:"varint,8,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`       // when the copy was last kept; since petal 0.5
+	Brick         []byte                 `protobuf:"bytes,2,opt,name=brick,proto3" json:"brick,omitempty"`                                 // its ID
+	GivenUp       bool                   `protobuf:"varint,3,opt,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"`             // by an administrator, so nothing waits for the brick
+	Checked       bool                   `protobuf:"varint,4,opt,name=checked,proto3" json:"checked,omitempty"`                            // the link has been scrubbed since the brick returned
+	Salvages      []*Salvage             `protobuf:"bytes,5,rep,name=salvages,proto3" json:"salvages,omitempty"`                           // the disks that wait for its blocks
+	Latest        bool                   `protobuf:"varint,6,opt,name=latest,proto3" json:"latest,omitempty"`                              // the link got its last gap because this copy was given up
+	LaterLosses   uint32                 `protobuf:"varint,7,opt,name=later_losses,json=laterLosses,proto3" json:"later_losses,omitempty"` // of the link, since latest was set; since petal 0.5
+	SinceMs       int64                  `protobuf:"varint,8,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`             // when the copy was last kept; since petal 0.5
+	Intact        bool                   `protobuf:"varint,9,opt,name=intact,proto3" json:"intact,omitempty"`                              // latest is or was set, and the brick has lost no write since; since petal 0.5
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -13150,11 +13151,11 @@ func (x *KeptCopy) GetLatest() bool {
 	return false
 }
 
-func (x *KeptCopy) GetWasLatest() bool {
+func (x *KeptCopy) GetLaterLosses() uint32 {
 	if x != nil {
-		return x.WasLatest
+		return x.LaterLosses
 	}
-	return false
+	return 0
 }
 
 func (x *KeptCopy) GetSinceMs() int64 {
@@ -13162,6 +13163,13 @@ func (x *KeptCopy) GetSinceMs() int64 {
 		return x.SinceMs
 	}
 	return 0
+}
+
+func (x *KeptCopy) GetIntact() bool {
+	if x != nil {
+		return x.Intact
+	}
+	return false
 }
 
 // Salvage fills the lost blocks of a disk from kept copies, and then clears the disk's loss.
@@ -13218,6 +13226,7 @@ type UpdateKept struct {
 	Salvaged      []byte                 `protobuf:"bytes,4,opt,name=salvaged,proto3" json:"salvaged,omitempty"`                        // the disk; if empty, the brick may erase the copy
 	AcceptLoss    bool                   `protobuf:"varint,5,opt,name=accept_loss,json=acceptLoss,proto3" json:"accept_loss,omitempty"` // release the copy even if it may be needed
 	Incomplete    bool                   `protobuf:"varint,6,opt,name=incomplete,proto3" json:"incomplete,omitempty"`                   // the salvage has left out blocks that the copy may have; since petal 0.5
+	LostAt        *uint64                `protobuf:"varint,7,opt,name=lost_at,json=lostAt,proto3,oneof" json:"lost_at,omitempty"`       // the offset of a block that stays lost; since petal 0.5
 	More          []*UpdateKept          `protobuf:"bytes,70,rep,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -13293,6 +13302,13 @@ func (x *UpdateKept) GetIncomplete() bool {
 		return x.Incomplete
 	}
 	return false
+}
+
+func (x *UpdateKept) GetLostAt() uint64 {
+	if x != nil && x.LostAt != nil {
+		return *x.LostAt
+	}
+	return 0
 }
 
 func (x *UpdateKept) GetMore() []*UpdateKept {
@@ -21065,12 +21081,12 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\rBrickResponds\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x14\n" +
-	"\x05brick\x18\x03 \x01(\rR\x05brick\"[\n" +
+	"\x05brick\x18\x03 \x01(\rR\x05brick\"_\n" +
 	"\x03Gap\x12\x14\n" +
 	"\x05links\x18\x01 \x01(\fR\x05links\x12\x14\n" +
 	"\x05below\x18\x02 \x01(\rR\x05below\x12\x12\n" +
-	"\x04size\x18\x03 \x01(\x04R\x04size\x12\x14\n" +
-	"\x05first\x18\x04 \x01(\rR\x05first\"P\n" +
+	"\x04size\x18\x03 \x01(\x04R\x04size\x12\x18\n" +
+	"\aearlier\x18\x04 \x03(\rR\aearlier\"P\n" +
 	"\n" +
 	"AcceptLoss\x12.\n" +
 	"\x06bricks\x18\x01 \x03(\v2\x16.petal.meta.LinkMemberR\x06bricks\x12\x12\n" +
@@ -21083,19 +21099,19 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"KeptCopies\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12,\n" +
-	"\x06copies\x18\x03 \x03(\v2\x14.petal.meta.KeptCopyR\x06copies\"\xec\x01\n" +
+	"\x06copies\x18\x03 \x03(\v2\x14.petal.meta.KeptCopyR\x06copies\"\x88\x02\n" +
 	"\bKeptCopy\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x14\n" +
 	"\x05brick\x18\x02 \x01(\fR\x05brick\x12\x19\n" +
 	"\bgiven_up\x18\x03 \x01(\bR\agivenUp\x12\x18\n" +
 	"\achecked\x18\x04 \x01(\bR\achecked\x12/\n" +
 	"\bsalvages\x18\x05 \x03(\v2\x13.petal.meta.SalvageR\bsalvages\x12\x16\n" +
-	"\x06latest\x18\x06 \x01(\bR\x06latest\x12\x1d\n" +
-	"\n" +
-	"was_latest\x18\a \x01(\bR\twasLatest\x12\x19\n" +
-	"\bsince_ms\x18\b \x01(\x03R\asinceMs\"\x1d\n" +
+	"\x06latest\x18\x06 \x01(\bR\x06latest\x12!\n" +
+	"\flater_losses\x18\a \x01(\rR\vlaterLosses\x12\x19\n" +
+	"\bsince_ms\x18\b \x01(\x03R\asinceMs\x12\x16\n" +
+	"\x06intact\x18\t \x01(\bR\x06intact\"\x1d\n" +
 	"\aSalvage\x12\x12\n" +
-	"\x04disk\x18\x01 \x01(\fR\x04disk\"\xdb\x01\n" +
+	"\x04disk\x18\x01 \x01(\fR\x04disk\"\x85\x02\n" +
 	"\n" +
 	"UpdateKept\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
@@ -21106,8 +21122,11 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"acceptLoss\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\x06 \x01(\bR\n" +
-	"incomplete\x12*\n" +
-	"\x04more\x18F \x03(\v2\x16.petal.meta.UpdateKeptR\x04more\"\xe6\x01\n" +
+	"incomplete\x12\x1c\n" +
+	"\alost_at\x18\a \x01(\x04H\x00R\x06lostAt\x88\x01\x01\x12*\n" +
+	"\x04more\x18F \x03(\v2\x16.petal.meta.UpdateKeptR\x04moreB\n" +
+	"\n" +
+	"\b_lost_at\"\xe6\x01\n" +
 	"\n" +
 	"LostBlocks\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
@@ -22362,6 +22381,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_CopyVerified)(nil),
 	}
 	file_cluster_meta_metapb_meta_proto_msgTypes[112].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[126].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[138].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[139].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[143].OneofWrappers = []any{}
