@@ -2,6 +2,7 @@ package health
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 
 	"petal/appliance/api"
@@ -21,7 +22,7 @@ type contents struct {
 func finalLosses(s *meta.State) func() map[contents]uint64 {
 	return sync.OnceValue(func() map[contents]uint64 {
 		blocks := map[contents]uint64{}
-		for _, x := range s.ListLost() {
+		for _, x := range slices.Concat(s.ListLost(), s.ListLostInTrash()) {
 			of := contents{disk: x.Disk.ID}
 			if x.Snapshot != nil {
 				of.snapshot = x.Snapshot.Name

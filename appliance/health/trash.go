@@ -18,10 +18,10 @@ func checkTrash(c *checker) {
 	j := NewDisks(c.s, true)
 	damaged := func(x *disks.Snapshot) bool {
 		state := j.OfParts(x)
-		return state == api.SnapshotLost || state == api.DiskUnavailable
+		return state == api.SnapshotLost || state == api.DiskUnavailable || j.lost()[contents{x.Disk, x.Name}] > 0
 	}
 	for _, d := range c.s.Trash() {
-		if d.Trash.Ending || !damaged(&disks.Snapshot{Family: d.Family, Loss: d.Loss}) && !slices.ContainsFunc(c.s.Snapshots(d.ID), damaged) {
+		if d.Trash.Ending || !damaged(&disks.Snapshot{Disk: d.ID, Family: d.Family, Loss: d.Loss}) && !slices.ContainsFunc(c.s.Snapshots(d.ID), damaged) {
 			continue
 		}
 		fixes := []api.Fix{look("if you need the data, bring back the nodes and drives that are out of service, or restore the entry to see what is lost",

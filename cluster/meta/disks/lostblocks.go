@@ -140,7 +140,12 @@ type lostPart struct {
 
 // ListLost returns the disks and snapshots that have unreadable blocks: first the disks by name, then the snapshots. It omits
 // the snapshots that petal has taken for its own use.
-func (s *Catalog) ListLost() (disks []LostData) {
+func (s *Catalog) ListLost() []LostData { return s.lostOf(s.Disks()) }
+
+// ListLostInTrash is ListLost for the entries of the trash.
+func (s *Catalog) ListLostInTrash() []LostData { return s.lostOf(s.Trash()) }
+
+func (s *Catalog) lostOf(all []*Disk) (disks []LostData) {
 	parts := map[lostKey][]lostPart{}
 	for id, x := range s.lostBlocks.All() {
 		for _, p := range x.Parts {
@@ -164,7 +169,7 @@ func (s *Catalog) ListLost() (disks []LostData) {
 			*list = append(*list, x)
 		}
 	}
-	for _, d := range s.Disks() {
+	for _, d := range all {
 		add(&disks, LostData{Disk: d}, d, parts[lostKey{disk: d.ID}])
 		for _, x := range s.Snapshots(d.ID) {
 			if !x.Internal() {
