@@ -1,8 +1,10 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -10,6 +12,7 @@ import (
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/layout"
+	"petal/cluster/phrase"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
 )
@@ -235,6 +238,31 @@ func TestRepairFromFirstOfTwoLosses(t *testing.T) {
 		d.bringBack(d.loseCurrent(func() { d.write(0, 2*placement.BlockSize) }))
 		d.write(placement.BlockSize, placement.BlockSize)
 		d.loseCurrent(func() { d.must(<-volumetest.Write(d.volume(0, "data"), placement.BlockSize, d.block(0, 1), false)) })
+		d.repair("data")
+		d.holds("data", d.want)
+	})
+}
+
+// TestSecondLossAvoidsKeptCopy checks that a link does not start again on a drive that keeps a copy of it, where merges would change that copy.
+// If there is no other drive, the loss is refused.
+func TestSecondLossAvoidsKeptCopy(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		d := newModelled(t, 3, "stripe", modelledLinks*mebi, 0)
+		for _, node := range []int{2, 1} {
+			d.giveUp(node)
+			d.bringBack(node)
+		}
+		s := d.nodes[0].State()
+		for _, k := range s.Kept() {
+			if at, _ := s.KeptAt(k); slices.Contains(s.LinkBricks(k.Link), at) {
+				t.Errorf("link %v lies on its kept copy", k.Link)
+			}
+		}
+		last := layout.AcceptLoss([]placement.Brick{{Server: 1}})
+		last.Over = []uint32{1}
+		if _, err := s.Apply(meta.Command(last)); !errors.Is(err, change.ErrInUse) || !strings.Contains(phrase.HintOf(err), "--older-copies") {
+			t.Errorf("giving up the last drive without a kept copy: %v", err)
+		}
 		d.repair("data")
 		d.holds("data", d.want)
 	})

@@ -49,6 +49,7 @@ func TestRetentionOfPlan(t *testing.T) {
 		plan.Disks = append(plan.Disks, must(node.CreateDisk(ctx, cluster.DiskSpec{Name: name, Size: 1 << 20, BlockSize: 512})).ID)
 	}
 	w := must(openWriter(node, node.State(), plan))
+	w.Stopwatch = nil // the backups stand for those of an earlier process
 	defer w.Store.Close()
 	for n := range byte(4) { // the first disk has lost data in the last two
 		w.Now = func() time.Time { return time.Now().Add(time.Duration(int(n)-9) * day) }

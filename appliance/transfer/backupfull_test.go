@@ -46,6 +46,7 @@ func TestAdviceForFullStore(t *testing.T) {
 	for disk, age := range map[string]time.Duration{"vm-young": 3*time.Hour + time.Minute, "vm-old": 20*day + time.Hour, "manual": 9*day + time.Hour} {
 		x := planOf(disk)
 		w := must(openWriter(node, node.State(), x))
+		w.Stopwatch = nil // the backups stand for those of an earlier process
 		defer w.Store.Close()
 		for n, age := range []time.Duration{age, time.Hour} { // two full backups
 			w.Now = func() time.Time { return time.Now().Add(-age) }

@@ -36,6 +36,7 @@ func TestLastSoundChainStays(t *testing.T) {
 	plan := &plans.BackupPlan{ID: meta.ID{1}, Schedule: &plans.Schedule{Every: 24 * time.Hour, Disks: []meta.ID{disk}}, Store: "s", KeepFor: time.Hour}
 	ok(node.Submit(ctx, plan.Command()))
 	w := must(openWriter(node, node.State(), plan))
+	w.Stopwatch = nil // the backups stand for those of an earlier process
 	defer w.Store.Close()
 	p := &prover{backuper: &backuper{node: node, log: slog.New(slog.DiscardHandler)}, searched: map[string]time.Time{}}
 

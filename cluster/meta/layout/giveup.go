@@ -217,10 +217,9 @@ func (n Edit) GiveUp(bricks []placement.Brick, replaced bool) (unknown, empty []
 			if held[id.GMap] == nil {
 				held[id.GMap] = n.linksPerBrick(n.gmaps[id.GMap])
 			}
-			to, ok := n.brickFor(n.gmaps[id.GMap].Classes.Copies, bricks, held[id.GMap])
-			if !ok {
-				return nil, nil, change.Refuse(change.ErrInUse, "the cluster", "no other brick is in service, so hosts could not write to the disks",
-					"add a drive or a node first, or replace the drive or node that has failed")
+			to, err := n.restartAt(id, bricks, held[id.GMap])
+			if err != nil {
+				return nil, nil, err
 			}
 			m := out.First()
 			l.Nodes = slices.Clone(l.Nodes)
@@ -250,6 +249,25 @@ func (s *Layout) ServingMembers(l *Link, some placement.Members) (out placement.
 		}
 	}
 	return out
+}
+
+// restartAt returns the brick on which a link that has lost all its copies starts again, empty. It avoids the bricks that keep a copy of the
+// link, because the new member would merge and erase the epochs of that copy.
+func (s *Layout) restartAt(id placement.LinkID, givenUp []placement.Brick, held map[placement.Brick]int) (placement.Brick, error) {
+	var keeping []placement.Brick
+	if s.Supports(change.LastingRepairs) {
+		keeping = s.KeptBricks(s.KeptOf(id))
+	}
+	if to, ok := s.brickFor(s.gmaps[id.GMap].Classes.Copies, slices.Concat(givenUp, keeping), held); ok {
+		return to, nil
+	}
+	if i := slices.IndexFunc(keeping, func(b placement.Brick) bool { return s.Serves(b) && !slices.Contains(givenUp, b) }); i >= 0 {
+		return placement.Brick{}, change.Refuse(change.ErrInUse, "the cluster",
+			"every other drive in service keeps an older copy of the same data, which new writes would damage",
+			"add a drive or a node first; or give up an older copy with `petal cluster accept-loss --older-copies "+s.NameOf(keeping[i].Server)+"`")
+	}
+	return placement.Brick{}, change.Refuse(change.ErrInUse, "the cluster", "no other brick is in service, so hosts could not write to the disks",
+		"add a drive or a node first, or replace the drive or node that has failed")
 }
 
 // brickFor chooses a new brick for a link that has lost all its copies. It never chooses a brick that is listed in the
