@@ -41,6 +41,14 @@ type Recorder struct {
 
 func (a alerting) byFirstNode() bool { return a == recorded || a == recordedIfAlone }
 
+// mostRecorded returns how many troubles of one code are recorded. What outlasts an outage concerns many disks for one reason.
+func (a alerting) mostRecorded() int {
+	if a == recordedIfAlone {
+		return 1
+	}
+	return maxRecorded
+}
+
 // Commands returns the commands that bring the troubles of s up to date with the status of node self. It is
 // meant to be called periodically: if a command fails, the next call returns it again.
 func (r *Recorder) Commands(s *meta.State, self placement.NodeID, st api.Status, now time.Time) (out []*metapb.Command) {
@@ -64,7 +72,7 @@ func (r *Recorder) Commands(s *meta.State, self placement.NodeID, st api.Status,
 			r.since[key] = now
 		}
 		mine := a == recordedByNode || a.byFirstNode() && first
-		if !mine || now.Sub(r.since[key]) < recordAfter || count[c.Code] >= maxRecorded || s.Trouble(c.Code, key.subject) != nil {
+		if !mine || now.Sub(r.since[key]) < recordAfter || count[c.Code] >= a.mostRecorded() || s.Trouble(c.Code, key.subject) != nil {
 			continue
 		}
 		count[c.Code]++

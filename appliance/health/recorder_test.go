@@ -51,18 +51,19 @@ func recorder(t *testing.T) {
 func TestConsequenceOutlastsItsCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		agree := agreeing(t)
-		s := agree(start(1), join("n2"), start(2), create("d", 1, "mirror"))
+		s := agree(start(1), join("n2"), start(2), create("d", 1, "mirror"), create("e", 2, "mirror"))
 		lacks := diskLacksCopies.of(subjectOf(s, disks.AboutDisk(s.Disk("d"))), "lacks copies")
+		second := diskLacksCopies.of(subjectOf(s, disks.AboutDisk(s.Disk("e"))), "lacks copies")
 		down := NodeDown.of(subjectOf(s, change.AboutNode(2)), "down")
 		r, now := new(Recorder), time.Now()
 		for i, x := range []struct {
 			conditions []api.Condition
 			want       string
 		}{
-			{[]api.Condition{lacks, down}, ""},
-			{[]api.Condition{lacks, down}, ""},
-			{[]api.Condition{lacks}, "ATTENTION: disk-missing-copies"},
-			{[]api.Condition{lacks, down}, ""},
+			{[]api.Condition{lacks, second, down}, ""},
+			{[]api.Condition{lacks, second, down}, ""},
+			{[]api.Condition{lacks, second}, "ATTENTION: disk-missing-copies"},
+			{[]api.Condition{lacks, second, down}, ""},
 			{nil, "resolved: disk-missing-copies"},
 		} {
 			seen, got := LastEvent(s), ""

@@ -159,6 +159,11 @@ func (m *meddler) newName(prefix string) string {
 
 func (m *meddler) pickNode() string { return pick(m.rng, m.Nodes()...) }
 
+// present returns the nodes that are up.
+func (m *meddler) present() []string {
+	return slices.Compact(slices.Sorted(slices.Values(m.operator.look(false).answering)))
+}
+
 func (m *meddler) snapshotsOf(d *image) []*image {
 	return slices.DeleteFunc(slices.Clone(m.snapshots), func(x *image) bool { return !strings.HasPrefix(x.name, d.name+"@") })
 }

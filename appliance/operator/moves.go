@@ -100,7 +100,7 @@ func (m *meddler) giveUpAgain(*image) error {
 
 // repairDisk fills the lost blocks of one disk while the others keep theirs. With a node absent, that would give its data up.
 func (m *meddler) repairDisk(d *image) error {
-	if len(m.givenUp) == 0 || len(m.operator.look(false).answering) < len(m.Nodes()) {
+	if len(m.givenUp) == 0 || len(m.present()) < len(m.Nodes()) {
 		return nil
 	}
 	return m.verifyDisk(d)
@@ -108,13 +108,13 @@ func (m *meddler) repairDisk(d *image) error {
 
 // removeDrive drains and removes a drive of a node that is up. For an absent node, that would give its data up.
 func (m *meddler) removeDrive(*image) error {
-	node := pick(m.rng, m.operator.look(false).answering...)
+	node := pick(m.rng, m.present()...)
 	_, err := m.drainAndRemove("drive", fmt.Sprint(node, " ", m.rng.IntN(m.plan.Bricks)))
 	return err
 }
 
 func (m *meddler) removeNode(*image) error {
-	up := m.operator.look(false).answering
+	up := m.present()
 	if len(up) < max(len(m.Nodes()), 4) || m.absenceFollows { // the others must keep a majority
 		return nil
 	}
