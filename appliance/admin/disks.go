@@ -126,6 +126,9 @@ func (a diskService) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, e
 	if err := a.setFollowingSource(ctx, &spec, d); err != nil {
 		return api.Disk{}, err
 	}
+	if err := checkComplete(a.node.State(), spec.FromDisk); err != nil {
+		return api.Disk{}, err
+	}
 	if spec.Target == "" && !d.NoExport {
 		spec.Target = a.defaultTarget(d.Name)
 	}
@@ -278,6 +281,9 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 		return api.Disk{}, err
 	}
 	a.api.trash.warnTrashed(ctx, before, d.ID)
+	if change.ClearLoss {
+		warnGivenUp(ctx, before, d.ID)
+	}
 	if old := before.DiskByID(d.ID); old != nil && !old.WriteBack && d.WriteBack {
 		if _, inUse := a.checkDiskUnused(ctx, d, ""); inUse != nil {
 			api.Warn(ctx, fmt.Sprintf("hosts that are logged in may still take disk %s for write-through and send no flushes, "+

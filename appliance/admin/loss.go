@@ -8,6 +8,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/apierr"
+	"petal/appliance/transfer"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
@@ -129,7 +130,7 @@ func (a diskService) salvage(ctx context.Context, d *disks.Disk) error {
 	if err := checkSalvageable(a.node.State(), d); err != nil {
 		return err
 	}
-	earlier := a.node.State().Events()
+	earlier, listed := a.node.State().Events(), lostOutsideGaps(a.node.State(), d)
 	if err := a.node.Submit(ctx, &metapb.Salvage{Disk: d.ID[:]}); err != nil {
 		return apierr.From(err)
 	}
@@ -145,7 +146,46 @@ func (a diskService) salvage(ctx context.Context, d *disks.Disk) error {
 		case <-time.After(100 * time.Millisecond):
 		}
 	}
+	if err := a.checkFilled(ctx, d, listed); err != nil {
+		return err
+	}
 	return salvageResult(ctx, a.node.State(), d.ID, earlier)
+}
+
+// lostOutsideGaps returns the runs of blocks that a disk without gaps has lost.
+func lostOutsideGaps(s *meta.State, d *disks.Disk) []disks.Run {
+	for _, x := range s.ListLost() {
+		if x.Disk.ID == d.ID && x.Snapshot == nil && d.Gaps == nil {
+			return x.Runs
+		}
+	}
+	return nil
+}
+
+// checkFilled reads the start of each run that was lost before a salvage. A kept copy cannot fill the blocks that a disk has received as lost.
+func (a diskService) checkFilled(ctx context.Context, d *disks.Disk, runs []disks.Run) error {
+	for _, r := range runs {
+		switch lost, err := transfer.IsLost(ctx, a.node, d, r.First*placement.BlockSize); {
+		case err != nil:
+			return apierr.From(err)
+		case lost:
+			return &api.Error{Kind: api.Invalid, Advice: "on a host, overwrite or discard the ranges that `petal status` lists",
+				Message: fmt.Sprintf("some blocks of disk %q stay lost, because no older copy can supply them", d.Name)}
+		}
+	}
+	return nil
+}
+
+// warnGivenUp names the drives that could have repaired a disk in the state before its loss was cleared.
+func warnGivenUp(ctx context.Context, before *meta.State, disk meta.ID) {
+	d := before.DiskByID(disk)
+	if d == nil {
+		return
+	}
+	if away := before.KeptBricks(before.GivesUp(d)); len(away) > 0 {
+		api.Warn(ctx, fmt.Sprintf("hosts now read zeros or older data in the lost blocks of disk %s, even if %s returns",
+			d.Name, phrase.Or(before.BrickNames(away))))
+	}
 }
 
 // checkSalvageable refuses a salvage during an upgrade, because older nodes cannot record that blocks stay lost.

@@ -214,6 +214,12 @@ func TestStreamAfterMishap(t *testing.T) {
 		if _, err := a.api.ShareDisk(t.Context(), part.Name, []string{"iqn.2026-11.host:a"}); !api.IsKind(err, api.InUse) {
 			t.Errorf("exporting the part: %v", err)
 		}
+		if err := a.api.Send(t.Context(), part.Name, api.Contents{}, io.Discard); !api.IsKind(err, api.InUse) {
+			t.Errorf("sending the part: %v", err)
+		}
+		if _, err := a.api.CreateDisk(t.Context(), api.NewDisk{Name: "copy", From: part.Name, Copy: true}); !api.IsKind(err, api.InUse) {
+			t.Errorf("copying the part: %v", err)
+		}
 		if resumeStream(t, a, "data", full) == 0 {
 			t.Error("the stream has started over")
 		}

@@ -30,6 +30,9 @@ type transfers struct{ *core }
 // Send takes a temporary snapshot and sends that. Sending a temporary snapshot needs petal 0.3 on all nodes,
 // because older nodes would delete it too early.
 func (a transfers) Send(ctx context.Context, disk string, of api.Contents, to io.Writer) error {
+	if err := checkComplete(a.node.State(), disk); err != nil {
+		return err
+	}
 	if of == (api.Contents{}) && a.node.State().Supports(change.TemporarySnapshots) {
 		return a.withSnapshot(ctx, disk, forExport, func(snapshot string) error {
 			return transfer.Send(ctx, a.node, disk, api.Contents{Snapshot: snapshot}, 0, false, to, nil)
@@ -41,6 +44,14 @@ func (a transfers) Send(ctx context.Context, disk string, of api.Contents, to io
 			Advice:  "create a snapshot and send it: `petal snapshot create " + disk + "`"}
 	}
 	return transfer.Send(ctx, a.node, disk, of, 0, false, to, nil)
+}
+
+// checkComplete refuses to pass on the data of a temporary disk, because nothing would show that the result is incomplete.
+func checkComplete(s *meta.State, disk string) error {
+	if d := s.Disk(disk); d != nil && d.InTransfer() {
+		return apierr.From(disks.RefuseInTransfer(d))
+	}
+	return nil
 }
 
 func (a transfers) Changes(ctx context.Context, disk string, of api.Contents, each func(api.Range) error) error {

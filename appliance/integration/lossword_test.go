@@ -2,6 +2,7 @@ package integration
 
 import (
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -36,4 +37,31 @@ func TestLostRangesInEveryListing(t *testing.T) {
 	if out := d.well("disk", "trash", "list"); !strings.Contains(out, "DATA LOST") {
 		t.Errorf("the trash:\n%s", out)
 	}
+}
+
+// TestReceivedLossBesideKeptCopy checks a disk that has received lost blocks in links with a kept copy, which cannot fill them. The disk
+// must not keep other disks from being copied, and clearing its loss must fail.
+func TestReceivedLossBesideKeptCopy(t *testing.T) {
+	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "1MiB", "--unsupervised")
+	d.awaitVoters(3)
+	for _, name := range []string{"single", "cleared"} {
+		d.well("disk", "create", name, "--size", "32MiB", "--scheme", "stripe")
+	}
+	d.play("kill", 3)
+	eventually(t, healLimit, "n3 is given up", func() bool { return d.petal("cluster", "accept-loss", "n3", "--yes").status == 0 })
+	if o := d.petal("disk", "set", "cleared", "--clear-loss"); o.status != 0 || !strings.Contains(o.stderr, "even if node n3 returns") {
+		t.Errorf("clearing a loss while the node is away: status %d\n%s", o.status, o.stderr)
+	}
+	stream := filepath.Join(t.TempDir(), "stream")
+	d.well("snapshot", "create", "single", "--name", "lossy")
+	eventually(t, healLimit, "the snapshot is sent", func() bool { return d.petal("snapshot", "send", "single@lossy", "--output", stream).status == 6 })
+	d.refuses(1, 6, []string{"permanently lost"}, "snapshot", "receive", stream, "received", "--scheme", "mirror")
+	d.play("start", 3)
+	d.awaitVoters(3)
+	eventually(t, healLimit, "a scrub has found the lost blocks", func() bool {
+		return d.petal("cluster", "scrub", "now", "--wait").status == 6
+	})
+
+	d.well("disk", "copy", "demo", "copy")
+	d.refuses(1, 5, []string{`disk "received"`}, "disk", "set", "received", "--clear-loss")
 }

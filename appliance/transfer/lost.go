@@ -12,6 +12,8 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/health"
 	"petal/appliance/stream"
+	"petal/cluster"
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/layout"
@@ -207,4 +209,24 @@ func loseExtent(v *volume.Volume, x stream.Extent) error {
 		off += n
 	}
 	return nil
+}
+
+// IsLost reads the logical block of a disk at an offset in bytes, and reports whether that fails with a medium error.
+func IsLost(ctx context.Context, node *cluster.Node, d *disks.Disk, offset uint64) (bool, error) {
+	v, err := node.Volume(d.ID)
+	if err != nil {
+		return false, err
+	}
+	return job.Wait(ctx, func(done func(bool, error)) {
+		v.Read(offset, d.BlockSize, func(_ [][]byte, loan any, err error) {
+			if err == nil {
+				v.Release(loan)
+			}
+			if _, lost := errors.AsType[*volume.MediumError](err); lost {
+				done(true, nil)
+				return
+			}
+			done(false, err)
+		})
+	})
 }

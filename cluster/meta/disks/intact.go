@@ -54,9 +54,9 @@ func (s *Catalog) Stale(d *Disk) bool {
 	return d.Gaps.Hide(d.FirstEpoch) || slices.ContainsFunc(s.TransferLabels(s.families.Get(d.Family)), lacks)
 }
 
-// RefuseInTransfer returns the error for the export of a disk for which InTransfer is true.
+// RefuseInTransfer returns the error for exporting, sending or copying a disk for which InTransfer is true.
 func RefuseInTransfer(d *Disk) error {
-	return change.Refuse(change.ErrInUse, DiskThing(d.Name), "it holds an incomplete transfer, so hosts cannot use it",
+	return change.Refuse(change.ErrInUse, DiskThing(d.Name), "it holds an incomplete transfer, so its data cannot be used",
 		"repeat the transfer to complete it; to use the data as it is, first rename the disk with `petal disk rename`")
 }
 

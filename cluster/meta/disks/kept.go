@@ -51,12 +51,18 @@ func (s *Catalog) Needed() []layout.KeptCopy {
 
 // Lacks reports whether a disk, or a snapshot as a disk, may have lost blocks in a link. It does not follow references.
 func (s *Catalog) Lacks(d *Disk, id placement.LinkID) bool {
+	last := s.Scrubbed(id)
+	unlisted := last.Lost > 0 && len(last.Findings) == layout.MaxFindings
+	return unlisted && s.families.Get(d.Family).GMap == id.GMap || s.knownToLack(d, id)
+}
+
+// knownToLack is Lacks without the losses that a scrub had no room to list, which may belong to any disk.
+func (s *Catalog) knownToLack(d *Disk, id placement.LinkID) bool {
 	if s.families.Get(d.Family).GMap != id.GMap {
 		return false
 	}
 	last := s.Scrubbed(id)
-	damaged := last.Lost > 0 && (len(last.Findings) == layout.MaxFindings ||
-		slices.ContainsFunc(last.Findings, func(f layout.Finding) bool { return f.Family == d.Family }))
+	damaged := last.Lost > 0 && slices.ContainsFunc(last.Findings, func(f layout.Finding) bool { return f.Family == d.Family })
 	return d.Gaps.Lost().In(id.Position) != nil || damaged || slices.Contains(s.MarkedFamilies(id), uint32(d.Family))
 }
 
@@ -67,7 +73,10 @@ func (s *Catalog) anyLacks(snapshots []*Snapshot, id placement.LinkID) bool {
 
 // CanRepair returns the kept copies of the links in which a disk, or a snapshot as a disk, may have lost blocks, or in which its
 // sources may have. It includes the copies that are away.
-func (s *Catalog) CanRepair(d *Disk) []layout.KeptCopy {
+func (s *Catalog) CanRepair(d *Disk) []layout.KeptCopy { return s.keptWhere(d, s.Lacks) }
+
+// keptWhere returns the kept copies of the links in which lacks is true for a disk or for one of its sources.
+func (s *Catalog) keptWhere(d *Disk, lacks func(*Disk, placement.LinkID) bool) []layout.KeptCopy {
 	kept := s.Kept()
 	if len(kept) == 0 {
 		return nil
@@ -78,7 +87,8 @@ func (s *Catalog) CanRepair(d *Disk) []layout.KeptCopy {
 	}
 	return slices.DeleteFunc(kept, func(k layout.KeptCopy) bool {
 		_, exists := s.KeptAt(k)
-		return !exists || !s.Lacks(d, k.Link) && !s.anyLacks(sources, k.Link)
+		sourceLacks := func(x *Snapshot) bool { return lacks(x.AsDisk(), k.Link) }
+		return !exists || !lacks(d, k.Link) && !slices.ContainsFunc(sources, sourceLacks)
 	})
 }
 
@@ -120,7 +130,7 @@ func (s *Catalog) CheckCopyable(d *Disk, x *Snapshot, unreadable ...placement.Li
 	if x != nil && !x.Internal() {
 		thing, repair = SnapshotThing(d.Name, x.Name), "clone the snapshot, and run `petal disk set CLONE --clear-loss` to fill them"
 	}
-	copies := s.CanRepair(cmp.Or(x.AsDisk(), d))
+	copies := s.keptWhere(cmp.Or(x.AsDisk(), d), s.knownToLack)
 	for _, id := range unreadable {
 		for _, k := range s.KeptOf(id) {
 			if _, exists := s.KeptAt(k); exists {
