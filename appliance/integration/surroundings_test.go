@@ -180,7 +180,9 @@ func TestMountBeforeQuorum(t *testing.T) {
 	m.nodes[1].start(t)
 	var b api.Brick
 	eventually(t, healLimit, "the node has tried its brick", func() bool {
-		b = first.status(t).Bricks[0]
+		if bricks := first.status(t).Bricks; len(bricks) > 0 { // there are none before the quorum
+			b = bricks[0]
+		}
 		return b.State == "ok" || strings.Contains(first.log.String(), "could not be opened")
 	})
 	if strings.Contains(first.log.String(), "could not be opened") {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"sync"
 
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/internal/conv"
@@ -158,14 +157,20 @@ func (s *Catalog) CheckCopyable(d *Disk, x *Snapshot, unreadable ...placement.Li
 
 // KeepsReferences returns a function that reports whether a merge must wait, because it would replace references that a salvage needs. A
 // kept copy lacks the data that such a merge writes, and the source's lost blocks could not be traced any more. The function visits the
-// disks and snapshots at most once.
+// disks and snapshots at most once, and is not safe for concurrent use.
 func (s *Catalog) KeepsReferences() func(Merge) bool {
-	gmaps := sync.OnceValue(func() []uint32 {
-		return slices.Compact(conv.Map(s.Needed(), func(k layout.KeptCopy) uint32 { return k.Link.GMap }))
-	})
+	var gmaps []uint32
+	listed := false
 	return func(x Merge) bool {
 		f := s.Family(x.Family)
-		return x.Itself() && f != nil && slices.Contains(gmaps(), f.GMap)
+		if !x.Itself() || f == nil {
+			return false
+		}
+		if !listed {
+			gmaps = slices.Compact(conv.Map(s.Needed(), func(k layout.KeptCopy) uint32 { return k.Link.GMap }))
+			listed = true
+		}
+		return slices.Contains(gmaps, f.GMap)
 	}
 }
 
