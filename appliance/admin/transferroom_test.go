@@ -76,7 +76,8 @@ func TestRefusedIncrementKeepsBase(t *testing.T) {
 	if !api.IsKind(err, api.NoSpace) || len(left) != 1 || !strings.Contains(phrase.HintOf(err), left[0].Name+" keeps what has arrived") {
 		t.Fatalf("the restore has left %d disks: %v: %s", len(left), err, phrase.HintOf(err))
 	}
-	sample{id: "s", size: mib}.checkData(t, a, left[0].Name)
+	succeeds(t)(a.api.ChangeDisk(t.Context(), left[0].Name, api.DiskChange{Name: new("kept")})) // a temporary disk cannot be read
+	sample{id: "s", size: mib}.checkData(t, a, "kept")
 }
 
 // TestReplicationWaitsForRoom repeats a replication of 12 MiB into 6 MiB, with ever newer snapshots and no announced size.
