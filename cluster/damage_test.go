@@ -78,14 +78,22 @@ func damageOptions(l net.Listener, dir string, log *bytes.Buffer) Options {
 		brick:  func(o *brick.Options) { o.SegmentBytes, o.DestageAge = 1<<20, time.Hour }}
 }
 
+// initIn creates a cluster with damageOptions. It closes the listener, or the first start would wait for a twin to answer there.
+func initIn(t *testing.T, dir string) {
+	t.Helper()
+	l := listen(t, 0)
+	defer l.Close()
+	if err := Init(t.Context(), damageOptions(l, dir, new(bytes.Buffer)), "test"); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // newDamageRig runs a node three times. It records the files after the second stop, during the third run, and
 // after that run is killed or stopped.
 func newDamageRig(t *testing.T) *damageRig {
 	r := &damageRig{left: map[string]map[string][]byte{}, want: map[int][]byte{}}
 	dir := t.TempDir()
-	if err := Init(t.Context(), damageOptions(listen(t, 0), dir, new(bytes.Buffer)), "test"); err != nil {
-		t.Fatal(err)
-	}
+	initIn(t, dir)
 	var n *Node
 	open := func() {
 		var err error

@@ -30,7 +30,7 @@ func TestRecoverKeys(t *testing.T) {
 			}
 			dir, ctx := t.TempDir(), t.Context()
 			options := func() Options { return damageOptions(listen(t, 0), dir, new(bytes.Buffer)) }
-			must(Init(ctx, options(), "test"))
+			initIn(t, dir)
 			n, err := Open(options())
 			must(err)
 			d := testDisk(t, n, "data", 1<<20)
