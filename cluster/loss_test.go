@@ -16,6 +16,7 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
+	"petal/cluster/wire"
 	"petal/placement"
 	"petal/tools/testenv"
 )
@@ -350,6 +351,36 @@ func damageWhileAway(t *testing.T, returns bool) {
 		return whole(s) && len(s.PartsOf(dead)) == 0 && lostText(s) == "" && s.Scrubbed(d.link()).Lost == 0
 	})
 	d.holds("data", d.want)
+}
+
+// TestDamageStaysAwaitedUntilRejoin delays the rejoining of an awaited member. No scrub may drop the findings meanwhile, because the head
+// needs them to decide whether the member may hide its blocks.
+func TestDamageStaysAwaitedUntilRejoin(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, func(t *testing.T) {
+		const size = 1 << 20
+		d := newModelled(t, 3, "mirror", size, 0)
+		d.takes(2*size, 0)
+		members := d.nodes[0].State().LinkNodes(d.link())
+		stays, away := slices.Min(members), slices.Max(members)
+		d.flip(d.nodes[stays-1], d.block(0, 3))
+		d.nodes[stays-1].cache.Clear()
+		d.die(int(away) - 1)
+		d.propose(&metapb.SetScrub{Now: true})
+		d.until("the damage is awaited", func(s *meta.State) bool { return s.Scrubbed(d.link()).Awaited == 1 })
+		id := d.link()
+		d.net.lose(func(_, _ placement.NodeID, m *wire.Message) bool { return m.Kind == wire.Rejoin && m.Link == id })
+		d.start(int(away) - 1)
+		<-time.After(time.Minute)
+		if x := d.nodes[0].State().Scrubbed(d.link()); x.Awaited != 1 {
+			t.Errorf("before the member has rejoined, the last scrub is %+v", x)
+		}
+		d.net.lose(nil)
+		d.net.cut(stays, away, true) // a new connection makes the member repeat its request
+		d.net.cut(stays, away, false)
+		d.until("nothing is lost", func(s *meta.State) bool { return whole(s) && s.Scrubbed(d.link()).Lost == 0 })
+		d.holds("data", d.want)
+	})
 }
 
 // TestTooFewShards checks that exactly the blocks without enough shards are lost, whether two nodes are lost, or one node is

@@ -101,7 +101,7 @@ func (w *work) scrub() error {
 			return err
 		}
 	}
-	if x.hidesLoss() {
+	if x.hidesLoss() || x.forgetsAwaited() {
 		w.wantScrub()
 		w.task.Postpone(max(8*w.c.Times.Current().Lease, 10*(w.task.Now()-began)))
 		return nil

@@ -3,6 +3,7 @@ package keeper
 import (
 	"slices"
 
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/layout"
 	"petal/placement"
 )
@@ -29,6 +30,13 @@ func (w *work) overlooksLosses() bool {
 // hidesLoss reports whether the result would wrongly end the loss for which the link keeps a copy.
 func (x *scrub) hidesLoss() bool {
 	return x.result.Lost == 0 && x.state.Scrubbed(x.ID).Lost > 0 && len(x.state.KeptOf(x.ID)) > 0 && x.overlooksLosses()
+}
+
+// forgetsAwaited reports whether the result would drop the awaited blocks before the returning member has rejoined. The head needs that
+// list to decide whether the member must become a kept copy.
+func (x *scrub) forgetsAwaited() bool {
+	_, returning := x.outOfSync()
+	return returning && x.state.Scrubbed(x.ID).Awaited > 0 && x.state.Supports(change.LastingRepairs)
 }
 
 // familyDespiteMerges is like family. If the link has kept copies, it also scrubs the chunks again that a merge has moved meanwhile,

@@ -27,7 +27,7 @@ func (l *linkMember) handOver(e *link.Effect, rest unsent) bool {
 	l.lock()
 	out := l.slots() &^ l.m.Config().InSync &^ placement.Members(0).With(e.Member)
 	l.unlockAndRun()
-	if !l.sendHistory(e) {
+	if !l.sendHistory(e, codeHistory) {
 		return false
 	}
 	for ; out != 0; out = out.Without(out.First()) {
@@ -50,7 +50,7 @@ func (l *linkMember) handOver(e *link.Effect, rest unsent) bool {
 	return true
 }
 
-func (l *linkMember) sendHistory(e *link.Effect) bool {
+func (l *linkMember) sendHistory(e *link.Effect, code uint8) bool {
 	h := l.store.History(l.id, e.Bucket)
 	l.lock()
 	defer l.unlockAndRun()
@@ -65,7 +65,7 @@ func (l *linkMember) sendHistory(e *link.Effect) bool {
 	for _, s := range h.Ends {
 		l.body = le.AppendUint64(le.AppendUint64(l.body, s.Ver), s.Seq)
 	}
-	return l.sendControl(e, codeHistory)
+	return l.sendControl(e, code)
 }
 
 func (l *linkMember) sendOthers(e *link.Effect, who placement.Member, marks []brick.Mark) bool {
@@ -122,6 +122,9 @@ func (l *linkMember) receiveHistory(from placement.Member, m *wire.Message) {
 	}
 	if l.checkDiverged(h, m.Bucket); l.diverged != nil {
 		return // joining the histories would hide the difference from the next attempt
+	}
+	if m.Code == codeCompare {
+		return
 	}
 	delete(l.keepBlocks, m.Bucket) // the history is the first message of a sync point, so any older list is obsolete
 	l.store.AddHistory(l.id, m.Bucket, h)

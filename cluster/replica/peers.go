@@ -151,8 +151,11 @@ func (l *linkMember) toMachine(from placement.Member, m *wire.Message) {
 		case codeOps:
 			l.receiveOps(m)
 			return
-		case codeHistory:
+		case codeHistory, codeCompare:
 			l.receiveHistory(from, m)
+			return
+		case codeAskToKeep:
+			l.receiveAskToKeep(from, m)
 			return
 		case codeMarks:
 			l.receiveMarks(from, m)

@@ -138,6 +138,7 @@ const (
 	// Fenced confirms that this node has stopped serving the link, as requested.
 	Fenced
 	// Diverged reports that Member, which is on this node and out of sync, has committed records that the head lacks (R14).
+	// A member also proposes it if the head asks it to become a kept copy.
 	Diverged
 )
 
