@@ -48,9 +48,25 @@ const (
 func troubleCondition(s *meta.State, t *meta.Trouble) api.Condition {
 	c := troubleCode(t.Kind).of(subjectOf(s, t.About), t.Text, advice(t.Advice)...)
 	if Code(c.Code) == clockWrong {
-		c.Fixes = []api.Fix{fixOn(c.Subject.Name, "synchronize the clock of "+c.Subject.Name+" with NTP", "timedatectl set-ntp true")}
+		c.Fixes = clockFixes(s, c.Subject.Name)
 	}
 	return c
+}
+
+// otherClocks limits the further nodes that the fixes of clockWrong name.
+const otherClocks = 2
+
+// clockFixes returns the fixes for a node whose clock differs from the majority. The majority may be wrong, so they include some of its nodes.
+// A few are enough: a node that is corrected leaves the majority, and the next one takes its place in the list.
+func clockFixes(s *meta.State, name string) []api.Fix {
+	const command = "timedatectl set-ntp true"
+	fixes := []api.Fix{fixOn(name, "synchronize the clock of "+name+" with NTP", command)}
+	for _, node := range s.Nodes() {
+		if len(fixes) <= otherClocks && node.Down.IsZero() && s.Trouble(meta.ClockTrouble, fmt.Sprint(uint32(node.ID))) == nil {
+			fixes = append(fixes, fixOn(node.Name, "if "+name+" has the right time, synchronize the clock of "+node.Name, command))
+		}
+	}
+	return fixes
 }
 
 // FixOfHint returns the hint of an error as a fix. A hint is one text, also in the cluster state, and marks its commands

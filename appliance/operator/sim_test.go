@@ -77,7 +77,7 @@ func simulate(t *testing.T, p Plan, logf func(string, ...any)) (r result) {
 func TestSeeds(t *testing.T) { runSeeds(t, NewPlan, 1, 2, 6, 24, 74, 120, 369, 734, 843, HomesFrom) }
 
 // TestLossSeeds does the same with plans in which an administrator goes on working between a loss and its repair.
-func TestLossSeeds(t *testing.T) { runSeeds(t, NewLossPlan, 1, 5, 27, 116, 243) }
+func TestLossSeeds(t *testing.T) { runSeeds(t, NewLossPlan, 1, 5, 27, 116, 243, 20032, 20140) }
 
 func runSeeds(t *testing.T, newPlan func(uint64, []Kind) Plan, seeds ...uint64) {
 	if *seedFlag != 0 {
