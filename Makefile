@@ -2,7 +2,8 @@
 
 SHELL       := /bin/bash
 export CGO_ENABLED := 0
-export GOFLAGS     := -mod=readonly -trimpath
+# The linker drops the debug information, so the compiler need not make it.
+export GOFLAGS     := -mod=readonly -trimpath -gcflags=all=-dwarf=false
 
 # The version and the time of its commit, which becomes the timestamp of all packaged files.
 VERSION     := $(shell packaging/version.sh)
@@ -17,9 +18,12 @@ NODES       ?= 1
 ONLY        ?=
 SIMFIRST    ?= 0
 SIMTIME     ?= 3m
-RUN          = PETAL_BIN='$(CURDIR)/bin/petal' go run ./tools/test -only '$(value ONLY)' -strict=$(STRICT)
+UNCACHED    ?= 0
+# Fewer collections make the compiler and the tests about a fifth faster.
+RUN          = echo 'starting the runner'; GOGC=300 PETAL_BIN='$(CURDIR)/bin/petal' \
+	go run ./tools/test -only '$(value ONLY)' -strict=$(STRICT) -uncached=$(UNCACHED)
 
-.PHONY: help build csi install deb rpm demo test long soak fuzz trial deps sim bench lint proto clean
+.PHONY: help build csi install deb rpm demo test ci long soak fuzz trial deps sim bench lint proto clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -52,21 +56,24 @@ bin/package: build
 demo: build ## run four nodes with a mirrored disk at iscsi://127.0.0.1:3260/iqn.2026-11.petal:demo/0
 	@bin/petal demo
 
-test: STRICT ?= 0
-test: build ## run every kind of test in its short form, as CI does (ONLY=PATTERN selects tests)
+test ci: STRICT ?= 0
+test: ## run vet and the quick tests (ONLY=PATTERN selects tests; UNCACHED=1 repeats those that have passed)
 	@$(RUN) test
 
+ci: ## run what CI adds to make test: lint, the race detector, the tests of past losses and of real hosts
+	@$(RUN) ci
+
 long soak fuzz trial deps: STRICT ?= 1
-long: build ## run every test once, in full; a second run continues the first (STRICT=0 tolerates missing tools)
+long: ## run every test once, in full; a second run continues the first (STRICT=0 tolerates missing tools)
 	@$(RUN) long
 
-soak: build $(if $(value ONLY),,long) ## after make long, run the searches, the fuzzers and the mutations for SOAKTIME=1h in all
+soak: $(if $(value ONLY),,long) ## after make long, run the searches, the fuzzers and the mutations for SOAKTIME=1h in all
 	@$(RUN) -soaktime $(SOAKTIME) soak
 
-fuzz: build ## run the part of make soak that fuzzes, for SOAKTIME=1h in all
+fuzz: ## run the part of make soak that fuzzes, for SOAKTIME=1h in all
 	@$(RUN) -soaktime $(SOAKTIME) $(if $(value ONLY),,-only '\.Fuzz') soak
 
-trial: build ## run the part of make long that installs the packages on fresh machines
+trial: ## run the part of make long that installs the packages on fresh machines
 	@$(RUN) -needs Packages long
 
 deps: ## install the tools of all tests now; the targets above otherwise install those that they need

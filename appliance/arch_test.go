@@ -39,7 +39,8 @@ placement
 placement/erasure         > placement
 
 cluster/times
-cluster/slab
+cluster/invariants
+cluster/slab              > cluster/invariants
 cluster/loop
 cluster/badsector         > placement
 cluster/job               > cluster/times
@@ -49,7 +50,7 @@ cluster/share             > cluster/times, cluster/waits, placement
 cluster/blocklock         > placement
 cluster/cache             > cluster/slab, placement
 cluster/wire              > cluster/cache, cluster/slab, cluster/waits, placement
-cluster/link              > placement
+cluster/link              > cluster/invariants, placement
 cluster/atomicfile        > journal/vfs
 cluster/credential
 cluster/dmcrypt

@@ -247,7 +247,7 @@ func runModel(t *testing.T, seed uint64, soak bool) {
 		m.killAll()
 		if t.Failed() {
 			t.Logf("the steps:\n%sTo repeat them: PETAL_LEVEL=%s go test ./appliance/integration -v -timeout 0 -run 'TestModel$' -args -seed %d",
-				&m.log, testenv.Scale(testenv.LevelShort, testenv.LevelLong), seed)
+				&m.log, testenv.Scale(testenv.LevelCI, testenv.LevelLong), seed)
 		}
 	}()
 	m.startSites()

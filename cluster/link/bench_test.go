@@ -1,11 +1,10 @@
-//go:build !invariants
-
 package link
 
 import (
 	"testing"
 	"time"
 
+	"petal/cluster/invariants"
 	"petal/placement"
 )
 
@@ -67,6 +66,8 @@ func BenchmarkMirroredWrite(b *testing.B) {
 }
 
 func TestHotPathAllocatesNothing(t *testing.T) {
+	invariants.Enabled = false
+	defer func() { invariants.Enabled = true }()
 	write := mirrored(t)
 	for i := range 2 * placement.Buckets {
 		write(placement.Bucket(i % placement.Buckets))

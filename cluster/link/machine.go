@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"petal/cluster/invariants"
 	"petal/placement"
 )
 
@@ -232,7 +233,9 @@ func (m *Machine) Step(ev *Event, now time.Duration) []Effect {
 	default:
 		panic("link: " + ev.Kind.String())
 	}
-	m.check()
+	if invariants.Enabled {
+		m.check()
+	}
 	return m.out
 }
 

@@ -20,9 +20,8 @@
 // The allocator is for block data only: it lends at most Large bytes at a time, with undefined
 // contents.
 //
-// With the build tag "invariants" freed memory is filled with a poison pattern
-// that is checked when the memory is lent again, so that a write through a
-// stale reference panics at the next Get.
+// In tests, freed memory is filled with a poison pattern that is checked when the memory
+// is lent again, so that a write through a stale reference panics at the next Get.
 package slab
 
 import (
@@ -34,6 +33,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"petal/cluster/invariants"
 )
 
 // Sizes of the classes, in bytes.
@@ -162,7 +163,7 @@ func (p *Pool) Get(n int) *Buf {
 	b := p.class[c].pop()
 	if b == nil {
 		b = p.warm(c)
-	} else {
+	} else if invariants.Enabled {
 		checkPoison(b)
 	}
 	if b.huge != nil {
@@ -402,7 +403,9 @@ func (b *Buf) Release() {
 		panic("slab: Release of a free buffer")
 	}
 	p := b.pool
-	poison(b)
+	if invariants.Enabled {
+		poison(b)
+	}
 	if p.resident.Load() > p.limit {
 		p.freeze(b)
 		return

@@ -240,10 +240,6 @@ func TestIdlePoolTouchesNothing(t *testing.T) {
 }
 
 func TestUseAfterFree(t *testing.T) {
-	if !Invariants {
-		t.Log("the poison check needs -tags invariants; here: that it is off")
-		return
-	}
 	p := New(1 << 20) // not closed: the buffer is lost on purpose
 	b := p.Get(Small)
 	stale := b.Bytes()

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"go/ast"
@@ -14,31 +15,30 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"petal/tools/testenv"
 )
 
-// suite is the test binary of one package, in one build.
+// suite is the tests of one package.
 type suite struct {
 	module, dir string // relative to the root of the repository
-	script      string // if set, the suite is this script, and not a package
-	race        bool   // built with the race detector
+	path        string // the import path
 	noRace      bool   // the package has the directive //testenv:norace
 	processes   bool   // the package has the directive //testenv:processes: its tests start programs, and mostly wait
-	synctest    bool   // the package uses virtual time
 }
 
 // test is a top-level test, fuzz test or example of a suite.
 type test struct {
 	*suite
 	name   string
+	race   bool            // it runs under the race detector
+	level  testenv.Level   // the lowest at which it runs, as far as its own statements show
 	uses   map[string]bool // the names of package testenv that it may reach
 	shares int             // its part of SOAKTIME
 }
 
 func (t *test) id() string {
-	switch {
-	case t.script != "":
-		return t.name
-	case t.race:
+	if t.race {
 		return "race:" + t.dir + "." + t.name
 	}
 	return t.dir + "." + t.name
@@ -49,14 +49,41 @@ func (t *test) isFuzz() bool { return strings.HasPrefix(t.name, "Fuzz") }
 // propertyTest stands in test.uses for package rapid, which gets a fresh seed only in make soak.
 const propertyTest = "rapid"
 
-// soaks reports whether make soak repeats the test.
-func (t *test) soaks() bool {
-	return !t.race && (t.shares > 0 || t.uses["Timed"] || t.uses[propertyTest])
+// belongsTo reports whether a target includes the test. make ci follows make test, and has only what that leaves out.
+func (t *test) belongsTo(target testenv.Level) bool {
+	switch target {
+	case testenv.LevelTest:
+		return !t.race && t.module == "."
+	case testenv.LevelCI:
+		if t.race {
+			return t.level == testenv.LevelTest
+		}
+		return !target.Below(t.level) && (t.module != "." || t.waitsForCI())
+	case testenv.LevelSoak:
+		return !t.race && (t.shares > 0 || t.uses["Timed"] || t.uses[propertyTest])
+	}
+	return true
 }
 
-// discover finds the tests in the source, so that their tools can be checked before anything is compiled.
-func discover(modules []string) ([]*test, error) {
-	var tests []*test
+// waitsForCI reports whether make test may leave the test, or a part of it, to make ci.
+func (t *test) waitsForCI() bool {
+	for name := range t.uses {
+		if levelOf(name) == testenv.LevelCI {
+			return true
+		}
+	}
+	return false
+}
+
+// levelOf returns the level to which a name of package testenv leaves a test.
+func levelOf(name string) testenv.Level {
+	levels := map[string]testenv.Level{"CI": testenv.LevelCI, "Long": testenv.LevelLong, "Soak": testenv.LevelSoak}
+	return cmp.Or(levels[name], testenv.Sources[testenv.Tool(name)].From, testenv.LevelTest)
+}
+
+// discover finds the tests in the source, so that their tools can be checked before anything is compiled. It lists a test a second
+// time if it also runs under the race detector.
+func discover(modules []string) (tests []*test, _ error) {
 	for _, module := range modules {
 		for _, race := range []bool{false, true} {
 			found, err := discoverBuild(module, race)
@@ -74,11 +101,11 @@ func discoverBuild(module string, race bool) ([]*test, error) {
 	if err != nil {
 		return nil, err
 	}
-	tags := "invariants"
+	tags := ""
 	if race {
 		tags = "race"
 	}
-	list := exec.Command("go", "-C", module, "list", "-find", "-tags", tags, "-json=Dir,TestGoFiles,XTestGoFiles", "./...")
+	list := exec.Command("go", "-C", module, "list", "-find", "-tags", tags, "-json=Dir,ImportPath,TestGoFiles,XTestGoFiles", "./...")
 	list.Stderr = os.Stderr
 	out, err := list.Output()
 	if err != nil {
@@ -87,19 +114,22 @@ func discoverBuild(module string, race bool) ([]*test, error) {
 	var tests []*test
 	for packages := json.NewDecoder(bytes.NewReader(out)); packages.More(); {
 		var p struct {
-			Dir                       string
+			Dir, ImportPath           string
 			TestGoFiles, XTestGoFiles []string
 		}
 		if err := packages.Decode(&p); err != nil {
 			return nil, err
 		}
-		s := &suite{module: module, race: race}
+		s := &suite{module: module, path: p.ImportPath}
 		if s.dir, err = filepath.Rel(root, p.Dir); err != nil {
 			return nil, err
 		}
 		found, err := s.read(slices.Concat(p.TestGoFiles, p.XTestGoFiles))
 		if err != nil {
 			return nil, err
+		}
+		for _, t := range found {
+			t.race = race
 		}
 		if !race || !s.noRace && !s.processes {
 			tests = append(tests, found...)
@@ -129,7 +159,6 @@ func (s *suite) read(files []string) ([]*test, error) {
 		}
 		s.noRace = s.noRace || bytes.Contains(text, []byte("\n//testenv:norace"))
 		s.processes = s.processes || bytes.Contains(text, []byte("\n//testenv:processes"))
-		s.synctest = s.synctest || bytes.Contains(text, []byte(`"testing/synctest"`))
 		for _, d := range file.Decls {
 			f, ok := d.(*ast.FuncDecl)
 			if !ok {
@@ -142,7 +171,7 @@ func (s *suite) read(files []string) ([]*test, error) {
 			ast.Inspect(f, declared[name].note)
 			onlyCompiled := strings.HasPrefix(name, "Example") && !exampleOutput.Match(text[f.Pos()-1:f.End()-1])
 			if f.Recv == nil && testName.MatchString(name) && name != "TestMain" && !onlyCompiled {
-				tests = append(tests, &test{suite: s, name: name, uses: map[string]bool{}, shares: declared[name].shares})
+				tests = append(tests, &test{suite: s, name: name, level: declaredLevel(f), uses: map[string]bool{}, shares: declared[name].shares})
 			}
 		}
 	}
@@ -154,8 +183,29 @@ func (s *suite) read(files []string) ([]*test, error) {
 		if t.shares <= 0 && (t.uses["Search"] || t.uses["Soak"]) {
 			return nil, fmt.Errorf("%s would never search: call testenv.Search in the test itself, with a positive number", t.id())
 		}
+		if t.uses["PastLoss"] && testenv.LevelCI.Below(t.level) {
+			return nil, fmt.Errorf("%s guards against a past loss, so it must run in CI, but it is left to make %s", t.id(), t.level)
+		}
 	}
 	return tests, nil
+}
+
+// declaredLevel returns the highest level to which a test leaves itself unconditionally.
+func declaredLevel(f *ast.FuncDecl) testenv.Level {
+	level := testenv.LevelTest
+	for _, statement := range f.Body.List {
+		ast.Inspect(statement, func(n ast.Node) bool {
+			if l := levelOf(testenvName(n)); level.Below(l) {
+				level = l
+			}
+			switch n.(type) {
+			case *ast.BlockStmt, *ast.FuncLit:
+				return false
+			}
+			return true
+		})
+	}
+	return level
 }
 
 // declaration holds what the functions and methods of one name mention. Types are ignored, so a test may seem to use

@@ -2,10 +2,14 @@ package main
 
 import (
 	"context"
+	"crypto/sha256"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,149 +19,141 @@ import (
 	"petal/tools/testenv"
 )
 
-// binary returns the path of a suite's test binary.
-func (r *runner) binary(s *suite) string {
-	build := "plain"
-	if s.race {
-		build = "race"
+// check runs a check of the source, and reports it like a test.
+func (r *runner) check(ctx context.Context, c check) {
+	began := time.Now()
+	output, err := r.output(ctx, c.command)
+	res := &result{id: c.name, outcome: passed, log: output, took: time.Since(began)}
+	if err != nil {
+		res.outcome, res.log = failed, fmt.Sprintln(output, err)
 	}
-	return filepath.Join(r.dir, build, s.module, filepath.Base(s.dir)+".test")
+	if ctx.Err() == nil {
+		r.report.add(res)
+	}
 }
 
-// build compiles tests with one go command, and returns those that can run. It reports the others.
-func (r *runner) build(ctx context.Context, tests []*test) (built []*test) {
-	first := tests[0]
-	if first.script != "" {
-		return tests
-	}
-	args := []string{"go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-o", filepath.Dir(r.binary(first.suite)) + "/"}
-	switch {
-	case first.race:
-		if err := testenv.Compiler.Fetch(); err != nil {
-			for _, t := range tests {
-				r.report.add(skip(t, "the race detector cannot be built: "+err.Error()))
-			}
-			return nil
-		}
-		args = slices.Concat([]string{"env", "CGO_ENABLED=1"}, args, []string{"-race"})
-	case !first.processes: // these test bin/petal, and share its compiled packages
-		args = append(args, "-tags=invariants")
-	}
-	bySuite := map[*suite][]*test{}
-	for _, t := range tests {
-		if bySuite[t.suite] == nil {
-			dir, _ := filepath.Rel(t.module, t.dir) // both are relative to the root
-			args = append(args, "./"+dir)
-		}
-		bySuite[t.suite] = append(bySuite[t.suite], t)
-	}
-	output, _, err := r.spawn(ctx, first.module, args, false)
-	switch {
-	case err == nil:
-		return tests
-	case ctx.Err() != nil:
-	case len(bySuite) == 1:
-		r.report.add(&result{test: &test{suite: first.suite, name: "build"}, outcome: failed, log: fmt.Sprintln(output, err)})
-	default: // find out which packages are broken
-		for _, some := range bySuite {
-			built = append(built, r.build(ctx, some)...)
-		}
-	}
-	return built
+// output runs a command, and returns all that it prints.
+func (r *runner) output(ctx context.Context, args []string) (string, error) {
+	var text strings.Builder
+	cmd := r.command(ctx, args)
+	cmd.Stdout, cmd.Stderr = &text, &text
+	err := cmd.Run()
+	return text.String(), err
+}
+
+// command returns a command whose processes all end with the context.
+func (r *runner) command(ctx context.Context, args []string, env ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	cmd.Env = slices.Concat(cmd.Environ(), env)
+	return cmd
 }
 
 // execute runs a job, and reports the result of each of its tests. In make soak, search is the time for its search.
 func (r *runner) execute(ctx context.Context, j job, search time.Duration) {
-	for len(j) > 0 {
-		began := time.Now()
-		output, cpu, err := r.spawn(ctx, j[0].dir, r.arguments(j, search), j[0].processes, testenv.SearchVariable+"="+search.String())
-		if ctx.Err() != nil {
-			return
-		}
-		results, rest := interpret(j, output, err)
-		for _, res := range results {
-			if len(j) == 1 {
-				res.Time, res.CPU = time.Since(began), cpu
-			}
-			r.report.add(res)
-		}
-		j = rest
+	results := newCollector(j, r.report)
+	err := r.goTest(ctx, j, search, results.read)
+	if ctx.Err() == nil {
+		results.end(err)
 	}
+}
+
+// goTest runs go test with a temporary directory of its own, and ends any processes that the tests leave.
+func (r *runner) goTest(ctx context.Context, j job, search time.Duration, read func(events io.Reader)) error {
+	args := r.arguments(j, search)
+	// The name is short, because the path of a socket has at most 107 bytes. It is the same in each run, or go test would cache nothing.
+	sum := sha256.Sum256(fmt.Append(nil, r.logs, j[0].id(), os.Getuid()))
+	temp := filepath.Join(os.TempDir(), fmt.Sprintf("%x", sum[:5]))
+	const forAll = os.ModeSticky | 0o777 // some tests run programs as other users
+	if err := errors.Join(os.RemoveAll(temp), os.Mkdir(temp, 0o700), os.Chmod(temp, forAll)); err != nil {
+		return err
+	}
+	defer os.RemoveAll(temp)
+	defer endOrphans(temp)
+
+	var complaint strings.Builder
+	cmd := r.command(ctx, args, append(r.environment(j, search), "TMPDIR="+temp)...)
+	cmd.Stderr = &complaint
+	events, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return err
+	}
+	read(events)
+	if err := cmd.Wait(); err != nil {
+		return fmt.Errorf("%sgo test: %w", &complaint, err)
+	}
+	return nil
+}
+
+// packages returns the import paths of a job's packages. Those with the most tests come first, so that they do not start last.
+func (j job) packages() (paths []string) {
+	count := map[string]int{}
+	for _, t := range j {
+		if count[t.path]++; count[t.path] == 1 {
+			paths = append(paths, t.path)
+		}
+	}
+	slices.SortStableFunc(paths, func(a, b string) int { return count[b] - count[a] })
+	return paths
 }
 
 // arguments returns the command line of a job.
 func (r *runner) arguments(j job, search time.Duration) []string {
 	first := j[0]
-	if first.script != "" {
-		return []string{first.script}
+	hung := 20 * time.Minute
+	if testenv.LevelCI.Below(r.level) {
+		hung = 6*time.Hour + search
 	}
+	// One package more than processors, because tests also wait.
+	args := []string{"go", "-C", first.module, "test", "-json", "-vet=off", "-timeout=" + hung.String(), "-p=" + strconv.Itoa(runtime.NumCPU()+1)}
+	if r.uncached || r.level == testenv.LevelSoak {
+		args = append(args, "-count=1")
+	}
+	if first.race {
+		// All timers of a synctest bubble share one context of the race detector, which crashes when two threads fire timers
+		// at once (go.dev/issue/78156). The detector looks for unordered accesses, so it needs no parallelism.
+		args = append(args, "-race", "-short", "-cpu=1")
+	}
+	switch {
+	case search > 0 && first.isFuzz():
+		args = append(args, "-run=^$", "-fuzz="+j.pattern(), "-fuzztime="+search.String())
+	case first.processes || search > 0 || r.only.String() != "" || r.needs != "" || r.level == testenv.LevelCI && !first.race:
+		args = append(args, "-run="+j.pattern())
+	}
+	return append(args, j.packages()...)
+}
+
+// pattern matches the names of a job's tests.
+func (j job) pattern() string {
 	var names []string
 	for _, t := range j {
 		names = append(names, t.name)
 	}
-	pattern := "^(" + strings.Join(names, "|") + ")$"
-	if search > 0 && first.isFuzz() { // fuzzing needs a build with coverage
-		return []string{"go", "test", "-vet=off", "-v=test2json", "-run=^$", "-fuzz=" + pattern, "-fuzztime=" + search.String()}
-	}
-	hung := 30 * time.Minute
-	if r.level != testenv.LevelShort {
-		hung = 6*time.Hour + search // a large simulation gets little of the processors for the first two hours
-	}
-	args := []string{r.binary(first.suite), "-test.v=test2json", "-test.paniconexit0", "-test.timeout=" + hung.String(), "-test.run=" + pattern}
-	if first.race {
-		args = append(args, "-test.short")
-	}
-	if first.race && first.synctest {
-		// All timers of a bubble share one context of the race detector, which crashes when two threads fire timers
-		// at once (go.dev/issue/78156). The detector looks for unordered accesses, so it needs no parallelism.
-		args = append(args, "-test.cpu=1")
-	}
-	return args
+	slices.Sort(names)
+	return "^(" + strings.Join(slices.Compact(names), "|") + ")$"
 }
 
-// spawn runs a command with a temporary directory of its own, and returns its output and its CPU time. It ends any
-// processes that the command leaves.
-//
-// A command that mostly waits has nodes that must renew their leases in time. It gets a session of its own, because
-// Linux can divide the processors among sessions, so that another test's load does not starve it. Other commands yield.
-func (r *runner) spawn(ctx context.Context, dir string, args []string, waits bool, env ...string) (output string, cpu time.Duration, err error) {
-	if !waits {
-		args = append([]string{"nice", "-n", "5"}, args...)
-		env = append(env, "GOGC=300", "GODEBUG=madvdontneed=0,"+os.Getenv("GODEBUG")) // fewer collections and page faults
+func (r *runner) environment(j job, search time.Duration) []string {
+	level, strict := r.level, "0"
+	if r.strict {
+		strict = "1"
 	}
-	temp, err := os.MkdirTemp("", "") // a short name, because the path of a socket has at most 107 bytes
-	if err != nil {
-		return "", 0, err
+	var env []string
+	if j[0].race {
+		env = []string{"CGO_ENABLED=1", "GORACE=atexit_sleep_ms=0"}
+		if level == testenv.LevelCI { // the detector would make the slower tests take minutes
+			level = testenv.LevelTest
+		}
 	}
-	defer os.RemoveAll(temp)
-	if err := os.Chmod(temp, os.ModeSticky|0o777); err != nil { // some tests run programs as other users
-		return "", 0, err
+	if r.level != testenv.LevelSoak && os.Getenv("RAPID_SEED") == "" {
+		env = append(env, "RAPID_SEED=1") // with fixed seeds, a new failure is always caused by a change
 	}
-	log, err := os.CreateTemp(r.dir, "running-") // unlike a pipe, a file is not held open by orphans
-	if err != nil {
-		return "", 0, err
-	}
-	defer os.Remove(log.Name())
-	defer log.Close()
-
-	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	cmd.Dir = dir
-	cmd.Stdout, cmd.Stderr = log, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: waits, Setpgid: !waits, Pdeathsig: syscall.SIGKILL}
-	cmd.Env = slices.Concat(cmd.Environ(), r.environment(), env, []string{"TMPDIR=" + temp})
-	if err := cmd.Start(); err != nil {
-		return "", 0, err
-	}
-	err = cmd.Wait()
-	syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // fails if no process is left
-	if waits {
-		endOrphans(temp)
-	}
-	text, readErr := os.ReadFile(log.Name())
-	if readErr != nil {
-		return "", 0, readErr
-	}
-	return string(text), cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), err
+	return append(env, testenv.LevelVariable+"="+string(level), testenv.StrictVariable+"="+strict,
+		testenv.SearchVariable+"="+search.String(), testenv.RunVariable+"="+r.report.began.String())
 }
 
 // endOrphans kills the processes that have inherited a test's temporary directory. A node that the test has restarted
@@ -170,15 +166,4 @@ func endOrphans(temp string) {
 			syscall.Kill(pid, syscall.SIGKILL)
 		}
 	}
-}
-
-func (r *runner) environment() []string {
-	env := []string{testenv.LevelVariable + "=" + string(r.level), testenv.StrictVariable + "=0", "GORACE=atexit_sleep_ms=0"}
-	if r.strict {
-		env[1] = testenv.StrictVariable + "=1"
-	}
-	if r.level != testenv.LevelSoak && os.Getenv("RAPID_SEED") == "" {
-		env = append(env, "RAPID_SEED=1") // with fixed seeds, a new failure is always caused by a change
-	}
-	return env
 }

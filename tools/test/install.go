@@ -19,8 +19,10 @@ func (o *options) installTools(tests []*test) error {
 	var tools []testenv.Tool
 	var packages []string
 	for _, tool := range slices.Sorted(maps.Keys(testenv.Sources)) {
-		needs := func(t *test) bool { return t.uses[string(tool)] || tool == testenv.Compiler && t.race }
-		if slices.ContainsFunc(tests, needs) && (o.level != testenv.LevelShort || !testenv.Sources[tool].Long) {
+		needs := func(t *test) bool {
+			return !o.level.Below(t.level) && t.uses[string(tool)] || tool == testenv.Compiler && t.race
+		}
+		if slices.ContainsFunc(tests, needs) && !o.level.Below(testenv.Sources[tool].From) {
 			tools = append(tools, tool)
 			packages = append(packages, tool.MissingPackages()...)
 		}

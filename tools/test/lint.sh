@@ -14,9 +14,7 @@ check() {
 	go vet "$@" || status=1
 	"$staticcheck" "$@" || status=1
 }
-# With the tag of the unit tests, the packages are not compiled once more.
-check -tags invariants,trial ./...
-check $(grep -rl --include='*.go' '^//go:build.*!invariants' . | xargs dirname | sort -u)
+check -tags trial ./...
 cd appliance/csi
 check -tags guest ./...
 exit $status

@@ -1,9 +1,8 @@
-// Command test runs petal's tests for make test, make long and make soak. It must run in the root of the repository.
+// Command test runs petal's tests for make test, ci, long and soak. It must run in the root of the repository.
 //
-// It reads what the tests declare through package testenv, installs their tools, and builds one binary for each
-// package, with and without the race detector. It starts the slowest tests first, and runs tests that wait beside
-// tests that compute. It continues after a failure, and ends with the slowest tests, the skips and the failures.
-// docs/internals/testing.md describes its use.
+// go test builds and runs the tests, and caches their results. This program adds what go test lacks: it installs the tools that the tests
+// declare through package testenv, runs several tests of real processes at once after those that compute, shows the progress, and counts
+// the results. It continues after a failure, and never repeats a test. docs/internals/testing.md describes its use.
 package main
 
 import (
@@ -31,51 +30,58 @@ type options struct {
 	only     *regexp.Regexp // selects tests by their ids
 	needs    testenv.Tool   // if set, selects the tests that need this tool
 	strict   bool           // a missing tool is an error
+	uncached bool           // tests run even if go test has their results
 	soakTime time.Duration
-	waiters  int    // how many tests of real processes run at a time
-	lint     string // the script that checks the source; empty for none
-	dir      string // for binaries, logs and the list of passed tests; absolute
-	history  string // the file with the times of earlier runs
-	source   string // identifies the state of the source, if the run is to resume an earlier one
-	again    bool   // run even the tests that have passed on that source
+	waiters  int      // how many tests of real processes run at a time; one with a guest counts twice
+	build    []string // the command that builds the program under test; nil for none
+	checks   []check
+	logs     string // the directory for the logs of failed tests; absolute
 	out      io.Writer
 }
 
+// check is a command that examines the source. Its name is its id.
+type check struct {
+	name    string
+	command []string
+}
+
+// checksOf has the checks of each target.
+var checksOf = map[testenv.Level][]check{
+	testenv.LevelTest: {{"vet", []string{"go", "vet", "./..."}}},
+	testenv.LevelCI:   {{"lint", []string{"tools/test/lint.sh"}}},
+	testenv.LevelLong: {{"lint", []string{"tools/test/lint.sh"}}},
+}
+
 func main() {
-	if err := command(); err != nil {
+	if err := command(); errors.Is(err, errFailed) {
+		os.Exit(1) // the counts remain the last line
+	} else if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 }
 
-func command() error {
-	o := options{modules: []string{".", "appliance/csi"}, lint: "tools/test/lint.sh", only: regexp.MustCompile(""), out: os.Stdout}
+func command() (err error) {
+	o := options{modules: []string{".", "appliance/csi"}, build: []string{"make", "-s", "build"}, only: regexp.MustCompile(""), out: os.Stdout}
 	flag.TextVar(o.only, "only", o.only, "run the tests whose ids match this `pattern`; an id is PACKAGE.TEST, or race:PACKAGE.TEST")
 	flag.StringVar((*string)(&o.needs), "needs", "", "run the tests that need this `tool`")
 	flag.BoolVar(&o.strict, "strict", false, "fail if a tool is missing")
+	flag.BoolVar(&o.uncached, "uncached", false, "also run the tests that have passed on the same source")
 	flag.DurationVar(&o.soakTime, "soaktime", time.Hour, "the time that the tests of soak share")
-	flag.IntVar(&o.waiters, "waiters", min(runtime.NumCPU()+1, 8), "how many tests of real processes run at a time, besides those with a guest")
+	flag.IntVar(&o.waiters, "waiters", min(2*runtime.NumCPU(), 8), "how many tests of real processes run at a time")
 	depsOnly := flag.Bool("deps", false, "only install the tools")
 	flag.Parse()
 	o.level = testenv.Level(flag.Arg(0))
-	if flag.NArg() != 1 || o.waiters < 1 || !slices.Contains([]testenv.Level{testenv.LevelShort, testenv.LevelLong, testenv.LevelSoak}, o.level) {
-		return errors.New("usage: go run ./tools/test [FLAGS] test|long|soak; -help lists the flags")
+	if flag.NArg() != 1 || o.waiters < 1 || !slices.Contains(testenv.Levels, o.level) {
+		return errors.New("usage: go run ./tools/test [FLAGS] test|ci|long|soak; -help lists the flags")
 	}
 	if !hasNamespaces() {
 		o.waiters = 1 // without network namespaces, the tests would compete for ports
 	}
-	cache, err := os.UserCacheDir()
-	if err != nil {
+	if o.logs, err = filepath.Abs("bin/test"); err != nil {
 		return err
 	}
-	o.history = filepath.Join(cache, "petal", "times-"+string(o.level)+".json")
-	if o.dir, err = filepath.Abs("bin/test"); err != nil {
-		return err
-	}
-	if o.level == testenv.LevelLong {
-		o.source = sourceState()
-		o.again = o.only.String() != "" || o.needs != ""
-	}
+	o.checks = checksOf[o.level]
 	tests, err := o.selectTests()
 	if err != nil {
 		return err
@@ -88,19 +94,17 @@ func command() error {
 	return o.run(ctx, tests)
 }
 
-// selectTests returns the tests of this run. Selecting none is an error.
+// selectTests returns the tests of this run, and drops the checks that are not selected. Selecting nothing is an error.
 func (o *options) selectTests() ([]*test, error) {
 	tests, err := discover(o.modules)
 	if err != nil {
 		return nil, err
 	}
-	if o.lint != "" {
-		tests = append(tests, &test{suite: &suite{dir: ".", script: o.lint}, name: "lint"})
-	}
 	tests = slices.DeleteFunc(tests, func(t *test) bool {
-		return !o.only.MatchString(t.id()) || o.needs != "" && !t.uses[string(o.needs)] || o.level == testenv.LevelSoak && !t.soaks()
+		return !t.belongsTo(o.level) || !o.only.MatchString(t.id()) || o.needs != "" && !t.uses[string(o.needs)]
 	})
-	if len(tests) == 0 {
+	o.checks = slices.DeleteFunc(slices.Clone(o.checks), func(c check) bool { return !o.only.MatchString(c.name) || o.needs != "" })
+	if len(tests)+len(o.checks) == 0 {
 		return nil, fmt.Errorf("no test of make %s matches %q; ids look like cluster/brick.TestCrashAtEveryCall", o.level, o.only)
 	}
 	return tests, nil
@@ -113,11 +117,11 @@ func (o *options) run(ctx context.Context, tests []*test) error {
 		return err
 	}
 	r := &runner{options: o, report: report}
-	tests = slices.DeleteFunc(tests, report.resume)
-	if o.level == testenv.LevelSoak {
-		r.soak(ctx, tests)
-	} else {
-		r.overlap(ctx, tests)
+	stop := report.showSignsOfLife()
+	err = r.stages(ctx, tests)
+	stop()
+	if err != nil {
+		return err
 	}
 	return errors.Join(report.finish(), context.Cause(ctx))
 }

@@ -1,9 +1,12 @@
 package main
 
 import (
+	"encoding/json"
+	"io"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -15,7 +18,8 @@ import (
 
 // project is a module with a copy of package testenv, in which the runner runs real tests.
 type project struct {
-	t *testing.T
+	t    *testing.T
+	from string // the former working directory
 	options
 }
 
@@ -25,9 +29,10 @@ func newProject(t *testing.T, sources map[string]string) *project {
 	if err := os.CopyFS(filepath.Join(root, "tools/testenv"), os.DirFS("../testenv")); err != nil {
 		t.Fatal(err)
 	}
+	from, _ := os.Getwd()
 	t.Chdir(root)
-	p := &project{t, options{level: testenv.LevelShort, modules: []string{"."}, only: regexp.MustCompile(`^\w+(\.|$)`), waiters: 1,
-		dir: filepath.Join(root, "bin"), history: filepath.Join(root, "times.json")}}
+	p := &project{t, from, options{level: testenv.LevelTest, modules: []string{"."}, only: regexp.MustCompile(`^\w+(\.|$)`), waiters: 2,
+		logs: filepath.Join(root, "bin")}}
 	p.write("go.mod", "module petal\n\ngo 1.26\n")
 	for name, source := range sources {
 		const header = `import ("os"; "testing"; "time"; "petal/tools/testenv"); var _, _, _ = os.Exit, time.Now, testenv.Long`
@@ -68,46 +73,54 @@ func (p *project) want(success bool, patterns ...string) {
 	}
 }
 
-// TestFailures checks that each way to fail is reported, and stops no other test, whether or not tests share a process.
+// TestFailures checks that each way to fail is reported, and stops no other package.
 func TestFailures(t *testing.T) {
+	testenv.CI(t)
 	p := newProject(t, map[string]string{
-		"a": `func TestPanics(t *testing.T) { go panic("boom"); select {} }
-			func TestExits(t *testing.T) { os.Exit(0) }
-			func TestFails(t *testing.T) {
-				t.Log("a remark")
-				println("--- PASS: TestFails (0.00s)")
-				t.Error("the reason")
-			}
-			func TestPasses(t *testing.T) {}`,
+		"a": `func TestFails(t *testing.T) { t.Error("the reason") }
+			func TestPasses(t *testing.T) {}
+			func TestPanics(t *testing.T) { go panic("boom"); select {} }
+			func TestNotReached(t *testing.T) {}`,
+		"exits":  `func TestX(t *testing.T) { os.Exit(0) }`,
 		"broken": `func TestX(t *testing.T) { undefined() }`,
 		"late":   `func TestMain(m *testing.M) { m.Run(); os.Exit(3) }; func TestX(t *testing.T) {}`,
 		"never":  `func TestMain(m *testing.M) {}; func TestX(t *testing.T) {}`,
 	})
-	p.lint = "./lint.sh"
-	p.write(p.lint, "#!/bin/sh\necho untidy; exit 1")
-	for _, history := range []string{"damaged", `{"a.TestPanics": {}, "a.TestExits": {}, "a.TestFails": {}, "a.TestPasses": {}}`} {
-		p.write(p.history, history)
-		p.want(false, "\n1 passed, 7 failed, 0 skipped", `FAILED: a.TestPanics.*\npanic: boom`, `FAILED: a.TestFails.*\n.*the reason`,
-			`FAILED: broken.build.*\n.*\n.*undefined`, `FAILED: lint.*\nuntidy`, "FAILED: a.TestExits", "FAILED: late.TestX", "FAILED: never.TestX")
-	}
+	p.checks = []check{{"lint", []string{"sh", "-c", "echo untidy; exit 1"}}}
+	p.want(false, "\n2 passed, 8 failed, 0 skipped\n", `FAIL a.TestPanics\npanic: boom`, `FAIL a.TestFails\n.*the reason`, `1 tests have not run`,
+		`FAIL broken.package\n.*\n.*undefined`, `FAIL lint\nuntidy`, "FAILED: exits.TestX", "FAILED: late.package", "FAILED: never.package")
 }
 
-func TestSkipsAndResuming(t *testing.T) {
-	p := newProject(t, map[string]string{"a": `
-		func TestPasses(t *testing.T) {}
-		func TestLong(t *testing.T) { testenv.Long(t) }
-		func TestHollow(t *testing.T) { t.Run("case", func(t *testing.T) { testenv.Lacks(t, "no tape drive") }) }`})
-	p.want(true, "1 passed, 0 failed, 2 skipped", "1  left to make long", `no tape drive\s+a.TestHollow/case`)
-	p.level, p.source = testenv.LevelLong, "one"
-	p.want(true, "2 passed, 0 failed, 1 skipped")
-	p.strict = true
-	p.want(false, "2 tests had already passed", "2 passed, 1 failed")
-	p.source = "two"
-	p.want(false, "logs.\n2 passed, 1 failed")
-	p.level, p.source, p.only = testenv.LevelShort, "", regexp.MustCompile("^a.TestLong")
+// TestLevelsAndCache checks which tests each target runs, and that only complete results are reused.
+func TestLevelsAndCache(t *testing.T) {
+	testenv.CI(t)
+	const tests = `
+		func TestPasses(t *testing.T) { t.TempDir() }
+		func TestSlower(t *testing.T) { testenv.CI(t) }
+		func TestLong(t *testing.T) { testenv.Long(t) }`
+	p := newProject(t, map[string]string{"a": tests, "b": "//testenv:processes" + tests,
+		"c": `func TestHollow(t *testing.T) { t.Run("case", func(t *testing.T) { testenv.Lacks(t, "no tape drive") }) }`})
+	p.want(true, "2 passed, 0 failed, 5 skipped", "2  left to make ci", "2  left to make long", `no tape drive\s+c.TestHollow/case`)
+	p.want(true, `ok   a \(cached\)\n`, "ok   c\n", "2 passed, 0 failed, 5 skipped")
+	p.uncached = true
+	p.want(true, "ok   a\n")
+	p.level = testenv.LevelCI
+	p.want(true, "2 passed, 0 failed, 0 skipped")
+	p.level, p.strict = testenv.LevelLong, true
+	p.want(false, "6 passed, 1 failed")
+	p.level, p.only = testenv.LevelTest, regexp.MustCompile("^a.TestLong")
 	p.want(false, "no test has run")
 	p.only = regexp.MustCompile("Typo")
 	p.want(false, "no test of make test matches")
+}
+
+// TestPastLossStaysInCI checks that the test of a past loss cannot be moved beyond CI.
+func TestPastLossStaysInCI(t *testing.T) {
+	for _, declaration := range []string{"testenv.Long(t)", "_ = testenv.Need(t, testenv.MinIO)"} {
+		p := newProject(t, map[string]string{"a": "func TestX(t *testing.T) { testenv.PastLoss(t); " + declaration + " }"})
+		p.want(false, "a.TestX guards against a past loss")
+		t.Chdir(p.from)
+	}
 }
 
 func TestRaceIsFound(t *testing.T) {
@@ -116,13 +129,14 @@ func TestRaceIsFound(t *testing.T) {
 		func race() { n, done := 0, make(chan int); go func() { n++; done <- 0 }(); n++; <-done }
 		func TestRaces(t *testing.T) { race() }
 		func TestSlow(t *testing.T) { testenv.SlowRace(t); t.Fail() }`})
-	p.only = regexp.MustCompile("^race:")
-	p.want(false, `FAILED: race:a.TestRaces.*\nWARNING: DATA RACE`, "0 passed, 1 failed, 1 skipped")
+	p.level, p.only = testenv.LevelCI, regexp.MustCompile("^race:")
+	p.want(false, `FAIL race:a.TestRaces\n=+\nWARNING: DATA RACE`, "0 passed, 1 failed, 1 skipped")
 	p.level = testenv.LevelLong
 	p.want(false, "0 passed, 2 failed")
 }
 
 func TestSoakSharesItsTime(t *testing.T) {
+	testenv.CI(t)
 	p := newProject(t, map[string]string{"a": `
 		func TestOther(t *testing.T) { t.Fail() }
 		func TestTimed(t *testing.T) { if testenv.Timed(t); !testenv.Soaking() { t.Fail() } }
@@ -142,7 +156,7 @@ func TestMissingTool(t *testing.T) {
 		type rig struct{}
 		func (rig) start(t *testing.T) { testenv.Need(t, testenv.Tape) }
 		func TestX(t *testing.T) { rig{}.start(t) }`})
-	testenv.Sources["Tape"] = testenv.Source{Script: "echo sold out >&2; false"}
+	testenv.Sources["Tape"] = testenv.Source{Script: "echo sold out >&2; false", From: testenv.LevelTest}
 	defer delete(testenv.Sources, "Tape")
 	p.out, p.strict = t.Output(), true
 	tests, err := p.selectTests()
@@ -152,6 +166,20 @@ func TestMissingTool(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "Tape is missing: sold out") {
 		t.Errorf("the error is %v", err)
 	}
+}
+
+// collect passes the output of go test -json for the tests of a package a to a collector, and returns the results.
+func collect(t *testing.T, events string, err error, names ...string) []*result {
+	r, _ := newReport(&options{out: io.Discard, logs: t.TempDir()})
+	s := &suite{dir: "a", path: "a"}
+	var j job
+	for _, name := range names {
+		j = append(j, &test{suite: s, name: name})
+	}
+	c := newCollector(j, r)
+	c.read(strings.NewReader(events))
+	c.end(err)
+	return r.results
 }
 
 // TestFuzzerAtItsDeadline checks that the deadline alone does not fail a fuzzer, and that it hides no finding.
@@ -166,28 +194,24 @@ func TestFuzzerAtItsDeadline(t *testing.T) {
 		{progress, "    x_test.go:9: context deadline exceeded\n", failed},
 		{progress, deadline + "    no space left on device\n", failed},
 	} {
-		output := marker + "=== RUN   FuzzA\n" + c.before + marker + "--- FAIL: FuzzA (8.13s)\n" + c.message + marker + "=== NAME  \n"
-		results, _ := interpret(job{{suite: &suite{}, name: "FuzzA"}}, output, os.ErrClosed)
-		if got := results[0].outcome; got != c.want {
-			t.Errorf("the outcome is %s, want %s:\n%s", got, c.want, output)
+		output := "=== RUN   FuzzA\n" + c.before + "--- FAIL: FuzzA (8.13s)\n" + c.message
+		var events strings.Builder
+		for _, e := range []event{{Action: "run", Test: "FuzzA"}, {Action: "output", Test: "FuzzA", Output: output}, {Action: "fail", Test: "FuzzA"}, {Action: "fail"}} {
+			e.Package = "a"
+			json.NewEncoder(&events).Encode(e)
+		}
+		if got := collect(t, events.String(), os.ErrClosed, "FuzzA"); len(got) != 1 || got[0].outcome != c.want {
+			t.Errorf("there are %d results, the first is %s, want %s:\n%s", len(got), got[0].outcome, c.want, output)
 		}
 	}
 }
 
-// FuzzInterpret checks that every test gets a result or another try, whatever it prints, and that a failed process
-// fails a test.
-func FuzzInterpret(f *testing.F) {
-	f.Add(marker + "=== RUN   TestA/b\n    a.go:1: why\n" + marker + "--- SKIP: TestA/b (0.00s)\n" + marker + "--- PASS: TestA (1.00s)\n")
-	f.Fuzz(func(t *testing.T, output string) {
-		s, failures := &suite{}, 0
-		results, rest := interpret(job{{suite: s, name: "TestA"}, {suite: s, name: "TestB"}}, output, os.ErrClosed)
-		for _, r := range results {
-			if r.outcome == failed && r.complaint() != "" {
-				failures++
-			}
-		}
-		if failures == 0 || len(results)+len(rest) != 2 {
-			t.Errorf("%d results with %d failures, and %d tests are left", len(results), failures, len(rest))
+// FuzzCollector checks that a failure of go test fails a test, whatever it has printed.
+func FuzzCollector(f *testing.F) {
+	f.Add(`{"Action":"run","Package":"a","Test":"TestA"}` + "\n" + `{"Action":"pass","Package":"a","Test":"TestA"}` + "\n" + `{"Action":"pass","Package":"a"}`)
+	f.Fuzz(func(t *testing.T, events string) {
+		if !slices.ContainsFunc(collect(t, events, os.ErrClosed, "TestA"), func(r *result) bool { return r.outcome == failed }) {
+			t.Error("no test has failed")
 		}
 	})
 }

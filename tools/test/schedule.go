@@ -5,105 +5,124 @@ import (
 	"context"
 	"fmt"
 	"os/exec"
-	"runtime"
 	"slices"
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"petal/tools/testenv"
 )
 
-// runner builds and runs tests, and gives their results to the report.
+// runner runs tests, and gives their results to the report.
 type runner struct {
 	*options
 	report *report
 }
 
-// job is the tests that one process runs. They belong to one suite.
+// job is the tests that one go test runs. They belong to one module and one build.
 type job []*test
-
-// quick is the time below which the tests of a suite share a process, because starting one would cost as much.
-const quick = 500 * time.Millisecond
-
-// lane is a kind of test that has its own queue and workers.
-type lane int
-
-const (
-	computing lane = iota // gets the time that the other lanes leave
-	waiting               // tests of real processes, which mostly wait
-	hosting               // those of them with a guest, which can use a whole processor
-)
 
 // hasNamespaces reports whether each test of processes can have a network of its own.
 var hasNamespaces = sync.OnceValue(func() bool { return exec.Command("unshare", "--net", "true").Run() == nil })
 
-func (t *test) lane() lane {
-	switch {
-	case !t.processes:
-		return computing
-	case t.uses[string(testenv.Guest)] && hasNamespaces():
-		return hosting
+// stages runs one kind of work after the other, so that no node has to renew its lease while a compiler uses the processors.
+func (r *runner) stages(ctx context.Context, tests []*test) error {
+	if r.build != nil {
+		r.report.begin("building petal; that takes about 3 minutes the first time")
+		if output, err := r.output(ctx, r.build); err != nil {
+			return fmt.Errorf("%s%w", output, err)
+		}
 	}
-	return waiting
+	for _, c := range r.checks {
+		r.report.begin(c.name)
+		r.check(ctx, c)
+	}
+	if r.level == testenv.LevelSoak {
+		r.soak(ctx, tests)
+		return nil
+	}
+	for _, module := range r.modules {
+		for _, race := range []bool{false, true} {
+			j := job(only(tests, func(t *test) bool { return t.module == module && t.race == race && !t.processes }))
+			if len(j) > 0 {
+				r.report.begin(j.describe())
+				r.execute(ctx, j, 0)
+			}
+		}
+	}
+	r.runProcesses(ctx, only(tests, func(t *test) bool { return t.processes }))
+	return nil
 }
 
-// overlap runs the tests of all lanes at the same time. Each build's tests start as soon as it is ready.
-func (r *runner) overlap(ctx context.Context, tests []*test) {
-	var queues []chan job
-	var workers sync.WaitGroup
-	for _, width := range []int{computing: runtime.NumCPU() + 1, waiting: r.waiters, hosting: max(1, runtime.NumCPU()/2)} {
-		queue := make(chan job, len(tests))
-		queues = append(queues, queue)
-		for range width {
-			workers.Go(func() {
-				for j := range queue {
-					r.execute(ctx, j, 0)
-				}
-			})
-		}
-	}
-	for _, together := range builds(tests) {
-		for _, j := range r.jobs(r.build(ctx, together)) {
-			queues[j[0].lane()] <- j
-		}
-	}
-	for _, queue := range queues {
-		close(queue)
-	}
-	workers.Wait()
+func only(tests []*test, keep func(*test) bool) []*test {
+	return slices.DeleteFunc(slices.Clone(tests), func(t *test) bool { return !keep(t) })
 }
 
-// builds divides tests into those that one go command can build, in the order in which they should start.
-func builds(tests []*test) (all [][]*test) {
-	// The lint script follows the unit tests, because it reuses their compiled packages.
-	rank := func(t *test) int {
-		return slices.Index([]bool{t.processes, !t.race && t.script == "", !t.race, true}, true)
+func (j job) describe() string {
+	text := fmt.Sprintf("the tests of %d packages", len(j.packages()))
+	if j[0].module != "." {
+		text += " in " + j[0].module
 	}
-	order := func(a, b *test) int { return cmp.Or(rank(a)-rank(b), cmp.Compare(a.module, b.module)) }
-	tests = slices.SortedStableFunc(slices.Values(tests), order)
-	for i, t := range tests {
-		if i == 0 || order(tests[i-1], t) != 0 {
-			all = append(all, nil)
-		}
-		all[len(all)-1] = append(all[len(all)-1], t)
+	if j[0].race {
+		text += ", under the race detector"
 	}
-	return all
+	return text
 }
 
-// jobs gives each slow or unknown test a process of its own, slowest first, and then one process to the quick tests
-// of each suite.
-func (r *runner) jobs(tests []*test) (jobs []job) {
-	shared := map[*suite]int{}
-	slices.SortStableFunc(tests, func(a, b *test) int { return cmp.Compare(r.report.expected(b), r.report.expected(a)) })
-	for _, t := range tests {
-		if i, ok := shared[t.suite]; ok {
-			jobs[i] = append(jobs[i], t)
-			continue
+// runProcesses runs the tests of real processes, several jobs at a time.
+func (r *runner) runProcesses(ctx context.Context, tests []*test) {
+	for _, t := range only(tests, func(t *test) bool { return r.level.Below(t.level) }) {
+		r.report.add(skip(t, testenv.Elsewhere+"make "+string(t.level)))
+	}
+	tests = only(tests, func(t *test) bool { return !r.level.Below(t.level) })
+	if len(tests) == 0 {
+		return
+	}
+	r.report.begin(fmt.Sprintf("%d tests of real processes", len(tests)))
+	// Each go test would otherwise compile the same package. A package that does not compile fails in its jobs.
+	r.output(ctx, append([]string{"go", "test", "-vet=off", "-run=^$"}, job(tests).packages()...))
+	places := semaphore.NewWeighted(int64(r.waiters))
+	var running sync.WaitGroup
+	for _, j := range r.divide(tests) {
+		weight := int64(1)
+		if j[0].hasGuest() {
+			weight = int64(min(2, r.waiters))
 		}
-		if r.report.expected(t) < quick && !t.processes {
-			shared[t.suite] = len(jobs)
+		if places.Acquire(ctx, weight) != nil {
+			break
 		}
+		running.Go(func() {
+			defer places.Release(weight)
+			r.execute(ctx, j, 0)
+		})
+	}
+	running.Wait()
+}
+
+// hasGuest reports whether a test may boot a kernel, which can use a whole processor.
+func (t *test) hasGuest() bool {
+	return t.uses[string(testenv.Guest)] || t.uses[string(testenv.Machine)]
+}
+
+// jobSize is the number of tests of processes that share the cost of linking their program.
+const jobSize = 4
+
+// divide makes jobs of the tests of processes. Searches and tests with guests take longest, so they come first and alone. The jobs depend only
+// on the list of tests, so that go test finds their results in its cache.
+func (r *runner) divide(tests []*test) (jobs []job) {
+	isSlow := func(t *test) bool { return t.shares > 0 || t.hasGuest() }
+	slow := only(tests, isSlow)
+	slices.SortStableFunc(slow, func(a, b *test) int { return b.shares - a.shares })
+	for _, t := range slow {
 		jobs = append(jobs, job{t})
+	}
+	for _, t := range only(tests, func(t *test) bool { return !isSlow(t) }) {
+		if last := len(jobs) - 1; last >= len(slow) && len(jobs[last]) < jobSize && jobs[last][0].suite == t.suite {
+			jobs[last] = append(jobs[last], t)
+		} else {
+			jobs = append(jobs, job{t})
+		}
 	}
 	return jobs
 }
@@ -125,16 +144,12 @@ func (t *test) soakStage() int {
 // soak runs one test at a time. The tests of time limits come first, and get at most a quarter of the time if there
 // are searches. Each search then gets its share of the time that is left, so that later ones make up for an overrun.
 func (r *runner) soak(ctx context.Context, tests []*test) {
-	var built []*test
-	for _, together := range builds(tests) {
-		built = append(built, r.build(ctx, together)...)
-	}
-	slices.SortStableFunc(built, func(a, b *test) int { return cmp.Or(a.soakStage()-b.soakStage(), b.shares-a.shares) })
+	slices.SortStableFunc(tests, func(a, b *test) int { return cmp.Or(a.soakStage()-b.soakStage(), b.shares-a.shares) })
 	shares, end := 0, time.Now().Add(r.soakTime)
-	for _, t := range built {
+	for _, t := range tests {
 		shares += t.shares
 	}
-	for _, t := range built {
+	for _, t := range tests {
 		left := time.Until(end)
 		if t.shares > 0 {
 			left = left / time.Duration(shares) * time.Duration(t.shares)
@@ -146,6 +161,7 @@ func (r *runner) soak(ctx context.Context, tests []*test) {
 			r.report.add(skip(t, fmt.Sprintf("SOAKTIME=%v leaves no time for it", r.soakTime)))
 			continue
 		}
+		r.report.begin(t.id())
 		r.execute(ctx, job{t}, left.Truncate(time.Second))
 	}
 }

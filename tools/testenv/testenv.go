@@ -1,12 +1,13 @@
 // Package testenv lets a test declare what it is and what it needs. It is not shipped.
 //
-// Tests run at one of three levels. A plain go test runs at the level Short, like make test. The program in
-// tools/test runs them all, and docs/internals/testing.md explains the rules.
+// Tests run at one of four levels. A plain go test runs at the lowest, like make test. docs/internals/testing.md explains the rules.
 package testenv
 
 import (
+	"cmp"
 	"fmt"
 	"os"
+	"slices"
 	"testing"
 	"time"
 )
@@ -16,16 +17,24 @@ type Level string
 
 // The levels, each named after its target in the Makefile.
 const (
-	LevelShort Level = "test" // every kind of test, in its short form
-	LevelLong  Level = "long" // every test once, in full
-	LevelSoak  Level = "soak" // timed searches and exact time limits, on an idle machine
+	LevelTest Level = "test" // the quick tests, in their short form
+	LevelCI   Level = "ci"   // also the slower ones that every change must pass, in their short form
+	LevelLong Level = "long" // every test once, in full
+	LevelSoak Level = "soak" // timed searches and exact time limits, on an idle machine
 )
+
+// Levels lists the levels from the lowest to the highest.
+var Levels = []Level{LevelTest, LevelCI, LevelLong, LevelSoak}
+
+// Below reports whether l is less thorough than another level.
+func (l Level) Below(other Level) bool { return slices.Index(Levels, l) < slices.Index(Levels, other) }
 
 // The environment variables through which a test learns about its run.
 const (
-	LevelVariable  = "PETAL_LEVEL"  // a Level; empty means LevelShort
+	LevelVariable  = "PETAL_LEVEL"  // a Level; empty means LevelTest
 	SearchVariable = "PETAL_SEARCH" // the duration of a search at LevelSoak, such as 10m
 	StrictVariable = "STRICT"       // 1 makes a test fail if it lacks something
+	RunVariable    = "PETAL_RUN"    // differs from run to run; see Lacks
 )
 
 // Elsewhere begins the reason of a skip if another target or another build runs the test. The runner counts such
@@ -33,34 +42,45 @@ const (
 const Elsewhere = "left to "
 
 func level() Level {
-	switch l := Level(os.Getenv(LevelVariable)); l {
-	case "":
-		return LevelShort
-	case LevelShort, LevelLong, LevelSoak:
-		return l
-	default:
-		panic(fmt.Sprintf("%s=%s: use %s, %s or %s", LevelVariable, l, LevelShort, LevelLong, LevelSoak))
+	l := Level(cmp.Or(os.Getenv(LevelVariable), string(LevelTest)))
+	if !slices.Contains(Levels, l) {
+		panic(fmt.Sprintf("%s=%s: use one of %v", LevelVariable, l, Levels))
+	}
+	return l
+}
+
+// leaveTo skips a test below a level.
+func leaveTo(t testing.TB, l Level) {
+	t.Helper()
+	if level().Below(l) {
+		t.Skip(Elsewhere + "make " + string(l))
 	}
 }
 
-// Long leaves a test or a subtest to make long. The test of a fault that once lost data must not call it.
+// CI leaves a test or a subtest to make ci, because it is too slow for make test.
+func CI(t testing.TB) {
+	t.Helper()
+	leaveTo(t, LevelCI)
+}
+
+// Long leaves a test or a subtest to make long.
 func Long(t testing.TB) {
 	t.Helper()
-	if level() == LevelShort {
-		t.Skip(Elsewhere + "make long")
-	}
+	leaveTo(t, LevelLong)
 }
+
+// PastLoss marks the test of a fault that once lost or exposed data. It does nothing when it runs, but the runner finds the
+// call in the source, and refuses a marked test that is left to make long or make soak.
+func PastLoss(testing.TB) {}
 
 // Soak leaves a search that has no useful short form to make soak. The test must also call Search.
 func Soak(t testing.TB) {
 	t.Helper()
-	if !Soaking() {
-		t.Skip(Elsewhere + "make soak")
-	}
+	leaveTo(t, LevelSoak)
 }
 
 // Full reports whether tests run in full. Under the race detector they always have their short form.
-func Full() bool { return level() != LevelShort && !race }
+func Full() bool { return LevelCI.Below(level()) && !race }
 
 // Soaking reports whether the test runs in make soak, where it has the machine to itself and uses fresh seeds.
 func Soaking() bool { return level() == LevelSoak }
@@ -109,7 +129,7 @@ func NoRace(t testing.TB) {
 	}
 }
 
-// SlowRace declares a concurrent test that is slow under the race detector. make test runs it only without the
+// SlowRace declares a concurrent test that is slow under the race detector. make ci runs it only without the
 // detector, and make long runs it both ways.
 func SlowRace(t testing.TB) {
 	t.Helper()
@@ -124,5 +144,6 @@ func Lacks(t testing.TB, format string, args ...any) {
 	if os.Getenv(StrictVariable) == "1" {
 		t.Fatalf(format, args...)
 	}
+	os.Getenv(RunVariable) // go test caches a result only for the same values of the variables that a test has read
 	t.Skipf(format, args...)
 }

@@ -56,49 +56,50 @@ type Source struct {
 	Debian string // the packages to install if Check fails
 	Check  string // prints the path of the program that these packages provide
 	Script string // prints the path of a tool in the cache directory, and creates it first if "fetch" is appended
-	Long   bool   // make test does not need the tool
+	From   Level  // the lowest level at which tests may use the tool
 }
 
 // Sources has the source of each tool. A package whose service would claim drives or ports is never installed; a
 // script unpacks it.
 var Sources = map[Tool]Source{
-	Axe:            {Debian: "npm", Check: "./axe.sh || command -v npm", Script: "./axe.sh"},
-	Busybox:        {Debian: "busybox", Check: "command -v busybox"},
-	Chromium:       {Debian: "chromium-driver", Check: "command -v chromedriver"},
-	Compiler:       {Debian: "gcc libc6-dev", Check: "test -e /usr/include/stdlib.h && command -v cc"},
-	CSIModules:     {Script: "go -C ../../appliance/csi list -deps -test -tags guest ./... >/dev/null && true"},
-	Debian13:       {Script: "RELEASE=trixie ./guest.sh", Long: true},
-	Debootstrap:    {Debian: "debootstrap", Check: "command -v debootstrap", Long: true},
-	Fio:            {Debian: "gcc make pkg-config libiscsi-dev", Check: "pkg-config libiscsi && command -v make && command -v cc", Script: "./fio.sh"},
-	Guest:          {Script: "./guest.sh"},
-	IPXE:           {Debian: "qemu-system-x86 ipxe-qemu", Check: "command -v qemu-system-x86_64", Long: true},
-	Kubernetes:     {Script: "./kubelet.sh", Long: true},
-	Libiscsi:       {Debian: "libiscsi-bin", Check: "command -v iscsi-test-cu"},
-	Libvirt:        {Script: "MORE='libvirt-daemon libvirt-clients libvirt-daemon-driver-storage-iscsi-direct' ./guest.sh", Long: true},
-	Losetup:        {Debian: "mount", Check: "command -v losetup"},
-	Machine:        {Debian: "debootstrap e2fsprogs", Check: "command -v debootstrap && command -v debugfs", Script: "./machine.sh", Long: true},
-	MinIO:          {Script: "./conda.sh minio minio-server=2025.01.20.14.49.07", Long: true},
-	Mkfs:           {Debian: "xfsprogs e2fsprogs", Check: "command -v mkfs.ext4 >/dev/null && command -v mkfs.xfs"},
-	Netfilter:      {Debian: "nftables", Check: "command -v nft", Long: true},
-	Packages:       {Script: "./packages.sh", Long: true},
-	Perl:           {Debian: "perl", Check: "perl -MJSON::PP -e 1 && command -v perl"},
-	Petal01:        {Script: "./released.sh 46ce3d5", Long: true},
-	Petal02:        {Script: "./released.sh 430552f", Long: true},
-	Petal03:        {Script: "./released.sh bb2eeb9c", Long: true},
-	Petal04:        {Script: "./released.sh 02d70c5a"},
-	PostgreSQL:     {Script: "MORE='postgresql-15 dash' ./guest.sh", Long: true},
-	PowerShell:     {Script: "./conda.sh pwsh powershell=7.6.6"},
-	Prometheus:     {Script: "./prometheus.sh"},
-	QEMU:           {Debian: "qemu-utils qemu-block-extra", Check: "ls /usr/lib*/{,*/}qemu/block-iscsi.so | grep -q . && command -v qemu-img"},
-	Script:         {Debian: "bsdutils", Check: "command -v script"},
-	Strace:         {Debian: "strace", Check: "command -v strace"},
-	TrafficControl: {Debian: "iproute2", Check: "command -v tc"},
-	Weed:           {Script: "./conda.sh weed seaweedfs=4.18", Long: true},
+	Axe:            {Debian: "npm", Check: "./axe.sh || command -v npm", Script: "./axe.sh", From: LevelCI},
+	Busybox:        {Debian: "busybox", Check: "command -v busybox", From: LevelTest},
+	Chromium:       {Debian: "chromium-driver", Check: "command -v chromedriver", From: LevelCI},
+	Compiler:       {Debian: "gcc libc6-dev", Check: "test -e /usr/include/stdlib.h && command -v cc", From: LevelCI},
+	CSIModules:     {Script: "go -C ../../appliance/csi list -deps -test -tags guest ./... >/dev/null && true", From: LevelCI},
+	Debian13:       {Script: "RELEASE=trixie ./guest.sh", From: LevelLong},
+	Debootstrap:    {Debian: "debootstrap", Check: "command -v debootstrap", From: LevelLong},
+	Fio:            {Debian: "gcc make pkg-config libiscsi-dev", Check: "pkg-config libiscsi && command -v make && command -v cc", Script: "./fio.sh", From: LevelCI},
+	Guest:          {Script: "./guest.sh", From: LevelCI},
+	IPXE:           {Debian: "qemu-system-x86 ipxe-qemu", Check: "command -v qemu-system-x86_64", From: LevelLong},
+	Kubernetes:     {Script: "./kubelet.sh", From: LevelLong},
+	Libiscsi:       {Debian: "libiscsi-bin", Check: "command -v iscsi-test-cu", From: LevelTest},
+	Libvirt:        {Script: "MORE='libvirt-daemon libvirt-clients libvirt-daemon-driver-storage-iscsi-direct' ./guest.sh", From: LevelLong},
+	Losetup:        {Debian: "mount", Check: "command -v losetup", From: LevelTest},
+	Machine:        {Debian: "debootstrap e2fsprogs", Check: "command -v debootstrap && command -v debugfs", Script: "./machine.sh", From: LevelLong},
+	MinIO:          {Script: "./conda.sh minio minio-server=2025.01.20.14.49.07", From: LevelLong},
+	Mkfs:           {Debian: "xfsprogs e2fsprogs", Check: "command -v mkfs.ext4 >/dev/null && command -v mkfs.xfs", From: LevelCI},
+	Netfilter:      {Debian: "nftables", Check: "command -v nft", From: LevelLong},
+	Packages:       {Script: "./packages.sh", From: LevelLong},
+	Perl:           {Debian: "perl", Check: "perl -MJSON::PP -e 1 && command -v perl", From: LevelTest},
+	Petal01:        {Script: "./released.sh 46ce3d5", From: LevelLong},
+	Petal02:        {Script: "./released.sh 430552f", From: LevelLong},
+	Petal03:        {Script: "./released.sh bb2eeb9c", From: LevelLong},
+	Petal04:        {Script: "./released.sh 02d70c5a", From: LevelCI},
+	PostgreSQL:     {Script: "MORE='postgresql-15 dash' ./guest.sh", From: LevelLong},
+	PowerShell:     {Script: "./conda.sh pwsh powershell=7.6.6", From: LevelCI},
+	Prometheus:     {Script: "./prometheus.sh", From: LevelCI},
+	QEMU:           {Debian: "qemu-utils qemu-block-extra", Check: "ls /usr/lib*/{,*/}qemu/block-iscsi.so | grep -q . && command -v qemu-img", From: LevelCI},
+	Script:         {Debian: "bsdutils", Check: "command -v script", From: LevelTest},
+	Strace:         {Debian: "strace", Check: "command -v strace", From: LevelTest},
+	TrafficControl: {Debian: "iproute2", Check: "command -v tc", From: LevelTest},
+	Weed:           {Script: "./conda.sh weed seaweedfs=4.18", From: LevelLong},
 }
 
-// Need returns the path of a tool. If the tool is missing, it ends the test as Lacks does.
+// Need returns the path of a tool. It leaves the test to the tool's level. If the tool is missing, it ends the test as Lacks does.
 func Need(t testing.TB, tool Tool) string {
 	t.Helper()
+	leaveTo(t, Sources[tool].From)
 	path, err := tool.find("")
 	if err != nil {
 		Lacks(t, "%v; make deps installs it", err)

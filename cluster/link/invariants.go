@@ -1,5 +1,3 @@
-//go:build invariants
-
 package link
 
 import (
@@ -7,9 +5,6 @@ import (
 
 	"petal/placement"
 )
-
-// Invariants reports whether the package was built with its expensive checks.
-const Invariants = true
 
 // check panics if an invariant is violated between events. It does nothing if a Fault is set.
 func (m *Machine) check() {

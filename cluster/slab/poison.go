@@ -1,14 +1,9 @@
-//go:build invariants
-
 package slab
 
 import (
 	"bytes"
 	"fmt"
 )
-
-// Invariants reports whether the package was built with its expensive checks.
-const Invariants = true
 
 const poisonByte = 0xdb
 
