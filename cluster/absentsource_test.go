@@ -8,11 +8,15 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestAbsentSourceIsNotLost deletes the source of a copy by map while the drive with its data is not mounted.
 // The copy must have the data when the drive is back.
-func TestAbsentSourceIsNotLost(t *testing.T) { virtual(t, absentSourceIsNotLost) }
+func TestAbsentSourceIsNotLost(t *testing.T) {
+	testenv.PastLoss(t)
+	virtual(t, absentSourceIsNotLost)
+}
 
 func absentSourceIsNotLost(t *testing.T) {
 	const size = 16 * mebi

@@ -9,10 +9,12 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/mounts"
+	"petal/tools/testenv"
 )
 
 // TestBareMountPoints checks that neither a node's directory nor a brick is created where a drive should be mounted.
 func TestBareMountPoints(t *testing.T) {
+	testenv.PastLoss(t)
 	etc, drive := t.TempDir(), t.TempDir()
 	if err := os.WriteFile(filepath.Join(etc, "fstab"), []byte("UUID=1 "+drive+" xfs nofail\n"), 0o600); err != nil {
 		t.Fatal(err)

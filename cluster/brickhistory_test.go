@@ -12,6 +12,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/journal/vfs"
+	"petal/tools/testenv"
 )
 
 // reload makes a node try its configured bricks again, and gives it time for that.
@@ -28,6 +29,7 @@ func (c *memCluster) reload(i int) {
 // TestRemovedBrickStaysRemoved keeps a removed brick in the configuration. Neither a reload nor a restart may use it or create a
 // brick in its place, until that is requested.
 func TestRemovedBrickStaysRemoved(t *testing.T) {
+	testenv.CI(t)
 	remove := func(c *memCluster) {
 		c.must(c.nodes[0].Submit(c.t.Context(), &metapb.RemoveBrick{Node: "n3", Brick: 1}))
 	}
@@ -99,7 +101,10 @@ func TestRemovedBrickStaysRemoved(t *testing.T) {
 }
 
 // TestNoBrickInBareMountPoint starts a node without a drive whose data has moved elsewhere, as after a drain or a rebuild.
-func TestNoBrickInBareMountPoint(t *testing.T) { virtual(t, noBrickInBareMountPoint) }
+func TestNoBrickInBareMountPoint(t *testing.T) {
+	testenv.PastLoss(t)
+	virtual(t, noBrickInBareMountPoint)
+}
 
 func noBrickInBareMountPoint(t *testing.T) {
 	c := newMemClusterWith(t, 1, 1, secondBrick)

@@ -37,7 +37,7 @@ func inSyncOn(s *meta.State, node placement.NodeID, brick uint32) (all, inSync i
 // TestTwoBricks checks that a disk is spread evenly over all bricks, and that nodes return with both bricks
 // after a crash and after a power failure of the whole cluster.
 func TestTwoBricks(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, twoBricks)
 }
 
@@ -77,7 +77,7 @@ func twoBricks(t *testing.T) {
 // TestOneOfTwoBricksFails checks that a failed drive affects only its own links. The node continues with its
 // other brick, and hosts notice nothing.
 func TestOneOfTwoBricksFails(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, oneOfTwoBricksFails)
 }
 
@@ -128,7 +128,7 @@ func (s *stall) begin() (answer func()) {
 // TestOneOfTwoBricksStalls checks that a stalled drive takes only its own links out of sync. The node
 // keeps its lease, and the links return when the drive answers again.
 func TestOneOfTwoBricksStalls(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	virtual(t, oneOfTwoBricksStalls)
 }
 
@@ -274,7 +274,10 @@ func brickIsMissing(t *testing.T) {
 
 // TestOrderOfBricks checks that the order of the bricks in the configuration does not matter, even if a loss is
 // accepted.
-func TestOrderOfBricks(t *testing.T) { virtual(t, orderOfBricks) }
+func TestOrderOfBricks(t *testing.T) {
+	testenv.PastLoss(t)
+	virtual(t, orderOfBricks)
+}
 
 func orderOfBricks(t *testing.T) {
 	c := newScattered(t)
@@ -296,7 +299,7 @@ func orderOfBricks(t *testing.T) {
 // TestLostBrickIsReplaced checks that the data of a failed drive is recreated on other bricks, including
 // those of its node.
 func TestLostBrickIsReplaced(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	virtual(t, lostBrickIsReplaced)
 }
 
@@ -314,7 +317,10 @@ func lostBrickIsReplaced(t *testing.T) {
 
 // TestReplacedBrickIsNotWiped checks that a brick that was replaced is not erased for reuse unless the loss
 // is accepted. It may hold the only copy of its data.
-func TestReplacedBrickIsNotWiped(t *testing.T) { virtual(t, replacedBrickIsNotWiped) }
+func TestReplacedBrickIsNotWiped(t *testing.T) {
+	testenv.PastLoss(t)
+	virtual(t, replacedBrickIsNotWiped)
+}
 
 func replacedBrickIsNotWiped(t *testing.T) {
 	c := newScattered(t)
@@ -335,7 +341,10 @@ func replacedBrickIsNotWiped(t *testing.T) {
 
 // TestCopyOfABrick checks that only one of two directories with the same brick serves. Otherwise the other
 // would record starts too, and appear to have all writes.
-func TestCopyOfABrick(t *testing.T) { virtual(t, copyOfABrick) }
+func TestCopyOfABrick(t *testing.T) {
+	testenv.PastLoss(t)
+	virtual(t, copyOfABrick)
+}
 
 func copyOfABrick(t *testing.T) {
 	c := newScattered(t)

@@ -36,7 +36,8 @@ func (d *modelled) holdUpDestager(pause time.Duration) {
 
 // TestLostJournalKeepsOldWrites loses the journal of the only copy just after background work has rewritten old data.
 func TestLostJournalKeepsOldWrites(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for name, c := range map[string]struct {
 		nodes int
 		work  func(*modelled)
@@ -72,6 +73,7 @@ func TestLostJournalKeepsOldWrites(t *testing.T) {
 
 // TestLostJournalKeepsSalvagedBlocks loses the journal just after a salvage, which lets the older copy be released.
 func TestLostJournalKeepsSalvagedBlocks(t *testing.T) {
+	testenv.PastLoss(t)
 	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		ssd := newWithSSD(t, 3, 0)

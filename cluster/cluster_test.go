@@ -105,7 +105,7 @@ func (c *testCluster) volume(i int, name string) *volume.Volume {
 
 // TestFourNodes checks that each node reads what the others write, and that a disk is spread over all nodes.
 func TestFourNodes(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	c := newTestCluster(t, 4)
 	if _, err := c.nodes[2].CreateDisk(t.Context(), DiskSpec{Name: "data", Size: 64 << 20, BlockSize: 512}); err != nil {
 		t.Fatal(err)

@@ -6,9 +6,11 @@ import (
 
 	"petal/cluster/meta"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 func TestNarrowedBy(t *testing.T) {
+	testenv.PastLoss(t)
 	const a, b, c = "iqn.2026-11.test:a", "iqn.2026-11.test:b", "iqn.2026-11.test:c"
 	hosts := func(names ...string) *Guard { return &Guard{Initiators: names} }
 	nodes := func(ids ...placement.NodeID) *Guard { return &Guard{Nodes: ids} }

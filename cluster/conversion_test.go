@@ -152,7 +152,7 @@ func newHistory(t *testing.T, seed uint64) *history {
 // sizes and branches. It also checks that the conversion survives the death of the copying node, and new and
 // deleted snapshots.
 func TestConvertSnapshots(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	virtual(t, convertSnapshots)
 }
 
@@ -206,7 +206,7 @@ func convertSnapshots(t *testing.T) {
 // TestConvertUnrelatedSnapshots checks a conversion of sibling snapshots whose parent is deleted, and of
 // snapshots that an earlier change of scheme has left in another family.
 func TestConvertUnrelatedSnapshots(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, convertUnrelatedSnapshots)
 }
 

@@ -10,11 +10,13 @@ import (
 	"petal/cluster/meta"
 	"petal/journal/record"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestCorruptMovesKeepOldWrites corrupts the moves of a merge in a brick's own journal, before they are in the map. The loss
 // must be recorded, and the merge must start over, because the child still has all its blocks.
 func TestCorruptMovesKeepOldWrites(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		d := modelledIn(newMemCluster(t, 1, 1), "stripe", 1<<20)
 		n := d.nodes[0]

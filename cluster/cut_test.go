@@ -126,7 +126,7 @@ func second1(_ *meta.State, err error) error { return err }
 // TestSchedule checks that snapshots are taken when they are due and deleted when they expire, also after the
 // node that ran the schedule has failed.
 func TestSchedule(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	virtual(t, schedule)
 }
 

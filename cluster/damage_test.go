@@ -223,7 +223,8 @@ func (r *damageRig) remains(when, name, what string, content []byte) map[string]
 }
 
 func TestDamagedFiles(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	r := newDamageRig(t)
 	for _, when := range []string{"killed", "stopped"} {
 		gone := map[string]bool{} // directories

@@ -13,11 +13,13 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/volume/volumetest"
+	"petal/tools/testenv"
 )
 
 // TestBarrierPassesDeadDrive lets one drive of a mirror fail or hang with writes in flight. Snapshots, resets and preemptions must not
 // wait for it, and those writes must not change the snapshot when the drive returns.
 func TestBarrierPassesDeadDrive(t *testing.T) {
+	testenv.CI(t)
 	for _, hangs := range []bool{false, true} {
 		t.Run(fmt.Sprint("hangs=", hangs), func(t *testing.T) { virtual(t, func(t *testing.T) { barrierPassesDeadDrive(t, hangs) }) })
 	}

@@ -29,6 +29,8 @@ func (d *modelled) convertWithout(node int, scheme string) {
 // TestSwitchAwaitsRedundancy checks that a disk switches only when its copy has the redundancy of its scheme, and that the
 // writes during the wait are copied.
 func TestSwitchAwaitsRedundancy(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for _, scheme := range []string{"mirror", "mirror3", "parity:2+1"} {
 		t.Run(scheme, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
@@ -68,6 +70,7 @@ func (d *modelled) keptItsData() {
 // TestNoSwitchToDamagedCopy damages blocks of which the new data has only one copy. The missing copy cannot be rebuilt, so the
 // disk must keep its present data.
 func TestNoSwitchToDamagedCopy(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		const size = 4 << 20
 		d := newModelled(t, 3, "mirror3", size, time.Hour)
@@ -121,7 +124,8 @@ func (d *modelled) damageOldData(data []byte, nodes ...int) {
 
 // TestNoSwitchToUnnoticedDamage damages the new data during the first pass. No host, scrub or rebuild reads it.
 func TestNoSwitchToUnnoticedDamage(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for _, c := range []struct {
 		name, scheme string
 		nodes        []int
@@ -155,6 +159,7 @@ func TestNoSwitchToUnnoticedDamage(t *testing.T) {
 // TestVerificationRepairsAndResumes damages one copy of the new data, and restarts a node during the verification. The disk
 // must switch to data that survives the loss of another node.
 func TestVerificationRepairsAndResumes(t *testing.T) {
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		d := slowlyCopied(t)
 		d.writeRange(oldData, 2*oldData)
@@ -187,7 +192,8 @@ func TestVerificationRepairsAndResumes(t *testing.T) {
 // TestNoSwitchToLaterDamage damages the new data after its verification, and loses the other copy or another shard. That is
 // found by the rebuild, or by a scrub.
 func TestNoSwitchToLaterDamage(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for _, scheme := range []string{"mirror", "parity:2+1"} {
 		for _, finder := range []string{"rebuild", "scrub"} {
 			t.Run(scheme+"/"+finder, func(t *testing.T) {
@@ -215,6 +221,8 @@ func TestNoSwitchToLaterDamage(t *testing.T) {
 // TestNoSwitchAfterLossInMerge deletes a snapshot during the first pass. The merge of its twin marks a damaged block of the new
 // data as lost, which the verification cannot tell from a loss of the original.
 func TestNoSwitchAfterLossInMerge(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		d := slowlyCopied(t)
 		d.snapshot("parent")

@@ -34,6 +34,7 @@ func (d *modelled) hasEpochs(n int) {
 // TestDeletedSnapshotsDoNotCount creates and deletes more snapshots than a disk may have while one of three nodes
 // is down. Snapshots, clones and rollbacks keep working, and the node frees the space when it returns.
 func TestDeletedSnapshotsDoNotCount(t *testing.T) {
+	testenv.Long(t)
 	testenv.NoRace(t) // the other tests of this file take the same steps under the detector, without the repetitions
 	virtual(t, deletedSnapshotsDoNotCount)
 }

@@ -17,7 +17,7 @@ import (
 // This test copies a disk while a host writes to it. The copying node is killed, another node continues, and
 // then the first one takes over again. The copy must equal the snapshot, including its holes.
 func TestCopyDisk(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, copyDisk)
 }
 
@@ -89,7 +89,7 @@ func chunksIn(t *testing.T, v *volume.Volume) (out []replica.MappedChunk) {
 // This test changes a disk to three copies while hosts write to it through two nodes at full speed. No write
 // may be lost or refused, the disk keeps its identity, and no temporary disk or snapshot remains.
 func TestReplaceDisk(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	virtual(t, replaceDisk)
 }
 

@@ -26,7 +26,7 @@ func (c *memCluster) empty(brick uint32, left int) {
 // TestBrickIsEmptied checks that a brick can be drained under load and then removed, in clusters of one and
 // two nodes, even if the process dies meanwhile.
 func TestBrickIsEmptied(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	for _, nodes := range []int{1, 2} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) { virtual(t, func(t *testing.T) { brickIsEmptied(t, nodes) }) })
 	}

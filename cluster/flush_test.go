@@ -78,6 +78,7 @@ func (r *cacheRig) setWriteBack(i int, on bool) error {
 // TestFlushCoversAllNodes writes through one node, does something through another that must make the writes
 // durable, and cuts the power of the first.
 func TestFlushCoversAllNodes(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, x := range []struct {
 		name string
 		home placement.NodeID
@@ -110,7 +111,10 @@ func TestFlushCoversAllNodes(t *testing.T) {
 }
 
 // TestFlushNeedsTheCachingNode checks that nothing claims durability while the node with the cache is cut off or dead.
-func TestFlushNeedsTheCachingNode(t *testing.T) { virtual(t, flushNeedsTheCachingNode) }
+func TestFlushNeedsTheCachingNode(t *testing.T) {
+	testenv.PastLoss(t)
+	virtual(t, flushNeedsTheCachingNode)
+}
 
 func flushNeedsTheCachingNode(t *testing.T) {
 	r := newCacheRig(t, 1)

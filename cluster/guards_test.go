@@ -8,11 +8,15 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
+	"petal/tools/testenv"
 )
 
 // TestStoredGuard checks that a disk without a target keeps its rules when the cluster's key changes, and
 // that their portable form admits no additional initiator.
-func TestStoredGuard(t *testing.T) { virtual(t, storedGuard) }
+func TestStoredGuard(t *testing.T) {
+	testenv.PastLoss(t)
+	virtual(t, storedGuard)
+}
 
 func storedGuard(t *testing.T) {
 	const a, b = "iqn.2026-11.host:a", "iqn.2026-11.host:b"

@@ -85,7 +85,7 @@ func firstBrickFailed(s *meta.State) bool { return !s.Node(1).Brick(0).Failed.Is
 // TestDriveHangsWithoutFlush checks the hangs that no flush waits for. Hosts must be served from the other copies, and the brick
 // must be reported as failed only until the drive responds.
 func TestDriveHangsWithoutFlush(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	read, write := (*hangingDrive).readWithin, (*hangingDrive).writeSmall
 	for _, c := range []struct {
 		name, scheme string

@@ -76,6 +76,7 @@ func journalLoss(t *testing.T) {
 // TestJournalLossDuringUpgrade checks that the loss cannot be accepted beside petal 0.3 if other members have the records. The brick
 // could not give up its copies then.
 func TestJournalLossDuringUpgrade(t *testing.T) {
+	testenv.PastLoss(t)
 	at, rec := placement.Brick{Server: 1}, &brick.Recovery{LostUnknown: 1}
 	s := metatest.With(t, metatest.ClusterOf(t, 3), metatest.DiskOf("a", 1, "stripe"))
 	if _, lost, err := damagedCopies(metatest.AtRelease(s, 4), at, rec); err != nil || len(lost) == 0 {
@@ -93,6 +94,7 @@ func TestJournalLossDuringUpgrade(t *testing.T) {
 // TestRefusedStartUndoesNothing checks that a start that is refused for lost records does not change the
 // journal, so that nothing is missing if the drive becomes readable again.
 func TestRefusedStartUndoesNothing(t *testing.T) {
+	testenv.PastLoss(t)
 	testenv.SlowRace(t)
 	virtual(t, refusedStartUndoesNothing)
 }
@@ -163,6 +165,7 @@ func (s *memMachine) middleGroups(t *testing.T, n int) (flips []func()) {
 // TestDamagedJournalWithoutItsPartner starts a node whose journal has lost a record while the node with the other copy is down. Even if
 // the loss is accepted, the node must not continue alone, whether or not the record's link is known.
 func TestDamagedJournalWithoutItsPartner(t *testing.T) {
+	testenv.PastLoss(t)
 	testenv.SlowRace(t)
 	for _, known := range []bool{true, false} {
 		t.Run(fmt.Sprint("known ", known), func(t *testing.T) {
@@ -229,7 +232,7 @@ func TestDamagedJournalWithoutItsPartner(t *testing.T) {
 // TestLostEndWithoutSyncPoints accepts the loss of a journal's end while a partner is out of sync. The start is interrupted before it has
 // stored the sync points of Recovery.GivenUp, so the partner rejoins by the marks that are left. The copies must become equal all the same.
 func TestLostEndWithoutSyncPoints(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	for _, flushed := range []bool{false, true} { // the map has some of the writes that the partner has missed
 		t.Run(fmt.Sprint("flushed ", flushed), func(t *testing.T) {
 			virtual(t, func(t *testing.T) {

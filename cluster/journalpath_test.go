@@ -22,6 +22,7 @@ import (
 
 // TestJournalWaitsForItsDrive checks that a journal moves only once CheckJournalPath allows it.
 func TestJournalWaitsForItsDrive(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		c := newMemClusterWith(t, 1, 1, func(int, *Options) {})
 		s, ssd := c.nodes[0], vfs.NewMemory(1<<30)
@@ -110,7 +111,7 @@ func TestUnmountedJournal(t *testing.T) {
 // TestLostJournalIsGivenUp loses a journal in a power cut of all nodes, so that the brick is still listed as in sync. The
 // disk without a second copy must keep its older writes and be marked, and the mirror must lose nothing.
 func TestLostJournalIsGivenUp(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	for number := range 2 { // different commands register the first brick and the others
 		t.Run(fmt.Sprint("brick ", number), func(t *testing.T) { virtual(t, func(t *testing.T) { lostJournalIsGivenUp(t, number) }) })
 	}
@@ -214,6 +215,7 @@ func (c *withSSD) flushedDisk(scheme string) *modelled {
 // TestLostJournalBesideOutdatedCopy checks that a brick which was opened only once is not mistaken for an empty one. The node
 // would refuse to start, and advise the use of the outdated copy.
 func TestLostJournalBesideOutdatedCopy(t *testing.T) {
+	testenv.PastLoss(t)
 	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		c := newWithSSD(t, 3, 0)
@@ -232,7 +234,8 @@ func TestLostJournalBesideOutdatedCopy(t *testing.T) {
 
 // TestLostJournalDuringAMove checks that a brick keeps its data although a new member has received a part of it.
 func TestLostJournalDuringAMove(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for number := range 2 {
 		virtual(t, func(t *testing.T) {
 			c := newWithSSD(t, 3, number)
@@ -262,6 +265,7 @@ func TestLostJournalDuringAMove(t *testing.T) {
 
 // TestLostJournalAndLostNode follows the advice for a mirror whose other node is lost too: that node is given up first.
 func TestLostJournalAndLostNode(t *testing.T) {
+	testenv.PastLoss(t)
 	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		c := newWithSSD(t, 3, 0)
@@ -281,7 +285,7 @@ func TestLostJournalAndLostNode(t *testing.T) {
 // TestLostJournalOfParityDisk loses the records of writes, seals, shards and a merge. The other nodes return only after the
 // journal was given up, and after one more crash.
 func TestLostJournalOfParityDisk(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		c := newWithSSD(t, 3, 0)
 		d := c.flushedDisk("parity:2+1")

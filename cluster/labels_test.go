@@ -42,7 +42,8 @@ func (d *modelled) hasLabels(want int) {
 // stripes that had none, like those of petal 0.2. A merge in a degraded link may have replaced newer stripes by older ones. The lost nodes
 // are given up, or start with empty drives.
 func TestOrphanedShards(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for _, history := range []string{"merged", "unlabelled", "degraded", "emptied"} {
 		t.Run(history, func(t *testing.T) { virtual(t, func(t *testing.T) { orphanedShards(t, history) }) })
 	}

@@ -8,12 +8,16 @@ import (
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // The tests in this file check R13: a change that its host has abandoned must not end up over a newer one from another path.
 
 // TestStalledReference resumes a copy whose thread has stalled since the target admitted it.
-func TestStalledReference(t *testing.T) { virtual(t, stalledReference) }
+func TestStalledReference(t *testing.T) {
+	testenv.PastLoss(t)
+	virtual(t, stalledReference)
+}
 
 func stalledReference(t *testing.T) {
 	d := newReferring(t, 3)
@@ -41,7 +45,10 @@ func newSparse(t *testing.T) (d *modelled, half int) {
 }
 
 // TestZeroingFollowsStalledWrite zeroes a chunk whose first write is admitted, but waits for the drives.
-func TestZeroingFollowsStalledWrite(t *testing.T) { virtual(t, zeroingFollowsStalledWrite) }
+func TestZeroingFollowsStalledWrite(t *testing.T) {
+	testenv.PastLoss(t)
+	virtual(t, zeroingFollowsStalledWrite)
+}
 
 func zeroingFollowsStalledWrite(t *testing.T) {
 	d, half := newSparse(t)
@@ -63,6 +70,8 @@ func zeroingFollowsStalledWrite(t *testing.T) {
 
 // TestZeroingFollowsStalledReference zeroes a range for which the raft leader has accepted a reference that waits for the system drives.
 func TestZeroingFollowsStalledReference(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for name, length := range map[string]int{"sector": 512, "chunks": mebi, "long": 8 * mebi} {
 		t.Run(name, func(t *testing.T) { virtual(t, func(t *testing.T) { zeroingFollowsStalledReference(t, length) }) })
 	}

@@ -18,6 +18,7 @@ import (
 // TestLockOutlastsClocks checks that a lock lasts for its whole length although the calendars jump, the time scale
 // changes and the node that advances the clock fails. It also checks that the lock then ends.
 func TestLockOutlastsClocks(t *testing.T) {
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		const length = 90 * time.Second
 		d := newModelled(t, 3, "mirror", 1<<20, 0)
@@ -44,7 +45,7 @@ func TestLockOutlastsClocks(t *testing.T) {
 // TestLockingSchedule checks that retention deletes a locked snapshot only after its lock has ended, without failing
 // until then.
 func TestLockingSchedule(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		c := newScheduling(t, 1)
 		x := plans.Schedule{Name: "a", Disks: []meta.ID{c.data}, Every: time.Minute, Keep: plans.Keep{Last: 1}, Lock: 160 * time.Second}
@@ -63,7 +64,7 @@ func TestLockingSchedule(t *testing.T) {
 // overwriting does. The history survives a power failure, and a schedule that keeps only one snapshot does not delete
 // the last good one.
 func TestAutomaticLock(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		const size, part = 4 << 20, 64 << 10
 		d := newModelled(t, 1, "stripe", size/4, 0)

@@ -13,7 +13,7 @@ import (
 
 // TestLongSteps checks that sealing, scrubbing and moving shards send the drives long requests.
 func TestLongSteps(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	virtual(t, longSteps)
 }
 

@@ -115,7 +115,10 @@ func (d *modelled) discard(r disks.Run) {
 
 // TestLostLinks checks that the part of a striped disk on a lost node fails to read, is listed exactly, and becomes readable
 // block by block as it is overwritten or discarded. Snapshots and copies keep the loss, and merges do not change what is readable.
-func TestLostLinks(t *testing.T) { virtual(t, lostLinks) }
+func TestLostLinks(t *testing.T) {
+	testenv.PastLoss(t)
+	virtual(t, lostLinks)
+}
 
 func lostLinks(t *testing.T) {
 	const size, block = 8 << 20, placement.BlockSize
@@ -181,7 +184,8 @@ func lostLinks(t *testing.T) {
 
 // TestOutdatedCopyIsHidden checks that hosts read an outdated copy only after the administrator has cleared the loss.
 func TestOutdatedCopyIsHidden(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	virtual(t, outdatedCopyIsHidden)
 }
 
@@ -216,7 +220,7 @@ func outdatedCopyIsHidden(t *testing.T) {
 // TestOnlyIncompleteCopyRemains checks that exactly the blocks which a returning node has not copied yet are lost with the
 // node that has them, and that they stay unreadable when the link moves to other nodes.
 func TestOnlyIncompleteCopyRemains(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, onlyIncompleteCopyRemains)
 }
 
@@ -312,7 +316,7 @@ func referenceToGap(t *testing.T) {
 // TestDamageWhileOtherCopyIsAway checks that a corrupt block waits for the other copy's node, whose brick is not replaced
 // without consent. The block is repaired if that node returns, and the drain of that node completes if the loss is accepted.
 func TestDamageWhileOtherCopyIsAway(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	for _, returns := range []bool{true, false} {
 		t.Run(fmt.Sprint("returns=", returns), func(t *testing.T) { virtual(t, func(t *testing.T) { damageWhileAway(t, returns) }) })
 	}
@@ -386,7 +390,7 @@ func TestDamageStaysAwaitedUntilRejoin(t *testing.T) {
 // TestTooFewShards checks that exactly the blocks without enough shards are lost, whether two nodes are lost, or one node is
 // lost and another has a corrupt shard.
 func TestTooFewShards(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	for _, corrupt := range []bool{true, false} {
 		t.Run(fmt.Sprint("corrupt=", corrupt), func(t *testing.T) { virtual(t, func(t *testing.T) { tooFewShards(t, corrupt) }) })
 	}
@@ -430,7 +434,10 @@ func tooFewShards(t *testing.T, corrupt bool) {
 }
 
 // TestCopyWaitsForFailingDrive checks that a disk copy loses nothing if the only drive fails its reads for a minute.
-func TestCopyWaitsForFailingDrive(t *testing.T) { virtual(t, copyWaitsForFailingDrive) }
+func TestCopyWaitsForFailingDrive(t *testing.T) {
+	testenv.PastLoss(t)
+	virtual(t, copyWaitsForFailingDrive)
+}
 
 func copyWaitsForFailingDrive(t *testing.T) {
 	const size = 256 << 10

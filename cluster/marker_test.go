@@ -6,10 +6,14 @@ import (
 
 	"petal/cluster/brick"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestMarkerFollowsTheLastWrite checks how long an acknowledged write stays indistinguishable from a torn one.
-func TestMarkerFollowsTheLastWrite(t *testing.T) { virtual(t, markerFollowsTheLastWrite) }
+func TestMarkerFollowsTheLastWrite(t *testing.T) {
+	testenv.PastLoss(t)
+	virtual(t, markerFollowsTheLastWrite)
+}
 
 func markerFollowsTheLastWrite(t *testing.T) {
 	d := newModelled(t, 1, "stripe", placement.ChunkSize, 0)

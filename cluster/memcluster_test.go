@@ -419,7 +419,7 @@ func (c *memCluster) without(i int) {
 // TestKillAndRestart kills a node under load and restarts it. It then kills its neighbour, so that the data
 // it has copied is needed. No acknowledged write may be lost, and the writers may notice only a pause.
 func TestKillAndRestart(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	virtual(t, killAndRestart)
 }
 
@@ -440,7 +440,7 @@ func killAndRestart(t *testing.T) {
 // TestBackAtOnce checks that a node that restarts immediately is not excluded: the union of the journals
 // applies (R10), and nothing is copied.
 func TestBackAtOnce(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, backAtOnce)
 }
 
@@ -510,7 +510,7 @@ func cleanStopIsShort(t *testing.T) {
 
 // TestPowerLossEverywhere checks that acknowledged writes survive a power failure of all nodes.
 func TestPowerLossEverywhere(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, powerLossEverywhere)
 }
 

@@ -87,7 +87,7 @@ func (d *modelled) merged(nodes, extra int) {
 // TestMergeOnFullBricks deletes a snapshot whose successor holds nearly all data, when hosts cannot write any more.
 // One node of the mirror is down, so its merge has to copy the blocks.
 func TestMergeOnFullBricks(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	for scheme, nodes := range map[string]int{"stripe": 1, "mirror3": 3} {
 		t.Run(scheme, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
@@ -452,7 +452,7 @@ func mergeWithAFullMember(t *testing.T) {
 
 // TestNewMemberLeavesSpaceToHosts drains a node although the others have no room for all of its copies.
 func TestNewMemberLeavesSpaceToHosts(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, newMemberLeavesSpaceToHosts)
 }
 

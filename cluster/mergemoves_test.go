@@ -47,7 +47,7 @@ func isMove(m *wire.Message) bool { return m.Kind == wire.Replicate && m.Flags&w
 // TestNodeFailsDuringMoves checks that the copies stay equal when a node fails while moves are in doubt, because
 // either their records or their acknowledgements were lost. The node returns before or after it is excluded.
 func TestNodeFailsDuringMoves(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	for _, lost := range []wire.Kind{wire.Replicate, wire.Ack} {
 		for _, excluded := range []bool{false, true} {
 			t.Run(fmt.Sprint(lost, "-excluded-", excluded), func(t *testing.T) {
@@ -109,6 +109,7 @@ func noMovesWhileAMemberCatchesUp(t *testing.T) {
 // when it restarts. The other members have committed the moves, or have them in doubt if this member was the head. The
 // member must copy the parent's blocks, and the cluster state must record that it lacks them.
 func TestMemberLosesMoves(t *testing.T) {
+	testenv.PastLoss(t)
 	testenv.SlowRace(t)
 	virtual(t, memberLosesMoves)
 }
@@ -155,7 +156,8 @@ func repliesToMovesAreLost(t *testing.T) {
 // TestCorruptBlockInAMoveInDoubt checks that a block survives if it is corrupt on all members that commit its move, while the
 // member with the good copy fails. Each case says what happens until that member is back.
 func TestCorruptBlockInAMoveInDoubt(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for name, bringBack := range map[string]func(d *modelled, good int){
 		"nothing": func(d *modelled, good int) { d.start(good) },
 		"the others restart": func(d *modelled, good int) {
@@ -197,7 +199,7 @@ func TestCorruptBlockInAMoveInDoubt(t *testing.T) {
 // TestCorruptBlockInAMoveBeforeManyWrites is TestCorruptBlockInAMoveInDoubt for a member that misses so many writes that it gets
 // its marks before the sync points. Those of the move must not be among them, or they would hide the good copy.
 func TestCorruptBlockInAMoveBeforeManyWrites(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		corruptBlockInAMoveInDoubt(t, otherFails, func(d *modelled, good int) {
 			s := d.propose(&metapb.CreateDisk{Id: []byte{15: 2}, Name: "other", Size: 1 << 40, BlockSize: 4096, Scheme: "mirror3", Links: modelledLinks})
@@ -274,6 +276,7 @@ func corruptBlockInAMoveInDoubt(t *testing.T, failure moveFailure, bringBack fun
 
 // TestMergeAtTheEndOfTheLargestDisk checks that a merge reaches every offset that a disk can have.
 func TestMergeAtTheEndOfTheLargestDisk(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		const size, last = placement.ChunkSize, disks.MaxDiskSize - placement.ChunkSize
 		d := newModelled(t, 3, "mirror3", size, 0)

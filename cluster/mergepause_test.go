@@ -14,6 +14,7 @@ import (
 	"petal/cluster/snapshot"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // mergeWithout lets merges continue while a node is down, by recording that its brick is short of space.
@@ -26,6 +27,7 @@ func (d *modelled) mergeWithout(i int) {
 // TestMergeKeepsTheCopyOfAnAbsentNode checks that a block survives if a snapshot is deleted while a node is down, and the
 // block then becomes corrupt on all other nodes.
 func TestMergeKeepsTheCopyOfAnAbsentNode(t *testing.T) {
+	testenv.PastLoss(t)
 	const size = placement.ChunkSize
 	for name, change := range map[string]func(*modelled){
 		"the child moves": func(d *modelled) {
@@ -64,7 +66,10 @@ func TestMergeKeepsTheCopyOfAnAbsentNode(t *testing.T) {
 }
 
 // TestNodeFailsWhileAMergeCopies checks that a block is not erased in the child if a node has missed its write to the parent.
-func TestNodeFailsWhileAMergeCopies(t *testing.T) { virtual(t, nodeFailsWhileAMergeCopies) }
+func TestNodeFailsWhileAMergeCopies(t *testing.T) {
+	testenv.PastLoss(t)
+	virtual(t, nodeFailsWhileAMergeCopies)
+}
 
 func nodeFailsWhileAMergeCopies(t *testing.T) {
 	const size = placement.ChunkSize
@@ -99,7 +104,10 @@ func nodeFailsWhileAMergeCopies(t *testing.T) {
 }
 
 // TestNodesShareMerges checks that the merges of many disks run on all nodes, and only on the first while a brick is filling up.
-func TestNodesShareMerges(t *testing.T) { virtual(t, nodesShareMerges) }
+func TestNodesShareMerges(t *testing.T) {
+	testenv.CI(t)
+	virtual(t, nodesShareMerges)
+}
 
 func nodesShareMerges(t *testing.T) {
 	const disks = 24

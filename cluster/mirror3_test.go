@@ -13,7 +13,8 @@ import (
 // loses the survivor when one of the two has rejoined but not yet copied what it missed (R9), and finally
 // each pair in turn. No acknowledged write may be lost, and the writers may notice only a pause.
 func TestTwoOfThreeLost(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	virtual(t, twoOfThreeLost)
 }
 

@@ -15,7 +15,7 @@ import (
 // TestDrain drains one node after the other under load. No write may be lost or refused, and no brick may
 // keep data of links that have moved away.
 func TestDrain(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	virtual(t, drain)
 }
 

@@ -18,6 +18,7 @@ import (
 	"petal/cluster/times"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
+	"petal/tools/testenv"
 )
 
 func testNode(t *testing.T, dir string) *Node {
@@ -326,7 +327,10 @@ func eventually(t *testing.T, n *Node, ok func(*meta.State) bool) {
 
 // TestResizeThroughTwoNodes shrinks a disk through one node and grows it through another that has an older
 // state. The discarded data must not reappear.
-func TestResizeThroughTwoNodes(t *testing.T) { virtual(t, resizeThroughTwoNodes) }
+func TestResizeThroughTwoNodes(t *testing.T) {
+	testenv.PastLoss(t)
+	virtual(t, resizeThroughTwoNodes)
+}
 
 func resizeThroughTwoNodes(t *testing.T) {
 	c := newMemCluster(t, 3, 1)

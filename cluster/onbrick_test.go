@@ -127,7 +127,7 @@ func linearizableOnBrick(t *testing.T) {
 // TestTwinOnBrick checks concurrent random commands on separate ranges of a real brick against a model, with
 // destaging and occasional restarts.
 func TestTwinOnBrick(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, twinOnBrick)
 }
 
@@ -212,7 +212,7 @@ func twinOn(v *volume.Volume, twin []byte, base, seed uint64) error {
 // TestPowerLoss stops the drive during writes. Each block must then hold the last acknowledged write (with a
 // write cache, the last flushed one) or a later write, and no write within a chunk may be torn.
 func TestPowerLoss(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	virtual(t, powerLosses)
 }
 

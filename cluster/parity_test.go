@@ -126,7 +126,7 @@ func (d *modelled) takes(copies, shards int) {
 
 // TestSealing checks the exact space that a parity disk takes at each stage of its life.
 func TestSealing(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, sealing)
 }
 
@@ -223,7 +223,7 @@ func writeWhileSealed(t *testing.T) {
 // TestShardsAreRebuilt checks that the shards of a dead node are rebuilt in runs of 1 MiB, after which
 // another node may die. The first node deletes its shards when it returns.
 func TestShardsAreRebuilt(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, shardsAreRebuilt)
 }
 

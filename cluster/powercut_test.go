@@ -27,7 +27,8 @@ import (
 // call, sometimes during recovery. The runs include writes of all sizes, short and long zeroing,
 // compare-and-write, a write cache, lack of space, and disks that are created and deleted.
 func TestLivesOfABrick(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	virtual(t, livesOfABrick)
 }
 
@@ -292,7 +293,10 @@ func (w *livesWriter) check(v *volume.Volume) error {
 
 // TestLastWriteAfterDeletedDisk cuts the power after a write whose predecessor in its bucket belongs to a disk that has just been deleted. The write
 // is in doubt after the crash. It must not be taken for one that follows a gap in the order of its bucket, and be undone.
-func TestLastWriteAfterDeletedDisk(t *testing.T) { virtual(t, lastWriteAfterDeletedDisk) }
+func TestLastWriteAfterDeletedDisk(t *testing.T) {
+	testenv.PastLoss(t)
+	virtual(t, lastWriteAfterDeletedDisk)
+}
 
 func lastWriteAfterDeletedDisk(t *testing.T) {
 	must := func(err error) {

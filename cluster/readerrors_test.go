@@ -132,7 +132,8 @@ func (d *flaky) reports(code change.EventCode) {
 
 // TestPassingReadErrors checks that no background work gives up data whose drive fails its reads for a minute.
 func TestPassingReadErrors(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for name, test := range map[string]func(*testing.T){
 		"drain of the only copy": func(t *testing.T) {
 			d := newFlaky(t, 2, "stripe")
@@ -190,7 +191,10 @@ func TestPassingReadErrors(t *testing.T) {
 }
 
 // TestLongReadErrors checks that a copy loses nothing if a drive reads nothing for longer than a bad sector is waited for.
-func TestLongReadErrors(t *testing.T) { virtual(t, longReadErrors) }
+func TestLongReadErrors(t *testing.T) {
+	testenv.PastLoss(t)
+	virtual(t, longReadErrors)
+}
 
 func longReadErrors(t *testing.T) {
 	d := newFlaky(t, 1, "stripe")
@@ -204,7 +208,8 @@ func longReadErrors(t *testing.T) {
 
 // TestBadSectors checks that work continues past a sector that stays unreadable, and that an event reports the loss.
 func TestBadSectors(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	const chunk1Block3 = placement.BlocksPerChunk + 3
 	lacksOneBlock := func(d *flaky, disk string) {
 		d.t.Helper()

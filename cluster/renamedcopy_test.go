@@ -6,11 +6,13 @@ import (
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/tools/testenv"
 )
 
 // TestSwitchToRenamedCopy checks that a disk switches to its copy, and not to another disk that has taken the name of the
 // copy during the last pass.
 func TestSwitchToRenamedCopy(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		const size = 256 << 10 // so small that the first pass is the last
 		d := modelledIn(newWithSSD(t, 1, 0).memCluster, "stripe", size)

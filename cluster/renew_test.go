@@ -20,6 +20,7 @@ func TestRenewAfterWrongClock(t *testing.T) {
 	if err := Init(t.Context(), opt, "test"); err != nil {
 		t.Fatal(err)
 	}
+	opt.Listener.Close() // or the first start would wait for a twin to answer there
 	run := func(ahead int) *pki.Identity {
 		t.Helper()
 		opt := opt

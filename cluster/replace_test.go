@@ -119,7 +119,7 @@ func (x *replaceTest) copied(i int) (chunks int) {
 // TestReplaceNode checks that a machine takes the place of the dead leader, and copies only the blocks that its
 // bricks lack. It then has a vote and all data, so that another node may fail.
 func TestReplaceNode(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	for name, blank := range map[string]bool{"sound bricks": false, "empty drives": true} {
 		t.Run(name, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {

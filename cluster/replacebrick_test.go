@@ -68,7 +68,7 @@ func (c *memCluster) reportedFailed(node placement.NodeID, brick uint32, failed 
 // TestReplaceOnlyBrick replaces the only brick of a running node under load, in each state that a drive can be
 // in. The node must keep its lease, and the new brick must hold all data after a restart.
 func TestReplaceOnlyBrick(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	for _, x := range []struct{ how, path string }{
 		{"healthy", "/new"}, {"failed", "/new"}, {"hanging", "/new"}, {"missing", "/new"}, {"failed", "/brick"}, {"missing", "/brick"},
 	} {
@@ -198,7 +198,7 @@ func hangingDriveIsReported(t *testing.T) {
 // TestDriveHangsAtStart checks that a node votes, serves and stops although one of its drives does not respond
 // from the start, and that it opens the brick if the drive responds later.
 func TestDriveHangsAtStart(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	for hanging := range 2 {
 		t.Run(fmt.Sprint(hanging), func(t *testing.T) { virtual(t, func(t *testing.T) { driveHangsAtStart(t, hanging) }) })
 	}

@@ -12,6 +12,7 @@ import (
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestRevocationBarrier checks that after a revoking Store has returned, every write that any node accepted
@@ -119,7 +120,10 @@ func barrierWithDeadMembers(t *testing.T) {
 
 // TestSyncCompletesBarrier checks that Sync completes the barrier of a revocation that another node could not
 // confirm in time.
-func TestSyncCompletesBarrier(t *testing.T) { virtual(t, syncCompletesBarrier) }
+func TestSyncCompletesBarrier(t *testing.T) {
+	testenv.PastLoss(t)
+	virtual(t, syncCompletesBarrier)
+}
 
 func syncCompletesBarrier(t *testing.T) {
 	c := newMemCluster(t, 3, 1)
@@ -212,6 +216,7 @@ func storeWithoutMajority(t *testing.T) {
 // TestWatcherSeesEachValue checks that the watcher sees each value of a reservation, even if one state brings
 // several.
 func TestWatcherSeesEachValue(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, 1)
 		if _, err := c.nodes[0].CreateDisk(t.Context(), DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 4096}); err != nil {

@@ -210,7 +210,8 @@ func (x *restoreTest) checkFreshClone() {
 // TestRestoredStateLosesNothing checks that a state older than the brick is refused, and that a recovery
 // keeps all writes.
 func TestRestoredStateLosesNothing(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for edit := range laterChanges {
 		t.Run(edit, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
@@ -245,7 +246,8 @@ func TestRecoverWithoutState(t *testing.T) {
 // TestRestoredStateWithoutCopy checks that later data is detected and kept even if the brick has no copy of
 // the state, and that no number is reused.
 func TestRestoredStateWithoutCopy(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for _, c := range []struct {
 		change, holder string // holder is the disk that has the last write afterwards
 		restart        bool   // without it, only the data shows that the state is old
@@ -292,6 +294,7 @@ func TestRestoredStateWithoutCopy(t *testing.T) {
 
 // TestRecoverFromNewestCopy checks that a recovery uses the newest copy of the state on any brick.
 func TestRecoverFromNewestCopy(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		x := newRestoreTest(t, 1, 3)
 		s, backup := x.nodes[0], x.backup(0)
@@ -313,6 +316,7 @@ func TestRecoverFromNewestCopy(t *testing.T) {
 
 // TestRecoverRestoredSurvivor recovers a cluster whose only survivor has a directory from a backup.
 func TestRecoverRestoredSurvivor(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		x := newRestoreTest(t, 2, 1)
 		backup := x.backup(0)
@@ -384,6 +388,7 @@ func TestBrickMissesRecovery(t *testing.T) {
 // TestRecoverRestoredCluster restores all nodes from backups. Elections make their logs longer than the
 // bricks have seen, but they must still refuse to start, and then follow the node that is recovered.
 func TestRecoverRestoredCluster(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		x := newRestoreTest(t, 3, 1)
 		backups := []*vfs.Memory{x.backup(0), x.backup(1), x.backup(2)}
@@ -419,7 +424,8 @@ func TestRecoverRestoredCluster(t *testing.T) {
 // TestFoundDiskInCluster loses every copy of the state that knows a disk. The recovery must infer the disk's scheme from the
 // bricks of one node, whether or not the old state has a placement with that scheme, so that all nodes return its data.
 func TestFoundDiskInCluster(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	const chunks, step = 2048 + 128, 8 // all links get data before the last chunk of the first node
 	for _, c := range []struct{ before, scheme string }{
 		{"mirror3", "mirror"}, {"stripe", "mirror3"}, {"mirror", "stripe"}, {"mirror3", "stripe"},
@@ -467,7 +473,11 @@ func TestFoundDiskInCluster(t *testing.T) {
 
 // TestFoundDiskThatHadMoved recovers with a state that knows neither a disk nor the drain that has moved a third of it. A block on a brick
 // outside the inferred placement must not read as zeros, and must survive the moves that follow.
-func TestFoundDiskThatHadMoved(t *testing.T) { virtual(t, foundDiskThatHadMoved) }
+func TestFoundDiskThatHadMoved(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
+	virtual(t, foundDiskThatHadMoved)
+}
 
 func foundDiskThatHadMoved(t *testing.T) {
 	const chunks, step = 512, 16

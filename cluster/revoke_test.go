@@ -95,7 +95,7 @@ func TestRevokeAlone(t *testing.T) {
 // TestRevoke checks that the authority for access tokens survives two removals but no revocation, and that a
 // node which was down during the revocation gets the new keys.
 func TestRevoke(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	c := newTestCluster(t, 5)
 	ctx, one := t.Context(), c.nodes[0]
 	_, pinned, err := one.Trust.CreateAccess(ctx, logins.Access{Name: "old", Role: "viewer"}, 0)

@@ -102,7 +102,8 @@ func (c *memCluster) startTogether(nodes ...int) {
 // TestMachineSetBackWithinAStart reverts a node whose partners are available. The sequence number of its brick exposes an older
 // image (R14). If the image is too recent for that, the node gets its missing records when its links open or it rejoins.
 func TestMachineSetBackWithinAStart(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for name, dead := range map[string][]int{"the others keep running": {2}, "all nodes restart": {0, 1, 2}} {
 		for _, age := range []time.Duration{0, sequenceWait} {
 			t.Run(fmt.Sprint(name, " after ", age), func(t *testing.T) {
@@ -127,6 +128,7 @@ func TestMachineSetBackWithinAStart(t *testing.T) {
 // TestMachineSetBackWithoutItsPartner reverts a node that is in sync, and starts it while the node with the other copies is down. Its
 // links must wait for that node.
 func TestMachineSetBackWithoutItsPartner(t *testing.T) {
+	testenv.PastLoss(t)
 	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
@@ -152,7 +154,8 @@ func TestMachineSetBackWithoutItsPartner(t *testing.T) {
 // returns with committed writes that the node lacks. The loss must be recorded, also for the node's parts of a disk with one copy,
 // and the copies must become equal.
 func TestRecentImageWithoutItsPartner(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for _, writes := range []bool{false, true} {
 		t.Run(fmt.Sprint("later writes ", writes), func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
@@ -181,6 +184,7 @@ func TestRecentImageWithoutItsPartner(t *testing.T) {
 // TestRecentImageOfTheOnlyCurrentCopy reverts a node of which one partner had left before the lost writes, and returns without
 // revealing their loss. When the other partner reveals it, the loss must be recorded for the links of both.
 func TestRecentImageOfTheOnlyCurrentCopy(t *testing.T) {
+	testenv.PastLoss(t)
 	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 5, "mirror", modelledLinks<<20, 0)
@@ -221,6 +225,7 @@ func checkLossOfThirdNode(t *testing.T, s *meta.State, stale placement.Positions
 // TestDivergedCopyIsKept lets a node continue alone with a recent image while it is still copying blocks from its partner. The
 // partner's copy is then the only source of these blocks, and must not be erased.
 func TestDivergedCopyIsKept(t *testing.T) {
+	testenv.PastLoss(t)
 	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
@@ -262,6 +267,7 @@ func (d *modelled) continueWithRecentImage() (stale placement.Positions) {
 
 // TestOnlyCopySetBack reverts the node of a disk with one copy. Neither a start nor a replacement may take the image for current.
 func TestOnlyCopySetBack(t *testing.T) {
+	testenv.PastLoss(t)
 	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 3, "stripe", modelledLinks<<20, 0)
@@ -289,6 +295,7 @@ func TestOnlyCopySetBack(t *testing.T) {
 // TestProcessSetBack checks that a process stops serving when it finds a report of its own that it does not remember, as after its
 // machine was reverted together with its memory. A restart brings the node back.
 func TestProcessSetBack(t *testing.T) {
+	testenv.PastLoss(t)
 	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
@@ -314,7 +321,8 @@ func TestProcessSetBack(t *testing.T) {
 // TestIdleBricksReportNothing checks that a brick advances twice after its last write. The reports, which every brick stores, must not
 // cause further ones.
 func TestIdleBricksReportNothing(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
 		n := d.nodes[2]

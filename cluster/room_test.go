@@ -19,7 +19,7 @@ import (
 // TestRoomIsRight fills bricks of different sizes with a disk that has too few links to fit them, and compares the amount
 // with the prediction.
 func TestRoomIsRight(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		c := newMemClusterWith(t, 3, 1, func(i int, o *Options) {
 			o.Bricks[0].Capacity = int64(200+8*i) << 20

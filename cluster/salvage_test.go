@@ -63,7 +63,8 @@ func (c *memCluster) stop(i int) {
 // TestNoOrderErasesTheLastCopy loses the journal of one copy of a mirror, and the node of the other. All data must survive,
 // whichever loss is accepted first, and even if the node with the journal is given up by mistake.
 func TestNoOrderErasesTheLastCopy(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for _, order := range []string{"journal, node", "clean stop, journal, node", "node, journal", "both nodes, journal"} {
 		t.Run(order, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
@@ -109,6 +110,7 @@ func TestNoOrderErasesTheLastCopy(t *testing.T) {
 // TestLostJournalAfterCleanStop checks that no loss is recorded for a journal that held nothing, and that a journal which
 // has taken writes since is never mistaken for that one.
 func TestLostJournalAfterCleanStop(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		c := newWithSSD(t, 1, 0)
 		d := modelledIn(c.memCluster, "stripe", modelledLinks<<20)
@@ -133,6 +135,7 @@ func TestLostJournalAfterCleanStop(t *testing.T) {
 // TestReplacedCopyIsKept lets a node return after its copies were rebuilt elsewhere and a snapshot was merged. Meanwhile, two
 // blocks have become corrupt on all current copies, which no read has noticed. A host overwrites one of them.
 func TestReplacedCopyIsKept(t *testing.T) {
+	testenv.PastLoss(t)
 	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 3, "mirror", modelledLinks<<20, 0)
@@ -188,7 +191,8 @@ func (c *memCluster) startEmpty(i int) {
 // TestEmptyDriveSparesAKeptCopy starts an empty drive in place of the last current copy, while another node keeps an older one. That copy
 // must fill the lost blocks, even if its node was given up and returns later.
 func TestEmptyDriveSparesAKeptCopy(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for _, history := range []string{"reverted", "given up"} {
 		t.Run(history, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {

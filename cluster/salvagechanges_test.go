@@ -15,6 +15,7 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // These tests change a disk between a loss and its repair. Whatever the returning drive holds must come back.
@@ -87,6 +88,8 @@ func (d *modelled) resize(size int) {
 }
 
 func TestRepairFollowsChanges(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for name, change := range map[string]func(*modelled) (disk string){
 		"hundreds of snapshots": func(d *modelled) string {
 			d.deleteSnapshots("one")
@@ -137,6 +140,8 @@ func TestRepairFollowsChanges(t *testing.T) {
 // TestRepairFromShards gives up too many shards of a parity disk. Their labels name epochs that are merged before they return, and
 // some of their places are being rebuilt when they do.
 func TestRepairFromShards(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 5, "parity:2+1", modelledLinks*mebi, 0)
 		d.snapshot("one")
@@ -161,6 +166,7 @@ func TestRepairFromShards(t *testing.T) {
 
 // TestCopyWaitsForRepair checks that neither a conversion nor a copy separates a disk from the drive that can repair it.
 func TestCopyWaitsForRepair(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		d := newOverwritten(t)
 		conversion := DiskSpec{Name: "new", FromDisk: "data", Copy: true, Replaces: true, Scheme: "mirror"}
@@ -190,6 +196,8 @@ func TestCopyWaitsForRepair(t *testing.T) {
 
 // TestLossDuringCopy gives up a part of a disk while it is being copied to a placement that loses nothing.
 func TestLossDuringCopy(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for _, converts := range []bool{true, false} {
 		t.Run(fmt.Sprint("converts=", converts), func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
@@ -218,6 +226,7 @@ func TestLossDuringCopy(t *testing.T) {
 
 // TestRepairWaitsForSecondDrive gives up two drives, of which one returns late. The first repair must leave its blocks lost.
 func TestRepairWaitsForSecondDrive(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		d := newOverwritten(t)
 		d.giveUp(2)
@@ -238,6 +247,8 @@ func TestRepairWaitsForSecondDrive(t *testing.T) {
 // TestRepairAfterOutdatedCopyIsLost gives up the current copy of a mirror, and later the outdated one with which it has continued. The
 // second has the writes since the first loss, but older data than the first for all other blocks.
 func TestRepairAfterOutdatedCopyIsLost(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 5, "mirror", modelledLinks*mebi, 0)
 		d.propose(&metapb.Rebalance{Off: true})
@@ -276,6 +287,7 @@ func TestRepairAfterOutdatedCopyIsLost(t *testing.T) {
 
 // TestRepairBringsBackDiscards checks that an outdated copy does not show through where the returning one has zeros.
 func TestRepairBringsBackDiscards(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		d := newFlaky(t, 3, "mirror")
 		both := d.members()
@@ -293,6 +305,8 @@ func TestRepairBringsBackDiscards(t *testing.T) {
 
 // TestRepairFollowsReferences loses blocks that an offloaded copy has mapped, and blocks of the source that it refers to.
 func TestRepairFollowsReferences(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	const size = 2 * modelledLinks * mebi
 	for _, deleted := range []bool{false, true} {
 		t.Run(fmt.Sprint("source deleted=", deleted), func(t *testing.T) {
@@ -320,6 +334,7 @@ func TestRepairFollowsReferences(t *testing.T) {
 // TestRepairWithUnknownEpoch fills a disk from a drive that was reverted to a time before many merges. Nothing tells whether the disk
 // reads one of its epochs, so the blocks of that epoch must stay lost.
 func TestRepairWithUnknownEpoch(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 3, "mirror", modelledLinks*mebi, 0)
 		d.snapshot("one")
@@ -354,6 +369,7 @@ func TestRepairWithUnknownEpoch(t *testing.T) {
 
 // TestMergeHidesNoLossFromScrub moves a corrupt block to another epoch during the scrub that decides whether a kept copy is needed.
 func TestMergeHidesNoLossFromScrub(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		d := emptyModelledIn(newMemCluster(t, 3, 1), "mirror", modelledLinks*mebi)
 		d.snapshot("empty")

@@ -57,7 +57,8 @@ func (d *flaky) salvageEnds() {
 // TestSalvageOutlastsReadErrors checks that a salvage skips no block because of an error that passes, and that it reports a
 // bad sector instead of waiting for good.
 func TestSalvageOutlastsReadErrors(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	t.Run("outage", func(t *testing.T) {
 		virtual(t, func(t *testing.T) {
 			d, holder := newSalvageable(t)
@@ -87,7 +88,8 @@ func TestSalvageOutlastsReadErrors(t *testing.T) {
 // TestSalvageSparesCurrentBlocks lets the drive with the current data fail for a moment during a salvage. Blocks that a host has written
 // since the loss must not get older data because of a bad sector nearby, or because their earlier version lies in one.
 func TestSalvageSparesCurrentBlocks(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	const sector = placement.ChunkSize + 3*placement.BlockSize // see spoil
 	withBadSector := func(t *testing.T) (*flaky, *memMachine) {
 		d, _ := newSalvageable(t)
@@ -139,7 +141,7 @@ func TestSalvageSparesCurrentBlocks(t *testing.T) {
 
 // TestSalvageFillsBadSector checks that a block whose read errors last gets the older data, although no scrub has listed it.
 func TestSalvageFillsBadSector(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		d, _ := newSalvageable(t)
 		older := slices.Clone(d.block(1, 3))
@@ -158,6 +160,7 @@ func TestSalvageFillsBadSector(t *testing.T) {
 
 // TestSalvageReplyIsLost checks that the second run of lost blocks in a chunk is filled, if the write of the first is resent.
 func TestSalvageReplyIsLost(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		d, holder := newSalvageable(t)
 		d.write(5*placement.BlockSize, placement.BlockSize)
@@ -178,6 +181,7 @@ func TestSalvageReplyIsLost(t *testing.T) {
 // TestSalvagePrefersTheLatestCopy lets the only current copy of a mirror return, after the link has continued with an
 // outdated one.
 func TestSalvagePrefersTheLatestCopy(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		d := newFlaky(t, 3, "mirror")
 		both := d.members()

@@ -13,6 +13,7 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/meta/metatest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // salvagingState returns a cluster whose third node has returned with its part of some striped disks, which are being filled from it.
@@ -45,6 +46,7 @@ func salvagingState(t testing.TB, numDisks, snapshotsEach int) *meta.State {
 
 // TestSalvageWaitsForUpgrade checks that a salvage which has begun on petal 0.4 pauses with a hint while a node runs that version.
 func TestSalvageWaitsForUpgrade(t *testing.T) {
+	testenv.PastLoss(t)
 	s, n := salvagingState(t, 1, 0), &Node{base: base{self: 3}}
 	during, after := n.salvageItems(metatest.AtRelease(s, 5)), n.salvageItems(s)
 	if len(after) == 0 || len(during) != len(after) {

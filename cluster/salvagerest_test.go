@@ -15,6 +15,7 @@ import (
 	"petal/cluster/phrase"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // These tests concern the blocks that a kept copy does not supply. They must be right or stay lost, and a loss must be reported.
@@ -59,6 +60,7 @@ func (d *modelled) leftBlocksLost() bool {
 
 // TestRepairLeavesDamagedBlockLost gives a block of the kept copy a wrong checksum. The disk reads that block directly, and through a reference.
 func TestRepairLeavesDamagedBlockLost(t *testing.T) {
+	testenv.PastLoss(t)
 	const half = modelledLinks * mebi
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 3, "stripe", 2*half, 0)
@@ -119,6 +121,8 @@ func (d *flaky) loseCurrent(meanwhile func()) (node int) {
 
 // TestRepairFromTwoDamagedCopies gives up both copies of a mirror, which return with different damaged blocks.
 func TestRepairFromTwoDamagedCopies(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		d := newMirrorElsewhere(t)
 		<-time.After(time.Minute) // the journals are destaged
@@ -140,6 +144,8 @@ func TestRepairFromTwoDamagedCopies(t *testing.T) {
 
 // TestRepairTakesNoOlderVersion damages the only current version of a block. An outdated copy has the version before it.
 func TestRepairTakesNoOlderVersion(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for _, kept := range []bool{false, true} {
 		t.Run(fmt.Sprint("outdated copy is kept=", kept), func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
@@ -171,6 +177,8 @@ func (d *flaky) loseCurrentAnd(kept bool, meanwhile func()) (node int) {
 
 // TestRepairKeepsDiscardsOfFirstEpoch discards blocks of a disk that never had a snapshot, which leaves no record. An outdated copy has data there.
 func TestRepairKeepsDiscardsOfFirstEpoch(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for _, kept := range []bool{false, true} {
 		t.Run(fmt.Sprint("outdated copy is kept=", kept), func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
@@ -188,6 +196,8 @@ func TestRepairKeepsDiscardsOfFirstEpoch(t *testing.T) {
 
 // TestRepairKeepsDiscardsOfSealedBlocks discards blocks that stay in the shards and in their labels.
 func TestRepairKeepsDiscardsOfSealedBlocks(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 5, "parity:2+1", modelledLinks*mebi, 0)
 		d.snapshot("one")
@@ -217,6 +227,8 @@ func allChecked(s *meta.State) bool {
 // TestRepairAfterThreeLosses lets a link continue with an outdated copy three times. Each copy that was given up has the only current
 // version of one block.
 func TestRepairAfterThreeLosses(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		d := newMirrorElsewhere(t)
 		for i := range 3 {
@@ -233,6 +245,7 @@ func TestRepairAfterThreeLosses(t *testing.T) {
 
 // TestRepairFromFirstOfTwoLosses lets only the copy of the first loss return. It is newer than the current copy for the writes before that loss.
 func TestRepairFromFirstOfTwoLosses(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		d := newMirrorElsewhere(t)
 		d.bringBack(d.loseCurrent(func() { d.write(0, 2*placement.BlockSize) }))
@@ -246,6 +259,7 @@ func TestRepairFromFirstOfTwoLosses(t *testing.T) {
 // TestSecondLossAvoidsKeptCopy checks that a link does not start again on a drive that keeps a copy of it, where merges would change that copy.
 // If there is no other drive, the loss is refused.
 func TestSecondLossAvoidsKeptCopy(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 3, "stripe", modelledLinks*mebi, 0)
 		for _, node := range []int{2, 1} {
@@ -270,6 +284,8 @@ func TestSecondLossAvoidsKeptCopy(t *testing.T) {
 
 // TestRepairSparesWriteOverReference damages a block that a host has written over a reference. It must not get the data of the source.
 func TestRepairSparesWriteOverReference(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	const half, distance = modelledLinks * mebi, (modelledLinks + 1) * mebi
 	overwritten := func(t *testing.T, scheme string, ok func(d *modelled, source int) bool) (_ *modelled, source int) {
 		d := newModelled(t, 3, scheme, 2*half, 0)
@@ -313,6 +329,8 @@ func TestRepairSparesWriteOverReference(t *testing.T) {
 // TestRepairOfHardReferences checks the references that a salvage may be unable to follow. What it does not fill must stay lost, and the
 // disk must keep a record of that until the blocks are overwritten.
 func TestRepairOfHardReferences(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	const part = modelledLinks * mebi
 	for name, x := range map[string]struct {
 		scheme string
@@ -368,6 +386,7 @@ func TestRepairOfHardReferences(t *testing.T) {
 
 // TestRepairUncoversReferences loses two nodes, of which one is removed. Its links have references to blocks that the other brings back.
 func TestRepairUncoversReferences(t *testing.T) {
+	testenv.PastLoss(t)
 	const half, distance = modelledLinks * mebi, (modelledLinks + 1) * mebi
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 5, "stripe", 2*half, 0)

@@ -163,7 +163,7 @@ func (c *hollowCluster) snapshot(name string) {
 
 // TestListingOnManyBricks checks the cost of listing a disk that lies on 12 bricks of each node.
 func TestListingOnManyBricks(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	virtual(t, func(t *testing.T) {
 		const chunks = 50_000
 		c := newHollowCluster(t, 3, 12, 128)
@@ -231,7 +231,7 @@ func TestDeletedSnapshotIsSweptOnce(t *testing.T) {
 // TestPassesFollowChanges checks that small changes of a large parity disk cause no walk of its map, but are sealed in the
 // end. The hollow chunks have no neighbours, so they stay mirrored.
 func TestPassesFollowChanges(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		const chunks, links, stripe = 4200, 4, 2 * placement.ChunkSize // chunks in each link
 		c := newHollowClusterWith(t, "parity:2+1", 3, 1, links)
@@ -291,7 +291,7 @@ func (c *hollowCluster) drain() placement.NodeID {
 
 // TestDrainOfLargeLink drains a node beside hosts' writes, while one bucket has more than a page of chunks.
 func TestDrainOfLargeLink(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	virtual(t, func(t *testing.T) {
 		chunks := testenv.Scale(9000, 30_000)
 		c := newHollowCluster(t, 3, 1, 4)

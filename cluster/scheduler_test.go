@@ -76,7 +76,7 @@ func (c scheduling) told(kind string, want ...string) {
 }
 
 func TestSchedulesShareADisk(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		c := newScheduling(t, 1)
 		c.set("a", 2, c.data)
@@ -97,7 +97,8 @@ func TestSchedulesShareADisk(t *testing.T) {
 }
 
 func TestScheduleWithAWrongClock(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		c := newScheduling(t, 1)
 		c.set("a", 2, c.data)
@@ -114,7 +115,7 @@ func TestScheduleWithAWrongClock(t *testing.T) {
 // TestScheduleFails checks that a failure causes one event, does not delay other schedules, and ends
 // automatically.
 func TestScheduleFails(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		c := newScheduling(t, 1)
 		n, ctx := c.nodes[0], t.Context()
@@ -145,7 +146,7 @@ func TestScheduleFails(t *testing.T) {
 }
 
 func TestWrongClockIsReported(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		c := newScheduling(t, 3)
 		for _, n := range c.nodes {

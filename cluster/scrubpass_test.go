@@ -106,7 +106,7 @@ func passOutlivesItsHead(t *testing.T) {
 // TestPassOutlivesItsBrick checks that a pass continues after a power failure of all nodes, and that it still knows the
 // damage that it had found before.
 func TestPassOutlivesItsBrick(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	virtual(t, passOutlivesItsBrick)
 }
 

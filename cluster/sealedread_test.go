@@ -63,7 +63,7 @@ func (f *figures) sealedDisk(size int, links uint32, shards string) *volume.Volu
 // TestSealedReadAhead checks that a sequential read of shards needs few requests on hard disks, whatever the size of its
 // commands, and that SSDs do not read ahead.
 func TestSealedReadAhead(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	const (
 		size   = 44 << 20
 		links  = 4
@@ -105,7 +105,7 @@ func TestSealedReadAhead(t *testing.T) {
 // TestLateShardOnHardDisk checks that a read waits for a busy hard disk, and uses parity if the drive takes far longer. If
 // the drive hangs, only the first reads wait that long.
 func TestLateShardOnHardDisk(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		f := &figures{newMixedCluster(t, onSharedSSD)}
 		v := f.sealedDisk(4<<20, 4, "hdd")

@@ -11,6 +11,7 @@ import (
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestCountSessions checks that every node reports the sessions of all. A live node that does not answer is
@@ -136,6 +137,7 @@ func awaitServed(t *testing.T) {
 
 // TestAwaitSettled checks that AwaitSettled outwaits the commands of a node that does not confirm or has just died.
 func TestAwaitSettled(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, 0.5)
 		first, times := c.nodes[0], c.nodes[0].opt.Times

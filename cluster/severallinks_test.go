@@ -17,7 +17,7 @@ import (
 // TestSeveralLinksAtOnce checks that idle nodes seal and rebuild several small links at once, and that a host which begins to use
 // one node soon waits for no more than a slice of that work.
 func TestSeveralLinksAtOnce(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	virtual(t, severalLinksAtOnce)
 }
 

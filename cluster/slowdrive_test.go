@@ -87,7 +87,7 @@ func secondIsOut(c *memCluster) bool {
 // TestSlowDriveLeavesAlone checks that a slow brick leaves its links while its node keeps the lease and its other
 // brick, that writes are fast without it, and that it returns when the drive has recovered.
 func TestSlowDriveLeavesAlone(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, slowDriveLeavesAlone)
 }
 

@@ -89,7 +89,8 @@ func (d *modelled) heldShards() (all []heldShard) {
 // TestFoundDiskKeepsItsShards checks that no shard is erased because it is outside the inferred placement, or because the inferred
 // head of its link lacks the seals. It follows each shard, because rebuilds add others, which would hide a loss in the total.
 func TestFoundDiskKeepsItsShards(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		var held []heldShard
 		forgottenDisk(t, 5, "parity:2+1", func(d *modelled) {
@@ -109,7 +110,8 @@ func TestFoundDiskKeepsItsShards(t *testing.T) {
 // TestFoundDiskKeepsItsEpochs checks that an epoch stays although the recovering node has none of it, and that the deleted snapshots of
 // the found disk are merged only when its loss is cleared.
 func TestFoundDiskKeepsItsEpochs(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		var unseen placement.Epoch
 		d := forgottenDisk(t, 3, "stripe", func(d *modelled) {

@@ -116,7 +116,7 @@ func (n *Node) switchTo(ctx context.Context, to, name string, last func(context.
 // TestSwitchDisk changes a disk from two copies to three and back several times, while hosts use it through
 // all nodes and verify their reads. The disk keeps its settings and its snapshots.
 func TestSwitchDisk(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, switchDisk)
 }
 

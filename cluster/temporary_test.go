@@ -12,7 +12,7 @@ import (
 // A temporary snapshot stays for as long as it is reserved. It is deleted when it is released, when its owner restarts,
 // and when its owner stays down.
 func TestTemporarySnapshots(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, temporarySnapshots)
 }
 

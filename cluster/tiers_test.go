@@ -39,7 +39,7 @@ func newTiered(t *testing.T) *memCluster {
 // TestFullTiers writes to a tiered disk until both classes are full. Sealing must make room in the fast class long before the next
 // periodic freeze, and must name the slow class when that is full.
 func TestFullTiers(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	virtual(t, fullTiers)
 }
 
@@ -75,7 +75,7 @@ func fullTiers(t *testing.T) {
 // TestFastClassStaysFull checks that a link whose last pass has found nothing to seal makes no further pass over all its data
 // after each few writes, and that it resumes when the brick fills further.
 func TestFastClassStaysFull(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, fastClassStaysFull)
 }
 

@@ -52,7 +52,7 @@ func (c trashCluster) entries() (names []string) {
 // TestTrashGivesWay checks that a writer who fills the bricks faster than the trash is removed sees no error, that only
 // the oldest entries are lost, and that writes fail once the trash is empty and the bricks are full.
 func TestTrashGivesWay(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	for nodes, capacity := range map[int]int64{1: 48 << 20, 2: 112 << 20} { // with two nodes, 64 MiB are reserved
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
 			virtual(t, func(t *testing.T) {
@@ -110,7 +110,7 @@ func TestTrashOnFullPeer(t *testing.T) {
 // TestTrashOutlivesRestarts checks that the contents before a rollback and a deleted disk survive a power failure, and that
 // the entries expire.
 func TestTrashOutlivesRestarts(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	virtual(t, func(t *testing.T) {
 		c := newTrashCluster(t, 3, time.Minute, 256<<20)
 		_, err := c.fill("data", placement.ChunkSize)
@@ -154,6 +154,7 @@ func TestTrashOutlivesRestarts(t *testing.T) {
 // TestTrashIsOnBeforeServing checks that the trash of a new cluster is on when its node becomes ready. The first disk
 // would otherwise keep it off.
 func TestTrashIsOnBeforeServing(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		c := &memCluster{t: t, net: newMemNet(), began: time.Now()}
 		c.addMachine(1, func(_ int, o *Options) { o.InitialTrash = time.Hour })

@@ -34,7 +34,7 @@ type treeModel struct {
 // deletes disks, while one node after the other is drained and the power fails. All data must be correct, and
 // all space must be freed in the end.
 func TestTreeWhileLinksMove(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	seeds, until := testenv.Scale(2, 10), testenv.Search(t, 10)
 	for seed := 0; seed < seeds || time.Now().Before(until); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { virtual(t, func(t *testing.T) { treeWhileLinksMove(t, seed) }) })

@@ -24,7 +24,7 @@ import (
 // breaking any connection, that a node that was down and a new node are both accepted afterwards, and that
 // the removed node's keys decrypt nothing new.
 func TestRemovedNodeKnowsNothing(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	c := newTestCluster(t, 4)
 	ctx := t.Context()
 	one, removed := c.nodes[0], c.nodes[1]
@@ -168,6 +168,7 @@ func TestRemovedNodeKnowsNothing(t *testing.T) {
 // its removal from peers that no longer trust its certificate, and must never serve again, even when it
 // reaches no peer.
 func TestRemovedWhileAway(t *testing.T) {
+	testenv.PastLoss(t)
 	c := newTestCluster(t, 3)
 	ctx := t.Context()
 	for _, n := range c.nodes {

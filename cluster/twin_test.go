@@ -7,10 +7,12 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
+	"petal/tools/testenv"
 )
 
 // TestSupersededByState checks that a node reports a later start of itself, even if that process has connected to no other node.
 func TestSupersededByState(t *testing.T) {
+	testenv.PastLoss(t)
 	virtual(t, func(t *testing.T) {
 		n := newMemCluster(t, 3, 1).nodes[1]
 		if names := n.Superseded(); len(names) > 0 {

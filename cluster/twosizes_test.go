@@ -142,6 +142,7 @@ func costs(t *testing.T, chunks int) (steps []float64) {
 
 // TestOperationsAtTwoSizes checks that ten times the data makes no operation dearer, or no chunk if the operation handles all.
 func TestOperationsAtTwoSizes(t *testing.T) {
+	testenv.Long(t)
 	testenv.NoRace(t)
 	const slack = 100 // steps
 	chunks := testenv.Scale(400, 3000)

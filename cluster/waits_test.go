@@ -191,6 +191,7 @@ func (x *waitsRig) wantLatency(f cause.Finding, latency time.Duration) {
 
 // TestWaitsForLimit also checks that the answer covers the hosts at all nodes, and ends with the load.
 func TestWaitsForLimit(t *testing.T) {
+	testenv.CI(t)
 	withWaitsRig(t, func(t *testing.T, x *waitsRig) {
 		x.disk(DiskSpec{Name: "vm"})
 		_, err := x.nodes[0].UpdateDisk(t.Context(), "vm", DiskChange{Limits: &LimitsChange{Iops: new(uint64(50))}})
@@ -214,6 +215,7 @@ func TestWaitsForLimit(t *testing.T) {
 
 // TestWaitsForNeighbour uses two clones of one disk, because those have the same family.
 func TestWaitsForNeighbour(t *testing.T) {
+	testenv.CI(t)
 	withWaitsRig(t, func(t *testing.T, x *waitsRig) {
 		x.disk(DiskSpec{Name: "template"})
 		_, err := x.nodes[0].Snapshots().Take(t.Context(), []CutDisk{{Disk: "template", Snapshot: "base"}}, nil)
@@ -237,6 +239,7 @@ func TestWaitsForNeighbour(t *testing.T) {
 
 // TestWaitsForDrive slows down a drive on a node that neither receives the commands nor is asked.
 func TestWaitsForDrive(t *testing.T) {
+	testenv.CI(t)
 	withWaitsRig(t, func(t *testing.T, x *waitsRig) {
 		x.disk(DiskSpec{Name: "vm"})
 		x.disk(DiskSpec{Name: "other", Scheme: "stripe"})
@@ -258,6 +261,7 @@ func TestWaitsForDrive(t *testing.T) {
 }
 
 func TestWaitsForNetwork(t *testing.T) {
+	testenv.CI(t)
 	withWaitsRig(t, func(t *testing.T, x *waitsRig) {
 		x.disk(DiskSpec{Name: "vm"})
 		x.disk(DiskSpec{Name: "stripe", Scheme: "stripe"})
@@ -270,6 +274,7 @@ func TestWaitsForNetwork(t *testing.T) {
 
 // TestWaitsForShards reads sealed data, for which the member that answers has to ask another node.
 func TestWaitsForShards(t *testing.T) {
+	testenv.CI(t)
 	withWaitsRig(t, func(t *testing.T, x *waitsRig) {
 		x.disk(DiskSpec{Name: "vm", Scheme: "parity:2+1"})
 		x.must(x.nodes[0].Submit(t.Context(), &metapb.Freeze{Family: uint32(x.nodes[0].State().Disk("vm").Family)}))
@@ -285,6 +290,7 @@ func TestWaitsForShards(t *testing.T) {
 }
 
 func TestWaitsForJob(t *testing.T) {
+	testenv.CI(t)
 	withWaitsRig(t, func(t *testing.T, x *waitsRig) {
 		x.disk(DiskSpec{Name: "vm"})
 		x.disk(DiskSpec{Name: "data"})
@@ -335,6 +341,7 @@ func TestWaitsUnexplained(t *testing.T) {
 }
 
 func TestWaitsForFairShare(t *testing.T) {
+	testenv.CI(t)
 	withWaitsRig(t, func(t *testing.T, x *waitsRig) {
 		x.disk(DiskSpec{Name: "vm"})
 		x.disk(DiskSpec{Name: "greedy"})

@@ -10,11 +10,15 @@ import (
 	"petal/cluster/volume/volumetest"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestHangingBrickIsGivenUp checks that a hanging brick serves no old data after it was given up, although its drive responds
 // again while its node has a lease and has not learned of the loss (R6).
-func TestHangingBrickIsGivenUp(t *testing.T) { virtual(t, hangingBrickIsGivenUp) }
+func TestHangingBrickIsGivenUp(t *testing.T) {
+	testenv.PastLoss(t)
+	virtual(t, hangingBrickIsGivenUp)
+}
 
 func hangingBrickIsGivenUp(t *testing.T) {
 	const size, block = 4 << 20, placement.BlockSize

@@ -6,11 +6,13 @@ import (
 	"testing"
 
 	"petal/journal/vfs"
+	"petal/tools/testenv"
 )
 
 // TestSegmentGone checks that Open names a segment whose file was deleted or emptied, and stops reporting it
 // once the loss has been accepted and the owner has trimmed.
 func TestSegmentGone(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, c := range []struct{ filled, gone int }{{0, 0}, {0, 1}, {1, 1}, {2, 2}, {2, 1}, {3, 3}} {
 		for _, deleted := range []bool{true, false} {
 			m := vfs.NewMemory(64 << 20)
@@ -65,6 +67,7 @@ func TestSegmentGone(t *testing.T) {
 // TestEndGoneAcrossOpenings zeroes the log from a record of an earlier opening onward. The header of a spare segment accounts for the
 // records of that opening, but only Options.Known shows that more have followed.
 func TestEndGoneAcrossOpenings(t *testing.T) {
+	testenv.PastLoss(t)
 	m := vfs.NewMemory(64 << 20)
 	o := Options{FS: m, Dir: "journal", UUID: testUUID, Segment: 1 << 20, Capacity: 8 << 20, Manual: true, Create: true}
 	var records []*Record

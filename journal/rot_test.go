@@ -95,7 +95,7 @@ func views(t *testing.T, m *vfs.Memory, groups []group) map[LSN]record.View {
 // belongs to it or to its group's header. The record is reported as corrupt if later data proves that it was
 // durable; otherwise it is discarded with all later records.
 func TestFlipEachByte(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	for _, closed := range []bool{true, false} {
 		t.Run(fmt.Sprintf("closed=%v", closed), func(t *testing.T) { flipEachByte(t, closed) })
 	}
@@ -360,6 +360,7 @@ func TestCutRecordsStayDiscarded(t *testing.T) {
 
 // TestCutInsideAGroup checks that if recovery keeps part of a group, later starts keep the same part.
 func TestCutInsideAGroup(t *testing.T) {
+	testenv.PastLoss(t)
 	m, o, groups := sample(t, false)
 	g := groups[2] // pretend it was the last: destroy the one after it
 	name := "journal/" + segmentName(g.seg.slot)

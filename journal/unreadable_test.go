@@ -7,11 +7,13 @@ import (
 	"testing"
 
 	"petal/journal/vfs"
+	"petal/tools/testenv"
 )
 
 // TestReadErrorAtOpenLosesNothing makes each block of a journal unreadable for one Open. That Open must fail, or return
 // the heads of all records.
 func TestReadErrorAtOpenLosesNothing(t *testing.T) {
+	testenv.PastLoss(t)
 	m := vfs.NewMemory(16 << 20)
 	o := small(m)
 	o.Segment, o.Capacity, o.Manual, o.Create = segmentMin, 8*segmentMin, true, true

@@ -4,10 +4,13 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 // TestExpectedHosts checks after which ends of a session its host is expected back, and for how long.
 func TestExpectedHosts(t *testing.T) {
+	testenv.PastLoss(t)
 	b := newBench(t, Config{})
 	want := func(n int, after string) {
 		t.Helper()
@@ -34,6 +37,7 @@ func TestExpectedHosts(t *testing.T) {
 
 // TestClosedPortalsKeepHostsExpected lets a long time pass in which a host cannot reconnect, as during the loss of the quorum or a slow start.
 func TestClosedPortalsKeepHostsExpected(t *testing.T) {
+	testenv.PastLoss(t)
 	b := newBench(t, Config{})
 	loggedIn(t, b, 1)
 	b.server.Suspend()
@@ -63,6 +67,7 @@ func TestClosedPortalsKeepHostsExpected(t *testing.T) {
 
 // TestReturningHostIsExpected follows a host that returns after a long outage, and is sent to its home.
 func TestReturningHostIsExpected(t *testing.T) {
+	testenv.PastLoss(t)
 	c := newNodes(t, 2, forever)
 	origin := c.at[1].server
 	c.served(1, 1).conn.Close()
@@ -81,6 +86,7 @@ func TestReturningHostIsExpected(t *testing.T) {
 
 // TestMovedHostIsExpected checks a host that the node does not recognize, as after a change of its ISID.
 func TestMovedHostIsExpected(t *testing.T) {
+	testenv.PastLoss(t)
 	c, _ := sentAway(t, 2, forever)
 	if got := c.at[1].server.expectedHosts.count(); got[testTarget] != 1 {
 		t.Errorf("the expected hosts are %v", got)
@@ -88,6 +94,7 @@ func TestMovedHostIsExpected(t *testing.T) {
 }
 
 func TestWithdrawnTargetKeepsItsHosts(t *testing.T) {
+	testenv.PastLoss(t)
 	c := newNodes(t, 1, forever)
 	c.served(1, 1)
 	s := c.at[1].server

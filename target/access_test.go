@@ -8,6 +8,7 @@ import (
 	"petal/target/iscsi"
 	"petal/target/login"
 	"petal/target/lun"
+	"petal/tools/testenv"
 )
 
 const hostA, hostB, hostC = "iqn.2026-11.host:a", "iqn.2026-11.host:b", "iqn.2026-11.host:c"
@@ -104,6 +105,7 @@ func TestOfferedPortals(t *testing.T) {
 // TestLoginThatAChangeOvertakes checks that a host cannot hold a login open to get in under rules that have
 // since changed.
 func TestLoginThatAChangeOvertakes(t *testing.T) {
+	testenv.PastLoss(t)
 	for name, now := range map[string]Target{"an account": {CHAP: user("").CHAP}, "another host's account": {Users: []User{user(hostB, hostB)}}} {
 		t.Run(name, func(t *testing.T) {
 			b := newBench(t, Config{})
@@ -129,6 +131,7 @@ func TestLoginThatAChangeOvertakes(t *testing.T) {
 // TestLUNsChangeWithRights checks that during a change, a host that loses access does not get the new LUN,
 // and a host that gains access cannot log in yet.
 func TestLUNsChangeWithRights(t *testing.T) {
+	testenv.PastLoss(t)
 	b := newBench(t, Config{})
 	dial(t, b.address).wantLogin(1, iscsi.LoginSuccess)
 	e := b.server.sessions.all(func(*entry) bool { return true })[0]

@@ -21,7 +21,7 @@ import (
 // that is not listed must not skip, and a listed one must. The file also lists tests that fail
 // because the tool is wrong.
 func TestConformance(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	tool := testenv.Need(t, testenv.Libiscsi)
 	exceptions := readExceptions(t, "testdata/libiscsi-skips.txt")
 	tests := listTests(t, tool)

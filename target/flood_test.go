@@ -17,7 +17,7 @@ import (
 // TestHalfOpen checks that 10,000 silent connections do not keep an initiator out, and use a
 // limited amount of memory.
 func TestHalfOpen(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	b := newBench(t, Config{})
 	before := heap()
 	var conns []net.Conn
@@ -216,6 +216,7 @@ func TestDiscoveryFlood(t *testing.T) {
 // TestMutualOnly checks that credentials for the target alone are refused, because they would
 // require nothing of initiators.
 func TestMutualOnly(t *testing.T) {
+	testenv.PastLoss(t)
 	b := newBench(t, Config{})
 	half := CHAP{MutualUser: "you", MutualSecret: "secret of yours"}
 	if b.server.SetDiscovery(half) == nil || b.server.SetTarget(testTarget, Target{Device: b.device, CHAP: half}) == nil {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petal/target/iscsi"
+	"petal/tools/testenv"
 )
 
 func loading(record []byte) Config {
@@ -29,6 +30,7 @@ func wantAbsent(t *testing.T, s *Server, n int) {
 
 // TestHostRecord checks which hosts the next server knows, and that it forgets them when they return.
 func TestHostRecord(t *testing.T) {
+	testenv.PastLoss(t)
 	for name, c := range map[string]struct {
 		end    func(*bench, *initiator)
 		absent int
@@ -57,6 +59,7 @@ func TestHostRecord(t *testing.T) {
 
 // TestHostRecordAfterCrash takes the record of a running server whose first store has failed. The host then turns up at another node.
 func TestHostRecordAfterCrash(t *testing.T) {
+	testenv.PastLoss(t)
 	records, full := make(chan []byte, 2), true
 	b := newBench(t, Config{Hosts: HostRecord{Store: func(r []byte) error {
 		if full {

@@ -11,6 +11,7 @@ import (
 
 	"petal/target/iscsi"
 	"petal/target/lun"
+	"petal/tools/testenv"
 )
 
 // nodes are servers that move sessions to each other. Node n has one portal, whose tag is n.
@@ -317,6 +318,7 @@ func (d doubtfulDisk) Write(loan any, _ bool, done func(error)) {
 // TestNoMoveAfterAbortedWriteInDoubt checks that a write with an unknown outcome prevents a move, even if its
 // session had already ended for another reason.
 func TestNoMoveAfterAbortedWriteInDoubt(t *testing.T) {
+	testenv.PastLoss(t)
 	c := newNodes(t, 2, forever)
 	origin := c.at[1]
 	disk := doubtfulDisk{origin.disk, make(chan func(error), 1)}

@@ -7,6 +7,7 @@ import (
 
 	"petal/target/lun"
 	"petal/target/scsi"
+	"petal/tools/testenv"
 )
 
 // heldZeroDisk lets the test complete its unmaps.
@@ -32,6 +33,7 @@ func (i *initiator) zeroByToken(background bool) {
 // TestNoMoveAfterCopyInDoubt checks that a copy's write with an unknown outcome prevents a move, even if no
 // command remains to report it.
 func TestNoMoveAfterCopyInDoubt(t *testing.T) {
+	testenv.PastLoss(t)
 	for name, background := range map[string]bool{"aborted": false, "background": true} {
 		t.Run(name, func(t *testing.T) {
 			c := newNodes(t, 2, forever)

@@ -15,6 +15,7 @@ import (
 	"petal/target/lun"
 	"petal/target/scsi"
 	"petal/target/serial"
+	"petal/tools/testenv"
 )
 
 const (
@@ -269,6 +270,7 @@ func TestLongCommandsComplete(t *testing.T) {
 
 // TestSilentPath checks that every change counts its age from a time before its path fell silent.
 func TestSilentPath(t *testing.T) {
+	testenv.PastLoss(t)
 	duringLongWork(t, func(t *testing.T, h *pathHost) {
 		h.silent.Store(true)
 		lost := time.Now()
@@ -302,6 +304,7 @@ func TestPathReturns(t *testing.T) {
 // TestDelayedCommand checks that a write that arrives after a silence starts only if its host still answers, unless
 // that host has never answered a ping.
 func TestDelayedCommand(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, c := range []struct {
 		name            string
 		deaf, abandoned bool
@@ -329,6 +332,7 @@ func TestDelayedCommand(t *testing.T) {
 // TestRightsEndLongCommands checks that a command starts nothing once its host has lost the disk, and that the caller
 // can wait for the change that is in flight.
 func TestRightsEndLongCommands(t *testing.T) {
+	testenv.PastLoss(t)
 	for name, take := range map[string]func(*pathHost){
 		"access list":  func(h *pathHost) { h.b.set(Target{ACL: []string{"iqn.2026-11.petal:other"}}) },
 		"session kill": func(h *pathHost) { h.b.server.KillSession(h.b.server.Sessions()[0].TSIH) },
@@ -357,6 +361,7 @@ func TestRightsEndLongCommands(t *testing.T) {
 
 // TestNewContentsEndLongCommands checks that all parts of a command carry the generation at which it arrived.
 func TestNewContentsEndLongCommands(t *testing.T) {
+	testenv.PastLoss(t)
 	duringLongWork(t, func(t *testing.T, h *pathHost) {
 		h.disk.generation.Add(1)
 		<-time.After(4 * time.Second)
@@ -369,6 +374,7 @@ func TestNewContentsEndLongCommands(t *testing.T) {
 // TestTrickle checks that commands that keep arriving are no proof by themselves. A host's kernel goes on sending what is
 // left in a closed socket, which can take long on a bad link.
 func TestTrickle(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, abandoned := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			h := newPathHost(t, false)

@@ -8,11 +8,13 @@ import (
 	"testing"
 
 	"petal/target/iscsi"
+	"petal/tools/testenv"
 )
 
 // TestRefusedOnlyIfCurrent checks that a node gives final refusals only after it has made sure
 // that its state is up to date. Logins that are accepted do not wait for that.
 func TestRefusedOnlyIfCurrent(t *testing.T) {
+	testenv.CI(t)
 	account := CHAP{User: "host", Secret: "a secret of the host"}
 	other := []string{"iqn.2026-11.petal:other"}
 	for _, c := range []struct {

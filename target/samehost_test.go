@@ -15,6 +15,7 @@ import (
 
 	"petal/target/iscsi"
 	"petal/target/login"
+	"petal/tools/testenv"
 )
 
 // These tests are about hosts that take a new ISID at each login, as libiscsi does.
@@ -73,6 +74,7 @@ func TestStopWaitsForEachNewISID(t *testing.T) {
 // TestNewISIDWaitsForItsGuest checks that a login waits while the node of the host's guest does not answer,
 // because the guest's commands may still take effect.
 func TestNewISIDWaitsForItsGuest(t *testing.T) {
+	testenv.PastLoss(t)
 	const timeout = 300 * time.Millisecond
 	c, _ := sentAway(t, 2, timeout)
 	c.change(func() { c.silent = 2 })
@@ -87,6 +89,7 @@ func TestNewISIDWaitsForItsGuest(t *testing.T) {
 // The host retries the write as soon as it has logged in, so the old write must not take effect after later
 // ones.
 func TestNewISIDWaitsForOldCommands(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, node := range []uint32{1, 2} {
 		c := newNodes(t, 2, forever)
 		disk := doubtfulDisk{c.at[node].disk, make(chan func(error), 1)}

@@ -6,10 +6,13 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/export"
 	"petal/cluster/meta/disks"
+	"petal/tools/testenv"
 )
 
 // TestLUNOfAbsentHost checks that a new disk does not get a LUN to which a returning host would send its queued writes.
 func TestLUNOfAbsentHost(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	ctx := t.Context()
 	for name, remove := range map[string]func(*api.Client) error{
 		"delete the disk":   func(c *api.Client) error { return c.DeleteDisk(ctx, "copy", api.DeleteDisk{Snapshots: true}) },
@@ -44,6 +47,7 @@ func TestLUNOfAbsentHost(t *testing.T) {
 
 // TestRestoreAtLUNInUse checks that saved settings do not put a disk where the hosts of another one may still write.
 func TestRestoreAtLUNInUse(t *testing.T) {
+	testenv.PastLoss(t)
 	x, ctx, must := newExportedCopy(t), t.Context(), succeeds(t)
 	must(nil, x.client.UnmapLUN(ctx, copyTarget, 0, true))
 	saved := api.SavedAccess{Target: &api.SavedTarget{Name: copyTarget, LUNs: []api.LUN{{Number: 0, Disk: "data"}}}}
@@ -57,6 +61,7 @@ func TestRestoreAtLUNInUse(t *testing.T) {
 
 // TestHostsOfDeadNodeAreExpected checks that the hosts of a dead node are expected only if its death is recent.
 func TestHostsOfDeadNodeAreExpected(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, recent := range []bool{false, true} {
 		err := absentHosts{unknownAt: []string{"n2"}, failingOver: recent}.checkNoneExpected(&disks.Disk{Name: "data"})
 		if api.IsKind(err, api.InUse) != recent {

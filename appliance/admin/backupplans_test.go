@@ -15,11 +15,13 @@ import (
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/plans"
+	"petal/tools/testenv"
 )
 
 // TestReplacedBackupPlan checks a request that does not come through the admin socket. It replaces the plan, but must
 // record what it drops, and cannot avoid the delay of deletions.
 func TestReplacedBackupPlan(t *testing.T) {
+	testenv.PastLoss(t)
 	ctx, a := t.Context(), backups{loneService(t)}
 	_, recipient, _ := backup.NewKey()
 	if _, err := a.node.CreateDisk(ctx, cluster.DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 512}); err != nil {

@@ -11,10 +11,12 @@ import (
 	"petal/cluster"
 	"petal/cluster/meta/disks"
 	"petal/cluster/snapshot"
+	"petal/tools/testenv"
 )
 
 // TestShorterRetentionWaits checks that no request with a token makes a schedule delete snapshots within the delay.
 func TestShorterRetentionWaits(t *testing.T) {
+	testenv.PastLoss(t)
 	a, ctx, must := loneService(t), t.Context(), succeeds(t)
 	c, warnings := remoteClient(t, a, api.NewAccess{Name: "boss", Role: api.Admin}), ""
 	c.OnWarning = func(text string) { warnings += text + "\n" }
@@ -54,6 +56,7 @@ func TestShorterRetentionWaits(t *testing.T) {
 
 // TestListsChangeOnlyAsRead lets several hosts write back the same list at once. Only one of them may succeed.
 func TestListsChangeOnlyAsRead(t *testing.T) {
+	testenv.PastLoss(t)
 	a, ctx, must := loneService(t), t.Context(), succeeds(t)
 	c := remoteClient(t, a, api.NewAccess{Name: "ci", Role: api.Operator})
 	must(c.CreateDisk(ctx, api.NewDisk{Name: "data", Size: 1 << 20, NoExport: true}))

@@ -12,6 +12,7 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/meta/metatest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestClearLossWithoutEffect checks that --clear-loss is refused only if it would leave a disk with lost blocks unchanged.
@@ -40,6 +41,7 @@ func clearLossWithoutEffect(t *testing.T) {
 
 // TestSalvageResult checks that a salvage which leaves blocks lost fails, unless they wait for a drive that may return.
 func TestSalvageResult(t *testing.T) {
+	testenv.PastLoss(t)
 	s := metatest.ClusterOf(t, 3)
 	for _, node := range s.Nodes() {
 		node.SetBrick(layout.Brick{ID: meta.ID{byte(node.ID)}})

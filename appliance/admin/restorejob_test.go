@@ -18,6 +18,7 @@ import (
 	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/plans"
+	"petal/tools/testenv"
 )
 
 // restoreRig is a lone node with the hosts a and b, and the store nas of writeTwoBackups. Its job waits for runJob.
@@ -124,6 +125,7 @@ func TestRestoreWithoutShare(t *testing.T) {
 }
 
 func TestDamagedManifestIsReported(t *testing.T) {
+	testenv.PastLoss(t)
 	r, ctx := newRestoreRig(t), t.Context()
 	newest, _ := filepath.Glob(r.dir + "/manifests/*/d/0000000002-*")
 	r.must(nil, os.WriteFile(newest[0], []byte("junk"), 0o600))
@@ -139,6 +141,7 @@ func TestDamagedManifestIsReported(t *testing.T) {
 
 // TestAccessToRestoredDisks checks that a later attempt gives the disk to nobody, and that no host gets it without CHAP.
 func TestAccessToRestoredDisks(t *testing.T) {
+	testenv.PastLoss(t)
 	r, ctx := newRestoreRig(t), t.Context()
 	keys, _ := backup.ParseKeys([]byte(r.key))
 	catalog, err := r.store.List(ctx, backup.Filter{})
@@ -175,6 +178,7 @@ func TestAccessToRestoredDisks(t *testing.T) {
 
 // TestNewDiskInTakenTarget lets another request export a new disk, in a target without CHAP, before its host gets it.
 func TestNewDiskInTakenTarget(t *testing.T) {
+	testenv.PastLoss(t)
 	r, ctx := newRestoreRig(t), t.Context()
 	r.must(r.api.CreateDisk(ctx, api.NewDisk{Name: "other", Size: 1 << 20}))
 	r.must(r.api.CreateDisk(ctx, api.NewDisk{Name: "new", Size: 1 << 20, Target: r.defaultTarget("other")}))
@@ -186,6 +190,7 @@ func TestNewDiskInTakenTarget(t *testing.T) {
 
 // TestTemporaryDiskOfRestore checks that no token gets the disk through its temporary name, and that a cancel bypasses the trash.
 func TestTemporaryDiskOfRestore(t *testing.T) {
+	testenv.PastLoss(t)
 	r, ctx := newRestoreRig(t), t.Context()
 	r.must(r.api.SetTrash(ctx, api.TrashChange{Keep: 3600}))
 	objects, _ := filepath.Glob(r.dir + "/data/*/d/0000000002-*/*/*.age")

@@ -19,6 +19,7 @@ import (
 	"petal/appliance/stream"
 	"petal/appliance/transfer"
 	"petal/cluster/meta/plans"
+	"petal/tools/testenv"
 )
 
 // TestLentKeyStaysInMemory checks the two ways out of memory that no search of files can show.
@@ -72,6 +73,7 @@ func writeTwoBackups(t *testing.T, dir string) (_ *backup.Store, identity string
 // TestResumedSalvage checks that a salvage continues a restore that has stopped at damage, and that it reports what the disk
 // lacks even if the backup is repaired before its last attempt.
 func TestResumedSalvage(t *testing.T) {
+	testenv.PastLoss(t)
 	service, ctx, dir := loneService(t).api, t.Context(), t.TempDir()
 	ok := func(err error) {
 		t.Helper()

@@ -24,6 +24,7 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/meta/plans"
 	"petal/cluster/times"
+	"petal/tools/testenv"
 )
 
 const (
@@ -199,6 +200,8 @@ func interruptStream(t *testing.T, a *core, name string, x sample) *disks.Disk {
 
 // TestStreamAfterMishap checks that a stream resumes only in a part to which nothing has happened.
 func TestStreamAfterMishap(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	full := sample{id: "a", size: largeDisk}
 	for name, mishap := range mishaps {
 		t.Run(name, func(t *testing.T) {
@@ -257,6 +260,7 @@ func stalling(t *testing.T, a *core, name string, x sample, meanwhile func(part 
 
 // TestMishapDuringStream checks that a stream fails if something happens to its part while it runs, and then starts over.
 func TestMishapDuringStream(t *testing.T) {
+	testenv.PastLoss(t)
 	a, x := loneService(t), sample{id: "a", size: 2 * mib}
 	for kind, mishap := range mishaps {
 		name := strings.ReplaceAll(kind, " ", "-")
@@ -272,6 +276,7 @@ func TestMishapDuringStream(t *testing.T) {
 
 // TestStalledReceive continues a stream that was cancelled and started again while it stalled.
 func TestStalledReceive(t *testing.T) {
+	testenv.PastLoss(t)
 	a, ctx, x := loneService(t), t.Context(), sample{id: "a", size: 4 * mib}
 	var second *disks.Disk
 	from := stalling(t, a, "data", x, func(part *disks.Disk) {
@@ -291,6 +296,7 @@ func TestStalledReceive(t *testing.T) {
 
 // TestWritesAfterInterruptedReceive checks that a repeated stream does not roll back a disk that an earlier attempt has created.
 func TestWritesAfterInterruptedReceive(t *testing.T) {
+	testenv.PastLoss(t)
 	a, ctx, x := loneService(t), t.Context(), sample{id: "a", size: 2 * mib}
 	a.receiver.RollBack = func(context.Context, *disks.Disk, cluster.CutDisk, bool) error { return errInterrupted }
 	_, _ = a.api.Receive(ctx, "data", api.Receive{}, x.stream(t, 0, x.size))
@@ -316,6 +322,8 @@ func (s cutShortAt) Receive(ctx context.Context, name string, ask api.Receive, _
 
 // TestRestoreAfterLostDrive loses one of two drives during a restore, and clears the loss of the temporary disk.
 func TestRestoreAfterLostDrive(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	ctx, must, dir, x := t.Context(), succeeds(t), t.TempDir(), sample{id: "a", size: 112 * mib, random: true}
 	open := func(names ...string) *core {
 		o := cluster.Options{Dir: filepath.Join(dir, "node"), Name: "n1", CacheBytes: 4 * mib, Times: times.Default().Scale(15)}
@@ -341,6 +349,7 @@ func TestRestoreAfterLostDrive(t *testing.T) {
 
 // TestRestoreAfterMishap interrupts a restore when all its backups have arrived.
 func TestRestoreAfterMishap(t *testing.T) {
+	testenv.PastLoss(t)
 	a, ctx, last := loneService(t), t.Context(), sample{id: "b", size: 2 * mib}
 	chain := chainOf(t, sample{id: "a", size: 2 * mib}, last)
 	for kind, mishap := range mishaps {
@@ -397,6 +406,7 @@ func (s beforeNaming) ChangeDisk(ctx context.Context, name string, c api.DiskCha
 // TestStalledRestore continues a restore that was cancelled and started again while it stalled, as a job and as a client, and with and
 // without a fixed ID.
 func TestStalledRestore(t *testing.T) {
+	testenv.PastLoss(t)
 	a, ctx, first := loneService(t), t.Context(), sample{id: "a", size: 2 * mib}
 	chain := chainOf(t, first, sample{id: "b", size: 2 * mib})
 	for kind, to := range map[string]transfer.Destination{"job": a.api, "client": remoteClient(t, a, api.NewAccess{Name: "x", Role: api.Operator})} {
@@ -416,6 +426,7 @@ func TestStalledRestore(t *testing.T) {
 
 // TestMishapBeforeNaming checks that a complete disk does not get its name if something happens to it at the last moment.
 func TestMishapBeforeNaming(t *testing.T) {
+	testenv.PastLoss(t)
 	a, x := loneService(t), sample{id: "a", size: 2 * mib}
 	r := &transfer.Restore{Chain: chainOf(t, x), Disk: api.RestoredDisk{Name: "new"}}
 	_, err := r.Run(t.Context(), beforeNaming{a.api, func() { mishaps["cleared loss"](t, a, temporaryDisks(a)[0]) }})
@@ -440,6 +451,7 @@ func TestCommandStartsOver(t *testing.T) {
 
 // TestResumeAtUnreadableBlock checks that a stream repeats a block that has become unreadable in its part.
 func TestResumeAtUnreadableBlock(t *testing.T) {
+	testenv.CI(t)
 	ctx, must, dir, x := t.Context(), succeeds(t), t.TempDir(), sample{id: "a", size: largeDisk}
 	node, err := cluster.Open(cluster.Options{Dir: filepath.Join(dir, "node"), Name: "n1", CacheBytes: 4 * mib,
 		Times:  times.Default().Scale(4), // lost blocks are listed after half a lease

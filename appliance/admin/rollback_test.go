@@ -15,6 +15,7 @@ import (
 	"petal/cluster"
 	"petal/cluster/job"
 	"petal/cluster/meta/disks"
+	"petal/tools/testenv"
 )
 
 const copyTarget = "iqn.2026-11.petal:copy"
@@ -118,6 +119,7 @@ func (x *exportedCopy) refusesLate(operation func() (api.Disk, error), count map
 }
 
 func TestLoginDuringRollback(t *testing.T) {
+	testenv.PastLoss(t)
 	x := newExportedCopy(t)
 	x.write("copy", 7)
 	x.refusesLate(func() (api.Disk, error) { return x.rollBackTo("one") }, map[string]int{copyTarget: 1})
@@ -138,6 +140,7 @@ func TestRollbackWarnsOfLostHost(t *testing.T) {
 
 // TestReconnectingHost checks that a disk keeps its contents if a host is away for a moment, and not if it stays away.
 func TestReconnectingHost(t *testing.T) {
+	testenv.PastLoss(t)
 	x := newExportedCopy(t)
 	expected := map[string]int{export.Lost.Key(copyTarget): 1, export.Expected.Key(copyTarget): 1}
 	back, gone := map[string]int{copyTarget: 1}, map[string]int{export.Lost.Key(copyTarget): 1}
@@ -161,6 +164,7 @@ func TestReconnectingHost(t *testing.T) {
 }
 
 func TestLoginDuringReceive(t *testing.T) {
+	testenv.PastLoss(t)
 	x := newExportedCopy(t)
 	x.refusesLate(x.receive, map[string]int{copyTarget: 1})
 	x.want(1)
@@ -173,6 +177,7 @@ func TestLoginDuringReceive(t *testing.T) {
 
 // TestWriteDuringReceive lets a host write and log out after the last search for changes. The disk is then unmapped too.
 func TestWriteDuringReceive(t *testing.T) {
+	testenv.PastLoss(t)
 	x, counts := newExportedCopy(t), 0
 	x.sessions(func() map[string]int {
 		if counts++; counts == 2 { // the first count precedes the stream
@@ -222,6 +227,7 @@ func TestReceiveInterruptedAfterItsCut(t *testing.T) {
 
 // TestSnapshotReplacedDuringRollback checks that a rollback does not use a snapshot that has taken the requested one's name.
 func TestSnapshotReplacedDuringRollback(t *testing.T) {
+	testenv.PastLoss(t)
 	x := newExportedCopy(t)
 	x.sessions(sync.OnceValue(func() map[string]int {
 		deleted := x.node.Snapshots().Delete(t.Context(), "copy", "one")
@@ -239,6 +245,7 @@ func TestSnapshotReplacedDuringRollback(t *testing.T) {
 
 // TestUnmapKeepsLaterDisk gives a LUN to another disk while a request looks for the sessions of the target.
 func TestUnmapKeepsLaterDisk(t *testing.T) {
+	testenv.PastLoss(t)
 	x, ctx, must := newExportedCopy(t), t.Context(), succeeds(t)
 	for name, remove := range map[string]func() error{
 		"unmap":  func() error { return x.api.UnmapLUN(ctx, copyTarget, 0, false) },

@@ -10,6 +10,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta/metapb"
+	"petal/tools/testenv"
 )
 
 // atFirstWait is a context that runs a function when its request first waits for something.
@@ -39,6 +40,7 @@ func streamOf(t *testing.T, a *core, disk string, of api.Contents) io.Reader {
 
 // TestSwappedNames checks that a command leaves a disk alone that takes the name of the command's disk during a wait.
 func TestSwappedNames(t *testing.T) {
+	testenv.PastLoss(t)
 	a, hosts := loneService(t), []string{"iqn.2026-11.host:a"}
 	try := func(name string, command func(t *testing.T, name string, swap func()) error) {
 		t.Run(name, func(t *testing.T) {
@@ -90,6 +92,7 @@ func TestSwappedNames(t *testing.T) {
 // TestSnapshotNameTakenDuringReceive checks that a stream does not count as received because the disk has meanwhile got
 // another snapshot with the same name.
 func TestSnapshotNameTakenDuringReceive(t *testing.T) {
+	testenv.PastLoss(t)
 	a, ctx, ok := loneService(t), t.Context(), succeeds(t)
 	snapshot := func(disk string) {
 		ok(a.api.CreateSnapshots(ctx, api.NewSnapshots{Disks: []string{disk}, Name: "tuesday"}))

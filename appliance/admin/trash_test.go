@@ -8,6 +8,7 @@ import (
 	"petal/appliance/api"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
+	"petal/tools/testenv"
 )
 
 const formerHost, presentHost = "iqn.2026-11.host:former", "iqn.2026-11.host:present"
@@ -31,6 +32,7 @@ func (x *exportedCopy) interruptRestore(entry *disks.Disk) {
 
 // TestRestoreForHostIsInterrupted checks that the former host does not get the disk instead of the new one.
 func TestRestoreForHostIsInterrupted(t *testing.T) {
+	testenv.PastLoss(t)
 	x, ctx, must := newExportedCopy(t), t.Context(), succeeds(t)
 	x.interruptRestore(x.handOver())
 
@@ -47,6 +49,7 @@ func TestRestoreForHostIsInterrupted(t *testing.T) {
 
 // TestInterruptedRestoreKeepsSubnets checks that rules which admit no initiator still limit the addresses of a disk's next hosts.
 func TestInterruptedRestoreKeepsSubnets(t *testing.T) {
+	testenv.PastLoss(t)
 	const emptyTarget = copyTarget + "-empty"
 	x, ctx, must := newExportedCopy(t), t.Context(), succeeds(t)
 	must(x.client.LimitTarget(ctx, copyTarget, api.TargetLimits{Subnets: &[]string{"192.0.2.0/24"}}))

@@ -104,6 +104,7 @@ func (s *sourceImporter) check(path, dir string, withBodies bool) (*types.Packag
 
 // TestOtherSystems checks that the whole package is available on macOS and Windows.
 func TestOtherSystems(t *testing.T) {
+	testenv.CI(t)
 	testenv.NoRace(t)
 	for _, goos := range []string{"darwin", "windows"} {
 		system := buildContext(t, goos)

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 const testTarget = "iqn.2026-11.petal.test:data"
@@ -128,6 +129,7 @@ func TestTwoHostsAtOnce(t *testing.T) {
 
 // TestSlowHostDisplacesNobody lets another host complete its change between this host's reading and writing.
 func TestSlowHostDisplacesNobody(t *testing.T) {
+	testenv.PastLoss(t)
 	const third = "iqn.2026-11.example:third"
 	c := &contested{early: []string{other}}
 	if _, err := c.admit(t, Options{}); !api.IsKind(err, api.InUse) {
@@ -172,6 +174,7 @@ func TestRevokeSparesOtherDisks(t *testing.T) {
 
 // TestKnownHost checks that a known host takes a disk under its name, and so with its account, and gives it back.
 func TestKnownHost(t *testing.T) {
+	testenv.PastLoss(t)
 	c := &contested{host: "db1"}
 	op, err := c.admit(t, Options{})
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 
 	"petal/appliance/backup/s3test"
 	"petal/cluster/phrase"
+	"petal/tools/testenv"
 )
 
 // archive moves the present versions below some prefixes to an archive, and brings all others back.
@@ -97,6 +98,7 @@ func (r *rig) wantNoDamage() {
 // TestOldChainsInArchive checks that an archive with old chains hinders nothing else. In the longer history, it also holds the
 // manifest whose number is a multiple of digestEvery.
 func TestOldChainsInArchive(t *testing.T) {
+	testenv.CI(t)
 	for _, days := range []int{6, digestEvery + 4} {
 		t.Run(fmt.Sprint(days), func(t *testing.T) {
 			r := onS3(t)

@@ -22,7 +22,7 @@ import (
 
 // TestRoundTrip checks that every backup of a chain restores its snapshot, also if the disk is empty, shrinks or grows.
 func TestRoundTrip(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	onAll(t, func(r *rig) {
 		var all []Backup
 		for _, step := range [][]int{{8}, append([]int{20}, upTo(20)...), {20, 2, -3, -4, 20}, {20}, {6, 1}, {4096, 4000}} {
@@ -163,7 +163,7 @@ func (r *rig) tryWrite() error {
 // TestKilledSender checks that a backup resumes at its last checkpoint after the sender was killed at any step, and
 // that no files of the interrupted attempt remain.
 func TestKilledSender(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	onAll(t, func(r *rig) {
 		// The snapshot has 5 objects in 3 batches, each with a range list. These are the checkpoints after each number of files.
 		for n, checkpoint := range []uint64{0, 0, 0, 0, 6, 6, 6, 6, 12, 12, 12, 15, 0} {

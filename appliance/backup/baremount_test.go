@@ -7,10 +7,12 @@ import (
 	"testing"
 
 	"petal/cluster/mounts"
+	"petal/tools/testenv"
 )
 
 // TestNoStoreOnBareMountPoint checks that a directory does not become a store while its share is not mounted.
 func TestNoStoreOnBareMountPoint(t *testing.T) {
+	testenv.PastLoss(t)
 	etc, share := t.TempDir(), t.TempDir()
 	if err := os.WriteFile(filepath.Join(etc, "fstab"), []byte("nas:/backups "+share+" nfs nofail\n"), 0o600); err != nil {
 		t.Fatal(err)

@@ -127,7 +127,7 @@ func (r *rig) wantLost(what string, b Backup, lost []span) {
 // TestSalvage damages each object and index of a chain. Exactly the blocks that only this file has must be lost. Without a range
 // list, which petal 0.3 did not write, that is all of the file's span that no later backup replaces.
 func TestSalvage(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	r := onDirectory(t)
 	all := r.history()
 	last, harmless, harmful := all[len(all)-1], 0, 0

@@ -3,11 +3,14 @@ package backup
 import (
 	"testing"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 // TestLossBetweenBackups checks that the last backup from before a loss stays for a day, and no longer, if the loss is
 // cleared before any backup has recorded it.
 func TestLossBetweenBackups(t *testing.T) {
+	testenv.PastLoss(t)
 	r := onDirectory(t)
 	r.Policy.Keep, r.noBase = time.Hour, true
 	for i, want := range [][]uint64{{1}, {1, 2}, {1, 2, 3}, {1, 2, 4}, {5}} {

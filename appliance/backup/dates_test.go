@@ -10,6 +10,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/phrase"
+	"petal/tools/testenv"
 )
 
 const year = 365 * day
@@ -18,6 +19,7 @@ const year = 365 * day
 // one backup, and a further error of the node's at its snapshot, in hours. The characters of "want" are the backups that are chosen
 // for the noon of day 0, 1 and so on. A question mark is a refusal, which must offer the right backup.
 func TestChoiceByTime(t *testing.T) {
+	testenv.PastLoss(t)
 	start := time.Now().Add(-10 * day).Truncate(time.Second)
 	for _, x := range []struct{ name, clocks, want string }{
 		{"right clocks", "0/0 0/0 0/0", "0123"},
@@ -96,6 +98,7 @@ func (r *rig) backUpWithError(wrong time.Duration) Backup {
 
 // TestRetentionWithWrongDate checks that one wrong date deletes no backup early, and keeps none for long.
 func TestRetentionWithWrongDate(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, wrong := range []time.Duration{year, -3 * year} {
 		for _, wrongDay := range []uint64{5, 6} {
 			r := onDirectory(t) // a chain has two daily backups, and each is kept for three days
@@ -117,6 +120,7 @@ func TestRetentionWithWrongDate(t *testing.T) {
 
 // TestAlternatingClocks has two nodes with different calendars take turns, within minutes.
 func TestAlternatingClocks(t *testing.T) {
+	testenv.PastLoss(t)
 	r := onDirectory(t)
 	r.noBase = true
 	for i := range 7 {
@@ -135,6 +139,7 @@ func (r *rig) backUpOnSharedClock(jump time.Duration) {
 
 // TestSharedClockJumpsBackAndForth has a machine that starts with a wrong calendar again and again, and holds its own store.
 func TestSharedClockJumpsBackAndForth(t *testing.T) {
+	testenv.PastLoss(t)
 	r := onDirectory(t)
 	r.noBase = true
 	r.backUpOnSharedClock(0)
@@ -151,6 +156,7 @@ func TestSharedClockJumpsBackAndForth(t *testing.T) {
 
 // TestSharedClockKeepsJumping has a clock that jumps forward again and again while the node runs, also by less than two intervals.
 func TestSharedClockKeepsJumping(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, jump := range []time.Duration{year, day} {
 		r := onDirectory(t)
 		r.noBase = true
@@ -171,6 +177,7 @@ func TestSharedClockKeepsJumping(t *testing.T) {
 
 // TestJumpBeforePrune checks that a node which starts with a calendar that is ahead deletes nothing.
 func TestJumpBeforePrune(t *testing.T) {
+	testenv.PastLoss(t)
 	r := onDirectory(t)
 	r.noBase = true
 	for range 3 {
@@ -183,6 +190,7 @@ func TestJumpBeforePrune(t *testing.T) {
 
 // TestExemptionWithWrongDates checks that exactly the backups from before a disk has joined a policy stay, whichever date is wrong.
 func TestExemptionWithWrongDates(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, x := range []struct{ earlier, joined, later time.Duration }{{earlier: year}, {joined: -year}, {joined: year}, {later: -year}} {
 		r := onDirectory(t)
 		r.noBase = true
@@ -201,6 +209,7 @@ func TestExemptionWithWrongDates(t *testing.T) {
 
 // TestExemptionOfUnreadableManifests checks that backups are exempt although their manifests cannot be read when that is decided.
 func TestExemptionOfUnreadableManifests(t *testing.T) {
+	testenv.PastLoss(t)
 	r := onDirectory(t)
 	r.noBase = true
 	r.dailyWithError(0)
@@ -222,6 +231,7 @@ func TestExemptionOfUnreadableManifests(t *testing.T) {
 
 // TestLossWithWrongDate checks that the last backup from before a loss stays although the repair has a date long past.
 func TestLossWithWrongDate(t *testing.T) {
+	testenv.PastLoss(t)
 	r := onDirectory(t)
 	r.noBase = true
 	r.dailyWithError(0)
@@ -239,6 +249,7 @@ func TestLossWithWrongDate(t *testing.T) {
 
 // TestBeforeWithStoreBehind checks that a store whose clock is behind does not let later backups and settings pass for earlier ones.
 func TestBeforeWithStoreBehind(t *testing.T) {
+	testenv.PastLoss(t)
 	r := onDirectory(t) // its files have the present time
 	for range 3 {
 		r.daily()

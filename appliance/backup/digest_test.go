@@ -19,7 +19,7 @@ import (
 // TestRequestsOfIncrement counts all requests that a plan makes for an increment, including those for retention and locks.
 // Their number may vary by one listing and by one manifest in each of four catalogs, but must not grow with the chain.
 func TestRequestsOfIncrement(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	r := onS3(t)
 	r.Policy = Policy{Keep: 30 * day, Every: time.Hour, Lock: true}
 	var requests atomic.Int64

@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 // hookedFile calls a function before each write and each Sync, one call at a time. An error of the function is that of the operation.
@@ -43,6 +45,7 @@ func (r *rig) imageWith(data []byte) *os.File {
 // TestImageAfterFileError lets each operation on the image report that the writes since the last Sync are lost. Like Linux, the file
 // reports that only once. The next restore must still complete the right image.
 func TestImageAfterFileError(t *testing.T) {
+	testenv.PastLoss(t)
 	r := onDirectory(t)
 	all := r.history()
 	for _, inSync := range []bool{true, false} {
@@ -75,6 +78,7 @@ func TestImageAfterFileError(t *testing.T) {
 // TestKilledSalvage kills a salvage before each write, and then repairs the store. The zeros in place of a damaged index also
 // cover data of earlier backups, which the next run does not write again, so that run must list them.
 func TestKilledSalvage(t *testing.T) {
+	testenv.PastLoss(t)
 	r := onDirectory(t)
 	all := r.history()
 	index := r.files(all[2].indexKey(""))[0]

@@ -7,11 +7,13 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/backup/s3test"
+	"petal/tools/testenv"
 )
 
 // TestExtendLocks checks that the last chain and that of the last complete cut stay locked while no backups succeed,
 // and that no other chain does.
 func TestExtendLocks(t *testing.T) {
+	testenv.PastLoss(t)
 	r := onS3(t)
 	r.Policy.Lock, r.clock = true, r.clock.Truncate(time.Second)
 	start := r.clock

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 // losses has the two ways in which a disk can lack data.
@@ -20,6 +22,7 @@ var losses = map[string]func(*rig){
 // TestLastWholeBackupStays checks that the last chain from before a loss never expires, that later ones do, and that it
 // expires once the disk is whole again.
 func TestLastWholeBackupStays(t *testing.T) {
+	testenv.PastLoss(t)
 	for name, lose := range losses {
 		t.Run(name, func(t *testing.T) {
 			r := onDirectory(t)
@@ -54,6 +57,7 @@ func TestLastWholeBackupStays(t *testing.T) {
 
 // TestWholeBackupNeedsItsFiles checks that an earlier chain stays too if the last whole one lacks a file, has a finding, or is of petal 0.3.
 func TestWholeBackupNeedsItsFiles(t *testing.T) {
+	testenv.PastLoss(t)
 	for name, spoil := range map[string]func(*rig, Backup){
 		"damaged":    func(r *rig, b Backup) { r.replace(r.firstNeeded(b.directory()), nil) },
 		"unrecorded": (*rig).forgetLoss,
@@ -86,6 +90,7 @@ func (r *rig) forgetLoss(b Backup) {
 
 // TestPruneKeepsCuts checks that the backups of a given moment stay, as for a disk whose companion has lost data.
 func TestPruneKeepsCuts(t *testing.T) {
+	testenv.PastLoss(t)
 	r := onDirectory(t)
 	r.noBase = true
 	r.daily()
@@ -99,6 +104,7 @@ func TestPruneKeepsCuts(t *testing.T) {
 
 // TestRecordedLoss checks the size of the loss in manifests and after a restore, also if the backup was interrupted.
 func TestRecordedLoss(t *testing.T) {
+	testenv.PastLoss(t)
 	r := onDirectory(t)
 	r.snapshot(24, upTo(24)...)
 	r.lost = []int{2, 3, 23}
@@ -127,6 +133,7 @@ func TestRecordedLoss(t *testing.T) {
 
 // TestChainOfOlderVersion checks that a chain without records of losses is continued, unless the disk has lost blocks.
 func TestChainOfOlderVersion(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, lost := range [][]int{nil, {1}} {
 		r := onDirectory(t)
 		r.snapshot(4, 1)
@@ -141,6 +148,7 @@ func TestChainOfOlderVersion(t *testing.T) {
 
 // TestLocksOfLastWholeBackup checks that the last whole backup stays locked while later ones lack data.
 func TestLocksOfLastWholeBackup(t *testing.T) {
+	testenv.PastLoss(t)
 	r := onS3(t)
 	r.Policy.Lock, r.noBase = true, true
 	whole := r.daily()
@@ -189,6 +197,7 @@ func TestDamageIsReported(t *testing.T) {
 
 // TestNamesAreNotIdentities checks that every name of a disk selects all its backups, and that a reused name does not.
 func TestNamesAreNotIdentities(t *testing.T) {
+	testenv.PastLoss(t)
 	noon := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 	made := func(id, diskID, name string, days uint64) Backup {
 		return Backup{ID: strings.Repeat(id, 32), Origin: "o", DiskID: diskID, Disk: name, Snapshot: "s" + id, Sequence: days,

@@ -16,6 +16,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/backup/s3test"
+	"petal/tools/testenv"
 )
 
 // prove calls Prove until there is no more work, in slices of one object. It returns the last result, and the bytes that were read.
@@ -277,6 +278,7 @@ func TestProofOfUnreadableManifest(t *testing.T) {
 // TestUnreadableManifestsAreNotDeleted makes the manifests of the second chain unreadable. Their age is then unknown, so neither
 // they nor the chain that they may continue can expire.
 func TestUnreadableManifestsAreNotDeleted(t *testing.T) {
+	testenv.PastLoss(t)
 	r := onDirectory(t)
 	var findings []Finding
 	unreadable := map[string]bool{}

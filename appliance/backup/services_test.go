@@ -21,7 +21,7 @@ import (
 
 // TestServices runs the life of a store against the imitation of each service.
 func TestServices(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	for _, x := range s3test.Services {
 		t.Run(x.Name, func(t *testing.T) {
 			server, bucket := s3test.Start(t), s3test.Bucket

@@ -9,11 +9,13 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // TestStaleWriter checks that a writer which another one overtakes neither deletes the other's backup nor displaces it
 // as the newest. That can happen if a node is stalled, and another node continues its work.
 func TestStaleWriter(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, moment := range []string{"after the listing", "during the upload"} {
 		t.Run(moment, func(t *testing.T) {
 			r := onDirectory(t)
@@ -46,6 +48,7 @@ func TestStaleWriter(t *testing.T) {
 
 // TestPrepareSparesOtherFiles checks that Prepare deletes its own old probes, but no other file in their directory.
 func TestPrepareSparesOtherFiles(t *testing.T) {
+	testenv.PastLoss(t)
 	r := onDirectory(t)
 	dir := filepath.Join(r.config.URL, "probes")
 	r.ok(os.MkdirAll(dir, 0o700))

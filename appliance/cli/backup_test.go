@@ -3,10 +3,13 @@ package cli
 import (
 	"testing"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 // TestParseMoment checks that a time extends to the end of the unit that it names, also on a day that has 25 hours.
 func TestParseMoment(t *testing.T) {
+	testenv.PastLoss(t)
 	berlin, err := time.LoadLocation("Europe/Berlin")
 	if err != nil {
 		t.Fatal(err)

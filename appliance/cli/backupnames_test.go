@@ -11,10 +11,12 @@ import (
 
 	"petal/appliance/backup"
 	"petal/appliance/stream"
+	"petal/tools/testenv"
 )
 
 // TestBackupsOfOneName checks that a restore names the other backup if two snapshots have had the requested name.
 func TestBackupsOfOneName(t *testing.T) {
+	testenv.PastLoss(t)
 	ok := func(err error) {
 		t.Helper()
 		if err != nil {

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // replacementRig is a node with the bricks "old" and "other", whose journals share a directory.
@@ -102,6 +104,7 @@ func TestReplacementTakesRoomOfJournal(t *testing.T) {
 
 // TestReplacementKeepsJournal checks that only the journal of a drained brick is deleted, and that none leaves the SSD early.
 func TestReplacementKeepsJournal(t *testing.T) {
+	testenv.PastLoss(t)
 	const untouched, aside = "[/journal-0a-1 /journal-0b-1]", "[/journal-0b-1 /new/lost+found/journal-0a-1]"
 	for _, c := range []struct{ state, flag, answer, want string }{
 		{"ok", "--force", "", "[/journal-0b-1]"},

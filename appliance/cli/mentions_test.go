@@ -39,6 +39,7 @@ var withFormerNames = []string{"CHANGELOG.md", "docs/upgrade.md", "cluster/meta/
 // TestMentionedCommands checks that petal accepts every command line, with its flags, in a hint,
 // a message, a help text or a document, and that the line has the names that the help shows.
 func TestMentionedCommands(t *testing.T) {
+	testenv.CI(t)
 	testenv.NoRace(t)
 	app, found := newApp(nil, nil, nil), 0
 	err := filepath.WalkDir("../..", func(path string, d fs.DirEntry, err error) error {

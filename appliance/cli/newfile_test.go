@@ -6,11 +6,14 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // This test checks that both kinds of new files appear only when they are published, replace nothing, and leave no
 // other name behind.
 func TestNewFile(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, create := range []func(string) (*newFile, error){createFile, createHidden} {
 		dir := t.TempDir()
 		path := filepath.Join(dir, "image")

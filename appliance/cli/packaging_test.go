@@ -18,6 +18,7 @@ import (
 	"petal/appliance/attach/host"
 	"petal/appliance/config"
 	"petal/target/lun"
+	"petal/tools/testenv"
 )
 
 const packaging = "../../packaging/"
@@ -139,6 +140,7 @@ func TestMakefile(t *testing.T) {
 // TestInstall checks where `make install` puts files and what the packages contain. The files
 // must name the same user, directories and ports as the binary and the unit.
 func TestInstall(t *testing.T) {
+	testenv.CI(t)
 	root, petal := t.TempDir(), filepath.Join(t.TempDir(), "petal")
 	if err := os.WriteFile(petal, []byte("#!/bin/sh\necho \"$@\"\n"), 0o755); err != nil {
 		t.Fatal(err)

@@ -45,7 +45,8 @@ import (
 //	occupy PORT    listen on PORT
 //	status ARGS    print the exit status of petal ARGS
 func TestScripts(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	testscript.Run(t, testscript.Params{Dir: "testdata", UpdateScripts: *rewrite, RequireExplicitExec: true,
 		Setup: func(env *testscript.Env) error {
 			env.Setenv("PETAL_ADMIN", env.WorkDir+"/none.sock")

@@ -15,6 +15,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 const hostA, hostB = "iqn.2026-11.test:a", "iqn.2026-11.test:b"
@@ -22,6 +23,7 @@ const hostA, hostB = "iqn.2026-11.test:a", "iqn.2026-11.test:b"
 // TestController checks what csi-sanity does not cover, against a real cluster. Each subtest has a controller
 // with its own prefix and a token that is limited to that prefix, and must leave nothing behind.
 func TestController(t *testing.T) {
+	testenv.PastLoss(t)
 	p := startPetal(t)
 	for _, part := range []struct {
 		prefix string

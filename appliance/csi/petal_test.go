@@ -19,6 +19,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 //testenv:norace The detector would need a second build of gRPC and the libraries of Kubernetes.
@@ -33,6 +34,7 @@ type petal struct {
 
 func startPetal(t *testing.T) *petal {
 	t.Helper()
+	testenv.Uncached() // petal's source is in another module
 	p := &petal{program: os.Getenv("PETAL_BIN"), dir: t.TempDir()}
 	if p.program == "" {
 		p.program = filepath.Join(t.TempDir(), "petal")

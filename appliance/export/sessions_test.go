@@ -8,10 +8,12 @@ import (
 	"petal/cluster"
 	"petal/cluster/meta/change"
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 // TestLostHostIsCounted uses the longest name of a target, because the keys of its absent hosts must reach other nodes too.
 func TestLostHostIsCounted(t *testing.T) {
+	testenv.PastLoss(t)
 	e, portal := exporting(t)
 	name := ("iqn.2026-11.petal:" + strings.Repeat("x", change.MaxTargetName))[:change.MaxTargetName]
 	if _, err := e.node.CreateDisk(t.Context(), cluster.DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 512, Target: name}); err != nil {

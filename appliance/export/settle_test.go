@@ -15,6 +15,7 @@ import (
 	"petal/cluster"
 	"petal/cluster/times"
 	"petal/journal/vfs"
+	"petal/tools/testenv"
 )
 
 // pausedClock is the clock of a process that can be paused. It has then advanced before any timer has fired.
@@ -44,6 +45,7 @@ func memoryNode(t *testing.T, clock times.Clock) *cluster.Node {
 // TestSettleOutwaitsOrphans takes a disk from its hosts at a node that has recently been without a lease. No command is in
 // flight there, but heads may still accept the writes that the node had sent.
 func TestSettleOutwaitsOrphans(t *testing.T) {
+	testenv.PastLoss(t)
 	// Pebble pools objects with channels, which must not enter or leave a bubble. Two collections empty every sync.Pool.
 	emptyPools := func() { runtime.GC(); runtime.GC() }
 	emptyPools()

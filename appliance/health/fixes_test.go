@@ -14,6 +14,7 @@ import (
 	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestFixesFitTheFailure checks that the status advises replacing what has failed instead of adding a node, and that it
@@ -167,6 +168,7 @@ func TestFixesForALostJournal(t *testing.T) {
 
 // TestLostJournalBesideLostNode checks that a journal is not given up while the other copy is on a node that may never return.
 func TestLostJournalBesideLostNode(t *testing.T) {
+	testenv.PastLoss(t)
 	synctest.Test(t, func(t *testing.T) {
 		agree := agreeing(t)
 		agree(start(1), join("n2"), start(2), create("one", 1, "mirror"), meta.Command(&metapb.BrickSpace{Node: 2, Incarnation: 1, Path: "/b"}),

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 // midnight is the start of an interval of every range.
@@ -115,6 +117,7 @@ func TestRestartAndCrash(t *testing.T) {
 
 // TestWrongClock uses the range Hour for all ranges, because they differ only in their numbers.
 func TestWrongClock(t *testing.T) {
+	testenv.CI(t)
 	const century = 100 * 365 * 24 * time.Hour
 	for name, disturb := range map[string]func(*rig){
 		"ahead":  func(r *rig) { r.now = r.now.Add(century); r.run(3*time.Minute, time.Minute, 1) },

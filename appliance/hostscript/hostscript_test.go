@@ -252,6 +252,7 @@ func TestESXi(t *testing.T) {
 
 // TestWindows runs the script in a real PowerShell, against the cmdlets of testdata/windows.ps1.
 func TestWindows(t *testing.T) {
+	testenv.CI(t)
 	pwsh := testenv.Need(t, testenv.PowerShell)
 	text, script := strings.Join(hostile, ""), filepath.Join(t.TempDir(), "host.ps1")
 	// The directive would stop a test that does not run as root.

@@ -102,7 +102,8 @@ func wantRefusal(t *testing.T, err error, text string) {
 // TestFormats checks that every format that qemu-img writes is imported, and that a truncated file is either
 // rejected or still yields the right disk.
 func TestFormats(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	disk, cuts := sample(), testenv.Scale(3, 40)
 	for _, c := range []struct{ name, args, cut string }{
 		{"d.qcow2", "qcow2", ""},
@@ -152,6 +153,7 @@ func TestFormats(t *testing.T) {
 
 // TestReadOnlyFormats checks the formats that qemu-img cannot write, with one-block images built by hand.
 func TestReadOnlyFormats(t *testing.T) {
+	testenv.PastLoss(t)
 	disk := sample()[:4096]
 	var packed bytes.Buffer
 	z := zlib.NewWriter(&packed)
@@ -185,6 +187,7 @@ func TestReadOnlyFormats(t *testing.T) {
 // TestCutInTable checks that a qcow2 image truncated within a table is rejected. qemu-img would treat the
 // missing entries as unwritten.
 func TestCutInTable(t *testing.T) {
+	testenv.PastLoss(t)
 	disk := make([]byte, 4<<20)
 	disk[3<<20] = 1
 	raw := saved(t, "raw", disk)
@@ -264,6 +267,7 @@ func TestDescriptorEndsAtZero(t *testing.T) {
 
 // TestLookalikes checks that the contents of a file alone never decide its format.
 func TestLookalikes(t *testing.T) {
+	testenv.PastLoss(t)
 	at := func(offset int, magic string) []byte {
 		disk := make([]byte, 8192)
 		copy(disk[offset:], magic)
@@ -296,6 +300,7 @@ func TestLookalikes(t *testing.T) {
 }
 
 func TestPipe(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, n := range []int{1, 512, 1 << 20, 1<<20 + 1, len(NewHead()), len(NewHead()) + 1, 5 << 20} {
 		disk := sample()[:n]
 		s, err := FromPipe(bytes.NewReader(disk), "pipe", "raw", 0)
@@ -317,6 +322,7 @@ func TestPipe(t *testing.T) {
 }
 
 func TestFileThatChanges(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, size := range []int64{1 << 20, 6 << 20} {
 		f, err := os.Open(saved(t, "d", sample()))
 		check(t, err)

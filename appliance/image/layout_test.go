@@ -14,6 +14,7 @@ import (
 
 	"petal/appliance/stream"
 	"petal/cluster/phrase"
+	"petal/tools/testenv"
 )
 
 // madeDisks returns the files in testdata, by name. They are the starts of real disks; see make.sh there.
@@ -62,6 +63,7 @@ func bothWays(t *testing.T, head []byte, size int64, format string, judge func(b
 
 // TestTruncatedRawData checks that raw data is imported if it has the size that its contents need, and refused if a sector is missing.
 func TestTruncatedRawData(t *testing.T) {
+	testenv.PastLoss(t)
 	const mib = 1 << 20
 	disks := madeDisks(t)
 	for name, c := range map[string]struct {
@@ -103,6 +105,7 @@ func TestMBRWithGivenBlockSize(t *testing.T) {
 
 // TestContentsWithoutSize checks that a pipe whose contents cannot show its end is refused at its start, unless something else shows it.
 func TestContentsWithoutSize(t *testing.T) {
+	testenv.PastLoss(t)
 	const size = 8 << 20
 	disks := madeDisks(t)
 	disks["table of 4096-byte sectors"] = disks["mbr-4096"][:4096]
@@ -134,6 +137,7 @@ func TestContentsWithoutSize(t *testing.T) {
 
 // TestSizeNotInSectors checks contents whose size does not end at a sector.
 func TestSizeNotInSectors(t *testing.T) {
+	testenv.PastLoss(t)
 	squashfs := madeDisks(t)["squashfs"]
 	bothWays(t, squashfs, 4096, "", func(_ int, err error) { check(t, err) })
 	bothWays(t, squashfs, 128, "", func(_ int, err error) { wantRefusal(t, err, "incomplete") })
@@ -155,6 +159,7 @@ func withPartition(disk []byte, entry int, kind byte, start, count uint32) []byt
 // TestEveryPartitionIsWhole checks that no sector of a partition can be missing, whatever its type and its place in the table. An extended
 // partition encloses its logical ones. Linux also uses an entry of type 0.
 func TestEveryPartitionIsWhole(t *testing.T) {
+	testenv.PastLoss(t)
 	const mib = 2048 // sectors
 	mbr := madeDisks(t)["mbr"]
 	for _, kind := range []byte{0x83, extended, 0} {
@@ -166,6 +171,7 @@ func TestEveryPartitionIsWhole(t *testing.T) {
 
 // TestContentsLargerThanSource checks the sources that have a size of their own: a device or a LUN, and an image that is not raw.
 func TestContentsLargerThanSource(t *testing.T) {
+	testenv.PastLoss(t)
 	half := append(madeDisks(t)["gpt"], make([]byte, 4<<20)...)[:4<<20]
 	_, err := blockSizeOf(t, FromReaderAt(bytes.NewReader(half), 4<<20, func(at uint64) uint64 { return at }))
 	wantRefusal(t, err, "needs 8388608")
@@ -178,6 +184,7 @@ func TestContentsLargerThanSource(t *testing.T) {
 
 // TestUnknownData checks that data which is no disk needs --format raw, even if it holds one.
 func TestUnknownData(t *testing.T) {
+	testenv.PastLoss(t)
 	gpt := madeDisks(t)["gpt"]
 	var packed bytes.Buffer
 	z := gzip.NewWriter(&packed)

@@ -58,6 +58,8 @@ func (d *demo) awaitLoss(what string, ok func(lossReport) bool) (r lossReport) {
 // TestAcceptLoss corrupts a block of a mirror on one node and loses the node with its other copy, together with a part of a
 // striped disk. It follows the advice of the status, under a verified load, until the node is removed and the cluster is healthy.
 func TestAcceptLoss(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	const size, every = 8 << 20, 1 << 20
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--unsupervised")
 	d.well("disk", "create", "data", "--size", "8MiB", "--scheme", "mirror", "--open")
@@ -176,6 +178,8 @@ func TestAcceptLoss(t *testing.T) {
 // TestSendWhileGoodCopyIsAway damages a block next to one that a scrub has found lost, and stops the node with its good copy. A stream
 // must not mark that block as lost, because it would stay lost at the receiver.
 func TestSendWhileGoodCopyIsAway(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--unsupervised")
 	d.well("disk", "create", "data", "--size", "1MiB", "--scheme", "mirror", "--open")
 	lost, damaged := bytes.Repeat([]byte("is lost "), 512), bytes.Repeat([]byte("damaged "), 512)
@@ -219,6 +223,8 @@ func TestSendWhileGoodCopyIsAway(t *testing.T) {
 // TestSendOutlastsReadErrors overwrites a block that a scrub has found lost, and lets the drive fail for a moment while the new version
 // is sent. The scrub's finding concerns only the older snapshot, so the stream must not mark the block as lost.
 func TestSendOutlastsReadErrors(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	withoutAsyncIO(t)
 	d := startDemo(t, t.TempDir(), "--size", "1MiB")
 	d.well("disk", "create", "data", "--size", "1MiB", "--open")

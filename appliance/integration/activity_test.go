@@ -31,6 +31,7 @@ func (d *demo) silentAt(node int) (names []string) {
 // TestActivity checks that a node without hosts reports the load and sessions of the other nodes, and reports
 // a node's failure before the cluster has declared it down. It also checks the history and the audit of all nodes.
 func TestActivity(t *testing.T) {
+	testenv.Long(t)
 	const host = "iqn.2026-11.test:watched"
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--set", longLeases, "--unsupervised")
 	l := d.loadOn(2, 3, "--initiator", host, "--size", "1MiB")

@@ -14,6 +14,7 @@ import (
 // the cluster must find its quorum and record the new addresses without any command. In the short form only
 // the first case runs.
 func TestAddressesChange(t *testing.T) {
+	testenv.Long(t)
 	type moves map[int]int // from the number of a node to the last byte of its new address
 	cases := []struct {
 		name  string

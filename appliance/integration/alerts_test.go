@@ -32,6 +32,7 @@ func (c *ruleCases) add(code, severity string, quorum int, labels string, want i
 // TestEveryConditionAlerts checks with promtool that each condition alerts with its severity if nothing else is wrong. That includes
 // codes that do not exist yet, and the conditions of a node without a quorum.
 func TestEveryConditionAlerts(t *testing.T) {
+	testenv.Long(t)
 	promtool := filepath.Join(testenv.Need(t, testenv.Prometheus), "promtool")
 	severities := map[string]string{"future-warning": api.SeverityWarning, "future-critical": api.SeverityCritical}
 	for _, code := range health.AllCodes() {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"petal/appliance/backup/s3test"
+	"petal/tools/testenv"
 )
 
 // archive makes the server refuse to deliver some results of files, as Glacier does.
@@ -27,6 +28,7 @@ func (f *fire) archive(files []string) {
 // TestArchivedBackups runs the commands that read a store, through a node and without one, while old chains are in an archive.
 // The disk "idle" then gets its newest backup archived.
 func TestArchivedBackups(t *testing.T) {
+	testenv.Long(t)
 	old, next := startDemo(t, t.TempDir(), "--nodes", "1", "--size", "1MiB"), startDemo(t, t.TempDir(), "--nodes", "1", "--size", "1MiB")
 	f := newFire(t, old)
 	next.dropDemoDisk()

@@ -2,11 +2,14 @@ package integration
 
 import (
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // TestSystemdHost installs petal-client on a Debian booted by systemd, and replaces it with the package petal. The
 // machine then mounts its own disk across a reboot, which needs the strictest order of the units.
 func TestSystemdHost(t *testing.T) {
+	testenv.Long(t)
 	m, _ := bootMachine(t)
 	m.step(t, "petal-client", `systemctl unmask iscsid.socket iscsid open-iscsi multipathd.socket multipathd
 systemctl start iscsid multipathd

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // pausedWriter calls a function before it accepts the first byte.
@@ -28,6 +29,7 @@ func (w *pausedWriter) Write(b []byte) (int, error) {
 // in the audit log and the events. Removing it on one node must end its download from another. A node that
 // restarts without a quorum must accept tokens only for its status.
 func TestTokenFromUseToRemoval(t *testing.T) {
+	testenv.Long(t)
 	d, ctx := startDemo(t, t.TempDir(), "--nodes", "3", "--set", longLeases, "--set", `log.level="error"`), t.Context()
 	clientFor := func(name string) *api.Client {
 		c, err := api.NewRemoteClient(d.dashboard(2), d.token(name))

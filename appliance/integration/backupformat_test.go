@@ -11,6 +11,7 @@ import (
 
 // TestOlderVersionReadsBackups checks that earlier releases verify and restore a chain with range lists, digests and fingerprints.
 func TestOlderVersionReadsBackups(t *testing.T) {
+	testenv.Long(t)
 	t.Run("0.4", func(t *testing.T) { olderVersionReadsBackups(t, testenv.Petal04) })
 	t.Run("0.3", func(t *testing.T) { olderVersionReadsBackups(t, testenv.Petal03) })
 }

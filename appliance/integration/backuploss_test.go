@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // backedUpNode is a lone node with two bricks, and a disk "data" of random contents that is backed up to the store "s".
@@ -93,6 +94,8 @@ func (s *backedUpNode) replicate() *node {
 
 // TestBackupOfLostBlocks makes a full backup of a disk that has lost half its blocks. Every command must report the loss.
 func TestBackupOfLostBlocks(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	s := startBackedUp(t)
 	url, key := s.vault.store[0], s.vault.identity
 	s.loseBrick(false)
@@ -125,6 +128,8 @@ func TestBackupOfLostBlocks(t *testing.T) {
 // TestClearedLoss checks that a backup, a replica, a stream and a list of changes all follow a disk whose loss is
 // cleared, although no host has written to it.
 func TestClearedLoss(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for _, silently := range []bool{false, true} {
 		t.Run(fmt.Sprint("silently=", silently), func(t *testing.T) {
 			s, dir := startBackedUp(t), t.TempDir()
@@ -174,6 +179,8 @@ func TestClearedLoss(t *testing.T) {
 // TestDataLostTravels takes a disk that is marked DATA LOST across every boundary. The mark must arrive with the data, the
 // replica must keep its last whole snapshot, and the replica must follow when the mark is cleared.
 func TestDataLostTravels(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	const words = "zeros or older data"
 	s, dir := startBackedUp(t), t.TempDir()
 	replica := s.replicate()
@@ -213,6 +220,8 @@ func TestDataLostTravels(t *testing.T) {
 // TestBackupNamesAndDamage checks that a rename hides neither backups nor damage, that a date includes its own backups, and
 // that a broken chain is reported.
 func TestBackupNamesAndDamage(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	s := startBackedUp(t)
 	url := s.vault.store[0]
 	s.want(0, "", "disk", "rename", "data", "new")

@@ -60,6 +60,7 @@ func (v *vault) flipBit(b backup.Backup) {
 // TestFlippedBitInBackup checks that the cluster finds a flipped bit in a backup, names the backups that it affects, and begins a
 // new chain without being asked.
 func TestFlippedBitInBackup(t *testing.T) {
+	testenv.Long(t)
 	s := startBackedUp(t)
 	s.want(0, "", "backup", "store", "set", "s", "--verify=false")
 	s.want(0, "incremental", "backup", "now", "data")
@@ -98,6 +99,7 @@ func TestFlippedBitInBackup(t *testing.T) {
 
 // TestRestoreReportsDamage damages a backup after its check. The cluster must not wait for the next pass once a restore has met the damage.
 func TestRestoreReportsDamage(t *testing.T) {
+	testenv.Long(t)
 	s := startBackedUp(t)
 	s.awaitVerified()
 	s.vault.flipBit(s.vault.backups()[0])

@@ -51,6 +51,7 @@ func (v *vault) serve(what, last string, flags ...string) (output string, stop f
 
 // TestServedBackup checks that a served backup has the data of the disk, and that damage gives a medium error and exit status 6.
 func TestServedBackup(t *testing.T) {
+	testenv.Long(t)
 	n, v := startNode(t, ""), newVault(t, nil)
 	want := bytes.Repeat([]byte("contents"), 8192)
 	n.wants(t, 0, "", "disk", "import", "--format", "raw", fileWith(t, string(want)), "data")

@@ -67,6 +67,7 @@ func (n *node) breaks(t *testing.T, path string) {
 // load. Data must move to the new drive and off the drained one. The pulled drive's data must be rebuilt as
 // soon as it is declared lost. Hosts must see no error and lose no data.
 func TestDisksComeAndGo(t *testing.T) {
+	testenv.Long(t)
 	withoutAsyncIO(t)
 	testenv.Need(t, testenv.Strace)
 	a, b := disked(t, "n1", 3), disked(t, "n2", 2)
@@ -132,6 +133,7 @@ func TestDisksComeAndGo(t *testing.T) {
 // TestRemovedBrickIsStillConfigured removes a drive as the dashboard does, so that petal.toml still lists it. It must stay out of
 // use through reloads and restarts, also with an empty mount point, until `petal drive add` names it.
 func TestRemovedBrickIsStillConfigured(t *testing.T) {
+	testenv.Long(t)
 	t.Run("removed by this version", func(t *testing.T) { removedBrickIsStillConfigured(t, binary) })
 	t.Run("removed by 0.4", func(t *testing.T) { removedBrickIsStillConfigured(t, releasedBinary(t, testenv.Petal04)) })
 }

@@ -13,11 +13,13 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // TestOwnCertificate checks that browsers get the administrator's certificate, that petal's clients still get
 // the cluster's, and that an unusable certificate file does not stop the node.
 func TestOwnCertificate(t *testing.T) {
+	testenv.Long(t)
 	n, ctx := startNode(t, ""), context.Background()
 	address, file := fmt.Sprintf("127.0.0.1:%d", freePort(t)), filepath.Join(n.dir, "dashboard.pem")
 	lender := httptest.NewUnstartedServer(nil) // has a certificate for 127.0.0.1, and a client that trusts it

@@ -28,6 +28,7 @@ func chainPlace(chain int, n uint64) (disk int, lba uint64) {
 // nodes. Each snapshot must hold a gapless prefix of each chain, with every write acknowledged before the
 // snapshot and none sent after it.
 func TestChains(t *testing.T) {
+	testenv.Long(t)
 	kills := testenv.Scale(2, 15) // their snapshots and clones nearly fill a family
 	d, names := startCluster(t, t.TempDir(), "--size", "64MiB"), []string{"demo", "log"}
 	d.well("disk", "create", "log", "--size", "64MiB")

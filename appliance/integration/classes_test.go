@@ -79,6 +79,7 @@ func TestClasses(t *testing.T) {
 
 // TestReplicaClass chooses the class of replicas with a token of the role replica, and then drains a brick of that class.
 func TestReplicaClass(t *testing.T) {
+	testenv.Long(t)
 	bricks := ""
 	for _, class := range []string{"ssd", "hdd", "hdd"} {
 		bricks += fmt.Sprintf("[[brick]]\npath = %q\nclass = %q\ncapacity = \"1GiB\"\njournal = \"256MiB\"\n", t.TempDir(), class)
@@ -150,6 +151,7 @@ func TestReplicaClass(t *testing.T) {
 
 // TestJournalPath moves the journal of a node that was killed to another directory, and back.
 func TestJournalPath(t *testing.T) {
+	testenv.Long(t)
 	n, fast := startNode(t, fmt.Sprintf("[[brick]]\npath = %q\n", t.TempDir())), t.TempDir()
 	petal := func(args ...string) string { return n.ask(t, args...) }
 	file, data := randomImage(t, 1<<20)

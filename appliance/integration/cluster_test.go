@@ -239,6 +239,7 @@ func TestNodeDeath(t *testing.T) {
 // that a process has exited, even for a restarted process. Leases are long here, so that waiting for one can
 // be distinguished from a slow machine.
 func TestSupervisedDeath(t *testing.T) {
+	testenv.Long(t)
 	const lease, limit = 8 * time.Second, 6 * time.Second
 	d := startCluster(t, t.TempDir(), "--size", "256MiB", "--scale", fmt.Sprint(lease.Seconds()/2))
 	dead := 0
@@ -265,6 +266,7 @@ func TestSupervisedDeath(t *testing.T) {
 // see a pause, and reads from the node afterwards must return current data. The load verifies reads on both
 // sides.
 func TestPausedNode(t *testing.T) {
+	testenv.Long(t)
 	d := startCluster(t, t.TempDir(), "--size", "256MiB", "--unsupervised")
 	l := d.loadOn(1, 2) // a reader on each side
 	d.play("pause", 2)
@@ -281,6 +283,7 @@ func TestPausedNode(t *testing.T) {
 // TestCutNode partitions a node from the other nodes but not from its hosts. It must drop their sessions, so
 // that they continue on other nodes.
 func TestCutNode(t *testing.T) {
+	testenv.Long(t)
 	d := startCluster(t, t.TempDir(), "--size", "256MiB")
 	l := d.loadOn(1, 3)
 	d.play("cut", 3)
@@ -302,6 +305,7 @@ func TestCutNode(t *testing.T) {
 
 // TestPowerLoss repeatedly kills all nodes at the same time, under load.
 func TestPowerLoss(t *testing.T) {
+	testenv.Long(t)
 	d := startCluster(t, t.TempDir(), "--size", "256MiB")
 	state := filepath.Join(t.TempDir(), "state")
 	for round := range 3 {
@@ -323,6 +327,7 @@ func TestPowerLoss(t *testing.T) {
 // TestNeighboursDown stops two nodes that are adjacent in the ring. A quarter of the data must be reported as
 // unavailable, and the rest served. All data must be back when they return.
 func TestNeighboursDown(t *testing.T) {
+	testenv.Long(t)
 	d := startCluster(t, t.TempDir(), "--size", "256MiB", "--unsupervised")
 	state := filepath.Join(t.TempDir(), "state")
 	if o := d.petal("bench", d.url, "--new", "--state", state, "--time", "2s", "--quiet", "--size", "64MiB"); o.status != 0 {
@@ -393,6 +398,7 @@ func (d *demo) wantWhole(node int) {
 // except for ports, that libiscsi's multipath tests pass over two nodes, and that a reset through one node is
 // reported to sessions on another.
 func TestPaths(t *testing.T) {
+	testenv.Long(t)
 	testenv.Need(t, testenv.Libiscsi)
 	d := startCluster(t, t.TempDir(), "--size", "256MiB", "--scale", "3") // libiscsi would not survive an expired lease
 	for node := 1; node <= 4; node++ {
@@ -484,6 +490,7 @@ func reserveOverTwo(t *testing.T, a, b *initiator.Disk) {
 // TestMembership checks wrong and used join tokens, the removal of a node, and the messages of a node that
 // has lost contact with the others.
 func TestMembership(t *testing.T) {
+	testenv.Long(t)
 	testenv.Timed(t)
 	d := startCluster(t, t.TempDir(), "--size", "256MiB")
 	ctx := context.Background()

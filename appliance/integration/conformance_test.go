@@ -25,6 +25,7 @@ import (
 // here the disk is durable.) Each worker uses one disk repeatedly. Tests that do
 // not pass are listed with their reasons in target/testdata/libiscsi-skips.txt.
 func TestConformance(t *testing.T) {
+	testenv.Long(t)
 	testenv.Need(t, testenv.Libiscsi)
 	conformance(t, startNode(t, ""))
 }

@@ -120,10 +120,14 @@ func (d *demo) replicate(snapshot string, relay *countingRelay, other *demo) int
 // TestConversionKeepsReplication flattens a replicated clone and changes its scheme while a host writes to it,
 // the second time while the other cluster is unreachable. Only the host's changes may be sent, also after a
 // rollback to a snapshot from before these changes, and in the other direction after a takeover.
-func TestConversionKeepsReplication(t *testing.T) { conversionKeepsReplication(t, binary) }
+func TestConversionKeepsReplication(t *testing.T) {
+	testenv.Long(t)
+	conversionKeepsReplication(t, binary)
+}
 
 // TestUpgradeOfOneCluster is TestConversionKeepsReplication with a replica in a cluster of petal 0.2.
 func TestUpgradeOfOneCluster(t *testing.T) {
+	testenv.Long(t)
 	conversionKeepsReplication(t, releasedBinary(t, testenv.Petal02))
 }
 
@@ -220,6 +224,7 @@ func (d *demo) loseThirdNode(load *background, sum [32]byte) {
 // TestSnapshotFollowsScheme checks that a snapshot of a striped disk survives the loss of a node once the disk
 // is a mirror.
 func TestSnapshotFollowsScheme(t *testing.T) {
+	testenv.Long(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3")
 	d.loseThirdNode(d.stripeBecomesMirror())
 }
@@ -227,6 +232,7 @@ func TestSnapshotFollowsScheme(t *testing.T) {
 // TestUpgradeWithEarlierSnapshot checks a snapshot that petal 0.2 has left striped. While a node is down, the
 // status, the drain and the removal must name it. Afterwards it can be converted.
 func TestUpgradeWithEarlierSnapshot(t *testing.T) {
+	testenv.Long(t)
 	d := startDemoOf(t, releasedBinary(t, testenv.Petal02), t.TempDir(), "--nodes", "3")
 	load, sum := d.stripeBecomesMirror()
 	for node := 1; node <= 3; node++ {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // copiedNode is a copy of the machine of n4 with other addresses. Only the last node dials all others, so the outcome does not depend on the leader.
@@ -57,6 +58,8 @@ func wantAlreadyRunning(t *testing.T, config, at string) {
 
 // TestCopiedNodeIsRefused starts the copy of a running node while no other node could tell it of the original.
 func TestCopiedNodeIsRefused(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB")
 	d.play("pause", 4)
 	c := copyLastNode(t, d)
@@ -67,6 +70,7 @@ func TestCopiedNodeIsRefused(t *testing.T) {
 
 // TestCopiedNodeStays moves a node to another machine, and then starts the old machine again.
 func TestCopiedNodeStays(t *testing.T) {
+	testenv.Long(t)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB")
 	d.play("kill", 4)
 	c := copyLastNode(t, d)
@@ -82,6 +86,7 @@ func TestCopiedNodeStays(t *testing.T) {
 
 // TestCopiedNodeSupersedes starts a copy that cannot reach the original. The copy becomes the node, and the original says so.
 func TestCopiedNodeSupersedes(t *testing.T) {
+	testenv.Long(t)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB")
 	d.play("pause", 4)
 	c := copyLastNode(t, d)

@@ -16,6 +16,7 @@ import (
 // neighbours must stay readable, and no read may return wrong data. `petal drive check` and a scrub must
 // report the disk and LBA.
 func TestFlippedBit(t *testing.T) {
+	testenv.Long(t)
 	testenv.Need(t, testenv.QEMU)
 	dir := t.TempDir()
 	d := startDemo(t, dir, "--size", "64MiB")

@@ -42,6 +42,7 @@ func (b *browser) hasNoComplaints(where string) {
 // TestDashboardTellsOfDeath checks that an open page reports a dead or hung node and what to do, even if that
 // node serves the page. The delay is checked only in make soak, on an idle machine.
 func TestDashboardTellsOfDeath(t *testing.T) {
+	testenv.Long(t)
 	testenv.Timed(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--unsupervised", "--scale", testenv.Scale("2", "1"))
 	b := d.browse(watched)

@@ -27,6 +27,7 @@ func (b *browser) send(form, button, said string, fields ...string) {
 // TestDashboardForms takes a disk and a node through their life cycles using only the keyboard, and verifies the
 // results through the API.
 func TestDashboardForms(t *testing.T) {
+	testenv.Long(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--scale", "5", "--unsupervised")
 	b, ctx, c := d.browse(watched), t.Context(), d.clientOf(2)
 	d.lifeOfDisk(b)

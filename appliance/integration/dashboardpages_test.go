@@ -296,6 +296,7 @@ func (in *inspector) keyboardFaults() (found []string) {
 // It then inspects a few of them in Chromium, each in one look. In full, it inspects all of them in all looks.
 // PETAL_PAGES=NAMES selects the pages to inspect, and PETAL_SHOTS=DIR leaves pictures there.
 func TestDashboardPages(t *testing.T) {
+	testenv.CI(t)
 	axe := axeSource(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "256MiB", "--scale", "5")
 	d.furnish()

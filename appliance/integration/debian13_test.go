@@ -18,7 +18,10 @@ func needDebian13(t *testing.T) string {
 	return testenv.Need(t, testenv.Debian13)
 }
 
-func TestAttachDebian13(t *testing.T) { attachAll(t, needDebian13(t)) }
+func TestAttachDebian13(t *testing.T) {
+	testenv.Long(t)
+	attachAll(t, needDebian13(t))
+}
 
 // otherArray gives a guest a disk of another vendor with two paths, and the settings that such a vendor may ask for.
 const otherArray = `modprobe -a dm-multipath dm-service-time && modprobe scsi_debug add_host=2 vpd_use_hostno=0 || return
@@ -38,6 +41,7 @@ const linuxPrograms = "cat cp grep id iscsiadm iscsid mkdir modprobe multipath m
 
 // TestScriptBesideArray runs the script on a host that has another array, and the files of the script of petal 0.3.
 func TestScriptBesideArray(t *testing.T) {
+	testenv.Long(t)
 	root := needDebian13(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB", "--scale", "5")
 	g := startGuest(t, root, 1)
@@ -74,6 +78,7 @@ func TestScriptBesideArray(t *testing.T) {
 
 // TestAttachBesideArray runs petal attach on such a host, whose multipath settings are those of petal 0.3.
 func TestAttachBesideArray(t *testing.T) {
+	testenv.Long(t)
 	_, g := startAttachIn(t, needDebian13(t))
 	g.must(t, `sed -i '/^blacklist_exceptions/,/^}/d' /etc/multipath/conf.d/petal.conf && rm /etc/multipath.conf &&
 		multipathd reconfigure && await eval 'multipathd show daemon | grep idle'`)
@@ -97,6 +102,7 @@ END`)
 
 // TestClonedHosts lets two machines with one initiator name log in. Before that, one of them has two paths from two addresses.
 func TestClonedHosts(t *testing.T) {
+	testenv.Long(t)
 	root := needDebian13(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "1", "--size", "16MiB")
 	a, b := startGuest(t, root, 1), startGuest(t, root, 2)

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 // TestDemoExec checks the environment and exit status of CMD, and that nothing is left behind.
@@ -62,6 +64,7 @@ func TestDemoStatus(t *testing.T) {
 
 // TestDemoTemporary checks that a demo without --dir leaves no files.
 func TestDemoTemporary(t *testing.T) {
+	testenv.Long(t)
 	o := run(t, runLimit, binary, "demo", "--nodes", "1", "--port", strconv.Itoa(freePort(t)), "--exec", "echo dir $PETAL_DIR; test -d $PETAL_DIR/n1")
 	_, rest, _ := strings.Cut(o.stdout, "dir ")
 	dir := strings.TrimSpace(rest)
@@ -96,6 +99,7 @@ func TestDemoKeeps(t *testing.T) {
 // TestDemoSettled checks that each node knows that the others are up when the demo is ready. An
 // initiator that logged in earlier would get a unit attention on its next command.
 func TestDemoSettled(t *testing.T) {
+	testenv.Long(t)
 	dir, port := filepath.Join(t.TempDir(), "kept"), strconv.Itoa(freePort(t))
 	script := `for i in 1 2 3; do ` + binary + ` --admin $PETAL_DIR/n$i/admin.sock status --json | grep -q '"up": 3' && echo settled; done`
 	for range 2 {
@@ -134,6 +138,7 @@ func TestDemoRefuses(t *testing.T) {
 // TestDemoStops checks that SIGTERM stops the demo and its nodes, and that the nodes exit if the demo is
 // killed.
 func TestDemoStops(t *testing.T) {
+	testenv.Long(t)
 	d := startDemo(t, t.TempDir())
 	pid := d.pid()
 	d.stop()
@@ -149,6 +154,7 @@ func TestDemoStops(t *testing.T) {
 // TestDemoSuccessor checks that CMD may kill a node and restart it with DIR/nI/petal.toml, and that the demo
 // stops the new process too.
 func TestDemoSuccessor(t *testing.T) {
+	testenv.Long(t)
 	dir := t.TempDir()
 	script := `kill -9 $(cat $PETAL_DIR/n1/pid) && while kill -0 $(cat $PETAL_DIR/n1/pid) 2>/dev/null; do sleep 0.05; done
 		` + binary + ` serve --config $PETAL_DIR/n1/petal.toml 2>>log & 
@@ -167,6 +173,7 @@ func TestDemoSuccessor(t *testing.T) {
 // TestDemoPlain checks that --plain disables TLS and is reported wherever status is shown, and that the
 // directory uses TLS again when started without the flag.
 func TestDemoPlain(t *testing.T) {
+	testenv.Long(t)
 	dir := t.TempDir()
 	d := startCluster(t, dir, "--plain", "--size", "64MiB")
 	if o := d.petal("bench", d.url, "--verify", "--time", "300ms", "--quiet"); o.status != 0 {

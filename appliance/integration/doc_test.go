@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"math/rand/v2"
 	"net"
 	"os"
@@ -116,9 +117,21 @@ func portFree(port int) bool {
 	return true
 }
 
+// readSources lists the directories of petal's source. go test then repeats the tests after a change there, which it cannot
+// otherwise know to concern them. It notices only what is read while a test runs.
+var readSources = sync.OnceFunc(func() {
+	for _, top := range []string{"appliance", "cluster", "journal", "packaging", "placement", "target"} {
+		filepath.WalkDir(filepath.Join(packageDir, "../..", top), func(string, fs.DirEntry, error) error { return nil })
+	}
+	os.Stat(filepath.Join(packageDir, "../../go.mod"))
+})
+
+var packageDir, _ = os.Getwd()
+
 // command is like exec.Command, but the process cannot outlive the test.
 func command(t testing.TB, name string, args ...string) *exec.Cmd {
 	t.Helper()
+	readSources()
 	cmd := exec.Command(name, args...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	return cmd
@@ -133,6 +146,7 @@ type outcome struct {
 // run runs a program to its end, within limit.
 func run(t testing.TB, limit time.Duration, name string, args ...string) outcome {
 	t.Helper()
+	readSources()
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, name, args...)

@@ -5,10 +5,12 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // TestDoctor checks that all nodes examine their machines, and that a node which is gone is named.
 func TestDoctor(t *testing.T) {
+	testenv.Long(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--unsupervised")
 	d.awaitHealthy()
 	reporters := func(code string) (nodes []string) {

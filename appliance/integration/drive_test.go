@@ -9,11 +9,13 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // TestReplaceDrive replaces the only brick of a running node under verified load: first after its drive has
 // disappeared during a restart, and then while it works. The last brick must hold all data.
 func TestReplaceDrive(t *testing.T) {
+	testenv.Long(t)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB")
 	const victim = 3
 	path := func(name string) string { return filepath.Join(d.dir, "n3", name) }
@@ -52,6 +54,7 @@ func TestReplaceDrive(t *testing.T) {
 // TestReplaceDriveWhileNodeIsDown checks that the progress of a replacement names a dead node that shares data with
 // the old brick.
 func TestReplaceDriveWhileNodeIsDown(t *testing.T) {
+	testenv.Long(t)
 	s, n := newRack(t, 3)
 	n[0].awaitHealthy(3)
 	n[0].fill("mirrored", "mirror3", "4MiB")

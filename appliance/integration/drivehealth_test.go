@@ -16,6 +16,7 @@ import (
 // TestFailingDriveIsDrained follows a report of smartctl through petal drive smart to the node's condition and to the drain.
 // The first brick is on this machine's drive. The second is in memory, so no report applies to it.
 func TestFailingDriveIsDrained(t *testing.T) {
+	testenv.Long(t)
 	spare, failing, bin := tmpfs(t, "1g"), t.TempDir(), t.TempDir()
 	under := drive.Under(failing)
 	if len(under) == 0 {

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"petal/cluster/credential"
+	"petal/tools/testenv"
 )
 
 // encryptionTools defines the functions that the steps of the tests use. The secrets stay in the guest's memory.
@@ -83,6 +84,7 @@ func (m *encryptedGuest) exposes(want ...string) {
 // TestEncryption encrypts a node under real systemd with each source of keys, and searches its raw drives for secrets.
 // The Tang server and the software TPM run inside the guest.
 func TestEncryption(t *testing.T) {
+	testenv.Long(t)
 	m := bootForEncryption(t)
 	m.step("a setup that cannot work changes nothing", `dpkg-query -W -f '${Recommends}' petal | grep cryptsetup
 systemd-analyze verify --man=no petal-unlock.service
@@ -194,6 +196,7 @@ fails ls /etc/petal/node-key.json`)
 
 // TestEncryptionOfExistingNode converts a node that has data in clear, in the ways that docs/security.md describes.
 func TestEncryptionOfExistingNode(t *testing.T) {
+	testenv.Long(t)
 	m := bootForEncryption(t)
 	m.step("a node is set up without encryption", `make_sources
 petal setup --yes --name petal-1 --listen 127.0.0.1 --portal 127.0.0.1 --drive /dev/ubdb

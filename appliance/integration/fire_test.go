@@ -284,6 +284,7 @@ func nextSecond(t testing.TB) string {
 // TestClusterRestore rehearses the restore of a living cluster, and then restores it after a break-in. Before that succeeds, it
 // is interrupted, meets a damaged backup, and finds that the old cluster has returned.
 func TestClusterRestore(t *testing.T) {
+	testenv.CI(t)
 	const planned = "db=planned log=planned scratch=no-backup vm=planned"
 	old, next := startDemo(t, t.TempDir(), "--size", "1MiB"), startDemo(t, t.TempDir(), "--size", "1MiB")
 	f := newFire(t, old)

@@ -12,6 +12,7 @@ import (
 // TestUpgradeFlush checks flushes between a node of an earlier release and an upgraded one, in both directions. The node that
 // has acknowledged the writes is killed just after the flush.
 func TestUpgradeFlush(t *testing.T) {
+	testenv.Long(t)
 	t.Run("0.4", func(t *testing.T) { upgradeFlush(t, testenv.Petal04) })
 	t.Run("0.3", func(t *testing.T) { upgradeFlush(t, testenv.Petal03) })
 }
@@ -50,6 +51,7 @@ func upgradeFlush(t *testing.T, from testenv.Tool) {
 
 // TestWriteBackWarning checks that the administrator is told when a host may not know that it has to flush.
 func TestWriteBackWarning(t *testing.T) {
+	testenv.Long(t)
 	d := startDemo(t, t.TempDir(), "--size", "64MiB")
 	warns := func(mode string) bool {
 		o := d.at(1, "disk", "set", "demo", "--write", mode)

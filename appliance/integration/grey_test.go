@@ -175,6 +175,7 @@ func commandRate(a, b *wiredNode) float64 {
 // TestGreyFailures makes a node half work. Status must name the node and the symptom within 30 s, hosts at the other nodes must then get
 // 70 % of their rate with that node dead, and the node must return by itself with all data.
 func TestGreyFailures(t *testing.T) {
+	testenv.Long(t)
 	testenv.Timed(t)
 	rows := []struct {
 		name, symptom string

@@ -28,6 +28,7 @@ import (
 //
 // In full, it uses SeaweedFS, sends more junk, and also drains and removes a node and a brick.
 func TestGuards(t *testing.T) {
+	testenv.CI(t)
 	soak, bucket, rounds := testenv.Full(), s3test.Start, testenv.Scale(6, 60)
 	if soak {
 		bucket = func(t testing.TB) *s3test.Server { return s3test.StartSeaweed(t, testenv.Need(t, testenv.Weed)) }

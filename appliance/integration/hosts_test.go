@@ -24,6 +24,7 @@ func hostName(host string) string { return "iqn.2026-11.host:" + host }
 // TestHostsOfATarget checks with libiscsi and QEMU that accounts, masks, subnets and portal sets apply on
 // every node, and that access revoked on one node is revoked for sessions on another.
 func TestHostsOfATarget(t *testing.T) {
+	testenv.Long(t)
 	testenv.Need(t, testenv.Libiscsi)
 	testenv.Need(t, testenv.QEMU)
 	d := startCluster(t, t.TempDir(), "--size", "16MiB", "--scale", "3") // libiscsi would not survive an expired lease
@@ -153,6 +154,7 @@ func (d *demo) wantPortalSet() {
 // TestTargetLosesItsPortals checks that a target whose portal group has been removed stays closed, and that
 // the status reports it.
 func TestTargetLosesItsPortals(t *testing.T) {
+	testenv.Long(t)
 	testenv.Need(t, testenv.Libiscsi)
 	n, ctx := startNode(t, ""), context.Background()
 	n.createDisk(t, "demo", 1<<20)

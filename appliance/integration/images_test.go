@@ -43,6 +43,8 @@ func importRandom(t *testing.T, n *node, disk string) []byte {
 // The disk must hold only the second contents, whether or not both streams have the same ID, and no partial
 // disk may remain.
 func TestResumeVerifies(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	const size = 44 << 20
 	made := func(h stream.Header, changed bool) []byte {
 		var b bytes.Buffer
@@ -90,6 +92,7 @@ func TestResumeVerifies(t *testing.T) {
 
 // TestImportLosesItsName checks that an import fails if another disk takes its name while data is arriving.
 func TestImportLosesItsName(t *testing.T) {
+	testenv.PastLoss(t)
 	n, ctx := startNode(t, ""), context.Background()
 	r, w := io.Pipe()
 	received := make(chan error, 1)
@@ -147,6 +150,8 @@ func stallingSocket(t *testing.T, n *node) (path string, stalled <-chan struct{}
 
 // TestExportEnds checks that an interrupted export or send leaves no file and no temporary snapshot.
 func TestExportEnds(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	n := startNode(t, "")
 	data := importRandom(t, n, "data")
 	if o := runAt(t, n, "snapshot", "create", "data", "--name", "kept"); o.status != 0 {
@@ -211,6 +216,7 @@ func TestExportEnds(t *testing.T) {
 // TestImageOnDevice exports to a device with 4096-byte blocks, and checks that an import inherits that block
 // size. A device that is too small must stay untouched.
 func TestImageOnDevice(t *testing.T) {
+	testenv.Long(t)
 	testenv.Need(t, testenv.Losetup)
 	if f, err := os.OpenFile("/dev/loop-control", os.O_RDWR, 0); err != nil {
 		testenv.Lacks(t, "loop devices need root: %v", err)
@@ -251,6 +257,7 @@ func TestImageOnDevice(t *testing.T) {
 // TestStreamsWhileNodesFail checks that, with one node down, a copy holds the data as of its command. Without
 // a majority, commands that read a disk's contents must exit with status 7.
 func TestStreamsWhileNodesFail(t *testing.T) {
+	testenv.Long(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB")
 	path := filepath.Join(t.TempDir(), "image")
 	data := bytes.Repeat([]byte("data"), 1<<20)

@@ -17,6 +17,7 @@ import (
 // TestQEMU moves an image onto the disk and back, looks for holes after a
 // discard, and puts QEMU's own load on it.
 func TestQEMU(t *testing.T) {
+	testenv.Long(t)
 	testenv.Need(t, testenv.QEMU)
 	d := startDemo(t, t.TempDir(), "--size", "64MiB")
 	image := filepath.Join(t.TempDir(), "image")

@@ -4,11 +4,14 @@ import (
 	"context"
 	"testing"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 // TestInUseElsewhere checks that no node removes something that an initiator on another node is using, or
 // while a node that may have sessions does not answer. A node that is down has no sessions.
 func TestInUseElsewhere(t *testing.T) {
+	testenv.Long(t)
 	const target = "iqn.2026-11.petal:demo"
 	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--scale", "2") // an expired lease must not end the session
 	eventually(t, healLimit, "n2 serves the target", func() bool { return d.at(2, "target", "show", target).status == 0 })

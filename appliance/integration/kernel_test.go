@@ -14,6 +14,7 @@ import (
 
 // TestKernel uses a real Linux kernel with open-iscsi as the host of one node.
 func TestKernel(t *testing.T) {
+	testenv.CI(t)
 	root := needGuests(t)
 	d := startDemo(t, t.TempDir(), "--size", "512MiB")
 	g := startGuest(t, root, 1)

@@ -11,6 +11,8 @@ import (
 // TestKernelPaths runs fstrim and verified writes on a limited disk of a Linux host with dm-multipath, while its paths
 // fall silent, are closed and lose their node. The files and the file system must be right afterwards.
 func TestKernelPaths(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	root := needGuests(t)
 	d := startCluster(t, t.TempDir(), "--size", "512MiB")
 	d.awaitHealthy()

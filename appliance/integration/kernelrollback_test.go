@@ -43,6 +43,8 @@ func refusesRollback(t *testing.T, d *demo, g *guest) {
 }
 
 func TestRollbackDuringOutage(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	d, g := startAbsentHost(t)
 	endSession(t, d, g)
 	refusesRollback(t, d, g)
@@ -50,6 +52,8 @@ func TestRollbackDuringOutage(t *testing.T) {
 
 // TestRollbackAfterLossOfQuorum keeps the host's portal closed for longer than a rollback waits for a host.
 func TestRollbackAfterLossOfQuorum(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	d, g := startAbsentHost(t)
 	awaitPortal := func(closed bool) {
 		eventually(t, healLimit, "the portal of n2 follows its quorum", func() bool {
@@ -68,6 +72,7 @@ func TestRollbackAfterLossOfQuorum(t *testing.T) {
 // TestHostReturnsAfterRollback lets a host stay away until the disk is rolled back, and then resend its writes.
 // The command must warn of that, also beside a node that is down, and its advice must restore every byte.
 func TestHostReturnsAfterRollback(t *testing.T) {
+	testenv.Long(t)
 	d, g := startAbsentHost(t)
 	contents := func(name string) string { return d.well("disk", "export", name, "-") }
 	early := contents("demo@early")

@@ -11,12 +11,14 @@ import (
 
 	"petal/appliance/api"
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 // TestKnownEverywhere checks that a host can log in on any node immediately after a command has created a
 // disk, granted access or set a CHAP user. Initiators treat a refusal as final. Refused logins must appear in
 // the events.
 func TestKnownEverywhere(t *testing.T) {
+	testenv.Long(t)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--scale", "3") // a node refuses logins while its lease is expired
 	ctx, node := context.Background(), d.clientOf(1)
 	const rounds = 20

@@ -21,6 +21,7 @@ func (d *demo) dataConnections(node int) map[string]bool {
 // The nodes start as petal 0.2, and are killed one by one and restarted with this version. Upgraded nodes must have nine
 // data connections to each other, and three to the others. Finally one node is partitioned, and all are killed at once.
 func TestLargeMachines(t *testing.T) {
+	testenv.Long(t)
 	t.Setenv("GOMAXPROCS", "16")
 	d := startDemoOf(t, releasedBinary(t, testenv.Petal02), t.TempDir(), "--nodes", "4", "--size", "256MiB")
 	state := filepath.Join(t.TempDir(), "state")

@@ -58,6 +58,7 @@ func withEachJob(t *testing.T, runJob func(t *testing.T, d *demo, j load.Job, le
 // TestFioStaysLoggedIn checks that fio runs every job without a new login. libiscsi before 1.20 drops its connection if it
 // gets a ping while it has data to send.
 func TestFioStaysLoggedIn(t *testing.T) {
+	testenv.Long(t)
 	fio := testenv.Need(t, testenv.Fio)
 	withEachJob(t, func(t *testing.T, d *demo, j load.Job, length time.Duration) {
 		pattern := "randrw"
@@ -73,6 +74,7 @@ func TestFioStaysLoggedIn(t *testing.T) {
 // TestQEMUStaysLoggedIn is like TestFioStaysLoggedIn. It uses qemu-io, because qemu-img bench can neither mix reads with writes
 // nor run for a given time.
 func TestQEMUStaysLoggedIn(t *testing.T) {
+	testenv.Long(t)
 	testenv.Need(t, testenv.QEMU)
 	withEachJob(t, func(t *testing.T, d *demo, j load.Job, length time.Duration) {
 		var out strings.Builder
@@ -118,6 +120,7 @@ func feedQEMU(w io.Writer, j load.Job, length time.Duration) error {
 
 // TestQEMUOnSlowLink checks that QEMU stays logged in if its data waits for the link, and so is late proof of its presence.
 func TestQEMUOnSlowLink(t *testing.T) {
+	testenv.Long(t)
 	testenv.Need(t, testenv.QEMU)
 	d := startDemo(t, t.TempDir(), "--size", fmt.Sprint(libiscsiDiskSize))
 	before := strings.Count(d.log(), "session started")

@@ -23,6 +23,7 @@ func (d *demo) iops(url string, args ...string) float64 {
 // TestLimits checks that one limit covers a host's paths to three nodes. That the host reaches the limit can
 // be checked only on an idle machine.
 func TestLimits(t *testing.T) {
+	testenv.Long(t)
 	testenv.Timed(t)
 	d := startCluster(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--scale", "3")
 	for _, c := range []struct {

@@ -14,6 +14,7 @@ import (
 // TestLockedMountPoint checks that a node creates no brick in the bare mount point of an encrypted drive, although it has
 // never used that drive. The node also gets a credential, without which it does not start again.
 func TestLockedMountPoint(t *testing.T) {
+	testenv.Long(t)
 	if os.Geteuid() != 0 || exec.Command("unshare", "--mount", "true").Run() != nil {
 		testenv.Lacks(t, "a separate /etc/fstab needs root, and CAP_SYS_ADMIN")
 	}

@@ -8,11 +8,13 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // TestLocks overwrites a disk that has an automatic lock, after the first node has failed. The webhook must receive the
 // alarm, an admin token must not be able to remove the last good snapshot, and the snapshot must restore the data.
 func TestLocks(t *testing.T) {
+	testenv.Long(t)
 	const size, piece = 8 << 20, 256 << 10
 	h := startHook(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "8MiB", "--set", fmt.Sprintf("notify.webhook=%q", h.url), "--set", `notify.gather="100ms"`)

@@ -7,11 +7,14 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // TestLossIsTold replaces the brick that has the only copy of a disk with an empty one. Hosts then read
 // zeros, and the node must report the loss, even after a restart, until an administrator clears it.
 func TestLossIsTold(t *testing.T) {
+	testenv.PastLoss(t)
 	n := startNode(t, "")
 	n.createDisk(t, "data", 1<<20)
 	n.stop()

@@ -5,10 +5,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // TestLostRangesInEveryListing gives up a node with a part of a striped disk. No listing may call that disk merely degraded.
 func TestLostRangesInEveryListing(t *testing.T) {
+	testenv.Long(t)
 	d, token := startProxmoxCluster(t, "--scale", "3")
 	const disk = "pve-fast.vm-100-disk-0"
 	p := newLocalProxmox(t)
@@ -42,6 +45,8 @@ func TestLostRangesInEveryListing(t *testing.T) {
 // TestReceivedLossBesideKeptCopy checks a disk that has received lost blocks in links with a kept copy, which cannot fill them. The disk
 // must not keep other disks from being copied, and clearing its loss must fail.
 func TestReceivedLossBesideKeptCopy(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "1MiB", "--unsupervised")
 	d.awaitVoters(3)
 	for _, name := range []string{"single", "cleared"} {

@@ -9,11 +9,14 @@ import (
 
 	"petal/target"
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 // TestLostHostSurvivesRestart kills the node of a host, which stays away. The host would resend its writes to LUN 0,
 // so a new disk with the same name must get another one.
 func TestLostHostSurvivesRestart(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB")
 	awaitRecord := func(disk string, has bool) {
 		eventually(t, healLimit, "n2 has updated its hosts of "+disk, func() bool {

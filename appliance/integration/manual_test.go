@@ -20,6 +20,7 @@ import (
 // TestManual runs the commands in docs/administration.md on three machines, each with its own directories,
 // address and name. TestKernelCluster does the same for docs/hosts.md.
 func TestManual(t *testing.T) {
+	testenv.CI(t)
 	if os.Getenv(ownNetwork) == "" {
 		testenv.Lacks(t, "machines of their own need root, and CAP_SYS_ADMIN")
 	}

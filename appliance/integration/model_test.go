@@ -227,6 +227,7 @@ type modelRun struct {
 // TestModel runs one fixed seed, in full with more phases and steps. In make soak it runs fresh seeds. With
 // -seed it runs that seed only, and prints each step immediately.
 func TestModel(t *testing.T) {
+	testenv.CI(t)
 	testenv.Need(t, testenv.QEMU)
 	seed := cmp.Or(*soakSeed, modelSeed)
 	for until := testenv.Search(t, 40); ; {

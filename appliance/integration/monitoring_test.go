@@ -22,6 +22,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/backup/s3test"
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 func (n *node) socket() string { return filepath.Join(n.dir, "admin.sock") }
@@ -119,6 +120,7 @@ func plantSecrets(t *testing.T, n *node) (secrets []string) {
 // TestDebugBundle checks that no secret appears in the bundle of a node that is running, is down, or has an
 // invalid configuration.
 func TestDebugBundle(t *testing.T) {
+	testenv.Long(t)
 	n := &node{dir: t.TempDir(), log: &syncBuffer{}}
 	n.writeConfig(t, fmt.Sprintf("[cluster]\nlisten = \"127.0.0.1:%d\"", freePort(t)))
 	must(t, runLimit, binary, "cluster", "init", "--config", n.file())

@@ -19,6 +19,7 @@ const goneLimit = 5*time.Minute + healLimit
 // see no error, and the disk must end with all its copies. In full, another node joins and one fails
 // permanently; its data must be rebuilt without any command.
 func TestNodesComeAndGo(t *testing.T) {
+	testenv.Long(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "256MiB", "--unsupervised")
 	l := d.loadOn(1, 2, scaledLoad())
 

@@ -60,6 +60,7 @@ func (h *hook) await(t testing.TB, words string) (count int) {
 
 // TestNotifications kills the leader while the webhook receiver is down, and then removes the quorum.
 func TestNotifications(t *testing.T) {
+	testenv.Long(t)
 	testenv.Timed(t)
 	h := startHook(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB", "--set", fmt.Sprintf("notify.webhook=%q", h.url), "--set", `notify.gather="100ms"`)

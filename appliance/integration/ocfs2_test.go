@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // ocfs2Load makes a host create numbered files in a directory that all hosts share, so that the directory's
@@ -42,6 +44,7 @@ has() {
 // TestSharedFiles runs three hosts on one OCFS2 file system. The third host is added, a snapshot is taken,
 // and a host and a node fail, all while the others keep working.
 func TestSharedFiles(t *testing.T) {
+	testenv.Long(t)
 	s := startSharing(t, "OCFS2")
 	s.next("Make the file system")
 	hosts := []*guest{s.host1, s.host2}

@@ -22,6 +22,7 @@ import (
 
 // TestOffload checks offloaded copies between disks that have separate targets.
 func TestOffload(t *testing.T) {
+	testenv.Long(t)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--scale", "3") // libiscsi would not survive an expired lease
 	d.well("disk", "create", "copy", "--size", "64MiB")
 	d.awaitHealthy()

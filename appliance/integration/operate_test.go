@@ -80,6 +80,7 @@ func (d *demo) told(node int, words ...string) {
 // that only n3 has must be unavailable, and the status must explain how to restore service and what would be
 // lost. After forcing, the old copy is served, and n3 copies all of it again when it returns.
 func TestForce(t *testing.T) {
+	testenv.Long(t)
 	d := startCluster(t, t.TempDir(), "--size", "256MiB")
 	_, ids := d.linksOf(3, 4)
 	force := func(node string, more ...string) []string {
@@ -145,6 +146,7 @@ func TestForce(t *testing.T) {
 // TestWithoutQuorum checks that a node without a majority rejects every change within 2 s, and answers
 // queries with a warning.
 func TestWithoutQuorum(t *testing.T) {
+	testenv.Long(t)
 	testenv.Timed(t)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB")
 	if o := d.at(1, "target", "create", "iqn.2026-11.petal:other"); o.status != 0 {
@@ -195,6 +197,7 @@ func TestWithoutQuorum(t *testing.T) {
 // TestRemove checks which nodes may be removed, that a refusal explains what would be lost and what to do,
 // what remains of a removed node, and that invalid tokens are rejected.
 func TestRemove(t *testing.T) {
+	testenv.Long(t)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--set", `time.replace="10s"`)
 	d.refuses(1, 5, []string{"n4", "copies of disks demo", "`petal node drain n4 --wait` moves its data"}, "node", "remove", "n4")
 	token, err := d.client().CreateToken(context.Background(), api.NewToken{Seconds: 1})
@@ -272,6 +275,7 @@ func (d *demo) refusesJoin(token string, word string) {
 // that is older than the bricks is rejected. A brick that is older than the state is reported, treated as
 // empty, and refilled from its neighbours.
 func TestOldState(t *testing.T) {
+	testenv.Long(t)
 	dir := t.TempDir()
 	d := startCluster(t, dir, "--size", "64MiB")
 	state := filepath.Join(t.TempDir(), "state")
@@ -362,6 +366,7 @@ func TestOldState(t *testing.T) {
 
 // TestStrangers starts a node with another cluster's certificate. That must be reported without disturbing the cluster.
 func TestStrangers(t *testing.T) {
+	testenv.Long(t)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB")
 	other := startCluster(t, t.TempDir(), "--size", "64MiB")
 	tls := func(d *demo, node int) string { return filepath.Join(d.dir, fmt.Sprintf("n%d", node), "tls") }
@@ -381,6 +386,7 @@ func TestStrangers(t *testing.T) {
 // TestCertificates uses certificates that last a few seconds. The cluster must survive their expiry, and so
 // must a node that was off when its certificate expired.
 func TestCertificates(t *testing.T) {
+	testenv.Long(t)
 	const life = 15 * time.Second
 	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--set", `cluster.certificate_life="15s"`)
 	d.play("kill", 2)
@@ -398,6 +404,7 @@ func TestCertificates(t *testing.T) {
 
 // TestTooFewServers checks a scheme that needs more nodes than the cluster has.
 func TestTooFewServers(t *testing.T) {
+	testenv.Long(t)
 	d := startDemo(t, t.TempDir(), "--size", "64MiB")
 	d.refuses(1, 5, []string{`scheme mirror`, "2 nodes", "the cluster has 1", "join"}, "disk", "create", "x", "--size", "1GiB", "--scheme", "mirror")
 	d.refuses(1, 2, []string{`"raid5"`, "stripe, mirror"}, "disk", "create", "x", "--size", "1GiB", "--scheme", "raid5")

@@ -14,6 +14,7 @@ import (
 // by new ones, and then two more are killed, so that most stripes can be read only from rebuilt shards. In
 // full, the first two are not declared lost by a command.
 func TestParity(t *testing.T) {
+	testenv.Long(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "6", "--size", "128MiB", "--scheme", "parity:4+2", "--unsupervised", "--set", `cache.size="64MiB"`,
 		"--scale", testenv.Scale("3", "1")) // the full form waits for a timeout that grows with the scale
 	run := func(args ...string) string {

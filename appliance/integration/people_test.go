@@ -9,6 +9,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/people/providertest"
+	"petal/tools/testenv"
 )
 
 const firstPassword, secondPassword = "the first password", "the second password"
@@ -16,6 +17,7 @@ const firstPassword, secondPassword = "the first password", "the second password
 // TestPeople goes through the first run in Chromium: the link, the first user, the notifications, a new password and a
 // login through an OpenID provider. It uses two nodes, to show that changes reach the logins at the other one.
 func TestPeople(t *testing.T) {
+	testenv.Long(t)
 	axe := axeSource(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "2", "--size", "1MiB", "--scale", "5", "--set", `notify.gather="100ms"`)
 	d.well("disk", "delete", "demo")

@@ -27,6 +27,7 @@ func (d *demo) awaitProtected(name string) api.Snapshot {
 
 // TestPolicyCoversProxmox lets the plugin create, move and free volumes that a policy with locks protects.
 func TestPolicyCoversProxmox(t *testing.T) {
+	testenv.Long(t)
 	d, token := startProxmoxCluster(t)
 	p, v := newLocalProxmox(t), newVault(t, nil)
 	d.well("trash", "set", "--keep", "off")

@@ -7,11 +7,13 @@ import (
 	"testing"
 
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 // TestStartResetsNoConnection checks that a starting node refuses connections until it answers them. Before version 2.1.9,
 // open-iscsi can lose a path permanently if a new connection is reset.
 func TestStartResetsNoConnection(t *testing.T) {
+	testenv.Long(t)
 	d := startDemo(t, t.TempDir(), "--size", "1MiB")
 	url := good(initiator.ParseURL(d.urlAt(1)))(t)
 	for range 3 {

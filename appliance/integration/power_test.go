@@ -22,6 +22,7 @@ const recoveryLimit = 3 * time.Second
 // TestKillUnderLoad repeatedly kills the node with SIGKILL under verified load. Every acknowledged write must
 // survive, no block may be torn or spurious, and the node must restart in time.
 func TestKillUnderLoad(t *testing.T) {
+	testenv.Long(t)
 	dir, state := t.TempDir(), filepath.Join(t.TempDir(), "state")
 	rounds, until := testenv.Scale(4, 12), testenv.Search(t, 10)
 	var slowest time.Duration
@@ -201,6 +202,7 @@ func TestSecondServe(t *testing.T) {
 
 // TestSecondSignal checks that the first SIGTERM drains the node and the second kills it.
 func TestSecondSignal(t *testing.T) {
+	testenv.Long(t)
 	dir, state := t.TempDir(), filepath.Join(t.TempDir(), "state")
 	d := startDemo(t, dir, "--size", "256MiB")
 	if o := d.petal("bench", d.url, "--new", "--state", state, "--time", "1s", "--quiet"); o.status != 0 {

@@ -129,6 +129,8 @@ func TestHostProfiles(t *testing.T) {
 // TestTokenWriteUnderALimit checks that a WRITE USING TOKEN that a limit delays beyond the copy timeout
 // reports how many blocks it wrote. Windows would assume that GOOD means all of them.
 func TestTokenWriteUnderALimit(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	const size, blocks = 32 << 20, 32 << 20 / 512
 	d := startDemo(t, t.TempDir(), "--nodes", "1", "--size", "64MiB")
 	o, data, got := offloader{d.disk(1), t}, make([]byte, size), make([]byte, size)

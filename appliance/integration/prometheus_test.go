@@ -39,6 +39,7 @@ func panelQueries(t *testing.T) (queries []string) {
 
 // TestAlertRules runs promtool's tests of the rules, and makes promtool parse the dashboard's queries.
 func TestAlertRules(t *testing.T) {
+	testenv.CI(t)
 	promtool, rules := filepath.Join(testenv.Need(t, testenv.Prometheus), "promtool"), "groups:\n- name: panels\n  rules:\n"
 	must(t, runLimit, promtool, "test", "rules", monitoringDir+"alerts_test.yml")
 	for i, query := range panelQueries(t) {

@@ -101,6 +101,7 @@ func countConnections(t *testing.T, from, to string) (address string, count *ato
 
 // TestProxmoxPlugin checks everything that the plugin does without a device.
 func TestProxmoxPlugin(t *testing.T) {
+	testenv.Long(t)
 	testenv.Timed(t)
 	d, token := startProxmoxCluster(t)
 	p := newLocalProxmox(t)

@@ -8,6 +8,7 @@ import (
 
 // TestProxmoxCodes checks that the plugin decides by the codes of errors and notes, whatever their wording is.
 func TestProxmoxCodes(t *testing.T) {
+	testenv.Long(t)
 	testenv.Need(t, testenv.Perl)
 	newLocalProxmox(t).do(`
 		my (@answers, @warnings);

@@ -152,6 +152,7 @@ func liveOnce(a, b proxmoxHost) {
 
 // TestProxmoxLife runs the life of a virtual machine, first with all nodes and then without the first.
 func TestProxmoxLife(t *testing.T) {
+	testenv.Long(t)
 	d, a, b := startProxmox(t)
 	liveOnce(a, b)
 	wantNothingLeft(d, a, b)
@@ -163,6 +164,7 @@ func TestProxmoxLife(t *testing.T) {
 
 // TestProxmoxKilled runs the life of a virtual machine, and kills each command of each call together with its task.
 func TestProxmoxKilled(t *testing.T) {
+	testenv.Long(t)
 	d, a, b := startProxmox(t)
 	a.must(t, "echo task >/run/pve/kill")
 	b.must(t, "echo task >/run/pve/kill")
@@ -180,6 +182,7 @@ func TestProxmoxKilled(t *testing.T) {
 
 // TestProxmoxHosts checks clones at the same time, containers, and what one host may not do to the volume of another.
 func TestProxmoxHosts(t *testing.T) {
+	testenv.Long(t)
 	d, a, b := startProxmox(t)
 	a.task(`
 		activate_volumes([vdisk_alloc('fast', 100, 'raw', undef, 2048)]);

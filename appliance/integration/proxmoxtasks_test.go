@@ -11,7 +11,8 @@ import (
 
 // TestProxmoxTasks runs whole tasks of Proxmox VE, and checks the state in which they leave the guest.
 func TestProxmoxTasks(t *testing.T) {
-	testenv.Long(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	testenv.Need(t, testenv.Perl)
 	d := startDemo(t, t.TempDir(), "--size", "16MiB")
 	token := strings.TrimSpace(d.well("access", "create", "proxmox", "--role", "operator", "--prefix", "pve-"))

@@ -7,12 +7,15 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 // TestReadme runs the commands in README.md on three fresh machines, and logs how long it takes until a host
 // has mounted a mirrored disk. It then kills a node. The machines are copies of the system that the test runs
 // on, which `make trial` creates with the packages PETAL_DEB and PETAL_CLIENT_DEB.
 func TestReadme(t *testing.T) {
+	testenv.Long(t)
 	deb := os.Getenv("PETAL_DEB")
 	if deb == "" {
 		t.Fatal("this test needs a fresh system: run make trial")

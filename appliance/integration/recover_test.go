@@ -10,6 +10,7 @@ import (
 
 	"petal/appliance/offline"
 	"petal/target/initiator/load"
+	"petal/tools/testenv"
 )
 
 // recover runs petal cluster recover on a node of the demo that is not running.
@@ -34,6 +35,7 @@ func (d *demo) neverServes(node int) {
 // its copy with every acknowledged write. If the lost node returns, it must not serve hosts, even when no
 // other node is running to reject it.
 func TestRecoverSurvivor(t *testing.T) {
+	testenv.Long(t)
 	state := filepath.Join(t.TempDir(), "state")
 	d := startDemo(t, t.TempDir(), "--nodes", "2", "--size", "64MiB", "--unsupervised")
 	d.awaitHealthy()
@@ -75,6 +77,7 @@ func TestRecoverSurvivor(t *testing.T) {
 // other follows with its data. The disk must be served except for the link that only the lost nodes had.
 // Recovery must be refused while those nodes still answer.
 func TestRecoverOfSeveral(t *testing.T) {
+	testenv.Long(t)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--unsupervised")
 	d.awaitHealthy()
 	disk := d.disk(4)
@@ -118,6 +121,7 @@ func TestRecoverOfSeveral(t *testing.T) {
 // TestRestoredNode restores a node's directory from a backup, once with its current brick and once with a
 // brick of the same age. The node must get the missing data from the others, and nothing may be lost.
 func TestRestoredNode(t *testing.T) {
+	testenv.Long(t)
 	dir, state := t.TempDir(), filepath.Join(t.TempDir(), "state")
 	d := startCluster(t, dir, "--size", "64MiB", "--unsupervised")
 	d.awaitHealthy()

@@ -92,6 +92,7 @@ func TestKernelOnePath(t *testing.T) {
 // TestOnePath checks that a verified load with one path is redirected on maintenance, when the node that took
 // it over ends, and on a stop. In full, that node is killed, and the host has to wait.
 func TestOnePath(t *testing.T) {
+	testenv.Long(t)
 	testenv.Need(t, testenv.Libiscsi)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--scale", "2")
 	d.awaitHealthy()
@@ -178,6 +179,7 @@ func (d *demo) reloadWith(node int, table, keys string) {
 
 // TestSites checks that hosts prefer the nodes of their site, and get the same states through every path.
 func TestSites(t *testing.T) {
+	testenv.Long(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--set", longLeases)
 	d.awaitHealthy()
 	paths := map[string][]path{}
@@ -218,6 +220,7 @@ func TestSites(t *testing.T) {
 // cannot reach the node that maintenance redirects it to, its original node must still recognize and serve
 // it.
 func TestQEMUCannotReachTheOtherNodes(t *testing.T) {
+	testenv.Long(t)
 	testenv.Need(t, testenv.QEMU)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB", "--scale", "2")
 	d.awaitHealthy()
@@ -261,6 +264,7 @@ func startQEMU(t *testing.T, url string) (commands io.Writer, out *syncBuffer) {
 
 // TestQEMUWithCHAP checks that QEMU starts at a node that would redirect other hosts, and that it moves when its node steps back or stops.
 func TestQEMUWithCHAP(t *testing.T) {
+	testenv.Long(t)
 	testenv.Need(t, testenv.QEMU)
 	const target, qemu, secret = "iqn.2026-11.petal:data", "iqn.2008-11.org.linux-kvm", "a-secret-of-hosts"
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB", "--scale", "3")

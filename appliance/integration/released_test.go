@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 // TestReleased checks that data written by released versions opens intact. testdata/released/make.sh created
@@ -27,6 +28,9 @@ func TestReleased(t *testing.T) {
 	}
 	for _, archive := range archives {
 		t.Run(strings.TrimSuffix(filepath.Base(archive), ".tar.gz"), func(t *testing.T) {
+			if !strings.HasSuffix(archive, "46ce3d5-one.tar.gz") {
+				testenv.CI(t)
+			}
 			dir := t.TempDir()
 			must(t, runLimit, "tar", "-C", dir, "-xzf", archive)
 			nodes, err := filepath.Glob(filepath.Join(dir, "n*"))

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 // TestReload checks that SIGHUP applies the configuration without pausing sessions on unchanged portals, and
@@ -70,6 +71,7 @@ func TestReload(t *testing.T) {
 
 // TestConfigFromPipe checks that a node can read its configuration from a pipe, and refuses to read it a second time.
 func TestConfigFromPipe(t *testing.T) {
+	testenv.Long(t)
 	n := &node{dir: t.TempDir(), log: &syncBuffer{}}
 	n.writeConfig(t, "")
 	text, err := os.ReadFile(n.file())

@@ -199,6 +199,7 @@ func (b *box) copied() uint64 {
 // name the way out, and a new machine with the same name and address must take its place. The old machine must be
 // refused, and the new one must then stand in for another node.
 func TestReplaceDestroyedNode(t *testing.T) {
+	testenv.Long(t)
 	s, n := newRack(t, 3)
 	n[1].awaitHealthy(3)
 	mirrored, coded := n[1].fill("mirrored", "mirror3", "8MiB"), n[1].fill("coded", "parity:2+1", "8MiB")
@@ -236,6 +237,7 @@ func TestReplaceDestroyedNode(t *testing.T) {
 // TestReplaceReinstalledNode reinstalls a node under load, and gives it a new name and address. Its bricks must be
 // adopted, so that a disk with one copy is available again and only the missed writes are copied.
 func TestReplaceReinstalledNode(t *testing.T) {
+	testenv.Long(t)
 	s, n := newRack(t, 3)
 	n[0].awaitHealthy(3)
 	mirrored, striped := n[0].fill("mirrored", "mirror3", "32MiB"), n[0].fill("striped", "stripe", "8MiB")
@@ -266,6 +268,7 @@ func TestReplaceReinstalledNode(t *testing.T) {
 // TestReplaceInPair replaces each machine of a mirrored pair: the only voter with the sequence that the status
 // prints, and then, with a witness, a data node and the witness under load.
 func TestReplaceInPair(t *testing.T) {
+	testenv.Long(t)
 	s, n := newRack(t, 2)
 	mirrored, striped := n[1].fill("mirrored", "mirror", "8MiB"), n[1].fill("striped", "stripe", "8MiB")
 	// The only voter commits a change before the other node has it. If the kill falls in between, the brick of n1 is ahead
@@ -321,6 +324,7 @@ func TestReplaceInPair(t *testing.T) {
 // TestSetupRestoresNode checks that one command restores a lone node whose system drive was lost, with its
 // petal.toml, and that the command can be repeated.
 func TestSetupRestoresNode(t *testing.T) {
+	testenv.Long(t)
 	if os.Getenv(ownNetwork) == "" {
 		testenv.Lacks(t, "machines of their own need root, and CAP_SYS_ADMIN")
 	}
@@ -357,6 +361,7 @@ petal cluster token`)
 
 // TestReplaceNamesLoss checks that a replacement with --accept-loss names the disks that lose data, and no others.
 func TestReplaceNamesLoss(t *testing.T) {
+	testenv.Long(t)
 	s, n := newRack(t, 3)
 	n[0].awaitHealthy(3)
 	n[0].fill("mirrored", "mirror3", "4MiB")

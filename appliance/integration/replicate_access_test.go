@@ -12,6 +12,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 // site is a lone node that another one can replicate to.
@@ -87,6 +88,8 @@ const siteSecret = "0123456789abcdef"
 // TestReplicaAccess checks that access rules follow a disk through takeover, yield and failback, and that no
 // replica is open by default.
 func TestReplicaAccess(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	first, second := startSite(t), startSite(t)
 	first.do("target group add hosts iqn.2026-11.host:a iqn.2026-11.host:b")
 	first.do("disk create data --size 1MiB --to hosts")
@@ -122,6 +125,8 @@ func TestReplicaAccess(t *testing.T) {
 
 // TestTakeoverUsesHostAccount checks that a replica whose source had no CHAP gets the account of a host that this cluster knows.
 func TestTakeoverUsesHostAccount(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	first, second := startSite(t), startSite(t)
 	first.do("disk create data --size 1MiB --to iqn.2026-11.host:a")
 	first.do("disk create free --size 1MiB")
@@ -143,6 +148,7 @@ func TestTakeoverUsesHostAccount(t *testing.T) {
 // TestReplicateReusedName checks that replication continues when a snapshot's name is reused, and that the
 // replica keeps both snapshots.
 func TestReplicateReusedName(t *testing.T) {
+	testenv.Long(t)
 	first, second := startSite(t), startSite(t)
 	first.do("disk create data --size 1MiB")
 	first.replicate("data", second)
@@ -178,6 +184,8 @@ func TestReplicateReusedName(t *testing.T) {
 // TestReplicationSetAgain checks that deleting a replication does not get a lower --keep past the delay, whether or not
 // the other cluster answers.
 func TestReplicationSetAgain(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	from, to, address := startNode(t, ""), startNode(t, ""), fmt.Sprintf("127.0.0.1:%d", freePort(t))
 	to.edit(t, "", fmt.Sprintf("listen = %q\n", address))
 	if err := to.client().Reload(t.Context()); err != nil {
@@ -217,6 +225,7 @@ func TestReplicationSetAgain(t *testing.T) {
 
 // TestReplicationLimit checks that a limit slows a transfer, and stays until it is removed.
 func TestReplicationLimit(t *testing.T) {
+	testenv.Long(t)
 	from, to, data := startSite(t), startSite(t), make([]byte, 1<<20)
 	rand.Read(data)
 	from.do("disk import " + fileWith(t, string(data)) + " data --format raw")

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // TestReplicate replicates two disks, one under load, to a second cluster. The sending node is killed, and
@@ -19,6 +20,7 @@ import (
 // keeps its data when the first cluster returns and sends again. The first cluster then yields and receives
 // the changes.
 func TestReplicate(t *testing.T) {
+	testenv.CI(t)
 	ctx, dir := context.Background(), t.TempDir()
 	first := startDemo(t, dir, "--nodes", "3", "--size", "64MiB")
 	second := startNode(t, "")

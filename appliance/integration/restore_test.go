@@ -9,12 +9,14 @@ import (
 	"testing"
 
 	"petal/target/initiator"
+	"petal/tools/testenv"
 )
 
 // TestLoneNodeRecovers restores the state of a single node from an old backup, and then deletes the state and
 // the key. No write may be lost, a new clone must not show another clone's data, and a target with CHAP must
 // admit no host until it has a secret again.
 func TestLoneNodeRecovers(t *testing.T) {
+	testenv.PastLoss(t)
 	const prefix = "iqn.2026-11.petal:"
 	n, ctx := startNode(t, ""), context.Background()
 	write := func(disk, text string) {
@@ -100,6 +102,7 @@ func TestLoneNodeRecovers(t *testing.T) {
 // mounted. The command must ask for the brick instead of reporting the disk as complete. With the brick, the
 // disk must be complete.
 func TestRecoverNamesAbsentBrick(t *testing.T) {
+	testenv.Long(t)
 	n, second := startNode(t, ""), filepath.Join(t.TempDir(), "second")
 	n.ask(t, "brick", "add", second, "--force", "--journal", "256MiB")
 	n.createDisk(t, "data", 1<<20)
@@ -121,6 +124,7 @@ func TestRecoverNamesAbsentBrick(t *testing.T) {
 
 // TestRestoreNamesLoss checks that a node which is restored without one of its bricks names the disks that need it.
 func TestRestoreNamesLoss(t *testing.T) {
+	testenv.Long(t)
 	n, second := startNode(t, ""), filepath.Join(t.TempDir(), "second")
 	n.ask(t, "brick", "add", second, "--force", "--journal", "256MiB")
 	n.createDisk(t, "data", 1<<20)

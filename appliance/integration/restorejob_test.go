@@ -151,6 +151,7 @@ func (d *demo) wantNoKey(v *vault, nodes int, outputs ...string) {
 
 // TestRestoreJob holds a restore at an increment while its node dies, the store is away, and all nodes restart.
 func TestRestoreJob(t *testing.T) {
+	testenv.Long(t)
 	size := testenv.Scale(4<<20, 96<<20)
 	d, server := startDemo(t, t.TempDir(), "--nodes", "3", "--size", fmt.Sprint(size, "B"), "--unsupervised"), s3test.Start(t)
 	v, ctx := newVault(t, server), t.Context()

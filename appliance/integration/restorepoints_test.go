@@ -8,6 +8,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/stream"
+	"petal/tools/testenv"
 )
 
 // receiveEmpty gives the disk "logs" a snapshot without data.
@@ -26,6 +27,7 @@ func (s *backedUpNode) receiveEmpty(loss stream.Loss) {
 
 // TestLastWritesTravel checks that a disk which may lack only its last writes is not called lost after a transfer or a restore.
 func TestLastWritesTravel(t *testing.T) {
+	testenv.Long(t)
 	const words = "may lack the last writes"
 	s := startBackedUp(t)
 	s.receiveEmpty(stream.Loss{Since: time.Now(), LastWrites: true})
@@ -39,6 +41,8 @@ func TestLastWritesTravel(t *testing.T) {
 // TestLowerKeepWhileUnreachable sets up a replication again while the other cluster is down. Its disk has no trace of
 // the first one, whose events name another disk.
 func TestLowerKeepWhileUnreachable(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	first, second := startSite(t), startSite(t)
 	first.do("disk create log --size 1MiB")
 	first.do("disk create data --size 1MiB")
@@ -64,6 +68,7 @@ func TestLowerKeepWhileUnreachable(t *testing.T) {
 
 // TestConditionalDeletion checks that a deletion which states the contents spares a snapshot that has taken the name.
 func TestConditionalDeletion(t *testing.T) {
+	testenv.PastLoss(t)
 	s := startSite(t)
 	s.do("disk create data --size 1MiB")
 	s.do("disk create log --size 1MiB")

@@ -13,10 +13,16 @@ import (
 
 // TestTokensSurviveRemoval removes a dead node under verified load. An access token, and a replication that
 // uses it, must keep working, and the node must not get in again. `petal cluster revoke` must then end both.
-func TestTokensSurviveRemoval(t *testing.T) { tokensSurvive(t, binary) }
+func TestTokensSurviveRemoval(t *testing.T) {
+	testenv.Long(t)
+	tokensSurvive(t, binary)
+}
 
 // TestUpgradeKeepsTokens is TestTokensSurviveRemoval with a token and a client of petal 0.2.
-func TestUpgradeKeepsTokens(t *testing.T) { tokensSurvive(t, releasedBinary(t, testenv.Petal02)) }
+func TestUpgradeKeepsTokens(t *testing.T) {
+	testenv.Long(t)
+	tokensSurvive(t, releasedBinary(t, testenv.Petal02))
+}
 
 // otherCluster matches the message of this client, and that of petal 0.2, for a server with another certificate authority.
 var otherCluster = regexp.MustCompile(`(does not belong to|has no certificate of) the cluster`)

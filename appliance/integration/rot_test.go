@@ -31,6 +31,7 @@ func (n *node) rot(t *testing.T, block []byte) {
 
 // TestExportOfDamagedDisk checks that an export names a block without a good copy and leaves no file, and that its hint works.
 func TestExportOfDamagedDisk(t *testing.T) {
+	testenv.Long(t)
 	n, block := startNode(t, ""), blockOf("this block is going to rot")
 	write := func() {
 		t.Helper()

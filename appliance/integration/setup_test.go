@@ -79,6 +79,7 @@ petal disk show data`)
 // TestSetupAfterStart runs setup on a machine whose node was started first. An empty node is replaced, and leaves
 // no brick on the system disk. A node that holds anything keeps it.
 func TestSetupAfterStart(t *testing.T) {
+	testenv.Long(t)
 	if os.Getenv(ownNetwork) == "" {
 		testenv.Lacks(t, "machines of their own need root, and CAP_SYS_ADMIN")
 	}

@@ -99,6 +99,7 @@ func (s *sharing) awaitPaths(n int, hosts ...*guest) {
 // TestSharedFencing preempts a host that writes through all nodes. The disk must not change once the command
 // has returned, and the host must stay fenced when nodes restart.
 func TestSharedFencing(t *testing.T) {
+	testenv.Long(t)
 	s := startSharing(t, "Fencing")
 	const each = "for path in /dev/disk/by-path/*petal:shared-lun-0; do "
 	sum := "dd if=" + s.disk + " bs=1M count=3 iflag=direct status=none | sha256sum"
@@ -141,6 +142,7 @@ func TestSharedFencing(t *testing.T) {
 // TestSharedLocks checks that a sanlock lease and a logical volume have one owner at a time, even while a
 // node fails, and that a dead host's volume passes to the other host.
 func TestSharedLocks(t *testing.T) {
+	testenv.Long(t)
 	s := startSharing(t, "sanlock and lvmlockd")
 	s.next("Start sanlock")
 	s.next("Run a program on one host at a time")

@@ -96,6 +96,7 @@ var (
 // limit by more than the machine's own write latency at the time. At the end the disk must hold every
 // acknowledged write. In full, the faults also hit the home or the partner of a disk with a home.
 func TestKills(t *testing.T) {
+	testenv.Long(t)
 	d := startCluster(t, t.TempDir(), "--size", "256MiB", "--unsupervised")
 	seed, long := *soakSeed, testenv.Full()
 	if seed == 0 && testenv.Soaking() {

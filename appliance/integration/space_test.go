@@ -18,6 +18,7 @@ import (
 // TestFull checks that a full brick rejects writes that need new space, with sense data that initiators
 // understand, serves all other commands, and recovers when data is deleted.
 func TestFull(t *testing.T) {
+	testenv.Long(t)
 	dir := t.TempDir()
 	n := startNode(t, fmt.Sprintf("[[brick]]\npath = %q\njournal = \"256MiB\"\ncapacity = \"600MiB\"", filepath.Join(dir, "brick")))
 	n.createDisk(t, "thin", 1<<30)
@@ -77,6 +78,7 @@ func mountTmpfs(t *testing.T, dir, size string) string {
 
 // TestNoSpaceAtStart checks that a lack of space for the journal is reported at startup.
 func TestNoSpaceAtStart(t *testing.T) {
+	testenv.Long(t)
 	small := tmpfs(t, "16m")
 	n := &node{dir: t.TempDir()}
 	n.writeConfig(t, fmt.Sprintf("[[brick]]\npath = %q", filepath.Join(small, "brick")))
@@ -92,6 +94,7 @@ func TestNoSpaceAtStart(t *testing.T) {
 // TestFileSystemFull fills the brick's file system with other files. Writes that need space must fail with
 // the right sense data, and other writes must succeed.
 func TestFileSystemFull(t *testing.T) {
+	testenv.Long(t)
 	fs := tmpfs(t, "768m")
 	n := startNode(t, fmt.Sprintf("[[brick]]\npath = %q\njournal = \"256MiB\"", filepath.Join(fs, "brick")))
 	n.createDisk(t, "thin", 1<<30)

@@ -12,12 +12,14 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/stream"
+	"petal/tools/testenv"
 )
 
 // TestStreamCutShort kills a node while it receives a snapshot. No disk may exist afterwards. The next
 // receive must resume and produce all data, even if the sender omits what has already arrived. The snapshot
 // must be sent back unchanged, and a stream with a flipped bit must be rejected.
 func TestStreamCutShort(t *testing.T) {
+	testenv.Long(t)
 	const size, hole = 160 << 20, 40 << 20
 	random := make([]byte, 1<<20)
 	rand.NewChaCha8([32]byte{7}).Read(random)

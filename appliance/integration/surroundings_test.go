@@ -114,6 +114,7 @@ func TestLateAddresses(t *testing.T) {
 
 // TestLateClusterAddress starts a node while its address in the cluster is taken, as it would be for a copy of the node.
 func TestLateClusterAddress(t *testing.T) {
+	testenv.Long(t)
 	m := startMovable(t, 3)
 	late := m.nodes[2]
 	late.stop()
@@ -134,6 +135,7 @@ func TestLateClusterAddress(t *testing.T) {
 
 // TestLateMount starts a node before the drives of its brick and of that brick's journal are mounted.
 func TestLateMount(t *testing.T) {
+	testenv.Long(t)
 	drive, journalDrive, point, journal := tmpfs(t, "1g"), tmpfs(t, "1g"), t.TempDir(), t.TempDir()
 	mount := func(drive, point string) {
 		if err := syscall.Mount(drive, point, "", syscall.MS_BIND, ""); err != nil {
@@ -160,6 +162,7 @@ func TestLateMount(t *testing.T) {
 
 // TestMountBeforeQuorum mounts a drive while its node waits for the others, as after a power cut. The brick must open at the first attempt.
 func TestMountBeforeQuorum(t *testing.T) {
+	testenv.Long(t)
 	if os.Geteuid() != 0 || exec.Command("unshare", "--mount", "true").Run() != nil {
 		testenv.Lacks(t, "an fstab for one node needs a mount namespace (root, and CAP_SYS_ADMIN)")
 	}
@@ -233,6 +236,7 @@ func hog(t *testing.T, dir string, fill func(dir string)) (free func()) {
 
 // TestFullSystemDrive starts a node on a full system drive, and changes the cluster state until it cannot be saved.
 func TestFullSystemDrive(t *testing.T) {
+	testenv.Long(t)
 	system := tmpfs(t, "64m")
 	n := &node{dir: system, log: &syncBuffer{}}
 	n.writeConfig(t, smallBrick(t.TempDir()))
@@ -265,6 +269,7 @@ func TestFullSystemDrive(t *testing.T) {
 
 // TestFullDriveAtStart starts a node whose brick is on a file system without space or without inodes.
 func TestFullDriveAtStart(t *testing.T) {
+	testenv.Long(t)
 	testenv.Need(t, testenv.Losetup)
 	testenv.Need(t, testenv.Mkfs)
 	for _, mkfs := range []string{"mkfs.xfs -q -i maxpct=1", "mkfs.ext4 -q -N 512"} {

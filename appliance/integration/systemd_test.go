@@ -55,6 +55,7 @@ func bootSystem(t *testing.T, files map[string]string) (m *guest, drives []strin
 
 // TestSystemd installs the package on a Debian booted by systemd, and runs the service.
 func TestSystemd(t *testing.T) {
+	testenv.Long(t)
 	m, _ := bootMachine(t)
 	for _, step := range []struct{ name, script string }{
 		{"install", `dpkg -i /root/petal.deb | grep "petal setup"

@@ -3,6 +3,8 @@ package integration
 import (
 	"path/filepath"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // recoveryTools defines the shell functions of TestSystemdRecovery. The machine has Perl, but neither ip nor curl.
@@ -38,6 +40,7 @@ fill() {
 // TestSystemdRecovery checks that the service recovers by itself from a late address, a late drive and a full system drive, and
 // that systemd never gives up.
 func TestSystemdRecovery(t *testing.T) {
+	testenv.Long(t)
 	units, err := filepath.Abs("../../packaging")
 	if err != nil {
 		t.Fatal(err)

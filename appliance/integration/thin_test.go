@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // thinTools are shell functions for a guest that has the disk as /dev/n1 and /dev/n3, through two nodes.
@@ -42,6 +44,7 @@ yes petal | head -c 8M >/tmp/data
 // TestKernelThin follows a pool from empty to full and back with sg3_utils. The host writes through
 // one node and listens at another.
 func TestKernelThin(t *testing.T) {
+	testenv.Long(t)
 	root := needGuests(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "1GiB", "--scale", "3", "--set", `brick.journal="256MiB"`, "--set", `brick.capacity="352MiB"`)
 	d.awaitHealthy()

@@ -14,6 +14,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/stream"
+	"petal/tools/testenv"
 )
 
 // newToken creates an access token with the given arguments, and returns a client that uses it. The token also
@@ -39,6 +40,7 @@ func (s site) withToken(command string) outcome {
 
 // TestPrefixToken checks that an admin token with a prefix can use its own disks, and can neither change nor see others.
 func TestPrefixToken(t *testing.T) {
+	testenv.Long(t)
 	s := startSite(t)
 	const iqn = "iqn.2026-11.petal:"
 	for _, command := range []string{"disk create secret --size 1MiB", "snapshot create secret --name gold", "snapshot clone secret@gold pve.clone",
@@ -202,6 +204,7 @@ func TestReplicaToken(t *testing.T) {
 // TestReplicaRetention checks that the second cluster deletes released snapshots, and that a token can follow the access
 // rules of its source.
 func TestReplicaRetention(t *testing.T) {
+	testenv.Long(t)
 	first, second := startSite(t), startSite(t)
 	first.do("disk create data --size 1MiB --to iqn.2026-11.host:a")
 	c := second.newToken("far --role replica --keep-for 1s --follow-rules yes --quota 1MiB")

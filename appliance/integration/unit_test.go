@@ -60,6 +60,7 @@ func restrictFamilies(t *testing.T, families []uint32) {
 // TestUnitAddresses runs a node with a wildcard portal under the systemd unit's socket restrictions. The
 // cluster must learn the machine's addresses. If the unit forbids listing them, the status must report that.
 func TestUnitAddresses(t *testing.T) {
+	testenv.Long(t)
 	if os.Getenv(ownNetwork) == "" {
 		testenv.Lacks(t, "a portal at all addresses needs a network namespace (root, and CAP_SYS_ADMIN)")
 	}

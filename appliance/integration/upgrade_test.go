@@ -34,6 +34,7 @@ func releasedBinary(t *testing.T, release testenv.Tool) string {
 // and a node can return to the last release.
 // After the upgrade, the disk gets a home while the host still uses it, and that home is drained.
 func TestUpgrade(t *testing.T) {
+	testenv.CI(t)
 	testenv.Timed(t)
 	t.Run("stopped, the leader first", func(t *testing.T) { upgradeAll(t, testenv.Petal04, stopped, true) })
 	t.Run("killed, the leader last", func(t *testing.T) {
@@ -279,6 +280,7 @@ func (d *demo) want(node int, said string, args ...string) {
 // TestDowngrade checks that earlier versions refuse the data that this one has written, and leave it
 // unharmed.
 func TestDowngrade(t *testing.T) {
+	testenv.Long(t)
 	t.Run("0.4", func(t *testing.T) { refusesDowngrade(t, releasedBinary(t, testenv.Petal04)) })
 	t.Run("earlier", func(t *testing.T) {
 		refusesDowngrade(t, releasedBinary(t, testenv.Petal01), releasedBinary(t, testenv.Petal02), releasedBinary(t, testenv.Petal03))

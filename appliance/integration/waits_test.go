@@ -83,6 +83,7 @@ func TestNodeDirectoryHangs(t *testing.T) {
 // TestServiceStartsWithoutShare starts the shipped unit, with the lines that the manual gives for a backup share, while the share
 // is absent and while it hangs. Only the sandbox matters, so a shell takes the place of petal.
 func TestServiceStartsWithoutShare(t *testing.T) {
+	testenv.Long(t)
 	unit, err := os.ReadFile("../../packaging/petal.service")
 	manual, other := os.ReadFile("../../docs/backup.md")
 	if err != nil || other != nil {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 const limitSentence = "waiting for the disk's limit of 50 IOPS"
@@ -23,6 +24,7 @@ func startLimited(t *testing.T) *demo {
 
 // TestLimitIsNamed checks that a node without hosts names the limit, except to a token that may not learn of neighbours and drives.
 func TestLimitIsNamed(t *testing.T) {
+	testenv.Long(t)
 	d := startLimited(t)
 	says := func(pattern string, args ...string) (out string) {
 		t.Helper()
@@ -53,6 +55,7 @@ func TestLimitIsNamed(t *testing.T) {
 }
 
 func TestDashboardNamesLimit(t *testing.T) {
+	testenv.Long(t)
 	d := startLimited(t)
 	b := d.browse(watched)
 	for _, page := range [][2]string{{"/ui/", "main"}, {"/ui/disks", "main"}, {"/ui/disk?name=demo", "#waits"}} {

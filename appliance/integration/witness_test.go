@@ -9,11 +9,13 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // TestWitness builds a two-node cluster by hand, as an administrator does. Without a third vote, the status
 // must explain the risk. With a witness, one node fails under load and the other must continue.
 func TestWitness(t *testing.T) {
+	testenv.Long(t)
 	dir, port := t.TempDir(), freePort(t)
 	flags := func(i int, name string) []string {
 		return []string{"--dir", filepath.Join(dir, name), "--name", name, "--listen", fmt.Sprintf("127.0.1.%d:%d", i, port)}

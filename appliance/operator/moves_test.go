@@ -8,6 +8,7 @@ import (
 
 	"petal/appliance/admin"
 	"petal/appliance/api/server"
+	"petal/tools/testenv"
 )
 
 // withoutMove matches the paths of the changing routes that need no move, by the reason.
@@ -22,6 +23,7 @@ var withoutMove = map[string]*regexp.Regexp{
 
 // TestMovesCoverTheAPI checks that the moves use every changing route that could harm the repair of a loss.
 func TestMovesCoverTheAPI(t *testing.T) {
+	testenv.Long(t)
 	var world *simWorld
 	p := NewLossPlan(1, Kinds)
 	p.Nodes, p.Bricks, p.Absences = 4, 2, [][]string{{"n2"}}

@@ -282,7 +282,10 @@ func (w *simWorld) zeroOneCopy(m *simMachine, disk string) error {
 }
 
 // TestScenarios checks that the conditions of the scenarios are raised and cleared.
-func TestScenarios(t *testing.T) { runScenarios(t) }
+func TestScenarios(t *testing.T) {
+	testenv.CI(t)
+	runScenarios(t)
+}
 
 func runScenarios(t *testing.T) (results []result) {
 	all := scenarios

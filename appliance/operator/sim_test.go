@@ -74,10 +74,18 @@ func simulate(t *testing.T, p Plan, logf func(string, ...any)) (r result) {
 }
 
 // TestSeeds checks a few fixed seeds, or the one that -seed names.
-func TestSeeds(t *testing.T) { runSeeds(t, NewPlan, 1, 2, 6, 24, 74, 120, 369, 734, 843, HomesFrom) }
+func TestSeeds(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
+	runSeeds(t, NewPlan, 1, 2, 6, 24, 74, 120, 369, 734, 843, HomesFrom)
+}
 
 // TestLossSeeds does the same with plans in which an administrator goes on working between a loss and its repair.
-func TestLossSeeds(t *testing.T) { runSeeds(t, NewLossPlan, 1, 5, 27, 116, 243, 20032, 20140) }
+func TestLossSeeds(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
+	runSeeds(t, NewLossPlan, 1, 5, 27, 116, 243, 20032, 20140)
+}
 
 func runSeeds(t *testing.T, newPlan func(uint64, []Kind) Plan, seeds ...uint64) {
 	if *seedFlag != 0 {
@@ -96,6 +104,7 @@ func runSeeds(t *testing.T, newPlan func(uint64, []Kind) Plan, seeds ...uint64) 
 
 // TestSameSeedSameRun checks that a seed replays.
 func TestSameSeedSameRun(t *testing.T) {
+	testenv.CI(t)
 	a, b := simulate(t, NewPlan(7, Kinds), nil), simulate(t, NewPlan(7, Kinds), nil)
 	if a.Mark != b.Mark || !slices.Equal(a.Log, b.Log) {
 		t.Errorf("two runs differ:\n%s\n\n%s", strings.Join(a.Log, "\n"), strings.Join(b.Log, "\n"))

@@ -244,7 +244,7 @@ func TestThrottle(t *testing.T) {
 }
 
 func TestLinks(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
 		newLink := func() string {

@@ -11,6 +11,7 @@ import (
 	"petal/appliance/people/providertest"
 	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
+	"petal/tools/testenv"
 )
 
 const dashboard = "192.0.2.7:3261"
@@ -105,6 +106,7 @@ func TestProviderAnswers(t *testing.T) {
 }
 
 func TestUnverifiedEmailGivesNoRole(t *testing.T) {
+	testenv.PastLoss(t)
 	const boss = "boss@example.com"
 	n, p := withProvider(t)
 	n.setProvider(api.OIDCChange{GroupsClaim: "email", AdminGroups: &[]string{boss}})

@@ -10,10 +10,12 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/backup"
 	"petal/cluster/phrase"
+	"petal/tools/testenv"
 )
 
 // TestPlace checks what a plan does with a disk, in a cluster of one node with 100 bytes of space.
 func TestPlace(t *testing.T) {
+	testenv.PastLoss(t)
 	const begun = "begun.restore-000000000000"
 	capacity := []api.Capacity{{Scheme: "stripe", Available: 100}}
 	here := &newCluster{nodes: []api.Node{{Name: "n1", Kind: "data"}},
@@ -119,6 +121,7 @@ func TestLastUpload(t *testing.T) {
 
 // TestLimitInCopiedStore checks that a time selects no backup of a copied store, and that the reference which the refusal offers does.
 func TestLimitInCopiedStore(t *testing.T) {
+	testenv.PastLoss(t)
 	now := time.Now()
 	var all []backup.Backup
 	for i := range 3 {

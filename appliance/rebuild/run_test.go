@@ -9,11 +9,13 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/backup"
+	"petal/tools/testenv"
 )
 
 // TestChangesNameTheirDisks checks the conditions of the requests that follow the arrival of the disk db. The schedule
 // has the disk log already.
 func TestChangesNameTheirDisks(t *testing.T) {
+	testenv.PastLoss(t)
 	var changes []string
 	node := api.NewHandlerClient(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		answer := "{}"

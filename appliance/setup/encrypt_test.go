@@ -16,6 +16,7 @@ import (
 	"petal/appliance/config"
 	"petal/cluster/credential"
 	"petal/cluster/phrase"
+	"petal/tools/testenv"
 )
 
 const (
@@ -200,6 +201,7 @@ func TestEncryptionNeedsCredentials(t *testing.T) {
 // TestEncryptionResumes interrupts the addition of an encrypted drive before and after each program, with and without a
 // reboot. It checks that a second run completes the drive with the key that was shown last, and that a boot unlocks it.
 func TestEncryptionResumes(t *testing.T) {
+	testenv.CI(t)
 	whole := newLUKSRig(t)
 	if err := whole.add(aKeyFile); err != nil {
 		t.Fatal(err)

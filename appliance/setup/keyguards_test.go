@@ -11,10 +11,12 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/config"
 	"petal/cluster/credential"
+	"petal/tools/testenv"
 )
 
 // TestUncheckedRecoveryKey checks that a recovery key becomes the node's key only if something proves that it was typed correctly.
 func TestUncheckedRecoveryKey(t *testing.T) {
+	testenv.PastLoss(t)
 	key := newNodeKey()
 	wrapping, _ := credential.New([]byte(key))
 	for name, c := range map[string]struct {
@@ -42,6 +44,7 @@ func TestUncheckedRecoveryKey(t *testing.T) {
 
 // TestOneCommandAtATime checks that no second command creates a key or changes drives while the first waits for its source.
 func TestOneCommandAtATime(t *testing.T) {
+	testenv.PastLoss(t)
 	r, tried := newLUKSRig(t), false
 	r.m.run = func(ctx context.Context, input string, words ...string) (string, error) {
 		if words[0] == "head" && !tried {
@@ -107,6 +110,7 @@ func TestKeyFileWarnings(t *testing.T) {
 
 // TestReusedUnfinishedDrive checks that a drive is not formatted or erased if other data was stored beside an unfinished header.
 func TestReusedUnfinishedDrive(t *testing.T) {
+	testenv.PastLoss(t)
 	f := aMachine()
 	f.encrypts = true
 	d, _ := findDevice(f.devices, "/dev/sdb")

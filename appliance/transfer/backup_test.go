@@ -20,6 +20,7 @@ import (
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/meta/plans"
+	"petal/tools/testenv"
 )
 
 func must[T any](x T, err error) T {
@@ -32,6 +33,7 @@ func must[T any](x T, err error) T {
 // TestRetentionOfPlan checks that a plan deletes nothing while its expiry is paused, and afterwards keeps the last
 // moment at which all its disks were whole.
 func TestRetentionOfPlan(t *testing.T) {
+	testenv.PastLoss(t)
 	const day = 24 * time.Hour
 	ctx, node := t.Context(), loneNode(t)
 	ok := func(err error) {
@@ -97,6 +99,7 @@ func TestRetentionOfPlan(t *testing.T) {
 
 // TestLossDuringSend checks that a stream fails if its snapshot loses writes after the header has called it whole.
 func TestLossDuringSend(t *testing.T) {
+	testenv.PastLoss(t)
 	ctx, node := t.Context(), loneNode(t)
 	must(node.CreateDisk(ctx, cluster.DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 512}))
 	s := must(node.Snapshots().Take(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: "s"}}, nil))
@@ -118,6 +121,7 @@ func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
 
 // TestSendAfterSwap checks that a snapshot which was chosen earlier is sent even if another disk has taken its disk's name.
 func TestSendAfterSwap(t *testing.T) {
+	testenv.PastLoss(t)
 	ctx, node := t.Context(), loneNode(t)
 	create := func() *disks.Snapshot {
 		d := must(node.CreateDisk(ctx, cluster.DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 512}))

@@ -13,11 +13,13 @@ import (
 	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/cluster/meta/plans"
+	"petal/tools/testenv"
 )
 
 // TestLocksOfLastBackup checks that a plan extends the locks of a backup that no newer one has replaced, and does so
 // again when that is due.
 func TestLocksOfLastBackup(t *testing.T) {
+	testenv.PastLoss(t)
 	const day = 24 * time.Hour
 	ctx, node, server := t.Context(), loneNode(t), s3test.Start(t)
 	ok := func(err error) {

@@ -16,11 +16,13 @@ import (
 	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/cluster/meta/plans"
+	"petal/tools/testenv"
 )
 
 // TestLastSoundChainStays checks that an expired chain stays until a later one has been read back and is intact, that a damaged cut
 // is repeated only once, and that the backups of a disk without a plan are found.
 func TestLastSoundChainStays(t *testing.T) {
+	testenv.PastLoss(t)
 	ctx, node := t.Context(), loneNode(t)
 	ok := func(err error) {
 		t.Helper()

@@ -7,11 +7,13 @@ import (
 	"petal/cluster"
 	"petal/cluster/volume"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestRecoveredNeighboursStartOver checks that a stream which waits for a bad sector forgets the errors of the next blocks once they
 // are readable, although no scrub lists them.
 func TestRecoveredNeighboursStartOver(t *testing.T) {
+	testenv.PastLoss(t)
 	node, ctx := loneNode(t), t.Context()
 	must := func(_ any, err error) {
 		t.Helper()

@@ -10,10 +10,12 @@ import (
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/meta/plans"
+	"petal/tools/testenv"
 )
 
 // TestBackupLearnsOfClearedLoss checks that only the first backup after a loss is told of it, also in a replica.
 func TestBackupLearnsOfClearedLoss(t *testing.T) {
+	testenv.PastLoss(t)
 	ctx, node := t.Context(), loneNode(t)
 	d := must(node.CreateDisk(ctx, cluster.DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 512}))
 	plan, created := &plans.BackupPlan{Schedule: &plans.Schedule{Disks: []meta.ID{d.ID}}}, time.Now()
@@ -38,6 +40,7 @@ func TestBackupLearnsOfClearedLoss(t *testing.T) {
 
 // TestKeptForLoss writes each snapshot as a letter, and those with a label as capitals.
 func TestKeptForLoss(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, x := range []struct {
 		list string
 		age  time.Duration

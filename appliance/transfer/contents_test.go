@@ -7,11 +7,13 @@ import (
 	"petal/appliance/api"
 	"petal/cluster"
 	"petal/cluster/volume/volumetest"
+	"petal/tools/testenv"
 )
 
 // TestBaseSnapshotDeletedDuringListing checks that a listing of changes fails if the earlier snapshot is
 // deleted, or replaced by one with the same name, after the last query has begun.
 func TestBaseSnapshotDeletedDuringListing(t *testing.T) {
+	testenv.PastLoss(t)
 	node, ctx := loneNode(t), t.Context()
 	must := func(_ any, err error) {
 		t.Helper()

@@ -7,10 +7,12 @@ import (
 	"petal/cluster/meta/layout"
 	"petal/cluster/volume"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestScrubConfirms checks that a stream does not give up a block because a scrub has found other blocks lost.
 func TestScrubConfirms(t *testing.T) {
+	testenv.PastLoss(t)
 	const family, chunk = 7, 3
 	found := layout.Finding{Kind: layout.FoundLost, Key: placement.Key{Family: family, Chunk: chunk}, Mask: placement.Span(14, 2)}
 	for name, c := range map[string]struct {

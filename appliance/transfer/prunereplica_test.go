@@ -8,10 +8,12 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // TestPruningStatesContents checks that a sender tells which snapshot it means, because a name can pass to another disk.
 func TestPruningStatesContents(t *testing.T) {
+	testenv.PastLoss(t)
 	socket := filepath.Join(t.TempDir(), "s")
 	l, err := net.Listen("unix", socket)
 	if err != nil {

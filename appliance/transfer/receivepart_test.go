@@ -12,11 +12,13 @@ import (
 	"petal/cluster"
 	"petal/cluster/meta/layout"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestStreamWaitsForSlowWrite checks that a stream never gets more than chunksAhead chunks ahead of an
 // incomplete write. An interrupted stream resumes that far before its last chunk.
 func TestStreamWaitsForSlowWrite(t *testing.T) {
+	testenv.PastLoss(t)
 	const chunks, slow = 3 * chunksAhead, 7
 	for _, c := range []struct {
 		outcome error
@@ -56,6 +58,7 @@ func TestStreamWaitsForSlowWrite(t *testing.T) {
 // TestPartWithGapStartsOver checks that a stream does not resume in a part that has lost a brick. The gap is listed as data, so
 // the sender would skip ranges that have never arrived, and they would read as zeros.
 func TestPartWithGapStartsOver(t *testing.T) {
+	testenv.PastLoss(t)
 	ctx, dir := t.Context(), t.TempDir()
 	node, part := loneNodeIn(t, dir, "a", "b"), PartName("data", stream.Header{ID: "1"})
 	if _, err := node.CreateDisk(ctx, cluster.DiskSpec{Name: part, Size: 256 << 20, BlockSize: 512, Labels: node.State().TransferLabels(nil)}); err != nil {

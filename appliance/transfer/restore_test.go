@@ -10,6 +10,7 @@ import (
 	"petal/appliance/backup"
 	"petal/appliance/stream"
 	"petal/cluster/meta/plans"
+	"petal/tools/testenv"
 )
 
 // restoredChain is a cluster that has the disk of a chain with one backup.
@@ -24,6 +25,7 @@ func (c restoredChain) Send(ctx context.Context, _ string, _ api.Contents, to io
 
 // TestLossOfResumedRestore checks that a run which has sent nothing itself finds the lost blocks in a backup of petal 0.3.
 func TestLossOfResumedRestore(t *testing.T) {
+	testenv.PastLoss(t)
 	ok := func(err error) {
 		t.Helper()
 		if err != nil {

@@ -6,10 +6,12 @@ import (
 
 	"petal/cluster"
 	"petal/cluster/meta/disks"
+	"petal/tools/testenv"
 )
 
 // TestReplicaKeepsLastWhole checks that the last whole snapshot is needed for as long as later ones have lost data.
 func TestReplicaKeepsLastWhole(t *testing.T) {
+	testenv.PastLoss(t)
 	ctx, node := t.Context(), loneNode(t)
 	d := must(node.CreateDisk(ctx, cluster.DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 512}))
 	for _, step := range []struct{ name, needed string }{

@@ -8,10 +8,12 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/meta/metatest"
+	"petal/tools/testenv"
 )
 
 // TestRenameIsSavedAtOnce checks which changes a cluster saves although it has used up its burst.
 func TestRenameIsSavedAtOnce(t *testing.T) {
+	testenv.PastLoss(t)
 	saved := metatest.With(t, metatest.ClusterOf(t, 3), metatest.DiskOf("db", 1, "mirror"), metatest.DiskOf("db-new", 2, "mirror"))
 	last := savedIn{state: saved, pace: rate.NewLimiter(rate.Every(settingsPace), 0)}
 	remove := meta.Command(&metapb.DeleteDisk{Name: "db"})

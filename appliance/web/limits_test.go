@@ -80,7 +80,7 @@ func TestOnlyStatusWithoutQuorum(t *testing.T) {
 // FuzzForms fills the URL and all fields of each form with a repeated text, and checks that the response, the
 // audit log and the memory use stay small.
 func FuzzForms(f *testing.F) {
-	testenv.SlowRace(f)
+	testenv.CI(f)
 	targets := []string{"login?next=", "disk?name=", "disks?q=", "nothing/"}
 	for _, name := range []string{"create-disk", "delete-disk", "resize-disk", "set-schedule", "roll-back", "limit-target", "drain-node"} {
 		targets = append(targets, "do/"+name+"?disk=data&snapshot=data@old&node=n1&name=", "command/"+name+"?disk=data&disk=")

@@ -5,10 +5,12 @@ import (
 	"time"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestErrorsMustLast checks which blocks count as bad sectors after a series of attempts. The patience is 10 minutes.
 func TestErrorsMustLast(t *testing.T) {
+	testenv.PastLoss(t)
 	type attempt struct {
 		minute       time.Duration
 		contents     int

@@ -7,11 +7,13 @@ import (
 
 	"petal/journal"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestCrashBetweenAborts tears two records and fails the power again after recovery has undone one of them.
 // It checks that the watermarks in that abort record do not make the other record look complete.
 func TestCrashBetweenAborts(t *testing.T) {
+	testenv.PastLoss(t)
 	plenty := func(o *Options) { o.CapacityBytes = 256 << 20 }
 	g := newRig(17, plenty)
 	if err := g.start(); err != nil {

@@ -12,6 +12,7 @@ import (
 	"petal/cluster/brick/pmap"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // filled returns a rig whose brick has some destaged data and no pending records.
@@ -183,6 +184,7 @@ func TestCorruptionInTheJournal(t *testing.T) {
 // TestCorruptHeaders corrupts the header of an acknowledged record, so that its blocks are unknown. It checks
 // that every Open fails until the administrator accepts the loss.
 func TestCorruptHeaders(t *testing.T) {
+	testenv.PastLoss(t)
 	g := newRig(9, nil)
 	if err := g.start(); err != nil {
 		t.Fatal(err)
@@ -350,6 +352,7 @@ func TestCheck(t *testing.T) {
 // TestLostDiskIsNotCorruption checks that a write that is only in the journal is not given up when the whole
 // drive becomes unreadable after a restart.
 func TestLostDiskIsNotCorruption(t *testing.T) {
+	testenv.PastLoss(t)
 	plenty := func(o *Options) { o.CapacityBytes = 256 << 20 }
 	g := newRig(17, plenty)
 	if err := g.start(); err != nil {

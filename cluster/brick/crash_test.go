@@ -120,7 +120,7 @@ func (g *rig) runActs(n int) error {
 
 // TestModel checks that a brick behaves like its model when there is no crash.
 func TestModel(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	for seed := range uint64(20) {
 		g := newRig(seed, nil)
 		if err := g.start(); err != nil {
@@ -149,7 +149,7 @@ type crashSum struct {
 // TestCrashAtEveryCall cuts the power at every device call of a run, and at every ninth call of
 // some more runs. After the restart it cuts the power again, twice.
 func TestCrashAtEveryCall(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	var sum crashSum
 	const acts = 150
 	for seed := range uint64(6) {

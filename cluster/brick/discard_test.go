@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestDiscardInPieces discards a link's data a few entries at a time. It checks that other links lose
@@ -74,6 +75,7 @@ func TestDiscardInPieces(t *testing.T) {
 // must be replayed. It checks that an older write to the chunk is not destaged over it, although the discard
 // concerns another link.
 func TestDiscardBetweenWrites(t *testing.T) {
+	testenv.PastLoss(t)
 	g := startMember(t, 5)
 	k := placement.Key{Family: 1, Node: 1, Chunk: 9}
 	first := placement.Stamp{Ver: 1, Seq: 1}

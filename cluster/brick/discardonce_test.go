@@ -4,11 +4,13 @@ import (
 	"testing"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestDiscardedOnce checks that data written to a link after a discard survives a replay of the discard. A
 // record of another link stays in doubt and keeps the discard in the journal.
 func TestDiscardedOnce(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, others := range []int{0, 3} { // chunks that take the space meanwhile
 		discardedOnce(t, others)
 	}

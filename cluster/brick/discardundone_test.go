@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // undone returns a brick that left its link and rejoined it before a power failure. The map has none of that,
@@ -80,6 +81,7 @@ func (g *memberRig) hasReturned(t *testing.T, keys ...placement.Key) {
 // TestDiscardUndone checks that a link that returns to a brick does not read its earlier data, even if a
 // crash has restored that data to the map.
 func TestDiscardUndone(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, flushed := range []bool{false, true} {
 		g, old, back := undone(t, flushed, func(*memberRig, placement.Key) {})
 		g.hasReturned(t, old, back)
@@ -90,6 +92,7 @@ func TestDiscardUndone(t *testing.T) {
 // checks that, after the link returns, the brick knows its missing blocks and has forgotten the earlier
 // marks.
 func TestDiscardOfNothingUndone(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, flushed := range []bool{false, true} {
 		g, old, back := undone(t, flushed, func(g *memberRig, k placement.Key) {
 			o := g.enter(&memberOp{typ: typeZero, key: k, mask: placement.Full, stamp: placement.Stamp{Ver: 1, Seq: 2}, excl: 2})

@@ -9,11 +9,13 @@ import (
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"petal/cluster/brick/pmap"
+	"petal/tools/testenv"
 )
 
 // TestDoneOpsOverflow checks that a brick which receives more operations than fit in one value still knows all of them
 // after a restart, and that it deletes them from the map when they have expired.
 func TestDoneOpsOverflow(t *testing.T) {
+	testenv.PastLoss(t)
 	m, err := pmap.Open(pmap.Options{FS: pebblefs.NewMem(), Dir: "map", CacheBytes: 1 << 20, OpenFiles: 100, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)

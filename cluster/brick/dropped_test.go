@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestCommittedAfterDrop checks that records leave no data if they are committed after their family was
@@ -71,6 +72,7 @@ func TestCommittedAfterDrop(t *testing.T) {
 // TestDropLeavesNoGapInBucket crashes after a family was dropped. The record in doubt that follows that family's record in a bucket must
 // still follow it afterwards, whether that one is committed or in doubt too. A member would otherwise undo it, although it may be acknowledged.
 func TestDropLeavesNoGapInBucket(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, committed := range []bool{true, false} {
 		g := startMember(t, 1)
 		gone, other := placement.Key{Family: 1, Node: 1}, placement.Key{Family: 2, Node: 1}

@@ -237,7 +237,7 @@ func (b *Brick) compareLists() error {
 // TestTreeModel takes, rolls back to and drops snapshots. It checks that every epoch reads correctly and that
 // all space is freed in the end.
 func TestTreeModel(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	withPieces(t, 2)
 	for seed := range uint64(20) {
 		g := newRig(seed, nil)
@@ -261,6 +261,7 @@ func TestTreeModel(t *testing.T) {
 
 // TestTreeCrashAtEveryCall does the same and cuts the power at every device call.
 func TestTreeCrashAtEveryCall(t *testing.T) {
+	testenv.Long(t)
 	testenv.NoRace(t)
 	withPieces(t, 2)
 	for seed := range uint64(8) {

@@ -14,6 +14,7 @@ import (
 // TestReserveHolds repeatedly fills a brick and unmaps everything, on a file system that leaves a refused
 // allocation partly allocated. It checks that the reserve for the map and the journal always stays free.
 func TestReserveHolds(t *testing.T) {
+	testenv.Long(t)
 	testenv.NoRace(t)
 	const size = 100 << 20
 	plain := func(o *Options) { o.CapacityBytes = 0 }

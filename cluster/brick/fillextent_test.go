@@ -16,6 +16,7 @@ import (
 
 	"petal/cluster/brick/extent"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // refillWhole durably marks a chunk as missing and appends a fill of the whole chunk.
@@ -103,6 +104,7 @@ func TestTornFill(t *testing.T) {
 // TestTornFillUnderDoubt checks that records in doubt do not hide a torn fill. After they are abandoned, the
 // chunk is missing if the fill was torn, and otherwise has the fill's data.
 func TestTornFillUnderDoubt(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, torn := range []bool{true, false} {
 		g := startMember(t, 3)
 		k := placement.Key{Family: 1, Node: 1, Chunk: 9}
@@ -135,6 +137,7 @@ func TestTornFillUnderDoubt(t *testing.T) {
 // either as complete. It checks that the fill's other blocks are kept, because their source may have
 // discarded them.
 func TestTornWriteOverFill(t *testing.T) {
+	testenv.PastLoss(t)
 	g := startMember(t, 3)
 	k := placement.Key{Family: 1, Node: 1, Chunk: 9}
 	o := g.refillWhole(t, k)
@@ -232,6 +235,7 @@ func TestWriteDuringFill(t *testing.T) {
 // TestDestageDuringFill checks that a write survives if it is destaged while a whole-chunk fill is reading
 // the map.
 func TestDestageDuringFill(t *testing.T) {
+	testenv.PastLoss(t)
 	o := realOptions(t)
 	o.Manual, o.Cache = true, nil
 	var looking atomic.Pointer[func()] // Pebble also reads in the background
@@ -298,6 +302,7 @@ func TestDestageDuringFill(t *testing.T) {
 // TestFillBehindADiscard checks that a fill of a chunk that is being discarded restores nothing, whether the
 // discard's record or its batch is in flight.
 func TestFillBehindADiscard(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, journalled := range []bool{false, true} {
 		g := startMember(t, 3)
 		k := placement.Key{Family: 1, Node: 1, Chunk: 9}

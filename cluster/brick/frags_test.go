@@ -144,6 +144,7 @@ func TestFullOfFrags(t *testing.T) {
 // TestGiveBack checks that the extents that small writes reserve but do not need are returned to the file
 // system if they stay unused between two map flushes.
 func TestGiveBack(t *testing.T) {
+	testenv.Long(t)
 	testenv.NoRace(t)
 	g := newRig(15, func(o *Options) { o.CapacityBytes = 0 })
 	if err := g.start(); err != nil {

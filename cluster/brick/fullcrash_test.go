@@ -14,7 +14,7 @@ import (
 // acknowledged chunks only in the journal. It checks that they can be destaged and that the brick has as much
 // space as before.
 func TestFullFileSystemAfterCrash(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	const left = 20
 	g := newRig(12, func(o *Options) { o.CapacityBytes = 0 })
 	g.mem = vfs.NewMemory(112 << 20)

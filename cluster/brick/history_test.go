@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 func ends(pairs ...uint64) (e []placement.Stamp) {
@@ -15,6 +16,7 @@ func ends(pairs ...uint64) (e []placement.Stamp) {
 }
 
 func TestHistoryCommon(t *testing.T) {
+	testenv.PastLoss(t)
 	var h History
 	for _, s := range ends(5, 2, 2, 7, 5, 9, 5, 3, 2, 1) {
 		h.Add(s)
@@ -50,6 +52,7 @@ func TestHistoryCommon(t *testing.T) {
 }
 
 func TestHistoryLacks(t *testing.T) {
+	testenv.PastLoss(t)
 	head := History{From: 2, Ends: ends(2, 7, 5, 9)}
 	for _, c := range []struct {
 		member []placement.Stamp
@@ -76,6 +79,7 @@ func TestHistoryLacks(t *testing.T) {
 // TestHistoryStays checks that a bucket's history survives crashes, destaging and flushes until the link is
 // discarded, and includes both local commits and another member's history.
 func TestHistoryStays(t *testing.T) {
+	testenv.PastLoss(t)
 	g := startMember(t, 4)
 	bucket := placement.BucketOf(1, 9)
 	write := func(ver, seq uint64, commit bool) {

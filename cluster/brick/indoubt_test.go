@@ -6,11 +6,13 @@ import (
 
 	"petal/cluster/brick/extent"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestRelocatedIsNotReplayed checks that replay does not apply a relocated, destaged record over a later
 // record that is below the applied mark.
 func TestRelocatedIsNotReplayed(t *testing.T) {
+	testenv.PastLoss(t)
 	g := startMember(t, 3)
 	k := placement.Key{Family: 1, Node: 1, Chunk: 7}
 	p := g.put(t, k, 1, placement.Stamp{Ver: 1, Seq: 1}, false)
@@ -50,6 +52,7 @@ func TestRelocatedIsNotReplayed(t *testing.T) {
 // TestRelocatedReplayedInOrder checks that replay repeats a relocated record if it repeats an earlier record
 // of the chunk.
 func TestRelocatedReplayedInOrder(t *testing.T) {
+	testenv.PastLoss(t)
 	g := startMember(t, 3)
 	k := placement.Key{Family: 1, Node: 1, Chunk: 7}
 	z := g.put(t, placement.Key{Family: 1, Node: 1, Chunk: 9}, 1, placement.Stamp{Ver: 1, Seq: 1}, false) // holds the mark back
@@ -108,6 +111,7 @@ func TestAbandonedIsNotRelocated(t *testing.T) {
 // TestAbandonedAboveExtentWrite checks that an acknowledged extent-write survives when records in doubt that
 // cover all of it are abandoned.
 func TestAbandonedAboveExtentWrite(t *testing.T) {
+	testenv.PastLoss(t)
 	g := startMember(t, 3)
 	k := placement.Key{Family: 1, Node: 1, Chunk: 7}
 	g.put(t, k, placement.Full, placement.Stamp{Ver: 1, Seq: 1}, true)
@@ -143,6 +147,7 @@ func TestAbandonedAboveExtentWrite(t *testing.T) {
 // undone because it follows another torn one, so it was never destaged. The test checks that recovery does
 // not accept it as the cause of the mismatch.
 func TestTornBelowSyncPoint(t *testing.T) {
+	testenv.PastLoss(t)
 	g := startMember(t, 3)
 	k := placement.Key{Family: 1, Node: 1, Chunk: 7}
 	issue := func(m placement.Mask, seq uint64) *memberOp {

@@ -24,7 +24,7 @@ func (g *rig) acts(n int) (err error) {
 // TestGiveUpJournal loses the journal of a closed brick, and cuts the power at every call of GiveUpJournal. The brick must
 // have all its data afterwards, and its new journal must keep further writes through a crash.
 func TestGiveUpJournal(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	for at, more := 1, true; more; at++ {
 		g := rigWithDevices(t, 1, "/a")
 		if err := errors.Join(g.acts(30), g.destageAll(), g.b.Close()); err != nil {
@@ -98,6 +98,7 @@ func TestBlameJournal(t *testing.T) {
 // TestJournalAndMounts checks that a journal does not move to the bare mount point of its former drive, and that a journal
 // which a later mount has hidden is not given up.
 func TestJournalAndMounts(t *testing.T) {
+	testenv.PastLoss(t)
 	g := rigWithDevices(t, 1, "/a")
 	if err := g.b.Close(); err != nil {
 		t.Fatal(err)

@@ -55,6 +55,7 @@ func (g *rig) journals() (all []string) {
 
 // TestCrashWithJournalElsewhere cuts the power of both devices, each of which keeps a different part of its unsynced writes.
 func TestCrashWithJournalElsewhere(t *testing.T) {
+	testenv.Long(t)
 	testenv.NoRace(t)
 	var sum crashSum
 	for seed := range uint64(4) {
@@ -73,6 +74,7 @@ func TestCrashWithJournalElsewhere(t *testing.T) {
 // TestMoveJournalCrash cuts the power at every call of a move, while the journal has the only copy of some writes. The
 // brick must then open as it is, and also after the move has been repeated.
 func TestMoveJournalCrash(t *testing.T) {
+	testenv.Long(t)
 	testenv.NoRace(t)
 	for _, way := range [][2]string{{"", "/a"}, {"/a", "/b"}, {"/a", ""}} {
 		replayed := 0
@@ -112,6 +114,7 @@ func TestMoveJournalCrash(t *testing.T) {
 }
 
 func TestJournalMissing(t *testing.T) {
+	testenv.PastLoss(t)
 	g := rigWithDevices(t, 1, "/a")
 	if err := g.b.Close(); err != nil {
 		t.Fatal(err)

@@ -4,11 +4,13 @@ import (
 	"testing"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestTornBeforeALazyWrite commits two writes to a bucket before they are durable and tears the first. It
 // checks that the second, which is undone with it, was not destaged.
 func TestTornBeforeALazyWrite(t *testing.T) {
+	testenv.PastLoss(t)
 	plenty := func(o *Options) { o.CapacityBytes, o.HoldPrepared = 256<<20, true }
 	g := newRig(17, plenty)
 	if err := g.start(); err != nil {

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // corruptHeaders damages the headers of journal records while the brick is down. Each record must be alone in
@@ -73,6 +74,7 @@ func TestLostStamps(t *testing.T) {
 // TestLostEndOutlastsARefusal cuts a journal off before the last record that the map has. Continuing such a journal erases the evidence, so
 // that must wait until OnLost has succeeded.
 func TestLostEndOutlastsARefusal(t *testing.T) {
+	testenv.PastLoss(t)
 	g := startMember(t, 3)
 	put := func(seq uint64) *memberOp {
 		return g.put(t, placement.Key{Family: 1, Node: 1}, 1<<seq, placement.Stamp{Ver: 1, Seq: seq}, true)
@@ -117,6 +119,7 @@ func TestLostEndOutlastsARefusal(t *testing.T) {
 // acknowledged them and undone if others may have them, and that no other member can have the bucket's last
 // stamp.
 func TestGivenUp(t *testing.T) {
+	testenv.PastLoss(t)
 	lonely := placement.Members(0).With(1)
 	bucket := placement.BucketOf(1, 0)
 	k := placement.Key{Family: 1, Node: 1, Chunk: 0}
@@ -214,6 +217,7 @@ func TestGivenUp(t *testing.T) {
 // TestCorruptHeaderOfDestagedRecord corrupts the header of a record whose data is in the map, but whose stamp is not. The bucket's next
 // record is in doubt, and must not seem to follow a gap.
 func TestCorruptHeaderOfDestagedRecord(t *testing.T) {
+	testenv.PastLoss(t)
 	g, k := startMember(t, 3), placement.Key{Family: 1, Node: 1}
 	first := g.put(t, k, 1, placement.Stamp{Ver: 1, Seq: 1}, true)
 	for g.b.StepDestage(0) {

@@ -5,6 +5,7 @@ import (
 
 	"petal/cluster/brick/extent"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestIdleWritesOneMarker checks that an idle brick writes one marker and then nothing more.
@@ -33,6 +34,7 @@ func TestIdleWritesOneMarker(t *testing.T) {
 // TestCorruptLastWriteIsNotUndone checks that recovery does not mistake an acknowledged write with corrupt data for a torn one.
 // The write is followed by an internal record, which proves nothing because the write's extent was incomplete at that time.
 func TestCorruptLastWriteIsNotUndone(t *testing.T) {
+	testenv.PastLoss(t)
 	g := newRig(4, nil)
 	if err := g.start(); err != nil {
 		t.Fatal(err)

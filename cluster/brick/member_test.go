@@ -14,6 +14,7 @@ import (
 	"petal/journal"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // put appends a write and lets it become durable; with commit, it is committed.
@@ -411,6 +412,7 @@ func TestCorruptData(t *testing.T) {
 // TestDiskDeterministic checks that two runs with the same seed, including crashes, send the same requests in
 // the same order and leave the same bytes.
 func TestDiskDeterministic(t *testing.T) {
+	testenv.CI(t)
 	run := func(seed uint64) string {
 		g := newMemberRig(seed)
 		h := fnv.New64a()

@@ -12,7 +12,7 @@ import (
 
 // TestMemberModel checks that a link member's brick behaves like its model when there is no crash.
 func TestMemberModel(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	var sum memberStats
 	for seed := range uint64(30) {
 		g := newMemberRig(seed)
@@ -314,6 +314,8 @@ func subsets(ops []*memberOp) [][]*memberOp {
 // TestMemberCrashAtEveryCall cuts the power of a member's brick at every device call of a run, and
 // again after the restarts.
 func TestMemberCrashAtEveryCall(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	testenv.NoRace(t)
 	var sum memberStats
 	seeds := uint64(10)

@@ -69,7 +69,7 @@ func (g *rig) mergeStep() error {
 
 // TestMoveModel checks that every epoch reads correctly while chunks move between epochs, and that no space leaks.
 func TestMoveModel(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	withPieces(t, 2)
 	for seed := range uint64(20) {
 		g := newRig(seed, nil)
@@ -90,7 +90,7 @@ func TestMoveModel(t *testing.T) {
 
 // TestMoveCrashAtEveryCall checks the same when the power fails during a device call.
 func TestMoveCrashAtEveryCall(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	withPieces(t, 2)
 	stride := testenv.Scale(37, 1)
 	for seed := range uint64(8) {

@@ -25,7 +25,7 @@ import (
 // random device call of each run and of some recoveries. Space is short, and families are created and
 // dropped. Unlike in TestCrashAtEveryCall, the map may keep working briefly after the drive has stopped.
 func TestRandomPowerCuts(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.Long(t)
 	seeds := uint64(8)
 	if testing.Short() {
 		seeds = 2

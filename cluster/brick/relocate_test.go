@@ -61,7 +61,7 @@ func relocatedRig(t *testing.T, masks []placement.Mask) (g *memberRig, held []*m
 // TestRelocateUncommitted checks that records that are never committed do not fill the journal, and keep
 // their contents and order through relocation and crashes.
 func TestRelocateUncommitted(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	masks := []placement.Mask{placement.Full, 0x00f0, 0x0f80, 0x8001}
 	k := placement.Key{Family: 1, Node: 1, Chunk: 7}
 	for _, commit := range []bool{true, false} {

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestReuseWhileAppliedMarkWaits holds the applied mark back with a prepared record while later extents are
@@ -55,6 +56,7 @@ func TestReuseWhileAppliedMarkWaits(t *testing.T) {
 // TestReuseAfterADrop is the same test with the extent of a late record of a dropped family.
 // Neither that record nor the drop leaves anything in the map that could help recovery.
 func TestReuseAfterADrop(t *testing.T) {
+	testenv.PastLoss(t)
 	reusedOnce(t, func(g *rig, late func() uint64) uint64 {
 		g.b.DropFamily(2, func(err error) {
 			if err != nil {
@@ -68,6 +70,7 @@ func TestReuseAfterADrop(t *testing.T) {
 
 // TestReuseAfterADiscard is the same test with the extent of a chunk that was discarded.
 func TestReuseAfterADiscard(t *testing.T) {
+	testenv.PastLoss(t)
 	reusedOnce(t, func(g *rig, late func() uint64) uint64 {
 		ext := late()
 		g.destageAndFlush(t)

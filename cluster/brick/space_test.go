@@ -317,6 +317,7 @@ func diskBytes(t *testing.T, dir string) (n int64) {
 // chunks. A reader sees each record completely: all blocks of a chunk have the same number here,
 // and it never decreases.
 func TestReadersAgainstDestage(t *testing.T) {
+	testenv.Long(t)
 	o := realOptions(t)
 	o.DestageAge = time.Millisecond
 	o.PendingBytes = 256 << 10

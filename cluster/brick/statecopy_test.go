@@ -16,6 +16,7 @@ import (
 	"petal/cluster/slab"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // countingState is a StateSource whose state at index i is the first i*step bytes of a sequence.
@@ -294,6 +295,7 @@ func (s *askedSource) Whole() ([]byte, uint64, error) {
 
 // TestCloseUpdatesStateCopy checks that Close stores a state for which no marker was written.
 func TestCloseUpdatesStateCopy(t *testing.T) {
+	testenv.PastLoss(t)
 	b, s := openNew(t, realOptions(t)), new(askedSource)
 	s.index.Store(1)
 	if err := b.KeepState(s); err != nil {

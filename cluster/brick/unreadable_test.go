@@ -52,7 +52,8 @@ func (g moveRig) entry(k placement.Key) (e pmap.Entry) {
 // TestUnreadableBlocksStayInPlace checks every case in which the destager copies blocks within the data files. The
 // blocks must survive read errors of any duration, and must not delay other work meanwhile.
 func TestUnreadableBlocksStayInPlace(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for name, c := range map[string]struct {
 		parent, child, later placement.Mask
 		source               placement.Key // a block of it is copied
@@ -120,6 +121,7 @@ func journalRig(t *testing.T) (g moveRig, want []uint64, sector vfs.Plan) {
 // TestUnreadableJournalIsKept checks that a record stays in the journal while its data cannot be read, and that other
 // chunks are destaged meanwhile.
 func TestUnreadableJournalIsKept(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, restart := range []bool{false, true} {
 		g, want, _ := journalRig(t)
 		g.fault.SetPlan(vfs.MustPlan("read journal/* fail EIO"))
@@ -172,6 +174,7 @@ func TestDropEndsTheWait(t *testing.T) {
 // TestJournalMoveIsDurableBeforeUse checks that a brick does not write to a new journal while a crash could bring back the
 // former one.
 func TestJournalMoveIsDurableBeforeUse(t *testing.T) {
+	testenv.PastLoss(t)
 	for nth, failed := 1, true; failed; nth++ {
 		g := moveRig{t: t, rig: rigWithDevices(t, 1, "")}
 		g.must(g.b.Close())
@@ -192,6 +195,7 @@ func TestJournalMoveIsDurableBeforeUse(t *testing.T) {
 // TestDriveThatReadsNothingFails checks that a long failure of all reads takes the brick out of service, before anybody
 // can mistake it for bad sectors.
 func TestDriveThatReadsNothingFails(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, files := range []string{"journal/*", "data/*"} {
 		g, want, _ := journalRig(t)
 		g.fault.SetPlan(vfs.MustPlan("read " + files + " fail EIO"))
@@ -213,6 +217,7 @@ func TestDriveThatReadsNothingFails(t *testing.T) {
 // TestUnreadableExtentAtOpen checks that recovery does not take a torn write for a complete one because it cannot read
 // it. That would free the acknowledged data which the write was to replace.
 func TestUnreadableExtentAtOpen(t *testing.T) {
+	testenv.PastLoss(t)
 	g := newMoveRig(t)
 	g.write(parentKey, placement.Full)
 	g.must(g.destageAll())
@@ -239,6 +244,7 @@ func TestUnreadableExtentAtOpen(t *testing.T) {
 // TestUnreadableIsNotDamaged checks that Open does not call a brick damaged because reads fail. The advice for a damaged
 // brick is to erase it.
 func TestUnreadableIsNotDamaged(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, fault := range []string{"read super fail EIO", "read journal/* fail EIO", "read journal/000000.seg from=2 fail EIO"} {
 		g, want, _ := journalRig(t)
 		g.crash()

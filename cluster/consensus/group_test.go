@@ -101,6 +101,7 @@ func TestVotersGrow(t *testing.T) {
 // TestDeadVoterIsReplaced checks that a learner replaces a dead voter after Times.Replace, and that the
 // cluster then survives another failure.
 func TestDeadVoterIsReplaced(t *testing.T) {
+	testenv.CI(t)
 	testenv.NoRace(t)
 	w := clusterWorld(t, 4, 4)
 	conf := w.state().Conf()
@@ -133,6 +134,7 @@ func TestDeadVoterIsReplaced(t *testing.T) {
 // TestFarBehindFollower checks that a follower receives a snapshot in pieces over a network that loses every
 // fifth message.
 func TestFarBehindFollower(t *testing.T) {
+	testenv.CI(t)
 	testenv.NoRace(t)
 	w := clusterWorld(t, 5, 3)
 	victim := w.leader()%3 + 1
@@ -424,6 +426,7 @@ func TestLapseReopensLinks(t *testing.T) {
 // TestLateReference checks that the leader refuses a reference whose time is too far from its own clock, in
 // either direction.
 func TestLateReference(t *testing.T) {
+	testenv.PastLoss(t)
 	w := newWorld(t, 1)
 	w.bootstrap()
 	g := w.hosts[1].group

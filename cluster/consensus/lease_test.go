@@ -147,6 +147,7 @@ func (w *world) leaseOracle() {
 // TestLeaseEndsBeforeExclusion checks that no node is excluded while it may serve, under random faults and
 // with clocks that drift by one percent. After the faults, all nodes must have a lease and the same state.
 func TestLeaseEndsBeforeExclusion(t *testing.T) {
+	testenv.Long(t)
 	testenv.NoRace(t)
 	seeds := uint64(8)
 	if testing.Short() {

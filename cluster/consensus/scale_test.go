@@ -37,6 +37,7 @@ func (w *world) awaitScales(want times.Scales) {
 // TestScaleChangeKeepsLeases checks that the greatest changes in both directions cost no node its lease, cause
 // no election, and take effect.
 func TestScaleChangeKeepsLeases(t *testing.T) {
+	testenv.Long(t)
 	testenv.NoRace(t)
 	w := scaledWorld(t, 31)
 	w.run(time.Second)

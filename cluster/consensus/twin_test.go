@@ -8,6 +8,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestSupersededProcess checks that a process stops serving and voting when another one starts as the same node, even if it leads.
@@ -31,6 +32,7 @@ func TestSupersededProcess(t *testing.T) {
 
 // TestTwinsStartTogether starts two copies of a node's directory at the same moment, so their proposals are alike. They must get different incarnations.
 func TestTwinsStartTogether(t *testing.T) {
+	testenv.PastLoss(t)
 	w := clusterWorld(t, 12, 3)
 	id := w.leader()%3 + 1
 	w.crash(id)

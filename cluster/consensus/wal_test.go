@@ -183,7 +183,7 @@ func proposeAlone(g *Group, cmd *metapb.Command) error {
 // TestPowerCuts checks that a group keeps all acknowledged commands and reuses no session when the power
 // fails at any drive operation, twice in a row.
 func TestPowerCuts(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	count := vfs.NewMemory(64 << 20)
 	ops := 0
 	count.OnOp(func(vfs.Op) { ops++ })
@@ -274,6 +274,7 @@ func TestPowerCutOfAll(t *testing.T) {
 // TestLeadersSnapshotWithoutMark checks that later commands survive if the power fails after a leader's
 // snapshot is durable but before its mark is.
 func TestLeadersSnapshotWithoutMark(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, ahead := range []int{1000, 0, -5} { // relative to the end of the log
 		disk, l := vfs.NewMemory(64<<20), &life{}
 		if err := live(disk, l, 10); err != nil {
@@ -302,6 +303,7 @@ func TestLeadersSnapshotWithoutMark(t *testing.T) {
 // TestTrimKeepsSession checks that the next process does not reuse a session that began while the log was
 // trimmed.
 func TestTrimKeepsSession(t *testing.T) {
+	testenv.PastLoss(t)
 	disk, l := vfs.NewMemory(64<<20), &life{}
 	if err := live(disk, l, 10); err != nil {
 		t.Fatal(err)

@@ -75,6 +75,8 @@ var smallCases = []Case{
 }
 
 func TestSmall(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for _, k := range smallCases {
 		t.Run(k.Name, func(t *testing.T) {
 			t0 := time.Now()

@@ -17,6 +17,7 @@ var seedFlag = flag.Uint64("seed", 0, "of TestWalks: the seed of the first walk 
 // TestWalks checks cases that are too large to search, by random walks to a final state. The walks go deeper
 // than any search, but cover few paths. In make soak they have fresh seeds.
 func TestWalks(t *testing.T) {
+	testenv.Long(t)
 	const cases = 13
 	walks, each := testenv.Scale(500, 5000), max(0, time.Until(testenv.Search(t, 10)))/cases
 	seed := cmp.Or(*seedFlag, 1)

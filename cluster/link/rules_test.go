@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestLease checks when a lease takes effect, when it is too short for writes, and that its end acts as a
@@ -117,6 +118,7 @@ func TestBrickFailure(t *testing.T) {
 // version in the report, even if that version arrived after the failure. The others may exclude the member
 // immediately (R6).
 func TestFailedUnderTheNextVersion(t *testing.T) {
+	testenv.PastLoss(t)
 	p := newPair(t, 2)
 	p.openAll()
 	p.step(1, Event{Kind: EventDurable, Failed: true})

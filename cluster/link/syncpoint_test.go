@@ -5,12 +5,14 @@ import (
 	"time"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestNoSyncPointWhileMarking checks R10 with a third member out of sync. A member does not join the exchange
 // until the marks of its records in doubt are durable. Until then it cannot commit the common records, so a
 // SyncPoint would make it discard them.
 func TestNoSyncPointWhileMarking(t *testing.T) {
+	testenv.PastLoss(t)
 	m := New(Options{Self: 1, Copies: 3, Complain: 2 * time.Second})
 	rec := Record{Bucket: 5, Stamp: placement.Stamp{Ver: 1, Seq: 1}, Ref: 1}
 	m.Restore(5, placement.Stamp{}, []Record{rec})

@@ -8,10 +8,12 @@ import (
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
+	"petal/tools/testenv"
 )
 
 // TestNameTakenBeforeApply checks a command whose proposer has not yet seen that another disk has taken the name.
 func TestNameTakenBeforeApply(t *testing.T) {
+	testenv.PastLoss(t)
 	seen := With(t, ClusterOf(t, 1), SizedDisk("a", 1, 1<<20), SizedDisk("b", 2, 1<<20))
 	ctx, cmd := meta.BindNames(t.Context(), seen.Disk("a"), nil), DeleteCmd("a")
 	if err := seen.Prepare(ctx, cmd); err != nil {
@@ -35,6 +37,7 @@ func TestNameTakenBeforeApply(t *testing.T) {
 
 // TestSnapshotNameTakenBeforeApply checks a deletion whose proposer has not yet seen that another snapshot has taken the name.
 func TestSnapshotNameTakenBeforeApply(t *testing.T) {
+	testenv.PastLoss(t)
 	seen := With(t, ClusterOf(t, 1), SizedDisk("a", 1, 1<<20))
 	seen = MustCut(t, seen, "a", &metapb.CutDisk{Snapshot: "old"}, 1)
 	seen = MustCut(t, seen, "a", &metapb.CutDisk{Snapshot: "new"}, 2)

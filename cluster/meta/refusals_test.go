@@ -13,6 +13,7 @@ import (
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestRefusalEvents checks that a refusal causes an event, at most once an hour for the same reason, and
@@ -82,6 +83,7 @@ func TestRefusalEvents(t *testing.T) {
 // TestEmptyBrick checks that an empty replacement brick never overrides another node's valid copy, which must
 // be forced first. If no copy is complete, the loss must be accepted.
 func TestEmptyBrick(t *testing.T) {
+	testenv.PastLoss(t)
 	begin := func(id placement.NodeID, brick byte, witnessed uint64, accept bool) *metapb.Command {
 		return &metapb.Command{UnixMs: 60, Kind: &metapb.Command_Start{Start: &metapb.Start{Node: uint32(id), Release: change.Release,
 			Bricks:     [][]byte{append(make([]byte, 15), brick)},

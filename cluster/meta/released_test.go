@@ -20,6 +20,7 @@ import (
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 var releasedFlag = flag.String("released", "", "write what this version makes of commands to testdata/`VERSION`.log.gz; once for each release")
@@ -31,6 +32,7 @@ var releasedFlag = flag.String("released", "", "write what this version makes of
 // A file holds pairs of a command and the resulting State, each preceded by its length. An empty command
 // begins a new log.
 func TestReleased(t *testing.T) {
+	testenv.CI(t)
 	if *releasedFlag != "" {
 		writeReleased(t, filepath.Join("testdata", *releasedFlag+".log.gz"))
 	}

@@ -10,6 +10,7 @@ import (
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestReplaceDuringUpgrade checks that a dead node of petal 0.2 can be replaced once all others run petal 0.3, and
@@ -89,6 +90,7 @@ func TestReplaceAtAddressOfAnotherNode(t *testing.T) {
 // TestBricksAheadOfRecovery checks that a replacement refuses bricks which have seen an entry that a recovery has
 // lost, even if another recovery has followed.
 func TestBricksAheadOfRecovery(t *testing.T) {
+	testenv.PastLoss(t)
 	s := ClusterOf(t, 3)
 	Alter(s, func(p *metapb.Snapshot) { p.Index = 100 })
 	for range 2 {

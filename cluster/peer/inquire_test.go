@@ -10,6 +10,7 @@ import (
 
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // telling returns options with which a node reports refused connections.
@@ -103,6 +104,7 @@ func twinOfTheLowest(f *fleet) {
 
 // TestOneTwinVotes starts a second process of node 2. It takes over the connections to node 1, while node 3 keeps those to the first process.
 func TestOneTwinVotes(t *testing.T) {
+	testenv.PastLoss(t)
 	t.Run("the twin is starting", func(t *testing.T) { bubble(t, false, func(f *fleet) { oneTwinVotes(f, 0) }) })
 	t.Run("the twin has started", func(t *testing.T) { bubble(t, false, func(f *fleet) { oneTwinVotes(f, 21) }) })
 }

@@ -154,7 +154,7 @@ func TestNoAnswerWaitsInVain(t *testing.T) {
 // TestShares checks that a heavily loaded disk does not starve another disk, but can use all the capacity
 // that the other leaves. Many cores must not change that if the drive is slow.
 func TestShares(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	testShares(t, 2)
 	testShares(t, 64)
 }

@@ -6,11 +6,13 @@ import (
 
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestAgeCountsAtTheHead checks R13: an operation from another node is refused if it becomes too old while it
 // waits for its block lock, because its coordinator may have abandoned it.
 func TestAgeCountsAtTheHead(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, c := range []struct {
 		age, wait time.Duration
 		deadline  time.Duration // if set, the op is from the head's own coordinator
@@ -51,6 +53,7 @@ func TestAgeCountsAtTheHead(t *testing.T) {
 
 // TestAgeOfTheMessageCounts checks R13: an operation inherits the age of its message, and the time since that arrived.
 func TestAgeOfTheMessageCounts(t *testing.T) {
+	testenv.PastLoss(t)
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
 	n, c := w.nodes[0], w.chunkOf(0, 0)

@@ -8,6 +8,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // recording is a brick that records the chunks that are copied to it.
@@ -120,6 +121,7 @@ func (d *overtaken) Missing(placement.LinkID, brick.Mark, []brick.Mark) ([]brick
 // TestListingOfFormerVersion checks that an empty listing does not count for a later version, whose sync points may have
 // made blocks missing.
 func TestListingOfFormerVersion(t *testing.T) {
+	testenv.PastLoss(t)
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
 	s := w.nodes[1].s

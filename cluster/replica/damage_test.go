@@ -10,6 +10,7 @@ import (
 	"petal/cluster/slab"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestDamagedInTransit checks that neither the head nor another member journals data that does not match its
@@ -118,6 +119,8 @@ func TestBlockBadOnAllCopies(t *testing.T) {
 // TestBadBlockWhilePartnerIsAway checks that a host gets no final error for a block whose good copy is away for a moment. Jobs
 // get the error at once, and hosts get it if the partner stays away. A salvage never replaces the block.
 func TestBadBlockWhilePartnerIsAway(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	for _, returns := range []bool{true, false} {
 		w := newWorld(t, 1, 2, placement.Mirror)
 		w.opened()

@@ -10,6 +10,7 @@ import (
 	"petal/cluster/meta/change"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // earlyWorld returns a world whose link has 60 chunks, which are listed in pages of 10, and a function that sets whether the
@@ -124,6 +125,7 @@ func TestEarlyCopyAfterABreak(t *testing.T) {
 
 // TestEarlyCopyBesideWrites adds a member to a link whose chunks are being overwritten.
 func TestEarlyCopyBesideWrites(t *testing.T) {
+	testenv.CI(t)
 	for seed := range uint64(5) {
 		w, cs, _ := earlyWorld(t, seed)
 		w.add(link10, 3)

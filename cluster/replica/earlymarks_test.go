@@ -11,6 +11,7 @@ import (
 	"petal/cluster/meta/change"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // lister is a brick that counts listings, and separately those made while the bucket's writes are held.
@@ -142,6 +143,7 @@ func TestEarlyMarksAndOldRelease(t *testing.T) {
 // the member has not applied. The member would ignore lists sent at that point, and would never get them
 // again.
 func TestLateRejoin(t *testing.T) {
+	testenv.PastLoss(t)
 	w := newWorldOf(t, 7, 4, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 	w.opened()
 	cs, data := w.chunks(0, 10)
@@ -180,6 +182,7 @@ func TestLateRejoin(t *testing.T) {
 // TestSecondAttemptKeepsNothing lets a new member receive a write in its first attempt to join. While it is disconnected, the whole
 // bucket is zeroed, which leaves nothing on the head that a list would name. A member that cannot list its own blocks must not join.
 func TestSecondAttemptKeepsNothing(t *testing.T) {
+	testenv.PastLoss(t)
 	t.Run("it lists its blocks", func(t *testing.T) { secondAttempt(t, false) })
 	t.Run("it cannot read its map", func(t *testing.T) { secondAttempt(t, true) })
 }
@@ -245,6 +248,7 @@ func (d *backlogged) Stats() brick.Stats {
 // TestEarlyMarksWaitForRoom checks that a head sends no further page while the new member has a backlog, and that the writes of
 // that time reach the member with the pages, not with the sync points. If the head forgets these writes, it lists the link again.
 func TestEarlyMarksWaitForRoom(t *testing.T) {
+	testenv.CI(t)
 	withEarlyPages(t, 10)
 	for _, forgets := range []bool{false, true} {
 		w := newWorldOf(t, 7, 3, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })

@@ -6,6 +6,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // setCheckpoints is a brick whose checkpoint the test sets.
@@ -23,6 +24,7 @@ func (s *setCheckpoints) Checkpoint() (safe, last uint64) {
 // TestFilledAwaitsLaterCheckpoint checks that the new member of a link with one copy needs another checkpoint if it
 // stores a sync point or copies a block while it waits for the first. The writes of hosts do not extend the wait.
 func TestFilledAwaitsLaterCheckpoint(t *testing.T) {
+	testenv.PastLoss(t)
 	for name, meanwhile := range map[string]func(*world, *linkMember, brick.Mark){
 		"sync point": func(_ *world, l *linkMember, m brick.Mark) {
 			l.runLocked(func() { l.addMissing(m.Bucket, nil) })

@@ -12,7 +12,7 @@ import (
 
 // FuzzReceive checks that no message from another node causes a panic.
 func FuzzReceive(f *testing.F) {
-	testenv.SlowRace(f)
+	testenv.CI(f)
 	key := placement.Key{Family: testFamily, Node: testEpoch, Chunk: 1}
 	bucket := placement.BucketOf(testFamily, 1)
 	for _, m := range []*wire.Message{

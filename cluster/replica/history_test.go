@@ -10,6 +10,7 @@ import (
 	"petal/cluster/slab"
 	"petal/cluster/times"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // gmapOf spreads the buckets of a test over two gmaps.
@@ -119,6 +120,7 @@ func TestHistoryOfALinkLeft(t *testing.T) {
 // TestHistoryAcrossASyncPoint checks that a member that rejoined and then restarted knows that its history
 // lacks the records of its absence.
 func TestHistoryAcrossASyncPoint(t *testing.T) {
+	testenv.PastLoss(t)
 	open := func(d *brick.Disk) (*brick.Brick, *brick.Recovery) {
 		o := brick.Options{Pool: slab.New(8 << 20), HoldPrepared: true, JournalBytes: 1 << 20, SegmentBytes: 128 << 10, CapacityBytes: 16 << 20}
 		d.Use(&o)
@@ -171,6 +173,7 @@ func TestHistoryAcrossASyncPoint(t *testing.T) {
 // TestHistoryKeepsRecentOps checks R12: operations are remembered for 10 s, up to historyLimit, and older
 // ones only up to historyMax.
 func TestHistoryKeepsRecentOps(t *testing.T) {
+	testenv.PastLoss(t)
 	id := func(i int) placement.OpID { return placement.OpID{Coordinator: 1, Number: uint64(i)} }
 	fill := func(n int, between time.Duration) *history {
 		h := &history{}

@@ -98,6 +98,8 @@ func TestResendOfARangeIsKnown(t *testing.T) {
 // TestResendAfterAllRestartedIsKnown checks R12: an operation of any kind is still recognized after its
 // record was destaged and left all journals, and all nodes then lost power.
 func TestResendAfterAllRestartedIsKnown(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	testenv.NoRace(t)
 	for name, data := range map[string][]byte{"block": pattern(1, 4096), "chunk": pattern(1, 65536), "zero": nil} {
 		t.Run(name, func(t *testing.T) {

@@ -64,6 +64,7 @@ func (w *world) restartAll() {
 // TestLostRecordsComeBack checks that a member recovers its last committed records, whether the other member
 // has them in its history, only in its journal after a restart, or only as destaged data.
 func TestLostRecordsComeBack(t *testing.T) {
+	testenv.Long(t)
 	testenv.NoRace(t)
 	for _, lost := range []int{0, 1} { // the head, and the other
 		for name, other := range map[string]func(n *node){

@@ -112,7 +112,7 @@ func (w *world) load(id placement.LinkID) (stop func()) {
 // TestMembersMove checks, under load, that an added node joins and copies all data, and that a dropped node
 // keeps nothing. If the dropped node is added again in another slot, it starts empty.
 func TestMembersMove(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	w := newWorldOf(t, 3, 4, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 	w.opened()
 	cs, data := w.chunks(0, 8)
@@ -250,6 +250,7 @@ func (d *unreachable) ReadTogether(ops []*brick.ReadOp) { readEach(d, ops) }
 // TestCopiedFromADiskThatIsBack checks that a member that is taking over the only copy is not declared
 // complete just because the source drive was briefly unreadable.
 func TestCopiedFromADiskThatIsBack(t *testing.T) {
+	testenv.PastLoss(t)
 	w := newWorldOf(t, 7, 2, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1} })
 	w.opened()
 	cs, data := w.chunks(0, 4)

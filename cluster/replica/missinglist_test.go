@@ -16,6 +16,7 @@ import (
 // serves, so that this member is not kept in preference to the other. The member then copies the blocks and
 // becomes complete.
 func TestListInsteadOfRecords(t *testing.T) {
+	testenv.PastLoss(t)
 	w := newWorld(t, 9, 2, placement.Mirror)
 	w.opened()
 	c := w.chunkOf(0, 0)
@@ -71,6 +72,7 @@ func TestListInsteadOfRecords(t *testing.T) {
 // TestListCarriesEarlierVersions checks the history of a member that gets a list in place of records of two versions, all of which are
 // in doubt on the sender. If the history lacked the first version's end, a member that returns with that record would seem to have diverged.
 func TestListCarriesEarlierVersions(t *testing.T) {
+	testenv.Long(t)
 	testenv.NoRace(t)
 	w, c, _ := written(t)
 	head, other, bucket := w.nodes[0], w.nodes[1], placement.BucketOf(testFamily, c)
@@ -104,6 +106,7 @@ func TestListCarriesEarlierVersions(t *testing.T) {
 // TestListOfAnUnfinishedOpening gives one of three members a list, which commits a record that was never acknowledged. The third member
 // then continues without that record. The first must start over when it returns, and must not report a loss.
 func TestListOfAnUnfinishedOpening(t *testing.T) {
+	testenv.PastLoss(t)
 	w := newWorld(t, 1, 3, placement.Mirror3)
 	w.release = uint32(change.DivergedCopies)
 	w.apply()

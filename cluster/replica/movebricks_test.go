@@ -137,6 +137,7 @@ func (l *linkView) copies() (n int) {
 
 // TestMovesAtRandom is TestRandom with links that continuously move between the bricks of their nodes.
 func TestMovesAtRandom(t *testing.T) {
+	testenv.Long(t)
 	testenv.NoRace(t)
 	for i := range testenv.Scale[uint64](6, 12) {
 		seed := i + 1
@@ -160,6 +161,7 @@ func TestMovesAtRandom(t *testing.T) {
 // only member, the head or another member. The source drive must keep nothing. The process may crash or lose
 // power in each phase.
 func TestMoveBetweenBricks(t *testing.T) {
+	testenv.Long(t)
 	testenv.NoRace(t)
 	for _, nodes := range [][]placement.NodeID{{1}, {1, 2}, {2, 1}} {
 		for _, crash := range []string{"", "blank", "in sync", "whole", "leaving"} {

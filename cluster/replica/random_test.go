@@ -151,6 +151,7 @@ func (c *cell) holding(tag byte) []byte {
 // at a time. A read must return the last acknowledged value or that of a write in progress, and must not
 // return an older value than an earlier read.
 func TestRandom(t *testing.T) {
+	testenv.CI(t)
 	testenv.NoRace(t)
 	const seeds = 10
 	for i := range uint64(seeds) {

@@ -166,6 +166,7 @@ func TestRestartInSyncCopiesNothing(t *testing.T) {
 }
 
 func TestAllLosePower(t *testing.T) {
+	testenv.CI(t)
 	testenv.NoRace(t)
 	for seed := range uint64(20) {
 		w := newWorld(t, 100+seed, 2, placement.Mirror)
@@ -200,6 +201,7 @@ func TestAllLosePower(t *testing.T) {
 // member after it rejoins (R9). The survivor has no trace of the chunk, and may have restarted and forgotten
 // which records the member has.
 func TestZeroedWhileOut(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, restart := range []bool{false, true} {
 		w := newWorld(t, 7, 2, placement.Mirror)
 		w.opened()

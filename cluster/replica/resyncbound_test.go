@@ -12,6 +12,7 @@ import (
 // and its writes may have left its journal. The other member must still copy exactly the blocks that it
 // missed.
 func TestRestartedHeadCopiesOnlyMissedBlocks(t *testing.T) {
+	testenv.Long(t)
 	testenv.NoRace(t)
 	for _, forgets := range []bool{false, true} {
 		w := newWorld(t, 1, 2, placement.Mirror)
@@ -53,6 +54,7 @@ func TestRestartedHeadCopiesOnlyMissedBlocks(t *testing.T) {
 // has lost records that it received while rejoining, or the head has lost records that may have included
 // marks.
 func TestIncompleteMarks(t *testing.T) {
+	testenv.CI(t)
 	testenv.NoRace(t)
 	w, c, data := written(t)
 	w.continueAlone()

@@ -8,6 +8,7 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // lateReads is a brick that starts its reads only when the test says so.
@@ -34,6 +35,7 @@ func (w *world) lateRead() (read *try, resume func()) {
 // TestRevokedReadSeesNoLaterWrite checks that a read which waits for its drive while its host loses the disk does not
 // return the data of the next host. Other changes of the disk do not disturb it.
 func TestRevokedReadSeesNoLaterWrite(t *testing.T) {
+	testenv.PastLoss(t)
 	for revokes, want := range map[bool]wire.Status{false: wire.OK, true: wire.OldVVer} {
 		w := newWorld(t, 1, 1, placement.Stripe)
 		read, resume := w.lateRead()
@@ -53,6 +55,7 @@ func TestRevokedReadSeesNoLaterWrite(t *testing.T) {
 
 // TestLateReadOfGoneDisk checks that such a read is refused also if the disk has gone since, and its revocation with it.
 func TestLateReadOfGoneDisk(t *testing.T) {
+	testenv.PastLoss(t)
 	w := newWorld(t, 1, 1, placement.Stripe)
 	read, resume := w.lateRead()
 	d := w.disks[diskKey1]

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestSlowDiskIsNotLetIn checks that a member with a slow drive does not ask to rejoin until the drive
@@ -55,6 +56,7 @@ func TestSlowMembersServeIfNotExcluded(t *testing.T) {
 // TestLastMemberWithdrawsItsFailure checks that a member which left for slowness, and then became the only one in sync,
 // does not report a failure when the other member returns. It would be excluded in favour of a copy that lacks blocks.
 func TestLastMemberWithdrawsItsFailure(t *testing.T) {
+	testenv.PastLoss(t)
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
 	slow, other, c := w.nodes[0], w.nodes[1], w.chunkOf(0, 0)

@@ -12,6 +12,7 @@ import (
 	"petal/cluster/meta/layout"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // slowLister is a brick whose listings take longer than a join may pause, as those of a bucket with many gigabytes do.
@@ -96,6 +97,7 @@ func (w *forgotten) verify() {
 
 // TestLargeBucketIsCopiedInFull checks that a member rejoins although the listings are slow, and that no write waits for one.
 func TestLargeBucketIsCopiedInFull(t *testing.T) {
+	testenv.PastLoss(t)
 	w := newForgotten(t, change.PacedMarks)
 	w.nodes[1].start()
 	head, late := w.nodes[0].s.stores[0], w.nodes[1].s.stores[0]
@@ -112,6 +114,7 @@ func TestLargeBucketIsCopiedInFull(t *testing.T) {
 
 // TestWholeBucketKeepsTheOnlyCopy checks that a member keeps a block that the head is missing, but no outdated block of the same chunk.
 func TestWholeBucketKeepsTheOnlyCopy(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, release := range []change.Feature{change.EarlyMarks, change.PacedMarks} {
 		t.Run(fmt.Sprint("release ", release), func(t *testing.T) {
 			w := newForgotten(t, release)

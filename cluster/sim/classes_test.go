@@ -8,6 +8,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 func shortRunWithClasses(seed uint64) Config {
@@ -17,6 +18,7 @@ func shortRunWithClasses(seed uint64) Config {
 
 // TestClasses checks that short runs with classes include a tiered disk and all changes of class, without failures.
 func TestClasses(t *testing.T) {
+	testenv.CI(t)
 	var c Counts
 	tiered := false
 	for seed := range uint64(20) {

@@ -129,6 +129,7 @@ func (c *greyCluster) wantNo(words ...string) {
 // TestGreyFailures checks for each fault of a follower and of the leader that the node and the symptom are named within 30 s, that
 // hosts then get 70 % of their rate with that node dead, and that the node returns by itself.
 func TestGreyFailures(t *testing.T) {
+	testenv.Long(t)
 	const pause, lasts = 80 * time.Millisecond, 50 * time.Second
 	var dead float64
 	withGrey(t, Config{}, func(c *greyCluster) {
@@ -183,6 +184,7 @@ func TestGreyFailures(t *testing.T) {
 
 // TestTwoFollowersCut checks that one of two nodes that cannot reach each other is set aside, so that the other can take snapshots.
 func TestTwoFollowersCut(t *testing.T) {
+	testenv.CI(t)
 	withGrey(t, Config{}, func(c *greyCluster) {
 		_, followers := c.roles()
 		c.load(nil, 100*time.Millisecond)
@@ -205,6 +207,7 @@ func TestTwoFollowersCut(t *testing.T) {
 
 // TestLongerAfterEachFlap checks that the first outage costs no wait, that each further one doubles it, and that a restart ends it.
 func TestLongerAfterEachFlap(t *testing.T) {
+	testenv.CI(t)
 	withGrey(t, Config{}, func(c *greyCluster) {
 		_, followers := c.roles()
 		sick := followers[0]
@@ -242,6 +245,7 @@ func TestReturnBesideADeadNode(t *testing.T) {
 // TestNeededNodeStays checks that a node is not set aside while it has the only copy of some data, or the only portal of a target, and
 // that a node which is set aside still votes, and returns at once when another node fails.
 func TestNeededNodeStays(t *testing.T) {
+	testenv.CI(t)
 	stays := func(c *greyCluster, sick *machine, why string) {
 		lossyLink(0.06)(c.Sim, sick, forever)
 		c.awaitVerdict(sick, 30*time.Second, "it is not set aside, because "+why)
@@ -311,6 +315,7 @@ func TestFlappingNodeLeavesRoomInTheLog(t *testing.T) {
 
 // TestOverloadExcludesNobody checks that no node is set aside because all nodes are slow, or because it is busy or far away.
 func TestOverloadExcludesNobody(t *testing.T) {
+	testenv.Long(t)
 	long := testenv.Scale(time.Minute, time.Hour)
 	all := func(fault greyFault) greyFault {
 		return func(s *Sim, _ *machine, until time.Duration) {
@@ -351,6 +356,7 @@ func TestOverloadExcludesNobody(t *testing.T) {
 
 // TestGreyWithOtherFaults checks the data of clusters whose nodes half work, and also crash.
 func TestGreyWithOtherFaults(t *testing.T) {
+	testenv.Long(t)
 	testenv.NoRace(t)
 	aside := 0
 	for seed := range uint64(testenv.Scale(1, 20)) {

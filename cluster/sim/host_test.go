@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // hostFaults are hosts among crashes, changes of leader, and nodes that learn late of a change.
@@ -14,6 +15,7 @@ const hostFaults = Hosts | Kill | PowerOff | Pause | LossyRaft | Reset | SlowEdg
 // TestHosts checks that hosts fence each other and keep their heartbeats under faults, and that
 // all cases of both models happen.
 func TestHosts(t *testing.T) {
+	testenv.CI(t)
 	var all Report
 	for seed := range uint64(2) {
 		r := Run(Config{Seed: hostsFrom + seed, Faults: hostFaults, Machines: 5, Clients: 1, Scale: 0.25, Faulty: 10 * time.Second,

@@ -16,6 +16,7 @@ import (
 // TestLarge measures the overhead of a cluster: its idle traffic, and the times to create a disk and to
 // recover from a node's death. In full, it uses 100 nodes and 10,000 disks.
 func TestLarge(t *testing.T) {
+	testenv.CI(t)
 	servers, disks := 12, 100
 	if testenv.Full() {
 		servers, disks = 100, 10_000

@@ -5,10 +5,13 @@ import (
 	"time"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestOutages checks that drives which fail for a while cost no data, even on a disk with one copy that is moved and copied.
 func TestOutages(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	var c Counts
 	for i, scheme := range []placement.Scheme{placement.Stripe, placement.Stripe, placement.Mirror} {
 		r := Run(Config{Seed: uint64(1 + i), Outages: true, Scheme: scheme, Machines: 3, Clients: 2, Links: 16, Faults: Drain | Snapshots,
@@ -23,6 +26,8 @@ func TestOutages(t *testing.T) {
 
 // TestShardsWaitForDrives checks that a place does not move without its shards while they can be neither read nor rebuilt.
 func TestShardsWaitForDrives(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	x := newScenario(t)
 	logRun(t, x.run(x.form, x.begin, x.write, x.settle, func() {
 		for _, m := range x.machines {

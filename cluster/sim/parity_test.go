@@ -13,10 +13,12 @@ import (
 	"petal/cluster/wire"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestParityUnderFaults checks that random runs exercise all background work of heads, without failures.
 func TestParityUnderFaults(t *testing.T) {
+	testenv.CI(t)
 	var c Counts
 	for seed := range uint64(20) {
 		r := Run(Config{Seed: seed, Parity: true, Machines: 6, Faults: PowerOff | Rot | DeadDisk | Scrubs, Scale: 0.25, Faulty: 6 * time.Second})
@@ -61,6 +63,7 @@ func TestSealedAfterDestage(t *testing.T) {
 
 // TestCollectedDespiteLoss checks that a head still deletes shards while it lacks a permanently lost block.
 func TestCollectedDespiteLoss(t *testing.T) {
+	testenv.CI(t)
 	x := newScenario(t)
 	misses := func(m *machine) bool {
 		return m.up() && slices.ContainsFunc(m.proc.links(), func(l replica.LinkStatus) bool { return l.Missing > 0 && l.Filling == 0 && l.InSync == l.Slots })
@@ -110,6 +113,7 @@ func TestTooManyPlacesAway(t *testing.T) {
 // TestHeadMissesSeals checks that a head which lacks sealed blocks, unknown to the cluster state, neither
 // deletes their shards nor moves a place without them.
 func TestHeadMissesSeals(t *testing.T) {
+	testenv.CI(t)
 	x := newScenario(t)
 	logRun(t, x.run(x.form, x.begin, x.write, x.settle, func() {
 		head := x.head()
@@ -121,6 +125,7 @@ func TestHeadMissesSeals(t *testing.T) {
 
 // TestMoveWaitsForPuts checks that a place does not move to a brick that has refused its shards.
 func TestMoveWaitsForPuts(t *testing.T) {
+	testenv.CI(t)
 	x := newScenario(t)
 	logRun(t, x.run(x.form, x.begin, x.write, x.settle, func() { x.moveWithout(wire.Put) }, x.end, x.audit))
 }

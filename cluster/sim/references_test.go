@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // referenceFaults are copies by map among crashes, members that miss blocks, and nodes that learn late of a change.
@@ -13,6 +14,7 @@ const referenceFaults = References | Kill | Pause | LossyRaft | Reset | Drain
 
 // TestReferences checks that copies by map hold what they should under faults.
 func TestReferences(t *testing.T) {
+	testenv.Long(t)
 	r := Run(Config{Seed: referencesFrom, Faults: referenceFaults, Machines: 5, Clients: 1, Scale: 0.25, Faulty: 8 * time.Second,
 		Scheme: placement.Mirror, Links: 16})
 	logRun(t, r)

@@ -140,6 +140,8 @@ func logRun(t *testing.T, r *Report) {
 
 // TestPastFailures runs the seeds that have once found a bug.
 func TestPastFailures(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	text, err := os.ReadFile("testdata/seeds")
 	if err != nil {
 		t.Fatal(err)
@@ -161,6 +163,7 @@ func TestPastFailures(t *testing.T) {
 
 // TestSameSeedSameTrace checks that a seed always gives the same run, with or without a trace.
 func TestSameSeedSameTrace(t *testing.T) {
+	testenv.Long(t)
 	for _, seed := range testenv.Scale([]uint64{1, 8300036}, []uint64{1, 2, 3, 8300036}) { // the last has parity, rot and scrubs
 		var a, b bytes.Buffer
 		ra, rb := Run(Config{Seed: seed, Trace: &a}), Run(Config{Seed: seed, Trace: &b})
@@ -183,6 +186,7 @@ func TestSameSeedSameTrace(t *testing.T) {
 
 // TestLaterFaults checks that the faults which only some seeds enable occur, and cause no failure.
 func TestLaterFaults(t *testing.T) {
+	testenv.Long(t)
 	for _, x := range []struct {
 		faults Faults
 		happen func(*Counts) []int

@@ -202,6 +202,7 @@ func (x *scenario) loseTwo() {
 // that nothing is lost, no shard is left over, and the data uses 1.5 times its size. It tries one step of
 // each stage, in full 25 more, and in make soak as many as its time allows.
 func TestEachStep(t *testing.T) {
+	testenv.Long(t)
 	stages := runScenario(t, nil, 0).stages[:5]
 	t.Logf("the stages end at the steps %v", stages)
 	faults := []func(*scenario){(*scenario).cutAll, (*scenario).cutHead, (*scenario).loseTwo}

@@ -6,6 +6,8 @@ import (
 	"syscall"
 	"testing"
 	"unsafe"
+
+	"petal/tools/testenv"
 )
 
 func mustPanic(t *testing.T, what string, f func()) {
@@ -181,6 +183,7 @@ func TestClassesShareMemory(t *testing.T) {
 // TestLargePages checks, for each page size of Linux on arm64, that freeing a buffer leaves its neighbours intact, and
 // that all memory returns to the system in the end.
 func TestLargePages(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, pageBytes := range []int{4 << 10, 16 << 10, 64 << 10} {
 		for _, size := range classSize {
 			p, returned := newPool(t, 0), 0

@@ -16,6 +16,7 @@ import (
 	"petal/cluster/query"
 	"petal/cluster/times"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 type wallClock struct{ began time.Time }
@@ -70,6 +71,7 @@ func (r *swapRig) run(t *testing.T, items ...job.Item) {
 
 // TestJobsCutByID gives the name of a disk to another one after a job has looked it up.
 func TestJobsCutByID(t *testing.T) {
+	testenv.PastLoss(t)
 	s := With(t, ClusterOf(t, 1), SizedDisk("a", 1, 1<<20), SizedDisk("b", 2, 1<<20), meta.Command(&metapb.UpdateDisk{Name: "a", ByMap: new(true)}))
 	meant := s.Disk("a").ID
 	for name, start := range map[string]func(*testing.T) *swapRig{

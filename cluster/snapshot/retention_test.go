@@ -8,6 +8,7 @@ import (
 
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/plans"
+	"petal/tools/testenv"
 )
 
 // TestExpired checks that the newest snapshot of each period stays, among snapshots that were taken every
@@ -50,6 +51,7 @@ func TestExpired(t *testing.T) {
 // TestExpiredWithWrongClocks checks the retention of daily snapshots when the clock is wrong by a year for
 // three days.
 func TestExpiredWithWrongClocks(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, years := range []int{-1, 1} {
 		var all []*disks.Snapshot
 		for day := range 30 {

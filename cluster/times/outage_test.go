@@ -3,10 +3,13 @@ package times
 import (
 	"testing"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 // TestOutageAtAnyScale checks that errors must last five minutes without a break, however small the time scale is.
 func TestOutageAtAnyScale(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, scale := range []float64{0.1, 1} {
 		var o Outage
 		for _, c := range []struct {

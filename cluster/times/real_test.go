@@ -4,6 +4,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 func TestRealNeverGoesBack(t *testing.T) {
@@ -50,6 +52,7 @@ func TestRealIsBootTime(t *testing.T) {
 
 // TestStallIsNoSuspension checks that a thread that stalls between the readings of two clocks does not put Real ahead.
 func TestStallIsNoSuspension(t *testing.T) {
+	testenv.PastLoss(t)
 	const suspended = time.Hour
 	for _, c := range []struct {
 		name   string

@@ -11,6 +11,7 @@ import (
 	"petal/cluster/volume/volumetest"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // claimedChanges holds each way to change one block under a claim.
@@ -27,6 +28,7 @@ var claimedChanges = map[string]func(v *Volume, claim Claim, off uint64, done fu
 
 // TestClaimsAgeCounts checks that a change is resent only until Times.Command after its host was last heard.
 func TestClaimsAgeCounts(t *testing.T) {
+	testenv.PastLoss(t)
 	for name, change := range claimedChanges {
 		b := newBench(t, placement.Mirror, 2, 3, 4)
 		const age = 990 * time.Millisecond
@@ -47,6 +49,7 @@ func TestClaimsAgeCounts(t *testing.T) {
 // TestStallsCountTowardTheAge checks that a change is not resent for longer if its node stalls, too briefly to lose its lease.
 // The first stall lies between the claim and the call.
 func TestStallsCountTowardTheAge(t *testing.T) {
+	testenv.PastLoss(t)
 	const stall = 1200 * time.Millisecond
 	for name, change := range claimedChanges {
 		b := newBench(t, placement.Mirror, 2, 3, 4)
@@ -71,6 +74,7 @@ func TestStallsCountTowardTheAge(t *testing.T) {
 
 // TestLocalWriteHasADeadline checks that this node's replica can refuse a write that a stalled coordinator has not yet canceled.
 func TestLocalWriteHasADeadline(t *testing.T) {
+	testenv.PastLoss(t)
 	b := newBench(t, placement.Mirror, 1, 2, 3)
 	var left time.Duration
 	b.local.answer = func(op *replica.Op) wire.Status {
@@ -87,6 +91,7 @@ func TestLocalWriteHasADeadline(t *testing.T) {
 
 // TestClaimFromBeforeRollback checks that a command that arrived before a revocation is not sent under the new version.
 func TestClaimFromBeforeRollback(t *testing.T) {
+	testenv.PastLoss(t)
 	for name, change := range claimedChanges {
 		b := newBench(t, placement.Mirror, 2, 3, 4)
 		b.node[2] = status(wire.OK)
@@ -133,6 +138,7 @@ func slowZeroBench(t *testing.T) (b *bench, zeros *int, last *time.Duration) {
 
 // TestLongZeroNeedsItsHost checks that a long Zero goes on only while its host is heard, and completes if it is.
 func TestLongZeroNeedsItsHost(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, c := range []struct {
 		name    string
 		silence time.Duration // begins after one second
@@ -168,6 +174,7 @@ func TestLongZeroNeedsItsHost(t *testing.T) {
 
 // TestWriteAgesBehindLongZero checks that a write expires while it waits for a long Zero that has no op in flight.
 func TestWriteAgesBehindLongZero(t *testing.T) {
+	testenv.PastLoss(t)
 	b := newBench(t, placement.Stripe, 2)
 	b.node[2] = func(m *wire.Message) *wire.Message {
 		if m.Kind != wire.Mapped {
@@ -188,6 +195,7 @@ func TestWriteAgesBehindLongZero(t *testing.T) {
 
 // TestLongZeroCountsItsAge is TestClaimsAgeCounts for the parts of a long Zero, which get their age from Renew.
 func TestLongZeroCountsItsAge(t *testing.T) {
+	testenv.PastLoss(t)
 	b, _, last := slowZeroBench(t)
 	heard, head := b.clock.now-990*time.Millisecond, b.node[2]
 	b.node[2] = func(m *wire.Message) *wire.Message {

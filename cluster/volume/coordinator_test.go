@@ -16,6 +16,7 @@ import (
 	"petal/cluster/volume/volumetest"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // handClock is a clock that the test advances.
@@ -305,6 +306,7 @@ func TestCommandsAgeEndsIt(t *testing.T) {
 // TestWaitingForALockAges checks that an op keeps aging while it waits for another command's blocks. It must
 // not be sent late, because its initiator may have continued over another path (R13).
 func TestWaitingForALockAges(t *testing.T) {
+	testenv.PastLoss(t)
 	b := newBench(t, placement.Mirror, 2, 3, 4)
 	b.node[2] = func(m *wire.Message) *wire.Message {
 		if m.Kind == wire.Cancel {

@@ -12,6 +12,7 @@ import (
 	"petal/cluster/volume/volumetest"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 func (b *bench) writeBackOver(r *routes) *Volume {
@@ -61,6 +62,7 @@ func TestFlushMessages(t *testing.T) {
 
 // TestFlushWithoutAnswer checks how a passed flush ends if the caching node is silent, returns, or has failed.
 func TestFlushWithoutAnswer(t *testing.T) {
+	testenv.PastLoss(t)
 	b := newBench(t, placement.Stripe, 2)
 	v, limit := b.writeBackOver(testRoutes(placement.Stripe, 2)), times.Default().Command
 	first := volumetest.Flush(v)
@@ -95,6 +97,7 @@ func TestFlushWithoutAnswer(t *testing.T) {
 
 // TestFormerCacheIsFlushed checks that flushes reach a node that has stopped caching, until it has confirmed one.
 func TestFormerCacheIsFlushed(t *testing.T) {
+	testenv.PastLoss(t)
 	for name, stop := range map[string]func(*Volume){
 		"write-through": func(v *Volume) { changeDisk(v, func(d *disks.Disk) { d.WriteBack = false }) },
 		"links move":    func(v *Volume) { v.update(&disks.Disk{WriteBack: true}, testRoutes(placement.Stripe, 2, 3)) },
@@ -121,6 +124,7 @@ func TestFormerCacheIsFlushed(t *testing.T) {
 
 // TestCachingBeginsAndEnds checks that a node caches only when the others pass their flushes to it.
 func TestCachingBeginsAndEnds(t *testing.T) {
+	testenv.PastLoss(t)
 	b := newBench(t, placement.Stripe, 1)
 	cached := func(start func() <-chan error) bool {
 		b.local.lazy = 0
@@ -198,6 +202,7 @@ func TestCachedWriteWaitsForRoom(t *testing.T) {
 // TestFirstFlushAfterOpening checks that only the first flush of a write-through disk goes to the node that may have
 // cached it before the volume was opened, and that a node whose lease has expired unnoticed confirms no flush.
 func TestFirstFlushAfterOpening(t *testing.T) {
+	testenv.PastLoss(t)
 	b := newBench(t, placement.Stripe, 2)
 	b.node[2] = flushReply(wire.OK)
 	for i, leased := range []bool{true, true, false} {

@@ -150,7 +150,7 @@ func TestHedgesArePaidFor(t *testing.T) {
 // TestHedgesUnderTrouble checks that every read completes exactly once, with correct data or an error,
 // however the copies behave.
 func TestHedgesUnderTrouble(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	seeds := uint64(10)
 	if testing.Short() {
 		seeds = 2

@@ -42,7 +42,7 @@ func await[T any](t testing.TB, run func() bool, ch <-chan T) T {
 // TestVolumeTwin compares random commands against a byte slice, for both block sizes, with completions inside
 // the call and in random order.
 func TestVolumeTwin(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	for _, blockSize := range []int{512, 4096} {
 		for _, writeBack := range []bool{false, true} {
 			for _, queued := range []bool{false, true} {

@@ -13,6 +13,7 @@ import (
 	"petal/target/initiator"
 	"petal/target/lun"
 	"petal/target/scsi"
+	"petal/tools/testenv"
 )
 
 const (
@@ -187,6 +188,7 @@ func (b badBlock) BadRange() (off, n uint64) { return uint64(b), 512 }
 
 // TestBadBlock checks that a write to part of a lost 4 KiB block fails entirely, like a read of it.
 func TestBadBlock(t *testing.T) {
+	testenv.PastLoss(t)
 	eachHost(t, func(r *rig) {
 		r.disk.SetFail(func(op string, _ uint64, _ int) error {
 			if op == "reserve" {
@@ -206,6 +208,7 @@ func TestBadBlock(t *testing.T) {
 
 // TestSlabs checks that a slab with data is never reported as empty, wherever in it the data is.
 func TestSlabs(t *testing.T) {
+	testenv.PastLoss(t)
 	eachHost(t, func(r *rig) {
 		const slab = 64 << 10
 		for _, off := range []uint64{slab - 4096, 2 * slab, 5*slab + 8192} {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"petal/target/scsi"
+	"petal/tools/testenv"
 )
 
 func TestVerify(t *testing.T) {
@@ -261,6 +262,7 @@ func TestUnmap(t *testing.T) {
 }
 
 func TestGetLBAStatus(t *testing.T) {
+	testenv.PastLoss(t)
 	r := newRig(t, 512)
 	r.good(r.nexus, cdb16(scsi.OpWrite16, 0, 16, 16), fill(8192, 1))
 	r.good(r.nexus, cdb16(scsi.OpWrite16, 0, 504, 16), fill(8192, 1))
@@ -287,6 +289,7 @@ func TestGetLBAStatus(t *testing.T) {
 // TestFailedFlushIsNeverGood checks that a flush fails even with IMMED, because there are no deferred errors
 // to report the failure later.
 func TestFailedFlushIsNeverGood(t *testing.T) {
+	testenv.PastLoss(t)
 	r := newRig(t, 512)
 	r.disk.SetFail(func(string, uint64, int) error { return syscall.ENOSPC })
 	r.check(r.nexus, cdb("35 02 00000000 00 0000 00"), nil, scsi.KeyDataProtect, scsi.CodeSpaceAllocFailed)

@@ -4,11 +4,14 @@ import (
 	"runtime"
 	"sync"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // TestLateEndOfChange holds up the end of a change after the count has reached zero. It must not then release somebody
 // who has begun to wait for a later change.
 func TestLateEndOfChange(t *testing.T) {
+	testenv.PastLoss(t)
 	var c changeCount
 	var ending sync.WaitGroup
 	c.begin()

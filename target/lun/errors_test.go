@@ -7,11 +7,13 @@ import (
 	"testing/synctest"
 
 	"petal/target/scsi"
+	"petal/tools/testenv"
 )
 
 // TestAbortWithOpenOutcome checks that an aborted command that may still take effect ends its
 // session, so that the abort gets no answer.
 func TestAbortWithOpenOutcome(t *testing.T) {
+	testenv.PastLoss(t)
 	for err, drop := range map[error]bool{errors.New("the lease has ended"): true, busy{}: false, context.Canceled: false} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t, 512)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"petal/target/scsi"
+	"petal/tools/testenv"
 )
 
 type busyFlush struct{ error }
@@ -15,6 +16,7 @@ func (busyFlush) Busy() bool { return true }
 // TestImpliedFlushes checks which commands flush the write cache, that they do so after their reads, that they fail
 // with the flush, and that they do not flush a write-through disk.
 func TestImpliedFlushes(t *testing.T) {
+	testenv.PastLoss(t)
 	const fua, bytchk = 0x08, 0x02
 	other := fill(4096, 1)
 	for _, x := range []struct {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"petal/target/scsi"
+	"petal/tools/testenv"
 )
 
 func TestDrainWaitsForThoseInside(t *testing.T) {
@@ -30,6 +31,7 @@ func TestDrainWaitsForThoseInside(t *testing.T) {
 // TestPreemptWaitsForCommandsOnTheirWayToTheDisk checks that a write that was allowed before a
 // PREEMPT reaches the disk before the new reservations are in force, or not at all.
 func TestPreemptWaitsForCommandsOnTheirWayToTheDisk(t *testing.T) {
+	testenv.PastLoss(t)
 	r := newRig(t, 512)
 	victim := r.attach("iqn.host2", 1)
 	r.persistent(r.nexus, register(1))
@@ -67,6 +69,7 @@ func TestPreemptWaitsForCommandsOnTheirWayToTheDisk(t *testing.T) {
 }
 
 func TestLongCommandStopsWhenItsNexusIsPreempted(t *testing.T) {
+	testenv.PastLoss(t)
 	r := newRig(t, 512)
 	victim := r.attach("iqn.host2", 1)
 	r.persistent(r.nexus, register(1))

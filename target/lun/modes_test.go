@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 
 	"petal/target/scsi"
+	"petal/tools/testenv"
 )
 
 var selectControl = cdb("15 10 00 00 10 00")
@@ -31,6 +32,7 @@ func (r *rig) begin(cdb, out []byte) (run func() result) {
 // TestNoWriteAfterProtection checks that a write that is waiting for its data does not take effect after SWP
 // is set.
 func TestNoWriteAfterProtection(t *testing.T) {
+	testenv.PastLoss(t)
 	for op, out := range map[scsi.Opcode][]byte{scsi.OpWrite16: fill(512, 1), scsi.OpWriteVerify16: fill(512, 1), scsi.OpWriteSame16: fill(512, 1),
 		scsi.OpOrWrite16: fill(512, 1), scsi.OpCompareAndWrite: append(make([]byte, 512), fill(512, 1)...)} {
 		ns := newNodes(t, 2)
@@ -55,6 +57,7 @@ func (d pausingDisk) Write(loan any, fua bool, done func(error)) {
 
 // TestProtectionBetweenSteps checks that SWP stops a command before its next write, but not before a read.
 func TestProtectionBetweenSteps(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, c := range []struct {
 		cdb    []byte
 		want   scsi.Code

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"petal/target/scsi"
+	"petal/tools/testenv"
 )
 
 // agreement is the reservations store of a unit that several nodes serve.
@@ -181,6 +182,7 @@ var reserve6, release6 = cdb("16 00 00 00 00 00"), cdb("17 00 00 00 00 00")
 
 // TestReserveHoldsAtAllNodes checks that RESERVE reserves the logical unit, not one of its ports.
 func TestReserveHoldsAtAllNodes(t *testing.T) {
+	testenv.PastLoss(t)
 	ns := newNodes(t, 2)
 	a, b := ns.rigs[0], ns.rigs[1]
 	block := make([]byte, 512)
@@ -221,6 +223,7 @@ func TestReserveHoldsAtAllNodes(t *testing.T) {
 // TestOpenOutcomeIsMadeSure checks an initiator that retries or queries a command with an unknown outcome,
 // through any node. It gets a response only when earlier writes of other initiators have certainly ended.
 func TestOpenOutcomeIsMadeSure(t *testing.T) {
+	testenv.PastLoss(t)
 	exclusive := scsi.PersistentOut{Action: scsi.SAReserve, Key: 1, Type: scsi.ExclusiveAccess}
 	out := func(o scsi.PersistentOut) func(*rig) result {
 		return func(r *rig) result { return r.persistentOut(r.nexus, o) }
@@ -435,6 +438,7 @@ func TestModePagesAreTheUnits(t *testing.T) {
 // TestGuestReservesForItself checks that a session that was moved here is a different holder from a session
 // with the same ISID on this node's port.
 func TestGuestReservesForItself(t *testing.T) {
+	testenv.PastLoss(t)
 	ns := newNodes(t, 2)
 	r := ns.rigs[0]
 	guest := r.quiet(r.device.Attach(NexusConfig{Initiator: "iqn.host", TargetPort: 2, Origin: 2, LocalPort: 1}))

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petal/target/scsi"
+	"petal/tools/testenv"
 )
 
 func TestTokenAtAnotherNode(t *testing.T) {
@@ -144,6 +145,7 @@ func TestLargestToken(t *testing.T) {
 // TestSlowTokenCommandsEndShort checks that slow token commands end with a partial result. Windows allows
 // them 4 s, and continues from where they end.
 func TestSlowTokenCommandsEndShort(t *testing.T) {
+	testenv.PastLoss(t)
 	synctest.Test(t, func(t *testing.T) {
 		from, to, token := slowCopy(t)
 		const done = 2 * copyWidth * copyPiece
@@ -195,6 +197,7 @@ func TestTokenCommandsAreNeverBusy(t *testing.T) {
 // TestRefusedTokenCommandHasNoResult checks that a refused WRITE USING TOKEN does not leave the result of an
 // earlier command with the same list identifier. Windows asks for the result and trusts its count.
 func TestRefusedTokenCommandHasNoResult(t *testing.T) {
+	testenv.PastLoss(t)
 	r := newCopyRigs(t, 512)[0]
 	w := r.onto(r.token(r.blocksAt(0, 4096)), mib, 4096)
 	r.writeToken(2, w).good(t)

@@ -32,7 +32,8 @@ func (r *copyRig) sprinkle(rng *rand.Rand, n int) {
 // TestCopiesAgainstAModel copies sparse data between both block lengths, at any alignment, by
 // EXTENDED COPY and by tokens of several ranges, with and without references.
 func TestCopiesAgainstAModel(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	const size = 12 * mib
 	for seed := range uint64(24) {
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -406,6 +407,7 @@ func TestCopyWithAnOpenOutcome(t *testing.T) {
 // TestCopyDoesNotOverwriteAnEarlierSource checks that a list is refused if, on a retry, its first segment
 // would copy what the second has written.
 func TestCopyDoesNotOverwriteAnEarlierSource(t *testing.T) {
+	testenv.PastLoss(t)
 	r := newCopyRigs(t, 512)[0]
 	r.put(0, fill(2*mib, 1))
 	list := xcopyOf(r, mib, r, 2*mib, mib)

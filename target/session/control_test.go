@@ -12,6 +12,7 @@ import (
 	"petal/target/iscsi"
 	"petal/target/login"
 	"petal/target/serial"
+	"petal/tools/testenv"
 )
 
 // TestWindow checks that commands in flight close the window, that commands outside it are
@@ -355,6 +356,7 @@ func TestLogout(t *testing.T) {
 // TestLogoutWaitsForCopies checks that a background copy, although it is not a task, does not write after the
 // Logout Response.
 func TestLogoutWaitsForCopies(t *testing.T) {
+	testenv.PastLoss(t)
 	inBubble(t, nil, func(r *rig) {
 		r.nexus.copies = make(chan func(), 1)
 		r.send(r.request(iscsi.OpLogoutReq), nil)

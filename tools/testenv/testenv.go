@@ -34,7 +34,7 @@ const (
 	LevelVariable  = "PETAL_LEVEL"  // a Level; empty means LevelTest
 	SearchVariable = "PETAL_SEARCH" // the duration of a search at LevelSoak, such as 10m
 	StrictVariable = "STRICT"       // 1 makes a test fail if it lacks something
-	RunVariable    = "PETAL_RUN"    // differs from run to run; see Lacks
+	RunVariable    = "PETAL_RUN"    // differs from run to run; see Uncached
 )
 
 // Elsewhere begins the reason of a skip if another target or another build runs the test. The runner counts such
@@ -138,12 +138,16 @@ func SlowRace(t testing.TB) {
 	}
 }
 
+// Uncached keeps the runner from reusing the results of the package, because they depend on something that go test cannot see.
+// go test reuses a result only for the same values of the variables that the tests have read.
+func Uncached() { os.Getenv(RunVariable) }
+
 // Lacks skips a test that this machine cannot run, or fails it with STRICT=1. The message says what is missing.
 func Lacks(t testing.TB, format string, args ...any) {
 	t.Helper()
 	if os.Getenv(StrictVariable) == "1" {
 		t.Fatalf(format, args...)
 	}
-	os.Getenv(RunVariable) // go test caches a result only for the same values of the variables that a test has read
+	Uncached()
 	t.Skipf(format, args...)
 }

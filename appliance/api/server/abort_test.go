@@ -9,10 +9,12 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/api/internal/protocol"
+	"petal/tools/testenv"
 )
 
 // TestFailedDownloadIsNoticed checks that a client that ignores trailers, such as curl, cannot take a part of an answer for all of it.
 func TestFailedDownloadIsNoticed(t *testing.T) {
+	testenv.PastLoss(t)
 	socket := serve(t, &ranges{n: 5000, err: &api.Error{Kind: api.Unavailable, Message: "a node has failed"}})
 	client := http.Client{Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
 		return net.Dial("unix", socket)

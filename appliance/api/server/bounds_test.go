@@ -196,7 +196,7 @@ func (a *testAPI) wantSmallRefusal(t *testing.T, r testRoute, name, value, body 
 
 // TestEveryRouteIsBounded checks that the most expensive requests to each route cost little and are refused.
 func TestEveryRouteIsBounded(t *testing.T) {
-	testenv.SlowRace(t)
+	testenv.CI(t)
 	a := newTestAPI(t)
 	longest, tooLong := strings.Repeat("\x01", maxText), strings.Repeat("x", 15<<10)
 	bodies := []string{unknownKeys(2000), unknownKeys(maxValues/2 - 1), unknownKeys(90_000), strings.Repeat("[", maxBody-1), strings.Repeat("x", maxBody-1),

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // transfers is a Service whose transfers never end by themselves.
@@ -111,6 +112,7 @@ func (s *revocable) wantEnd(t *testing.T, why string) {
 // TestRemovalEndsTransfers checks that revoking a token ends a transfer, whether data is flowing or the transfer
 // is waiting.
 func TestRemovalEndsTransfers(t *testing.T) {
+	testenv.PastLoss(t)
 	for name, transfer := range map[string]func(context.Context, *api.Client, *io.PipeReader, *io.PipeWriter) error{
 		"download": func(ctx context.Context, c *api.Client, _ *io.PipeReader, _ *io.PipeWriter) error {
 			return c.Send(ctx, "d", api.Contents{}, io.Discard)
@@ -180,6 +182,7 @@ func TestRemovalWhileTokenIsCreated(t *testing.T) {
 
 // TestOnlyStatusWithoutQuorum checks what a token may do at a node that can't know of its removal.
 func TestOnlyStatusWithoutQuorum(t *testing.T) {
+	testenv.PastLoss(t)
 	s, ctx := serveRevocable(t), t.Context()
 	go s.client.Send(ctx, "d", api.Contents{}, io.Discard)
 	<-s.running

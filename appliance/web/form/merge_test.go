@@ -5,10 +5,12 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // TestFormsKeepWhatIsNotChanged names existing objects in blank forms, whose defaults must not replace their settings.
 func TestFormsKeepWhatIsNotChanged(t *testing.T) {
+	testenv.PastLoss(t)
 	c := newRecorder()
 	c.accepts = true
 	c.objects["/v1/schedules"] = []api.Schedule{{Name: "nightly", Disks: []string{"logs"}, Every: 86400, Keep: api.Keep{Daily: 90, Monthly: 12}, Lock: 3600}}
@@ -38,6 +40,7 @@ func TestFormsKeepWhatIsNotChanged(t *testing.T) {
 
 // TestOpenFormKeepsChangesOfOthers changes an access list while its form is open.
 func TestOpenFormKeepsChangesOfOthers(t *testing.T) {
+	testenv.PastLoss(t)
 	const address, path = "set-acl?target=" + target, "/v1/targets/" + target
 	c := newRecorder()
 	values := untouched(c.open(t, address, nil))

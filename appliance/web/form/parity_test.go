@@ -22,6 +22,7 @@ import (
 	"petal/appliance/backup"
 	"petal/appliance/cli"
 	"petal/appliance/web/form"
+	"petal/tools/testenv"
 )
 
 // withoutForm lists the changing operations, and the fields of others, that no form sends.
@@ -186,6 +187,7 @@ func (x trial) run(t *testing.T, c *recorder) (*form.Form, request, bool) {
 // TestCommandsDoWhatFormsDo passes each command that a form shows through a real shell to the real command line, and
 // compares the two requests.
 func TestCommandsDoWhatFormsDo(t *testing.T) {
+	testenv.CI(t)
 	t.Chdir(t.TempDir())
 	files := map[string]string{"secret.txt": "secret", "key.txt": "secret", "mutual-secret.txt": "mutual_secret", "remote-token.txt": "token", "ca.txt": "ca",
 		"password.txt": "password", "client-secret.txt": "client_secret", "url.txt": "secret_url", "identity.txt": "secret_key"}

@@ -5,10 +5,12 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // TestFormsNameKnownHosts checks that forms send the name of a host, which gives it its account, in place of its initiator.
 func TestFormsNameKnownHosts(t *testing.T) {
+	testenv.PastLoss(t)
 	const initiator = "iqn.2026-11.example:db"
 	c, open := newRecorder(), api.Target{Name: target, LUNs: []api.LUN{{Number: 3, Disk: "data"}}}
 	c.objects["/v1/targets/"+target], c.objects["/v1/targets"] = open, []api.Target{open}

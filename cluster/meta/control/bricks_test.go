@@ -9,6 +9,7 @@ import (
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestAbsentBrickIsNotWaitedFor checks that links continue without an unopened brick, and move away from one
@@ -59,6 +60,7 @@ func TestAbsentBrickIsNotWaitedFor(t *testing.T) {
 // TestAwaitedBrickStays checks that the controller does not drop a member on a failed brick while a scrub has found damage in
 // the remaining copy. The node would discard the only good copy when the drive returns.
 func TestAwaitedBrickStays(t *testing.T) {
+	testenv.PastLoss(t)
 	s, at := With(t, Bricked(t), StartCmd(1)), placement.Brick{Server: 1, Number: 1}
 	s = With(t, s, meta.Command(&metapb.BrickFailed{Node: 1, Incarnation: s.Node(1).Incarnation, Brick: 1, Why: "unmounted"}))
 	s = With(t, s, situationOf(t, s, []placement.NodeID{1, 2}, nil).next())

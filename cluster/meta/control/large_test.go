@@ -59,6 +59,7 @@ func (c filledCluster) usable(rooms []placement.Room, wants []want) float64 {
 
 // TestUsableCapacity checks how much of many drives can be filled, before and after one of them is lost.
 func TestUsableCapacity(t *testing.T) {
+	testenv.CI(t)
 	testenv.NoRace(t)
 	shapes := testenv.Scale([][2]int{{3, 4}, {8, 12}}, [][2]int{{3, 4}, {4, 4}, {3, 12}, {5, 12}, {8, 12}, {10, 12}, {8, 16}, {8, 24}, {10, 24}, {12, 24}})
 	for _, shape := range shapes {

@@ -11,11 +11,13 @@ import (
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestDataFollowsBricks checks that a new brick receives its share, and that a drained brick becomes empty,
 // if necessary by moves within its node.
 func TestDataFollowsBricks(t *testing.T) {
+	testenv.CI(t)
 	rapid.Check(t, func(t *rapid.T) {
 		d := Drawn{T: t}
 		servers := d.N(1, 3, "servers")

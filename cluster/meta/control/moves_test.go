@@ -15,6 +15,7 @@ import (
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // movers simulates the nodes around a controller: new members copy everything, and fenced ones stop. Each
@@ -143,6 +144,7 @@ func (w *movers) lead() bool {
 // TestDataFollows checks that, after random joins, drains and losses, every link ends up with all its data on
 // enough suitable nodes, and then stops moving.
 func TestDataFollows(t *testing.T) {
+	testenv.Long(t)
 	rapid.Check(t, func(t *rapid.T) {
 		w := &movers{t: t, ms: 1, down: map[placement.NodeID]bool{}, has: map[placement.LinkID]map[placement.Brick]uint64{},
 			acked: map[placement.LinkID]uint64{}}
@@ -466,6 +468,7 @@ func TestCapacities(t *testing.T) {
 // TestStaleCopiesStay checks that a stale copy is not dropped while no complete one is live, or for a node
 // that already has a slot. It may be all that remains.
 func TestStaleCopiesStay(t *testing.T) {
+	testenv.PastLoss(t)
 	s := With(t, ClusterOf(t, 4), DiskOf("a", 1, "mirror"))
 	id := s.Links()[0]
 	for _, x := range []struct {

@@ -9,6 +9,7 @@ import (
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 //testenv:norace The package starts no goroutines.
@@ -55,6 +56,7 @@ func TestBarrierCompletion(t *testing.T) {
 
 // TestResizeFromAnotherSize checks that one of two concurrent resizes is refused.
 func TestResizeFromAnotherSize(t *testing.T) {
+	testenv.PastLoss(t)
 	s := With(t, ClusterOf(t, 1), DiskOf("a", 4, "stripe"))
 	was := s.Disk("a").Size
 	size := func(to, from uint64) *metapb.Command {

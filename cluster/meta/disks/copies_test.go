@@ -15,6 +15,7 @@ import (
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
 	"petal/cluster/phrase"
+	"petal/tools/testenv"
 )
 
 func step(d *disks.Disk, c *metapb.StepCopy) *metapb.Command {
@@ -135,6 +136,7 @@ func replacing(t *testing.T, scheme string) *meta.State {
 // TestNoTakeOverInSwitch checks that no node takes over a copy during the switch, because it would overwrite
 // the last changes.
 func TestNoTakeOverInSwitch(t *testing.T) {
+	testenv.PastLoss(t)
 	s := replacing(t, "mirror3")
 	id, begin := s.Disk("data").ID, step(s.Disk("new"), &metapb.StepCopy{Begin: true})
 	s = With(t, s, meta.Command(&metapb.Hold{Cut: id[:], Disks: [][]byte{id[:]}, Reads: true}))
@@ -152,6 +154,7 @@ func TestCopyKeepsItsSource(t *testing.T) {
 
 // TestCopyThatLostData checks that an intact disk does not switch to a copy that has lost data.
 func TestCopyThatLostData(t *testing.T) {
+	testenv.PastLoss(t)
 	s := Clone(replacing(t, "stripe"))
 	EditDisks(s).MarkLost(false, s.LinksIn(s.Family(s.Disk("new").Family).GMap)[0])
 	if err := s.CheckSwitch(s.Disk("data"), s.Disk("new")); !errors.Is(err, change.ErrInvalid) || !strings.Contains(err.Error(), `disk "new"`) {
@@ -162,6 +165,7 @@ func TestCopyThatLostData(t *testing.T) {
 
 // TestCopyOfLostData checks that a copy inherits the loss of its snapshot.
 func TestCopyOfLostData(t *testing.T) {
+	testenv.PastLoss(t)
 	s := Clone(With(t, ClusterOf(t, 3), DiskOf("data", 1, "stripe"), CopyOf("new", 2, "data", "mirror")))
 	from, d := s.Disk("data"), s.Disk("new")
 	s.PutSnapshot(&disks.Snapshot{Disk: from.ID, Name: d.PassSnapshot(1), Family: from.Family, Epoch: 1})

@@ -10,11 +10,13 @@ import (
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestHeirsAreBounded checks that a family accounts for every epoch of a copy that is kept or out of sync, however many snapshots come
 // and go, and that its record neither grows with them nor outlives the copy.
 func TestHeirsAreBounded(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, kept := range []bool{true, false} {
 		s := With(t, withBrickIDs(t), DiskOf("data", 1, "mirror"))
 		family, number := s.Disk("data").Family, 0

@@ -8,6 +8,7 @@ import (
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
+	"petal/tools/testenv"
 )
 
 var restoring = disks.RestoringName("new", "key")
@@ -38,6 +39,7 @@ func TestOnlyTransfersBypassTrash(t *testing.T) {
 
 // TestRenameNeedsContents checks the condition of the last step of a restore, whose proposer may have an outdated state.
 func TestRenameNeedsContents(t *testing.T) {
+	testenv.PastLoss(t)
 	s, rename := withRestore(t), meta.Command(&metapb.UpdateDisk{Name: restoring, Rename: "new", IfReceived: "last"})
 	s = With(t, s, CutOf(s, restoring, 5, &metapb.CutDisk{Snapshot: "a"}, disks.ReceivedLabel+"first")...)
 	Refused(t, s, rename, change.ErrInUse, "lacks the snapshot")

@@ -12,6 +12,7 @@ import (
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // withBrickIDs returns a cluster of three nodes whose bricks have IDs, as kept copies require.
@@ -41,6 +42,7 @@ func lostJournalOf(s *meta.State, disk string) *metapb.Command {
 
 // TestInterruptedSalvage checks that a disk keeps its loss, and that an event says so, unless its salvage is complete.
 func TestInterruptedSalvage(t *testing.T) {
+	testenv.PastLoss(t)
 	s := With(t, withBrickIDs(t), DiskOf("data", 1, "stripe"), keepCmd(time.Hour))
 	s = With(t, s, CutOf(s, "data", 1, &metapb.CutDisk{Snapshot: "one"})...)
 	id := s.Disk("data").ID
@@ -66,6 +68,7 @@ func TestInterruptedSalvage(t *testing.T) {
 
 // TestKeptCopiesAreOrdered checks that the current copy counts as the newest, if an outdated one is given up with it or after it.
 func TestKeptCopiesAreOrdered(t *testing.T) {
+	testenv.PastLoss(t)
 	s := With(t, withBrickIDs(t), DiskOf("data", 1, "mirror"))
 	l := s.LinkInfo(s.LinksIn(s.Family(s.Disk("data").Family).GMap)[0])
 	current, outdated := uint32(l.Nodes[0]), uint32(l.Nodes[1])
@@ -83,6 +86,7 @@ func TestKeptCopiesAreOrdered(t *testing.T) {
 
 // TestLostJournalRestartsWork checks that neither a merge nor a copy can complete with writes that a journal may have lost.
 func TestLostJournalRestartsWork(t *testing.T) {
+	testenv.PastLoss(t)
 	s := With(t, withBrickIDs(t), DiskOf("data", 1, "stripe"))
 	s = With(t, s, CutOf(s, "data", 1, &metapb.CutDisk{Snapshot: "one"})...)
 	s = With(t, s, CutOf(s, "data", 2, &metapb.CutDisk{Snapshot: "two"})...)
@@ -97,6 +101,7 @@ func TestLostJournalRestartsWork(t *testing.T) {
 
 // TestRevertedCopyIsNotExact checks that a copy no longer vouches for its unwritten blocks if its drive returns in an older state.
 func TestRevertedCopyIsNotExact(t *testing.T) {
+	testenv.PastLoss(t)
 	s := With(t, withBrickIDs(t), DiskOf("data", 1, "stripe"), giveUpKeeping(3))
 	exact := func(s *meta.State) bool {
 		k := Reloaded(t, s).Kept()[0]

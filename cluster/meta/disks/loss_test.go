@@ -7,6 +7,7 @@ import (
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // lostLinks counts the links of a disk that have lost data.
@@ -22,6 +23,7 @@ func lostLinks(s *meta.State, disk string) (n int) {
 // TestLossStays checks that every way of losing a disk's only copy marks that disk, and no other, until the
 // mark is cleared.
 func TestLossStays(t *testing.T) {
+	testenv.PastLoss(t)
 	s := Bricked(t)
 	s = With(t, s, ConfirmBrickOf(s, 1, 0))
 	empty := StartCmd(1)
@@ -77,6 +79,7 @@ func TestLossDuringUpgrade(t *testing.T) {
 
 // TestCloneHasLoss checks that clones of a snapshot, and disks rolled back to it, inherit its loss.
 func TestCloneHasLoss(t *testing.T) {
+	testenv.PastLoss(t)
 	s := With(t, Bricked(t), StartCmd(1))
 	d := s.Disk("stripe")
 	gmap := s.Family(d.Family).GMap

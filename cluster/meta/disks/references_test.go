@@ -13,6 +13,7 @@ import (
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // referring returns a state with the disk "data", which copies by map and has the source "s".
@@ -118,6 +119,7 @@ func TestReferencesEnd(t *testing.T) {
 
 // TestLossRestartsOwnMerge checks that references do not end if the data that was to replace them may have been lost.
 func TestLossRestartsOwnMerge(t *testing.T) {
+	testenv.PastLoss(t)
 	s := referring(t)
 	s = withCut(t, With(t, s, refer(s, 1, "s", 0), deleteSnapshotCmd("s"), DiskOf("other", 2, "stripe")), "a")
 	end := func(s *meta.State) *metapb.Command {

@@ -15,6 +15,7 @@ import (
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // largeState returns a state with 1,000 disks of 10 snapshots each.
@@ -68,6 +69,7 @@ func BenchmarkBrickCopy(b *testing.B) {
 // TestCheckNotOlder checks that a state is older than a brick's copy if it lacks a change, even if its log is
 // longer.
 func TestCheckNotOlder(t *testing.T) {
+	testenv.PastLoss(t)
 	old := With(t, ClusterOf(t, 2), DiskOf("a", 1, "mirror"))
 	changed := func(f func(*meta.State)) *meta.State { s := Clone(old); f(s); return s }
 	family := func(f func(*disks.Family)) *meta.State {
@@ -95,6 +97,7 @@ func TestCheckNotOlder(t *testing.T) {
 // TestRecoverySkipsEpochNodes checks that a recovery skips epoch numbers under which other nodes may hold
 // data.
 func TestRecoverySkipsEpochNodes(t *testing.T) {
+	testenv.PastLoss(t)
 	s := With(t, ClusterOf(t, 2), DiskOf("a", 1, "mirror"))
 	n, _, err := s.Recover(1, s, meta.Recovery{Keep: []placement.NodeID{2}})
 	if err != nil {
@@ -132,6 +135,7 @@ func TestFoundDiskKeepsItsPlacement(t *testing.T) {
 
 // TestFoundParityDiskKeepsItsPlacement recovers on a node that holds only a shard of an unknown disk. A newer placement has no shards.
 func TestFoundParityDiskKeepsItsPlacement(t *testing.T) {
+	testenv.PastLoss(t)
 	old := With(t, ClusterOf(t, 3), DiskOf("a", 1, "parity:2+1"), DiskOf("b", 2, "mirror3"))
 	s := With(t, old, DiskOf("c", 3, "parity:2+1"))
 	f := s.Family(s.Disk("c").Family)
@@ -151,6 +155,7 @@ func TestFoundParityDiskKeepsItsPlacement(t *testing.T) {
 
 // TestFoundDiskOutsideAllPlacements checks that a recovery names a found disk if no placement fits all of its data.
 func TestFoundDiskOutsideAllPlacements(t *testing.T) {
+	testenv.PastLoss(t)
 	s := With(t, ClusterOf(t, 3), DiskOf("a", 1, "mirror"))
 	r := meta.Recovery{Keep: []placement.NodeID{2, 3}, Stale: true, Holdings: disks.Holdings{}, Sightings: disks.Sightings{},
 		NewID: func() meta.ID { return meta.ID{9} }}
@@ -165,6 +170,7 @@ func TestFoundDiskOutsideAllPlacements(t *testing.T) {
 // TestFoundDiskKeepsItsMembers recovers with a state that is older than a disk. Each link of the found disk must have the members that it had,
 // including lost ones, whether or not the state knows its placement, and although one chunk lies where a later move has put it.
 func TestFoundDiskKeepsItsMembers(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, c := range []struct {
 		nodes         int
 		known, scheme string // "home" is a stripe on node 1; schemes with a plus are created after the state was saved
@@ -217,6 +223,7 @@ func TestFoundDiskKeepsItsMembers(t *testing.T) {
 
 // TestFoundDiskWithHome checks that a disk with a home and two copies does not get the members of a placement with three.
 func TestFoundDiskWithHome(t *testing.T) {
+	testenv.PastLoss(t)
 	old := ClusterOf(t, 3)
 	old = With(t, old, PooledDisk(old, 0, "mirror3", 1<<30))
 	create := PooledDisk(old, 1, "mirror", 1<<30)

@@ -17,6 +17,7 @@ import (
 	. "petal/cluster/meta/metatest"
 	"petal/cluster/meta/plans"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 func keepCmd(keep time.Duration) *metapb.Command {
@@ -234,6 +235,7 @@ func TestTrashRecordsLoss(t *testing.T) {
 // TestTrashIsBounded checks that a new entry displaces the oldest one at the limit, that this alerts, and that a token with
 // a prefix cannot push the entries of others out of the trash.
 func TestTrashIsBounded(t *testing.T) {
+	testenv.PastLoss(t)
 	s := Clone(With(t, withTrash(t), meta.Command(logins.Access{Name: "pve", Role: "operator", Prefix: "pve."}.Command())))
 	add := func(name string) {
 		d := &disks.Disk{ID: meta.ID{1: 1, 2: byte(s.LastTrashNumber() >> 8), 3: byte(s.LastTrashNumber())}, Name: name, Family: s.Disk("data").Family}

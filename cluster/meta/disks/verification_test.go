@@ -9,6 +9,7 @@ import (
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // readBack advances a copy from its first pass to the second, and lets all links verify it.
@@ -26,6 +27,7 @@ func readBack(t *testing.T, s *meta.State, name string) *meta.State {
 
 // TestLossJustBeforeSwitch lets a member give up on blocks after the job has checked the copy for the last time.
 func TestLossJustBeforeSwitch(t *testing.T) {
+	testenv.PastLoss(t)
 	create := CopyOf("to", 2, "data", "mirror3")
 	create.GetCreateDisk().Replaces = true
 	s := readBack(t, With(t, ClusterOf(t, 3), DiskOf("data", 1, "mirror"), create), "to")
@@ -43,6 +45,7 @@ func TestLossJustBeforeSwitch(t *testing.T) {
 }
 
 func TestVerification(t *testing.T) {
+	testenv.PastLoss(t)
 	s := withTwin(t)
 	to := s.Disk("to")
 	links := s.LinksIn(s.Family(to.Family).GMap)

@@ -7,11 +7,13 @@ import (
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
+	"petal/tools/testenv"
 )
 
 //testenv:norace The package starts no goroutines.
 
 func TestListVersions(t *testing.T) {
+	testenv.PastLoss(t)
 	const name = "iqn.2026-11.petal:t"
 	s := With(t, ClusterOf(t, 3), DiskOf("data", 1, "mirror"), meta.Command(&metapb.MapLun{Target: name, Disk: "data", Make: true}))
 	read, disk, list := s.Target(name).Version(), s.Disk("data").ID, []string{"iqn.2026-11.host:a"}

@@ -12,6 +12,7 @@ import (
 	"petal/cluster/meta/internal/conv"
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
+	"petal/tools/testenv"
 )
 
 const ownInitiator, otherInitiator = "iqn.2026-11.host:own", "iqn.2026-11.host:other"
@@ -144,6 +145,7 @@ func TestHostChanges(t *testing.T) {
 
 // TestRequiredCHAP changes the target between the preparation of a command and its application.
 func TestRequiredCHAP(t *testing.T) {
+	testenv.PastLoss(t)
 	const target = "iqn.2026-11.petal:t"
 	s, give := With(t, ClusterOf(t, 1), CreateCmd("a", 1, "")), addHostCmd(target, "a")
 	give.GetChangeHost().Give[0].RequireChap = true

@@ -11,6 +11,7 @@ import (
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
 	"petal/cluster/phrase"
+	"petal/tools/testenv"
 )
 
 // TestTargetWithDisk checks that a target created with a disk and an access list is restricted from the
@@ -108,6 +109,8 @@ func TestLUNRules(t *testing.T) {
 // TestLUNsTakenAwayInUse checks that a LUN that was unmapped while in use is reused last, oldest first, even
 // if its target is recreated.
 func TestLUNsTakenAwayInUse(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	const iqn = "iqn.2026-11.petal:t"
 	dropTarget := meta.Command(&metapb.DeleteTarget{Name: iqn, Forget: true})
 	id := 0

@@ -11,6 +11,7 @@ import (
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 func TestSchemes(t *testing.T) {
@@ -175,6 +176,7 @@ func TestStartBumpsEveryLink(t *testing.T) {
 
 // TestForceLinkOfThree checks that forcing a copy invalidates all others, whether or not they were in sync.
 func TestForceLinkOfThree(t *testing.T) {
+	testenv.PastLoss(t)
 	s := With(t, ClusterOf(t, 3), DiskOf("a", 1, "mirror3"))
 	l := placement.LinkID{GMap: 1, Position: 0}
 	s = With(t, s, ReconfigureCmd(s, l, 1, 0))
@@ -188,6 +190,7 @@ func TestForceLinkOfThree(t *testing.T) {
 // TestFillingInSync checks that a member in sync can report missing blocks without a new version, and becomes
 // complete only by a Filled of that version.
 func TestFillingInSync(t *testing.T) {
+	testenv.PastLoss(t)
 	s := With(t, ClusterOf(t, 3), DiskOf("a", 1, "mirror"))
 	l := placement.LinkID{GMap: 1, Position: 0}
 	ver, who := s.Link(l).Ver, s.LinkNodes(l)[1]

@@ -9,10 +9,12 @@ import (
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestForceOfNothing checks that a blank copy cannot be forced, because all data of the link would be lost.
 func TestForceOfNothing(t *testing.T) {
+	testenv.PastLoss(t)
 	s := With(t, ClusterOf(t, 2), DiskOf("a", 1, "mirror"))
 	l := placement.LinkID{GMap: 1, Position: 0}
 	nodes := s.LinkNodes(l)

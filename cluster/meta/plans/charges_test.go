@@ -11,6 +11,7 @@ import (
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
 	"petal/cluster/meta/plans"
+	"petal/tools/testenv"
 )
 
 func TestChargedSchedule(t *testing.T) {
@@ -50,6 +51,7 @@ func TestChargedSchedule(t *testing.T) {
 }
 
 func TestShorterRetentionsApplyAfterTheDelay(t *testing.T) {
+	testenv.PastLoss(t)
 	s := With(t, ClusterOf(t, 3), DiskOf("data", 1, "mirror"))
 	ids := []meta.ID{s.Disk("data").ID}
 	schedule := plans.Schedule{Name: "x", Disks: ids, Every: time.Hour, Keep: plans.Keep{Last: 9}}

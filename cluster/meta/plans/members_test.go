@@ -9,10 +9,12 @@ import (
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
 	"petal/cluster/meta/plans"
+	"petal/tools/testenv"
 )
 
 // TestEarlierSnapshotsWait checks the ways in which snapshots come under a policy's retention without a change of that retention.
 func TestEarlierSnapshotsWait(t *testing.T) {
+	testenv.PastLoss(t)
 	before := scheduled(t, scheduled(t, OnTime(t, WithStores(t), policyCmd(hourly("p", "?"))), "a", "policy/p", 1), "a", "policy/p", 2)
 	id := before.Disk("a").ID
 	short := hourly("p", "?", func(p *plans.Policy) { p.Snapshots.Keep = plans.Keep{Last: 1} })
@@ -36,6 +38,7 @@ func TestEarlierSnapshotsWait(t *testing.T) {
 
 // TestEarlierSnapshotsWaitWithWrongDate begins the pause while the calendar is behind that of an earlier snapshot.
 func TestEarlierSnapshotsWaitWithWrongDate(t *testing.T) {
+	testenv.PastLoss(t)
 	for _, behind := range []time.Duration{time.Hour, 400 * LockDay} {
 		s := scheduled(t, OnTime(t, WithStores(t), policyCmd(hourly("p", "?"))), "a", "policy/p", 1)
 		s = With(t, s, Dated(-behind, meta.Command(&metapb.RemovePolicy{Name: "p"}), policyCmd(hourly("p", "?")))...)
@@ -58,6 +61,7 @@ func TestReleaseOutlastsTheTrash(t *testing.T) {
 }
 
 func TestLongerRetentionReachesDeletedMembers(t *testing.T) {
+	testenv.PastLoss(t)
 	s := pass(t, OnTime(t, WithStores(t), policyCmd(hourly("p", "*")), DeleteCmd("a")), 8*LockDay)
 	s = OnTime(t, s, policyCmd(hourly("p", "*", func(p *plans.Policy) { p.Backups.KeepFor = 100 * LockDay })))
 	if s = pass(t, s, 90*LockDay); s.ExpiringBackups()[0].Announced {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"petal/target/lun"
+	"petal/tools/testenv"
 )
 
 // ext4Image is a whole file system of 256 KiB, as mkfs.ext4 made it.
@@ -38,6 +39,7 @@ func ext4Image(t *testing.T) []byte {
 // TestDataIsNotOverwritten checks that a disk that holds data is written to only with Overwrite,
 // and that it can be read without.
 func TestDataIsNotOverwritten(t *testing.T) {
+	testenv.PastLoss(t)
 	disk := &liar{MemoryDisk: lun.NewMemoryDisk(regionBytes, 512)}
 	image := ext4Image(t)
 	putBack(t, disk.MemoryDisk, 0, image)
