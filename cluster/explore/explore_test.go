@@ -10,7 +10,7 @@ import (
 
 //testenv:norace A search shares nothing with another.
 
-// smallCases are the cases that make long searches completely. make test stops early in the larger ones.
+// smallCases are the cases that make long searches completely. The short form stops early in the larger ones.
 var smallCases = []Case{
 	{Name: "crash", Members: 2, Blocks: []uint8{0}, Writes: []uint8{0}, MaxVer: 4, Max: Budget{Reads: 2, Crashes: 1}},
 	{Name: "cut", Members: 2, Blocks: []uint8{0}, Writes: []uint8{0, 0}, MaxVer: 3, Max: Budget{Reads: 2, Disconnects: 2}},
