@@ -360,6 +360,7 @@ func damageWhileAway(t *testing.T, returns bool) {
 // TestDamageStaysAwaitedUntilRejoin delays the rejoining of an awaited member. No scrub may drop the findings meanwhile, because the head
 // needs them to decide whether the member may hide its blocks.
 func TestDamageStaysAwaitedUntilRejoin(t *testing.T) {
+	testenv.PastLoss(t)
 	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		const size = 1 << 20

@@ -144,6 +144,7 @@ func (w *forgotten) awaitMember(chunks ...placement.Chunk) {
 
 // TestAwaitedMemberIsKept checks when a member that must copy a whole bucket becomes a kept copy. It must have hidden no block by then.
 func TestAwaitedMemberIsKept(t *testing.T) {
+	testenv.PastLoss(t)
 	inBucket := func(w *forgotten) { w.awaitMember(w.chunks[2]) }
 	for _, c := range []struct {
 		name    string
@@ -201,6 +202,7 @@ func TestAwaitedMemberIsKept(t *testing.T) {
 
 // TestAwaitedMemberReportsLostWrites checks that a member that becomes a kept copy still reveals committed records that the head lacks.
 func TestAwaitedMemberReportsLostWrites(t *testing.T) {
+	testenv.PastLoss(t)
 	w := newForgotten(t, change.LastingRepairs)
 	w.awaitMember(w.chunks[2])
 	w.auto = false

@@ -183,7 +183,7 @@ func (s *suite) read(files []string) ([]*test, error) {
 		if t.shares <= 0 && (t.uses["Search"] || t.uses["Soak"]) {
 			return nil, fmt.Errorf("%s would never search: call testenv.Search in the test itself, with a positive number", t.id())
 		}
-		if t.uses["PastLoss"] && testenv.LevelCI.Below(t.level) {
+		if slices.Contains(declared[t.name].uses, "PastLoss") && testenv.LevelCI.Below(t.level) {
 			return nil, fmt.Errorf("%s guards against a past loss, so it must run in CI, but it is left to make %s", t.id(), t.level)
 		}
 	}
