@@ -19,8 +19,8 @@ ONLY        ?=
 SIMFIRST    ?= 0
 SIMTIME     ?= 3m
 UNCACHED    ?= 0
-# Fewer collections make the compiler and the tests about a fifth faster.
-RUN          = echo 'starting the runner'; GOGC=300 PETAL_BIN='$(CURDIR)/bin/petal' \
+# With fewer collections and page faults, the compiler and the tests need less CPU time.
+RUN          = echo 'starting the runner'; GOGC=400 GODEBUG=madvdontneed=0 PETAL_BIN='$(CURDIR)/bin/petal' \
 	go run ./tools/test -only '$(value ONLY)' -strict=$(STRICT) -uncached=$(UNCACHED)
 
 .PHONY: help build csi install deb rpm demo test ci long soak fuzz trial deps sim bench lint proto clean

@@ -154,6 +154,7 @@ func TestFormats(t *testing.T) {
 // TestReadOnlyFormats checks the formats that qemu-img cannot write, with one-block images built by hand.
 func TestReadOnlyFormats(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.Need(t, testenv.QEMU)
 	disk := sample()[:4096]
 	var packed bytes.Buffer
 	z := zlib.NewWriter(&packed)
@@ -245,6 +246,7 @@ func TestOtherFilesAreRefused(t *testing.T) {
 
 // TestDescriptorEndsAtZero checks the descriptors that qemu-img writes when its random CID is short, and one with a zeroed line.
 func TestDescriptorEndsAtZero(t *testing.T) {
+	testenv.Need(t, testenv.QEMU)
 	disk := sample()[:2*sectorSize]
 	t.Chdir(filepath.Dir(saved(t, "flat", disk)))
 	const first, second = "RW 1 FLAT \"flat\" 0\n", "RW 1 FLAT \"flat\" 1\n"

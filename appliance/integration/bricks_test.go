@@ -135,7 +135,7 @@ func TestDisksComeAndGo(t *testing.T) {
 func TestRemovedBrickIsStillConfigured(t *testing.T) {
 	testenv.Long(t)
 	t.Run("removed by this version", func(t *testing.T) { removedBrickIsStillConfigured(t, binary) })
-	t.Run("removed by 0.4", func(t *testing.T) { removedBrickIsStillConfigured(t, releasedBinary(t, testenv.Petal04)) })
+	t.Run("removed by 0.4", func(t *testing.T) { removedBrickIsStillConfigured(t, testenv.Need(t, testenv.Petal04)) })
 }
 
 func removedBrickIsStillConfigured(t *testing.T, program string) {

@@ -128,7 +128,7 @@ func TestConversionKeepsReplication(t *testing.T) {
 // TestUpgradeOfOneCluster is TestConversionKeepsReplication with a replica in a cluster of petal 0.2.
 func TestUpgradeOfOneCluster(t *testing.T) {
 	testenv.Long(t)
-	conversionKeepsReplication(t, releasedBinary(t, testenv.Petal02))
+	conversionKeepsReplication(t, testenv.Need(t, testenv.Petal02))
 }
 
 func conversionKeepsReplication(t *testing.T, otherProgram string) {
@@ -233,7 +233,7 @@ func TestSnapshotFollowsScheme(t *testing.T) {
 // status, the drain and the removal must name it. Afterwards it can be converted.
 func TestUpgradeWithEarlierSnapshot(t *testing.T) {
 	testenv.Long(t)
-	d := startDemoOf(t, releasedBinary(t, testenv.Petal02), t.TempDir(), "--nodes", "3")
+	d := startDemoOf(t, testenv.Need(t, testenv.Petal02), t.TempDir(), "--nodes", "3")
 	load, sum := d.stripeBecomesMirror()
 	for node := 1; node <= 3; node++ {
 		stopped(d, node)

@@ -18,7 +18,7 @@ func TestUpgradeFlush(t *testing.T) {
 }
 
 func upgradeFlush(t *testing.T, from testenv.Tool) {
-	d := startDemoOf(t, releasedBinary(t, from), t.TempDir(), "--nodes", "3", "--size", "64MiB")
+	d := startDemoOf(t, testenv.Need(t, from), t.TempDir(), "--nodes", "3", "--size", "64MiB")
 	d.want(1, "", "disk", "create", "cached", "--size", "64MiB", "--block-size", "4096", "--scheme", "stripe", "--write-back")
 	restart := func(end func(*demo, int), node int) {
 		end(d, node)

@@ -23,7 +23,7 @@ func (d *demo) dataConnections(node int) map[string]bool {
 func TestLargeMachines(t *testing.T) {
 	testenv.Long(t)
 	t.Setenv("GOMAXPROCS", "16")
-	d := startDemoOf(t, releasedBinary(t, testenv.Petal02), t.TempDir(), "--nodes", "4", "--size", "256MiB")
+	d := startDemoOf(t, testenv.Need(t, testenv.Petal02), t.TempDir(), "--nodes", "4", "--size", "256MiB")
 	state := filepath.Join(t.TempDir(), "state")
 	l := startLoad(t, d.urlAt(1), "--portals", d.portal(2)+","+d.portal(3)+","+d.portal(4), "--sessions", "4", "--depth", "32", "--state", state)
 	for _, node := range []int{2, 3, 1, 4} { // nodes of each version dial nodes of the other

@@ -90,7 +90,7 @@ func newJudge(t *testing.T, options [2][]string, seed uint64) *judge {
 	needGuests(t)
 	testenv.Need(t, testenv.Strace)
 	vault := newVault(t, nil) // its directory must outlive the cluster
-	d := startDemoOf(t, releasedBinary(t, testenv.Petal04), t.TempDir(), "--nodes", "4", "--size", "1MiB", "--unsupervised")
+	d := startDemoOf(t, testenv.Need(t, testenv.Petal04), t.TempDir(), "--nodes", "4", "--size", "1MiB", "--unsupervised")
 	d.dropDemoDisk()
 	for i, name := range databaseDisks {
 		d.well(append([]string{"disk", "create", name, "--size", "512MiB"}, options[i]...)...)

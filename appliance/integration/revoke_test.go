@@ -21,7 +21,7 @@ func TestTokensSurviveRemoval(t *testing.T) {
 // TestUpgradeKeepsTokens is TestTokensSurviveRemoval with a token and a client of petal 0.2.
 func TestUpgradeKeepsTokens(t *testing.T) {
 	testenv.Long(t)
-	tokensSurvive(t, releasedBinary(t, testenv.Petal02))
+	tokensSurvive(t, testenv.Need(t, testenv.Petal02))
 }
 
 // otherCluster matches the message of this client, and that of petal 0.2, for a server with another certificate authority.

@@ -19,15 +19,6 @@ import (
 	"petal/tools/testenv"
 )
 
-// releasedBinary returns the path of a released petal. It leaves the test to make long unless that is the last release.
-func releasedBinary(t *testing.T, release testenv.Tool) string {
-	t.Helper()
-	if testenv.Sources[release].Long {
-		testenv.Long(t)
-	}
-	return testenv.Need(t, release)
-}
-
 // TestUpgrade upgrades a cluster of an earlier release node by node, as docs/upgrade.md says, while
 // a host uses a disk through all portals. The host sees no error and no long pause, and loses
 // nothing. While the cluster is half upgraded, the commands of the earlier release work at every node,
@@ -47,7 +38,7 @@ func TestUpgrade(t *testing.T) {
 }
 
 func upgradeAll(t *testing.T, from testenv.Tool, end func(*demo, int), leaderFirst bool) {
-	d := startDemoOf(t, releasedBinary(t, from), t.TempDir(), "--nodes", "4", "--size", "64MiB")
+	d := startDemoOf(t, testenv.Need(t, from), t.TempDir(), "--nodes", "4", "--size", "64MiB")
 	secret := filepath.Join(t.TempDir(), "secret")
 	if err := os.WriteFile(secret, []byte("a-secret-of-hosts\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -106,7 +97,7 @@ func upgradeAll(t *testing.T, from testenv.Tool, end func(*demo, int), leaderFir
 			continue
 		}
 		if from == testenv.Petal04 {
-			d.downgrade(node, releasedBinary(t, from))
+			d.downgrade(node, testenv.Need(t, from))
 			restart(node)
 			continue
 		}
@@ -281,9 +272,9 @@ func (d *demo) want(node int, said string, args ...string) {
 // unharmed.
 func TestDowngrade(t *testing.T) {
 	testenv.Long(t)
-	t.Run("0.4", func(t *testing.T) { refusesDowngrade(t, releasedBinary(t, testenv.Petal04)) })
+	t.Run("0.4", func(t *testing.T) { refusesDowngrade(t, testenv.Need(t, testenv.Petal04)) })
 	t.Run("earlier", func(t *testing.T) {
-		refusesDowngrade(t, releasedBinary(t, testenv.Petal01), releasedBinary(t, testenv.Petal02), releasedBinary(t, testenv.Petal03))
+		refusesDowngrade(t, testenv.Need(t, testenv.Petal01), testenv.Need(t, testenv.Petal02), testenv.Need(t, testenv.Petal03))
 	})
 }
 

@@ -53,7 +53,7 @@ const propertyTest = "rapid"
 func (t *test) belongsTo(target testenv.Level) bool {
 	switch target {
 	case testenv.LevelTest:
-		return !t.race && t.module == "."
+		return !t.race
 	case testenv.LevelCI:
 		if t.race {
 			return t.level == testenv.LevelTest

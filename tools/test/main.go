@@ -81,6 +81,9 @@ func command() (err error) {
 	if o.logs, err = filepath.Abs("bin/test"); err != nil {
 		return err
 	}
+	if o.level == testenv.LevelTest {
+		o.modules = o.modules[:1] // the driver would need the libraries of Kubernetes
+	}
 	o.checks = checksOf[o.level]
 	tests, err := o.selectTests()
 	if err != nil {

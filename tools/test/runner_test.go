@@ -196,10 +196,14 @@ func TestFuzzerAtItsDeadline(t *testing.T) {
 	} {
 		output := "=== RUN   FuzzA\n" + c.before + "--- FAIL: FuzzA (8.13s)\n" + c.message
 		var events strings.Builder
-		for _, e := range []event{{Action: "run", Test: "FuzzA"}, {Action: "output", Test: "FuzzA", Output: output}, {Action: "fail", Test: "FuzzA"}, {Action: "fail"}} {
-			e.Package = "a"
+		for _, action := range []string{"run", "output", "fail"} {
+			e := event{Action: action, Package: "a", Test: "FuzzA"}
+			if action == "output" {
+				e.Output = output
+			}
 			json.NewEncoder(&events).Encode(e)
 		}
+		events.WriteString(`{"Action":"fail","Package":"a"}`)
 		if got := collect(t, events.String(), os.ErrClosed, "FuzzA"); len(got) != 1 || got[0].outcome != c.want {
 			t.Errorf("there are %d results, the first is %s, want %s:\n%s", len(got), got[0].outcome, c.want, output)
 		}

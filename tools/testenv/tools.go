@@ -62,14 +62,15 @@ type Source struct {
 // Sources has the source of each tool. A package whose service would claim drives or ports is never installed; a
 // script unpacks it.
 var Sources = map[Tool]Source{
-	Axe:            {Debian: "npm", Check: "./axe.sh || command -v npm", Script: "./axe.sh", From: LevelCI},
-	Busybox:        {Debian: "busybox", Check: "command -v busybox", From: LevelTest},
-	Chromium:       {Debian: "chromium-driver", Check: "command -v chromedriver", From: LevelCI},
-	Compiler:       {Debian: "gcc libc6-dev", Check: "test -e /usr/include/stdlib.h && command -v cc", From: LevelCI},
-	CSIModules:     {Script: "go -C ../../appliance/csi list -deps -test -tags guest ./... >/dev/null && true", From: LevelCI},
-	Debian13:       {Script: "RELEASE=trixie ./guest.sh", From: LevelLong},
-	Debootstrap:    {Debian: "debootstrap", Check: "command -v debootstrap", From: LevelLong},
-	Fio:            {Debian: "gcc make pkg-config libiscsi-dev", Check: "pkg-config libiscsi && command -v make && command -v cc", Script: "./fio.sh", From: LevelCI},
+	Axe:         {Debian: "npm", Check: "./axe.sh || command -v npm", Script: "./axe.sh", From: LevelCI},
+	Busybox:     {Debian: "busybox", Check: "command -v busybox", From: LevelTest},
+	Chromium:    {Debian: "chromium-driver", Check: "command -v chromedriver", From: LevelCI},
+	Compiler:    {Debian: "gcc libc6-dev", Check: "test -e /usr/include/stdlib.h && command -v cc", From: LevelCI},
+	CSIModules:  {Script: "go -C ../../appliance/csi list -deps -test -tags guest ./... >/dev/null && true", From: LevelCI},
+	Debian13:    {Script: "RELEASE=trixie ./guest.sh", From: LevelLong},
+	Debootstrap: {Debian: "debootstrap", Check: "command -v debootstrap", From: LevelLong},
+	Fio: {Debian: "gcc make pkg-config libiscsi-dev", Check: "pkg-config libiscsi && command -v make && command -v cc",
+		Script: "./fio.sh", From: LevelCI},
 	Guest:          {Script: "./guest.sh", From: LevelCI},
 	IPXE:           {Debian: "qemu-system-x86 ipxe-qemu", Check: "command -v qemu-system-x86_64", From: LevelLong},
 	Kubernetes:     {Script: "./kubelet.sh", From: LevelLong},
