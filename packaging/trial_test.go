@@ -15,6 +15,7 @@ import (
 // TestPackages lints, installs, upgrades and removes the packages, and runs TestReadme with them.
 func TestPackages(t *testing.T) {
 	testenv.Long(t)
+	testenv.Uncached() // other programs do all the work
 	if os.Geteuid() != 0 {
 		testenv.Lacks(t, "a fresh Debian needs root")
 	}

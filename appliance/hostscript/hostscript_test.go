@@ -263,7 +263,9 @@ func TestWindows(t *testing.T) {
 	if err := os.WriteFile(script, []byte(source), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command(pwsh, "-NoProfile", "-NonInteractive", "-File", "testdata/windows.ps1", script, wwid)
+	const harness = "testdata/windows.ps1"
+	os.Stat(harness) // go test then repeats the test when the file changes
+	cmd := exec.Command(pwsh, "-NoProfile", "-NonInteractive", "-File", harness, script, wwid)
 	cmd.Env = append(os.Environ(), "POWERSHELL_TELEMETRY_OPTOUT=1", "POWERSHELL_UPDATECHECK=Off")
 	out, err := cmd.CombinedOutput()
 	var runs map[string]struct {

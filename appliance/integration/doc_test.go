@@ -120,7 +120,7 @@ func portFree(port int) bool {
 // readSources lists the directories of petal's source. go test then repeats the tests after a change there, which it cannot
 // otherwise know to concern them. It notices only what is read while a test runs.
 var readSources = sync.OnceFunc(func() {
-	for _, top := range []string{"appliance", "cluster", "journal", "packaging", "placement", "target"} {
+	for _, top := range []string{"appliance", "cluster", "journal", "packaging", "placement", "target", "tools"} {
 		filepath.WalkDir(filepath.Join(packageDir, "../..", top), func(string, fs.DirEntry, error) error { return nil })
 	}
 	os.Stat(filepath.Join(packageDir, "../../go.mod"))

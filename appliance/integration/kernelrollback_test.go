@@ -11,7 +11,6 @@ import (
 // startAbsentHost starts a Linux host that has the disk demo mounted through n2, and then loses its network while it writes. The snapshot
 // demo@early has only the directory "early". In the guest, the function "back" ends the outage, and the job $writing waits for that.
 func startAbsentHost(t *testing.T) (*demo, *guest) {
-	testenv.Long(t)
 	root := needGuests(t)
 	d := startCluster(t, t.TempDir(), "--size", "64MiB")
 	d.awaitHealthy()

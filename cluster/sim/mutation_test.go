@@ -219,8 +219,9 @@ func (m *mutation) searchFlags() []string {
 
 // wantPass checks that a test passes without a bug.
 func (m mutant) wantPass(t *testing.T, test string) {
-	if out, err := m.command("", "-test.run=^"+test+"$").CombinedOutput(); err != nil {
-		t.Fatalf("%s fails without a bug: %v\n%s", test, err, out)
+	out, err := m.command("", "-test.v", "-test.run=^"+test+"$").CombinedOutput()
+	if err != nil || !strings.Contains(string(out), "--- PASS: "+test) {
+		t.Fatalf("%s does not pass without a bug: %v\n%s", test, err, out)
 	}
 }
 

@@ -110,7 +110,8 @@ func (r *runner) arguments(j job, search time.Duration) []string {
 	}
 	// One package more than processors, because tests also wait.
 	args := []string{"go", "-C", first.module, "test", "-json", "-vet=off", "-timeout=" + hung.String(), "-p=" + strconv.Itoa(runtime.NumCPU()+1)}
-	if r.uncached || r.level == testenv.LevelSoak {
+	// Package rapid reads its seed before go test begins to note the variables on which a result depends.
+	if r.uncached || r.level == testenv.LevelSoak || os.Getenv("RAPID_SEED") != "" {
 		args = append(args, "-count=1")
 	}
 	if first.race {

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -25,6 +26,7 @@ type project struct {
 
 // newProject creates a package for each of the sources, by its name, and makes the module the working directory.
 func newProject(t *testing.T, sources map[string]string) *project {
+	t.Setenv("RAPID_SEED", "") // a seed turns the cache off
 	root := t.TempDir()
 	if err := os.CopyFS(filepath.Join(root, "tools/testenv"), os.DirFS("../testenv")); err != nil {
 		t.Fatal(err)
@@ -120,6 +122,22 @@ func TestPastLossStaysInCI(t *testing.T) {
 		p := newProject(t, map[string]string{"a": "func TestX(t *testing.T) { testenv.PastLoss(t); " + declaration + " }"})
 		p.want(false, "a.TestX guards against a past loss")
 		t.Chdir(p.from)
+	}
+	p := newProject(t, map[string]string{"a": `func start(t *testing.T) { testenv.Long(t) }
+		func TestX(t *testing.T) { testenv.PastLoss(t); start(t) }`})
+	p.want(false, `FAIL a.TestX\n.*guards against a past loss`)
+}
+
+// TestChosenByName checks that go test does not skip a test that somebody has named, unless a level is given.
+func TestChosenByName(t *testing.T) {
+	testenv.CI(t)
+	newProject(t, map[string]string{"a": `func TestX(t *testing.T) { testenv.Long(t) }`})
+	for _, c := range []struct{ level, pattern, want string }{{"", "", "SKIP"}, {"", "TestX", "PASS"}, {"ci", "TestX", "SKIP"}} {
+		t.Setenv(testenv.LevelVariable, c.level)
+		out, err := exec.Command("go", "test", "-v", "-run="+c.pattern, "./a").CombinedOutput()
+		if !strings.Contains(string(out), "--- "+c.want) {
+			t.Errorf("%+v: %v\n%s", c, err, out)
+		}
 	}
 }
 

@@ -45,14 +45,35 @@ func (r *runner) stages(ctx context.Context, tests []*test) error {
 	for _, module := range r.modules {
 		for _, race := range []bool{false, true} {
 			j := job(only(tests, func(t *test) bool { return t.module == module && t.race == race && !t.processes }))
-			if len(j) > 0 {
-				r.report.begin(j.describe())
-				r.execute(ctx, j, 0)
-			}
+			r.runUnits(ctx, j)
 		}
 	}
 	r.runProcesses(ctx, only(tests, func(t *test) bool { return t.processes }))
 	return nil
+}
+
+// runUnits runs the tests that compute, of one module and one build.
+func (r *runner) runUnits(ctx context.Context, j job) {
+	if len(j) == 0 {
+		return
+	}
+	if j[0].race && testenv.Compiler.Fetch() != nil {
+		for _, t := range j {
+			r.report.add(skip(t, "the race detector needs a C compiler"))
+		}
+		return
+	}
+	r.report.begin(j.describe())
+	r.execute(ctx, j, 0)
+}
+
+// compile puts the packages of some tests into Go's cache. A package that does not compile fails later, in its jobs.
+func (r *runner) compile(ctx context.Context, tests []*test) {
+	for _, module := range r.modules {
+		if j := job(only(tests, func(t *test) bool { return t.module == module })); len(j) > 0 {
+			r.output(ctx, append([]string{"go", "-C", module, "test", "-vet=off", "-run=^$"}, j.packages()...))
+		}
+	}
 }
 
 func only(tests []*test, keep func(*test) bool) []*test {
@@ -80,8 +101,7 @@ func (r *runner) runProcesses(ctx context.Context, tests []*test) {
 		return
 	}
 	r.report.begin(fmt.Sprintf("%d tests of real processes", len(tests)))
-	// Each go test would otherwise compile the same package. A package that does not compile fails in its jobs.
-	r.output(ctx, append([]string{"go", "test", "-vet=off", "-run=^$"}, job(tests).packages()...))
+	r.compile(ctx, tests) // each job would otherwise compile the same package
 	places := semaphore.NewWeighted(int64(r.waiters))
 	var running sync.WaitGroup
 	for _, j := range r.divide(tests) {
@@ -145,6 +165,7 @@ func (t *test) soakStage() int {
 // are searches. Each search then gets its share of the time that is left, so that later ones make up for an overrun.
 func (r *runner) soak(ctx context.Context, tests []*test) {
 	slices.SortStableFunc(tests, func(a, b *test) int { return cmp.Or(a.soakStage()-b.soakStage(), b.shares-a.shares) })
+	r.compile(ctx, tests)
 	shares, end := 0, time.Now().Add(r.soakTime)
 	for _, t := range tests {
 		shares += t.shares

@@ -1,13 +1,16 @@
 // Package testenv lets a test declare what it is and what it needs. It is not shipped.
 //
-// Tests run at one of four levels. A plain go test runs at the lowest, like make test. docs/internals/testing.md explains the rules.
+// Tests run at one of four levels. A plain go test runs at the lowest, like make test, but it also runs any test that -run selects.
+// docs/internals/testing.md explains the rules.
 package testenv
 
 import (
 	"cmp"
+	"flag"
 	"fmt"
 	"os"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 )
@@ -52,9 +55,18 @@ func level() Level {
 // leaveTo skips a test below a level.
 func leaveTo(t testing.TB, l Level) {
 	t.Helper()
-	if level().Below(l) {
+	if _, marked := pastLosses.Load(t.Name()); marked && LevelCI.Below(l) {
+		t.Fatalf("the test guards against a past loss, so it must run in CI, but it is left to make %s", l)
+	}
+	if level().Below(l) && (l == LevelSoak || !chosenByName()) {
 		t.Skip(Elsewhere + "make " + string(l))
 	}
+}
+
+// chosenByName reports whether somebody has selected tests with -run or -fuzz, and has given no level. A skip would then look like a pass.
+func chosenByName() bool {
+	given := func(name string) bool { return flag.Lookup(name).Value.String() != "" }
+	return os.Getenv(LevelVariable) == "" && (given("test.run") || given("test.fuzz"))
 }
 
 // CI leaves a test or a subtest to make ci, because it is too slow for make test.
@@ -69,9 +81,12 @@ func Long(t testing.TB) {
 	leaveTo(t, LevelLong)
 }
 
-// PastLoss marks the test of a fault that once lost or exposed data. It does nothing when it runs, but the runner finds the
-// call in the source, and refuses a marked test that is left to make long or make soak.
-func PastLoss(testing.TB) {}
+// PastLoss marks the test of a fault that once lost or exposed data, and must be its first statement. The test then fails if it, or a
+// function that it calls, leaves it to make long or make soak. Its subtests may have further cases for those targets.
+func PastLoss(t testing.TB) { pastLosses.Store(t.Name(), true) }
+
+// pastLosses has the names of the marked tests as its keys.
+var pastLosses sync.Map
 
 // Soak leaves a search that has no useful short form to make soak. The test must also call Search.
 func Soak(t testing.TB) {
