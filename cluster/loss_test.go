@@ -357,26 +357,32 @@ func damageWhileAway(t *testing.T, returns bool) {
 	d.holds("data", d.want)
 }
 
+// returnWithoutRejoining damages a block on one member while the other is away. That one then serves again, but its requests to rejoin get lost.
+func returnWithoutRejoining(t *testing.T) (d *modelled, stays, away placement.NodeID) {
+	const size = 1 << 20
+	d = newModelled(t, 3, "mirror", size, 0)
+	d.takes(2*size, 0)
+	members := d.nodes[0].State().LinkNodes(d.link())
+	stays, away = slices.Min(members), slices.Max(members)
+	d.flip(d.nodes[stays-1], d.block(0, 3))
+	d.nodes[stays-1].cache.Clear()
+	d.die(int(away) - 1)
+	d.propose(&metapb.SetScrub{Now: true})
+	d.until("the damage is awaited", func(s *meta.State) bool { return s.Scrubbed(d.link()).Awaited == 1 })
+	id := d.link()
+	d.net.lose(func(_, _ placement.NodeID, m *wire.Message) bool { return m.Kind == wire.Rejoin && m.Link == id })
+	d.start(int(away) - 1)
+	<-time.After(time.Minute)
+	return d, stays, away
+}
+
 // TestDamageStaysAwaitedUntilRejoin delays the rejoining of an awaited member. No scrub may drop the findings meanwhile, because the head
 // needs them to decide whether the member may hide its blocks.
 func TestDamageStaysAwaitedUntilRejoin(t *testing.T) {
 	testenv.PastLoss(t)
 	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
-		const size = 1 << 20
-		d := newModelled(t, 3, "mirror", size, 0)
-		d.takes(2*size, 0)
-		members := d.nodes[0].State().LinkNodes(d.link())
-		stays, away := slices.Min(members), slices.Max(members)
-		d.flip(d.nodes[stays-1], d.block(0, 3))
-		d.nodes[stays-1].cache.Clear()
-		d.die(int(away) - 1)
-		d.propose(&metapb.SetScrub{Now: true})
-		d.until("the damage is awaited", func(s *meta.State) bool { return s.Scrubbed(d.link()).Awaited == 1 })
-		id := d.link()
-		d.net.lose(func(_, _ placement.NodeID, m *wire.Message) bool { return m.Kind == wire.Rejoin && m.Link == id })
-		d.start(int(away) - 1)
-		<-time.After(time.Minute)
+		d, stays, away := returnWithoutRejoining(t)
 		if x := d.nodes[0].State().Scrubbed(d.link()); x.Awaited != 1 {
 			t.Errorf("before the member has rejoined, the last scrub is %+v", x)
 		}
@@ -385,6 +391,16 @@ func TestDamageStaysAwaitedUntilRejoin(t *testing.T) {
 		d.net.cut(stays, away, false)
 		d.until("nothing is lost", func(s *meta.State) bool { return whole(s) && s.Scrubbed(d.link()).Lost == 0 })
 		d.holds("data", d.want)
+	})
+}
+
+// TestOverwrittenDamageIsNotAwaited checks that a scrub ends a loss that a host has overwritten, although the awaited member never rejoins.
+func TestOverwrittenDamageIsNotAwaited(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, func(t *testing.T) {
+		d, _, _ := returnWithoutRejoining(t)
+		d.write(3*placement.BlockSize, placement.BlockSize)
+		d.until("nothing is lost", func(s *meta.State) bool { return s.Scrubbed(d.link()).Lost == 0 })
 	})
 }
 

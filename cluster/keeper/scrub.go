@@ -40,6 +40,7 @@ type scrub struct {
 	driveFailed bool // a drive has returned an error during the current check of a run
 	badSectors  bool // such errors have not passed, so this scrub does not wait for further ones
 	damaged     bool // the lost blocks of the current check, if any, include one without a lost seal
+	unjudged    bool // an unreadable block is not in the result, because a member was about to rejoin
 }
 
 // scrubItem returns the link's item for ScrubJob.
@@ -384,6 +385,8 @@ func (x *scrub) lookAtCopies(at []placement.Brick, run []wire.Mark) (left findin
 		case !returning && x.state.Supports(change.ExactLoss):
 			left.add(layout.FoundLost, m.Key, ^good&marked, at...)
 			left.addAwaited(m.Key, ^good&^marked, at...)
+		case returning:
+			x.unjudged = x.unjudged || ^good != 0
 		}
 		left.add(metapb.ScrubFindingKind_DIFFERS, m.Key, differ, at...)
 		for i := range at {

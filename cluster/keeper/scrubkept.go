@@ -35,8 +35,7 @@ func (x *scrub) hidesLoss() bool {
 // forgetsAwaited reports whether the result would drop the awaited blocks before the returning member has rejoined. The head needs that
 // list to decide whether the member must become a kept copy.
 func (x *scrub) forgetsAwaited() bool {
-	_, returning := x.outOfSync()
-	return returning && x.state.Scrubbed(x.ID).Awaited > 0 && x.state.Supports(change.LastingRepairs)
+	return x.unjudged && x.state.Scrubbed(x.ID).Awaited > 0 && x.state.Supports(change.LastingRepairs)
 }
 
 // familyDespiteMerges is like family. If the link has kept copies, it also scrubs the chunks again that a merge has moved meanwhile,

@@ -374,7 +374,7 @@ func (l *linkMember) setConfig(v *linkView, index uint64) {
 		l.avail = [placement.MaxSlots]space{}
 		l.dropFetches()
 		l.earlyMarks, l.early.parked, l.early.hiding = [placement.MaxSlots]*earlyMarks{}, nil, nil
-		l.diverged, l.askedToKeep = nil, 0
+		l.diverged, l.askedToKeep, l.compared = nil, 0, nil
 		l.backfill.resetBackoff()
 	}
 	l.linkView, l.filling = *v, v.filling

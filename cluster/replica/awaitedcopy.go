@@ -3,6 +3,7 @@ package replica
 import (
 	"slices"
 
+	"petal/cluster/brick"
 	"petal/cluster/link"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/layout"
@@ -14,8 +15,8 @@ import (
 // Nobody knows whether that copy is current, so the member must not serve it either. The member becomes a kept copy instead:
 //
 //	head   -> member  the history of each bucket, so that the member can report writes that the head has lost (R14)
-//	head   -> member  asks the member to keep its copy, in place of any list of blocks
-//	member            proposes Diverged
+//	head   -> member  asks the member to keep its copy, and names these buckets
+//	member            proposes Diverged, if it has all these histories
 //
 // The messages and the proposal may get lost, so the head repeats its steps until the version changes.
 
@@ -33,14 +34,14 @@ func (l *linkMember) keepsInstead(whole ...link.Effect) bool {
 }
 
 // hidesAwaited reports whether copying the whole bucket of a sync point may hide a block for which the last scrub awaits the member.
-// The result is false while blocks are missing here, because only a member that rejoins can supply them as current. The mutex is held.
+// The result is false while this member is filling, because only a member that rejoins can supply its blocks as current. The mutex is held.
 func (l *linkMember) hidesAwaited(e link.Effect) bool {
 	v, c := l.s.view.Load(), l.m.Config()
 	if !change.LastingRepairs.In(v.release) || (c.InSync | c.Blank).Has(e.Member) {
 		return false
 	}
 	last := v.scrubbed(l.id)
-	if last.Awaited == 0 || l.store.MissingCount(l.id) > 0 {
+	if last.Awaited == 0 || l.filling.Has(l.self) && l.store.MissingCount(l.id) > 0 {
 		return false
 	}
 	inBucket := func(f layout.Finding) bool {
@@ -58,14 +59,20 @@ func (l *linkMember) askToKeep(e *link.Effect) {
 		return
 	}
 	l.s.c.Clock.AfterFunc(l.s.c.Times.Current().Complain, func() { l.worker.add(func() { l.askToKeep(e) }) })
+	var sent brick.BucketSet
 	for b, mine := placement.Bucket(0), l.s.bucketsOf(l.id); b < placement.Buckets; b++ {
-		if e.Bucket = b; mine(b) && len(l.store.History(l.id, b).Ends) > 0 && !l.sendHistory(e, codeCompare) {
+		if !mine(b) || len(l.store.History(l.id, b).Ends) == 0 {
+			continue
+		}
+		e.Bucket = b
+		if !l.sendHistory(e, codeCompare) {
 			return
 		}
+		sent.Add(b)
 	}
 	l.lock()
 	defer l.unlockAndRun()
-	l.body = l.body[:0]
+	l.body = append(l.body[:0], sent[:]...)
 	l.sendControl(e, codeAskToKeep)
 }
 
@@ -77,7 +84,24 @@ func (l *linkMember) receiveAskToKeep(from placement.Member, m *wire.Message) {
 		return
 	}
 	if l.diverged == nil {
+		if !l.hasCompared(m.Body) {
+			return
+		}
 		l.diverged = &Proposal{Kind: Diverged, Link: l.id, Member: l.self, By: l.self, Ver: l.ver}
 	}
 	l.startsOver()
+}
+
+// hasCompared reports whether this member has checked the head's history of each bucket in an encoded set. The mutex is held.
+func (l *linkMember) hasCompared(set []byte) bool {
+	if len(set) != len(brick.BucketSet{}) {
+		return false
+	}
+	wanted := brick.BucketSet(set)
+	for b := range placement.Bucket(placement.Buckets) {
+		if wanted.Has(b) && !l.compared[b] {
+			return false
+		}
+	}
+	return true
 }

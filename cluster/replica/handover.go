@@ -124,6 +124,10 @@ func (l *linkMember) receiveHistory(from placement.Member, m *wire.Message) {
 		return // joining the histories would hide the difference from the next attempt
 	}
 	if m.Code == codeCompare {
+		if l.compared == nil {
+			l.compared = map[placement.Bucket]bool{}
+		}
+		l.compared[m.Bucket] = true
 		return
 	}
 	delete(l.keepBlocks, m.Bucket) // the history is the first message of a sync point, so any older list is obsolete

@@ -77,10 +77,11 @@ type linkMember struct {
 	earlyMarks     [placement.MaxSlots]*earlyMarks // the lists being sent to each member out of sync under this version, or nil
 	early          earlyCopy                       // lists being received
 	rejoinProbe    rejoinProbe
-	diverged       *Proposal         // set by checkDiverged or receiveAskToKeep, for this version of the link
-	askedToKeep    placement.Members // the members for which askToKeep runs, in this version
-	leftFilling    bool              // blocks were missing here when this member fell out of sync, or was created out of sync
-	joinSession    uint64            // the attempt to rejoin that has received the latest sync point
+	diverged       *Proposal                 // set by checkDiverged or receiveAskToKeep, for this version of the link
+	askedToKeep    placement.Members         // the members for which askToKeep runs, in this version
+	compared       map[placement.Bucket]bool // the buckets whose histories askToKeep has delivered here, in this version
+	leftFilling    bool                      // blocks were missing here when this member fell out of sync, or was created out of sync
+	joinSession    uint64                    // the attempt to rejoin that has received the latest sync point
 	worker         worker
 	failingRepairs map[placement.Key]failingRepair
 	syncStamps     map[syncStamp]func()              // the stamps that are being stored, and what follows each

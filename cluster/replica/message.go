@@ -41,7 +41,7 @@ const (
 	codeAskHidden  = codeKeep | codeAsk        // see wholeBuckets; Index numbers the pass, and the body has a BucketSet and the spared marks
 	codeHidden     = codeKeep | codeCommitted  // the answer, with the same Index
 	codeCompare    = codeHistory | codeAsk     // see keepsInstead; like codeHistory, but the member does not store it
-	codeAskToKeep  = codeHistory | codeKeep    // asks the member to become a kept copy
+	codeAskToKeep  = codeHistory | codeKeep    // asks the member to become a kept copy; the body has a BucketSet
 
 	// codeWhole is set in the first part of a SyncPoint. The receiver must treat all its blocks of the bucket
 	// as missing, except those that were sent with codeKeep.

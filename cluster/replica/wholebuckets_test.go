@@ -146,6 +146,10 @@ func (w *forgotten) awaitMember(chunks ...placement.Chunk) {
 func TestAwaitedMemberIsKept(t *testing.T) {
 	testenv.PastLoss(t)
 	inBucket := func(w *forgotten) { w.awaitMember(w.chunks[2]) }
+	missBlock := func(w *forgotten, c placement.Chunk) {
+		key := placement.Key{Family: testFamily, Node: testEpoch, Chunk: c}
+		w.nodes[0].brick.AddMissing(link10, placement.BucketOf(testFamily, key.Chunk), []brick.Mark{{Key: key, Mask: 1}}, placement.Stamp{}, func(error) {})
+	}
 	for _, c := range []struct {
 		name    string
 		release change.Feature
@@ -171,10 +175,14 @@ func TestAwaitedMemberIsKept(t *testing.T) {
 		{"damage in another bucket", change.LastingRepairs, func(w *forgotten) { w.awaitMember(w.chunkOf(0, 1)) }, false},
 		{"a final loss", change.LastingRepairs, func(w *forgotten) { inBucket(w); w.scrub.Awaited = 0; w.apply() }, false},
 		{"the head needs the member's block", change.LastingRepairs, func(w *forgotten) {
-			key := placement.Key{Family: testFamily, Node: testEpoch, Chunk: w.chunks[2]}
-			w.nodes[0].brick.AddMissing(link10, placement.BucketOf(testFamily, key.Chunk), []brick.Mark{{Key: key, Mask: 1}}, placement.Stamp{}, func(error) {})
+			missBlock(w, w.chunks[2])
+			w.link(link10).filling = placement.Members(0).With(0)
 			inBucket(w)
 		}, false},
+		{"the head misses a block since an earlier loss", change.LastingRepairs, func(w *forgotten) {
+			missBlock(w, w.chunkOf(0, 1))
+			inBucket(w)
+		}, true},
 		{"during an upgrade", change.DivergedCopies, inBucket, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -211,6 +219,12 @@ func TestAwaitedMemberReportsLostWrites(t *testing.T) {
 	h := w.nodes[0].brick.History(link10, b)
 	last := h.Ends[len(h.Ends)-1]
 	late.brick.AddHistory(link10, b, brick.History{Ends: []placement.Stamp{{Ver: last.Ver, Seq: last.Seq + 1}}})
+	lost := false
+	w.drop = func(_, _ placement.NodeID, m *wire.Message) bool { // the first history of that bucket gets lost
+		first := !lost && m.Kind == wire.LinkControl && m.Code == codeCompare && m.Link == link10 && m.Bucket == b
+		lost = lost || first
+		return first
+	}
 	diverged := func(p Proposal) bool { return p.Kind == Diverged }
 	w.until("the member refuses to rejoin", 10*time.Second, func() bool { return slices.ContainsFunc(w.asked, diverged) })
 	if p := w.asked[slices.IndexFunc(w.asked, diverged)]; !p.Lost {
