@@ -18,6 +18,7 @@ import (
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // add gives a running node another brick.
@@ -141,7 +142,10 @@ func brickComesBackAtOnce(t *testing.T) {
 
 // TestRemovedBrickComesBack checks that a drained and removed brick counts as new when it is added again,
 // although its superblock still had the versions of its former links.
-func TestRemovedBrickComesBack(t *testing.T) { virtual(t, removedBrickComesBack) }
+func TestRemovedBrickComesBack(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, removedBrickComesBack)
+}
 
 func removedBrickComesBack(t *testing.T) {
 	c := newScattered(t)

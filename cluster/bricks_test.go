@@ -168,7 +168,10 @@ func oneOfTwoBricksStalls(t *testing.T) {
 
 // TestLogStalls checks that a node loses its lease when its raft log stalls, even though its bricks
 // work.
-func TestLogStalls(t *testing.T) { virtual(t, logStalls) }
+func TestLogStalls(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, logStalls)
+}
 
 func logStalls(t *testing.T) {
 	c := newMemClusterWith(t, 3, 1, secondBrick)

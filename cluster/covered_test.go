@@ -8,11 +8,15 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestDeletedSnapshotsTakeNothing checks that a largely overwritten disk whose snapshots were deleted takes
 // no more space than a disk that never had any. With a clone, this holds once both have been overwritten.
-func TestDeletedSnapshotsTakeNothing(t *testing.T) { virtual(t, deletedSnapshotsTakeNothing) }
+func TestDeletedSnapshotsTakeNothing(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, deletedSnapshotsTakeNothing)
+}
 
 func deletedSnapshotsTakeNothing(t *testing.T) {
 	const size = 2 << 20

@@ -77,6 +77,7 @@ func barrierPassesDeadDrive(t *testing.T, hangs bool) {
 
 // TestNewDiskAvoidsDeadDrive checks that a new disk is wholly usable or refused, while a drive or a node with single copies is out of service.
 func TestNewDiskAvoidsDeadDrive(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint("nodes=", nodes), func(t *testing.T) { virtual(t, func(t *testing.T) { newDiskAvoidsDeadDrive(t, nodes) }) })
 	}

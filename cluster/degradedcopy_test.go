@@ -71,6 +71,7 @@ func (d *modelled) keptItsData() {
 // disk must keep its present data.
 func TestNoSwitchToDamagedCopy(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		const size = 4 << 20
 		d := newModelled(t, 3, "mirror3", size, time.Hour)
@@ -250,6 +251,7 @@ func TestNoSwitchAfterLossInMerge(t *testing.T) {
 
 // TestSwitchWithInheritedLoss checks that a block which the source has lost too does not prevent the switch.
 func TestSwitchWithInheritedLoss(t *testing.T) {
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 3, "mirror3", 1<<20, time.Hour)
 		d.takes(3<<20, 0)

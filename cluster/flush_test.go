@@ -79,6 +79,7 @@ func (r *cacheRig) setWriteBack(i int, on bool) error {
 // durable, and cuts the power of the first.
 func TestFlushCoversAllNodes(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	for _, x := range []struct {
 		name string
 		home placement.NodeID

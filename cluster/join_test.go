@@ -14,6 +14,7 @@ import (
 	"petal/cluster/peer/pki"
 	"petal/cluster/phrase"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestVersions checks that nodes learn each other's versions, also if a node announces only its release as
@@ -30,6 +31,7 @@ func TestVersions(t *testing.T) {
 
 // TestJoinWithoutQuorum checks that a node without a majority does not report a token as unknown.
 func TestJoinWithoutQuorum(t *testing.T) {
+	testenv.SlowRace(t)
 	c := newTestCluster(t, 2)
 	key, err := pki.NewKey()
 	if err != nil {

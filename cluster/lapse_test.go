@@ -7,11 +7,15 @@ import (
 
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestLapseInACluster checks that a partitioned node fails its commands in flight when its lease ends,
 // without waiting for their timeout, and that commands with an unknown outcome block nothing later.
-func TestLapseInACluster(t *testing.T) { virtual(t, lapseInACluster) }
+func TestLapseInACluster(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, lapseInACluster)
+}
 
 func lapseInACluster(t *testing.T) {
 	c := newMemCluster(t, 3, 1)

@@ -4,6 +4,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 // TestLeasedNoLaterThanTheLease checks that a node that notices the end of its lease an hour late records the
@@ -23,6 +25,7 @@ func leasedNoLaterThanTheLease(t *testing.T) {
 
 // TestLeaseIsRecordedOncePerInterval checks that a lease which is lost and regained does not add periodic writes.
 func TestLeaseIsRecordedOncePerInterval(t *testing.T) {
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		var ticks atomic.Int32
 		l := &lastLease{base: newMemCluster(t, 2, 1).nodes[0].lastLease.base, leased: func() bool { ticks.Add(1); return true }}

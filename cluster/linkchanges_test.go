@@ -6,11 +6,15 @@ import (
 	"testing"
 
 	"petal/cluster/meta"
+	"petal/tools/testenv"
 )
 
 // TestManyLinksFewCommands checks that the death and return of a node with many links take few commands and
 // three events.
-func TestManyLinksFewCommands(t *testing.T) { virtual(t, manyLinksFewCommands) }
+func TestManyLinksFewCommands(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, manyLinksFewCommands)
+}
 
 func manyLinksFewCommands(t *testing.T) {
 	c := newMemCluster(t, 4, 1)

@@ -117,6 +117,7 @@ func (d *modelled) discard(r disks.Run) {
 // block by block as it is overwritten or discarded. Snapshots and copies keep the loss, and merges do not change what is readable.
 func TestLostLinks(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	virtual(t, lostLinks)
 }
 

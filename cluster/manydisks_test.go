@@ -5,11 +5,15 @@ import (
 	"testing"
 
 	"petal/cluster/meta/disks"
+	"petal/tools/testenv"
 )
 
 // TestManyDisks checks that the work for a new state grows with the size of the change, not with the number
 // of disks.
-func TestManyDisks(t *testing.T) { virtual(t, manyDisks) }
+func TestManyDisks(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, manyDisks)
+}
 
 func manyDisks(t *testing.T) {
 	const count = 1000

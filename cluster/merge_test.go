@@ -154,7 +154,10 @@ func manySmallMerges(t *testing.T) {
 
 // TestMergeOfScatteredBlocks merges chunks that have few blocks in each epoch on a full brick. An extent for each
 // would take three times the space, and the slots become free in another order than they were taken.
-func TestMergeOfScatteredBlocks(t *testing.T) { virtual(t, mergeOfScatteredBlocks) }
+func TestMergeOfScatteredBlocks(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, mergeOfScatteredBlocks)
+}
 
 func mergeOfScatteredBlocks(t *testing.T) {
 	const block, chunks = placement.BlockSize, 256
@@ -235,7 +238,10 @@ func TestMergeMovesEntries(t *testing.T) {
 }
 
 // TestMergeKeepsShards checks that sealed blocks are merged without being copied.
-func TestMergeKeepsShards(t *testing.T) { virtual(t, mergeKeepsShards) }
+func TestMergeKeepsShards(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, mergeKeepsShards)
+}
 
 func mergeKeepsShards(t *testing.T) {
 	const size = 4 << 20
@@ -370,7 +376,10 @@ func overwrittenLossIsForgotten(t *testing.T) {
 
 // TestMergeWaitsForAGoodCopy checks that a block is not given up while the node with its last good copy is down.
 // The other blocks are merged meanwhile, and the wait is reported.
-func TestMergeWaitsForAGoodCopy(t *testing.T) { virtual(t, mergeWaitsForAGoodCopy) }
+func TestMergeWaitsForAGoodCopy(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, mergeWaitsForAGoodCopy)
+}
 
 func mergeWaitsForAGoodCopy(t *testing.T) {
 	const size = 2 << 20

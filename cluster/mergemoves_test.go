@@ -78,7 +78,10 @@ func TestNodeFailsDuringMoves(t *testing.T) {
 }
 
 // TestNoMovesWhileAMemberCatchesUp checks that a merge copies the blocks while a member in sync is missing some.
-func TestNoMovesWhileAMemberCatchesUp(t *testing.T) { virtual(t, noMovesWhileAMemberCatchesUp) }
+func TestNoMovesWhileAMemberCatchesUp(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, noMovesWhileAMemberCatchesUp)
+}
 
 func noMovesWhileAMemberCatchesUp(t *testing.T) {
 	d := newModelled(t, 3, "mirror3", mergeableSize, 0)
@@ -135,7 +138,10 @@ func memberLosesMoves(t *testing.T) {
 }
 
 // TestRepliesToMovesAreLost checks that a merge completes if its moves are committed, but the job does not learn that.
-func TestRepliesToMovesAreLost(t *testing.T) { virtual(t, repliesToMovesAreLost) }
+func TestRepliesToMovesAreLost(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, repliesToMovesAreLost)
+}
 
 func repliesToMovesAreLost(t *testing.T) {
 	d := newMergeable(t)

@@ -28,6 +28,7 @@ func (d *modelled) mergeWithout(i int) {
 // block then becomes corrupt on all other nodes.
 func TestMergeKeepsTheCopyOfAnAbsentNode(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	const size = placement.ChunkSize
 	for name, change := range map[string]func(*modelled){
 		"the child moves": func(d *modelled) {
@@ -68,6 +69,7 @@ func TestMergeKeepsTheCopyOfAnAbsentNode(t *testing.T) {
 // TestNodeFailsWhileAMergeCopies checks that a block is not erased in the child if a node has missed its write to the parent.
 func TestNodeFailsWhileAMergeCopies(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	virtual(t, nodeFailsWhileAMergeCopies)
 }
 

@@ -82,7 +82,10 @@ func (c *memCluster) onlyTheirs() {
 // TestMovesAfterDeletion deletes a disk while one of its nodes is down and is being replaced. The replacement
 // must report that it has freed the disk, so that the cluster forgets it. The first node must free its data
 // when it returns and a later placement shows that the disk no longer exists.
-func TestMovesAfterDeletion(t *testing.T) { virtual(t, movesAfterDeletion) }
+func TestMovesAfterDeletion(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, movesAfterDeletion)
+}
 
 func movesAfterDeletion(t *testing.T) {
 	c := newMemCluster(t, 4, 1)

@@ -232,6 +232,7 @@ func TestShrinkForgets(t *testing.T) {
 // TestOpenRefusesForeignParts checks that a directory and a brick that do not belong together are refused
 // without harm.
 func TestOpenRefusesForeignParts(t *testing.T) {
+	testenv.SlowRace(t)
 	dir, other := t.TempDir(), t.TempDir()
 	n := testNode(t, dir)
 	testDisk(t, n, "data", 1<<20)
@@ -367,7 +368,10 @@ func resizeThroughTwoNodes(t *testing.T) {
 
 // TestLUNsAreReused checks that an empty target begins at LUN 0 again, unless it has a session whose host may
 // remember the previous disk.
-func TestLUNsAreReused(t *testing.T) { virtual(t, lUNsAreReused) }
+func TestLUNsAreReused(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, lUNsAreReused)
+}
 
 func lUNsAreReused(t *testing.T) {
 	const iqn = "iqn.2026-11.petal:t"

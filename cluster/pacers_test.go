@@ -7,11 +7,15 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/tools/testenv"
 )
 
 // TestLimitOverAllNodes checks that hosts at all nodes share one limit, even if the node that keeps the
 // budget is lost.
-func TestLimitOverAllNodes(t *testing.T) { virtual(t, limitOverAllNodes) }
+func TestLimitOverAllNodes(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, limitOverAllNodes)
+}
 
 func limitOverAllNodes(t *testing.T) {
 	const iops = 400

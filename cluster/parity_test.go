@@ -170,7 +170,10 @@ func sealing(t *testing.T) {
 
 // TestSealedSnapshots checks that a snapshot is sealed immediately and the disk after ColdAfter, that clones
 // read both, and that merged data is sealed again.
-func TestSealedSnapshots(t *testing.T) { virtual(t, sealedSnapshots) }
+func TestSealedSnapshots(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, sealedSnapshots)
+}
 
 func sealedSnapshots(t *testing.T) {
 	const size = 2 << 20

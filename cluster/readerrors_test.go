@@ -193,6 +193,7 @@ func TestPassingReadErrors(t *testing.T) {
 // TestLongReadErrors checks that a copy loses nothing if a drive reads nothing for longer than a bad sector is waited for.
 func TestLongReadErrors(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	virtual(t, longReadErrors)
 }
 

@@ -12,11 +12,13 @@ import (
 	"petal/cluster/phrase"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestRecoverWithAbsentBrick checks that a disk with data on an absent brick is reported as complete only
 // when the brick is back.
 func TestRecoverWithAbsentBrick(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, name := range []string{"not mounted", "not configured", "no copy of the state"} {
 		t.Run(name, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {

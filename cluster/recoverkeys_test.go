@@ -11,11 +11,13 @@ import (
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/logins"
 	"petal/cluster/meta/plans"
+	"petal/tools/testenv"
 )
 
 // TestRecoverKeys recovers a member that has lost its directory, with or without its key. The bricks must
 // reveal no secret, the node must start, and exactly the secrets that its key decrypts must remain.
 func TestRecoverKeys(t *testing.T) {
+	testenv.SlowRace(t)
 	const target, secret, token = "iqn.2026-11.petal:data", "a secret of the host", "a token of another cluster"
 	for name, want := range map[string]LostSecrets{
 		"with the key": {},

@@ -17,6 +17,7 @@ import (
 	"petal/cluster/volume/volumetest"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 const mebi = 1 << 20
@@ -67,7 +68,10 @@ func (d *modelled) sourcesGo() {
 }
 
 // TestReferences follows a copy by map from its making to the end of its source.
-func TestReferences(t *testing.T) { virtual(t, references) }
+func TestReferences(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, references)
+}
 
 func references(t *testing.T) {
 	d := newReferring(t, 3)
@@ -116,7 +120,10 @@ func (d *modelled) reads(want []byte) {
 
 // TestReferencesOfAnotherDisk checks that unwritten ranges with references are listed and can be unmapped,
 // and that their source is kept while they need it.
-func TestReferencesOfAnotherDisk(t *testing.T) { virtual(t, referencesOfAnotherDisk) }
+func TestReferencesOfAnotherDisk(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, referencesOfAnotherDisk)
+}
 
 func referencesOfAnotherDisk(t *testing.T) {
 	d := newReferring(t, 3)
@@ -158,7 +165,10 @@ func referencesOfAnotherDisk(t *testing.T) {
 
 // TestSourceHasWhatTheDiskHas checks that a source is reused only for unchanged ranges, and is deleted when
 // nothing refers to it.
-func TestSourceHasWhatTheDiskHas(t *testing.T) { virtual(t, sourceHasWhatTheDiskHas) }
+func TestSourceHasWhatTheDiskHas(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, sourceHasWhatTheDiskHas)
+}
 
 func sourceHasWhatTheDiskHas(t *testing.T) {
 	d := newReferring(t, 3)
@@ -183,6 +193,7 @@ func sourceHasWhatTheDiskHas(t *testing.T) {
 // TestReferenceIsAWrite delays a reference on its way to the leader while a host writes part of a block,
 // loses its access, or gives up. In none of these cases may the copy be reported as complete.
 func TestReferenceIsAWrite(t *testing.T) {
+	testenv.SlowRace(t)
 	for name, meanwhile := range map[string]func(*modelled){
 		"nothing":       nil,
 		"partial write": func(d *modelled) { d.write(2*mebi+512, 512) },

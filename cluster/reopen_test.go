@@ -9,6 +9,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/journal/vfs"
+	"petal/tools/testenv"
 )
 
 // driveErrors are codes with which Linux reports a drive or a file system that fails.
@@ -28,6 +29,7 @@ func (c *memCluster) openFaulty(i int, edit func(*Env)) {
 // TestFullBrickReopens starts a node with a file system that is too full to open its brick. The cluster state must say so, and
 // the brick must return when there is room.
 func TestFullBrickReopens(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, code := range []string{"ENOSPC", "EDQUOT"} {
 		virtual(t, func(t *testing.T) {
 			x := newRestoreTest(t, 1, 1)
@@ -52,6 +54,7 @@ func TestFullBrickReopens(t *testing.T) {
 
 // TestFailedLogNeedsRestart checks that a node asks for a new start after any error of its log, and that this start loses nothing.
 func TestFailedLogNeedsRestart(t *testing.T) {
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		x := newRestoreTest(t, 1, 1)
 		s := x.nodes[0]

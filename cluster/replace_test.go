@@ -155,6 +155,7 @@ func TestReplaceNode(t *testing.T) {
 // TestReplaceRefusals checks that a replacement never displaces a running node or gives up the only copy of data,
 // and that the right bricks make such data available again.
 func TestReplaceRefusals(t *testing.T) {
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		x := newReplaceTest(t, 3, "stripe", unchanged)
 		m := x.nodes[2]
@@ -220,6 +221,7 @@ func TestReplaceAcceptsLoss(t *testing.T) {
 // TestReplacedMachineIsIgnored checks that the old machine, with its directory and bricks, neither starts nor
 // helps to form a majority.
 func TestReplacedMachineIsIgnored(t *testing.T) {
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		x := newReplaceTest(t, 3, "mirror3", unchanged)
 		m := x.nodes[2]
@@ -244,6 +246,7 @@ func TestReplacedMachineIsIgnored(t *testing.T) {
 // TestReplaceWithoutMajority checks that lost voters are replaced, with their bricks, after a recovery has kept
 // their places.
 func TestReplaceWithoutMajority(t *testing.T) {
+	testenv.SlowRace(t)
 	for name, nodes := range map[string]int{"one of two": 2, "two of three": 3} {
 		t.Run(name, func(t *testing.T) {
 			virtual(t, func(t *testing.T) {

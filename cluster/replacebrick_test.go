@@ -167,7 +167,10 @@ func replaceKeepsOnlyCopy(t *testing.T) {
 
 // TestHangingDriveIsReported checks that a node keeps its lease while its only drive hangs, that the brick is
 // reported as failed only for that time, and that the node stops although the drive hangs.
-func TestHangingDriveIsReported(t *testing.T) { virtual(t, hangingDriveIsReported) }
+func TestHangingDriveIsReported(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, hangingDriveIsReported)
+}
 
 func hangingDriveIsReported(t *testing.T) {
 	c := newMemCluster(t, 3, 1)

@@ -17,7 +17,10 @@ import (
 
 // TestRevocationBarrier checks that after a revoking Store has returned, every write that any node accepted
 // under the older value has either taken effect or fails with ErrBusy.
-func TestRevocationBarrier(t *testing.T) { virtual(t, revocationBarrier) }
+func TestRevocationBarrier(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, revocationBarrier)
+}
 
 func revocationBarrier(t *testing.T) {
 	c := newMemCluster(t, 3, 1)

@@ -232,6 +232,7 @@ func TestRestoredStateLosesNothing(t *testing.T) {
 
 // TestRecoverWithoutState checks that a standalone node can be recovered without a backup of its state.
 func TestRecoverWithoutState(t *testing.T) {
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		x := changedAfterBackup(t, "clone", true)
 		x.nodes[0].dir = vfs.NewMemory(1 << 30)
@@ -295,6 +296,7 @@ func TestRestoredStateWithoutCopy(t *testing.T) {
 // TestRecoverFromNewestCopy checks that a recovery uses the newest copy of the state on any brick.
 func TestRecoverFromNewestCopy(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		x := newRestoreTest(t, 1, 3)
 		s, backup := x.nodes[0], x.backup(0)
@@ -389,6 +391,7 @@ func TestBrickMissesRecovery(t *testing.T) {
 // bricks have seen, but they must still refuse to start, and then follow the node that is recovered.
 func TestRecoverRestoredCluster(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		x := newRestoreTest(t, 3, 1)
 		backups := []*vfs.Memory{x.backup(0), x.backup(1), x.backup(2)}

@@ -128,6 +128,7 @@ func TestRevoke(t *testing.T) {
 // TestKeysChangeBeforeFirstStart checks that a machine can start although the authority has been replaced since it
 // joined.
 func TestKeysChangeBeforeFirstStart(t *testing.T) {
+	testenv.SlowRace(t)
 	c := newTestCluster(t, 2)
 	ctx, one := t.Context(), c.nodes[0]
 	eventually(t, one, func(s *meta.State) bool { return s.PublicKey(1) != nil })
@@ -147,6 +148,7 @@ func TestKeysChangeBeforeFirstStart(t *testing.T) {
 // TestReplacedMachineKnowsNothing checks that the replacement of a machine is followed by new keys as soon as no
 // join token can be used, and that access tokens survive that.
 func TestReplacedMachineKnowsNothing(t *testing.T) {
+	testenv.SlowRace(t)
 	c := newTestCluster(t, 3) // its join token has one use left
 	ctx, one, old := t.Context(), c.nodes[0], c.nodes[2]
 	eventually(t, one, func(s *meta.State) bool { return len(s.Conf().Voters) == 3 && s.PublicKey(1) != nil })

@@ -20,7 +20,10 @@ import (
 
 // TestBrickSetBack restarts a node on an earlier image of its drive. The old data must never be read, and the
 // node must copy everything again (R14).
-func TestBrickSetBack(t *testing.T) { virtual(t, brickSetBack) }
+func TestBrickSetBack(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, brickSetBack)
+}
 
 func brickSetBack(t *testing.T) {
 	c := newMemCluster(t, 3, 1)

@@ -8,11 +8,13 @@ import (
 
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestRequestsToReadAMiB checks how many requests the drives get for a read of a MiB, after it was overwritten several
 // times concurrently with other writes. On a mirrored disk, a MiB belongs to two links.
 func TestRequestsToReadAMiB(t *testing.T) {
+	testenv.SlowRace(t)
 	t.Run("one node", func(t *testing.T) { virtual(t, func(t *testing.T) { requestsToReadAMiB(t, 1, "stripe", 1) }) })
 	t.Run("mirror", func(t *testing.T) { virtual(t, func(t *testing.T) { requestsToReadAMiB(t, 3, "mirror", 2) }) })
 }

@@ -111,6 +111,7 @@ func TestNoOrderErasesTheLastCopy(t *testing.T) {
 // has taken writes since is never mistaken for that one.
 func TestLostJournalAfterCleanStop(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		c := newWithSSD(t, 1, 0)
 		d := modelledIn(c.memCluster, "stripe", modelledLinks<<20)

@@ -167,6 +167,7 @@ func TestRepairFromShards(t *testing.T) {
 // TestCopyWaitsForRepair checks that neither a conversion nor a copy separates a disk from the drive that can repair it.
 func TestCopyWaitsForRepair(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		d := newOverwritten(t)
 		conversion := DiskSpec{Name: "new", FromDisk: "data", Copy: true, Replaces: true, Scheme: "mirror"}
@@ -227,6 +228,7 @@ func TestLossDuringCopy(t *testing.T) {
 // TestRepairWaitsForSecondDrive gives up two drives, of which one returns late. The first repair must leave its blocks lost.
 func TestRepairWaitsForSecondDrive(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		d := newOverwritten(t)
 		d.giveUp(2)
@@ -335,6 +337,7 @@ func TestRepairFollowsReferences(t *testing.T) {
 // reads one of its epochs, so the blocks of that epoch must stay lost.
 func TestRepairWithUnknownEpoch(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 3, "mirror", modelledLinks*mebi, 0)
 		d.snapshot("one")
@@ -370,6 +373,7 @@ func TestRepairWithUnknownEpoch(t *testing.T) {
 // TestMergeHidesNoLossFromScrub moves a corrupt block to another epoch during the scrub that decides whether a kept copy is needed.
 func TestMergeHidesNoLossFromScrub(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		d := emptyModelledIn(newMemCluster(t, 3, 1), "mirror", modelledLinks*mebi)
 		d.snapshot("empty")

@@ -182,6 +182,7 @@ func TestSalvageReplyIsLost(t *testing.T) {
 // outdated one.
 func TestSalvagePrefersTheLatestCopy(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		d := newFlaky(t, 3, "mirror")
 		both := d.members()

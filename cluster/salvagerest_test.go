@@ -61,6 +61,7 @@ func (d *modelled) leftBlocksLost() bool {
 // TestRepairLeavesDamagedBlockLost gives a block of the kept copy a wrong checksum. The disk reads that block directly, and through a reference.
 func TestRepairLeavesDamagedBlockLost(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	const half = modelledLinks * mebi
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 3, "stripe", 2*half, 0)
@@ -246,6 +247,7 @@ func TestRepairAfterThreeLosses(t *testing.T) {
 // TestRepairFromFirstOfTwoLosses lets only the copy of the first loss return. It is newer than the current copy for the writes before that loss.
 func TestRepairFromFirstOfTwoLosses(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		d := newMirrorElsewhere(t)
 		d.bringBack(d.loseCurrent(func() { d.write(0, 2*placement.BlockSize) }))
@@ -260,6 +262,7 @@ func TestRepairFromFirstOfTwoLosses(t *testing.T) {
 // If there is no other drive, the loss is refused.
 func TestSecondLossAvoidsKeptCopy(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 3, "stripe", modelledLinks*mebi, 0)
 		for _, node := range []int{2, 1} {
@@ -387,6 +390,7 @@ func TestRepairOfHardReferences(t *testing.T) {
 // TestRepairUncoversReferences loses two nodes, of which one is removed. Its links have references to blocks that the other brings back.
 func TestRepairUncoversReferences(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	const half, distance = modelledLinks * mebi, (modelledLinks + 1) * mebi
 	virtual(t, func(t *testing.T) {
 		d := newModelled(t, 5, "stripe", 2*half, 0)

@@ -86,7 +86,10 @@ func (d *modelled) scrubResult() (bytes, repaired uint64, got []string) {
 	return bytes, repaired, got
 }
 
-func TestScrubOfCopies(t *testing.T) { virtual(t, scrubOfCopies) }
+func TestScrubOfCopies(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, scrubOfCopies)
+}
 
 func scrubOfCopies(t *testing.T) {
 	const size = 2 << 20

@@ -62,6 +62,7 @@ func countSessions(t *testing.T) {
 
 // TestDownFor checks that the time since a node's death is not overstated by a clock that is ahead, nor by a restart.
 func TestDownFor(t *testing.T) {
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, 1)
 		c.nodes[2].ahead.Store(int64(time.Hour))

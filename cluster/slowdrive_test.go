@@ -113,7 +113,10 @@ func slowDriveLeavesAlone(t *testing.T) {
 
 // TestSlowDriveKeepsOnlyCopy checks that a slow brick continues to serve a disk without redundancy, and is reported as
 // slow instead of failed.
-func TestSlowDriveKeepsOnlyCopy(t *testing.T) { virtual(t, slowDriveKeepsOnlyCopy) }
+func TestSlowDriveKeepsOnlyCopy(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, slowDriveKeepsOnlyCopy)
+}
 
 func slowDriveKeepsOnlyCopy(t *testing.T) {
 	c, _, slow := slowCluster(t, 2)
@@ -139,7 +142,10 @@ func slowDriveKeepsOnlyCopy(t *testing.T) {
 }
 
 // TestOverloadSetsNoDriveAside checks that drives which are slow on several nodes stay in use.
-func TestOverloadSetsNoDriveAside(t *testing.T) { virtual(t, overloadSetsNoDriveAside) }
+func TestOverloadSetsNoDriveAside(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, overloadSetsNoDriveAside)
+}
 
 func overloadSetsNoDriveAside(t *testing.T) {
 	c, _, slow := slowCluster(t, 1, 2)

@@ -8,6 +8,7 @@ import (
 
 	"petal/cluster/consensus"
 	"petal/cluster/meta/change"
+	"petal/tools/testenv"
 )
 
 // stallLog makes the system drive of a node complete no write for the given virtual time.
@@ -15,7 +16,10 @@ func (s *memMachine) stallLog(d time.Duration) { time.AfterFunc(d, s.dirStall.be
 
 // TestRequestsOutlastSlowLogs stalls the system drives for longer than a lease. The requests of a user must wait for them, within a limit.
 // Those of the node itself must not, because hosts may be waiting for their results.
-func TestRequestsOutlastSlowLogs(t *testing.T) { virtual(t, requestsOutlastSlowLogs) }
+func TestRequestsOutlastSlowLogs(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, requestsOutlastSlowLogs)
+}
 
 func requestsOutlastSlowLogs(t *testing.T) {
 	c := newMemCluster(t, 3, 1)

@@ -85,6 +85,7 @@ func TestTrashGivesWay(t *testing.T) {
 // TestTrashOnFullPeer checks that a head delays a write while the trash can give way on the full brick of another member,
 // and that the write fails if the trash has only a locked entry.
 func TestTrashOnFullPeer(t *testing.T) {
+	testenv.SlowRace(t)
 	virtual(t, func(t *testing.T) {
 		c := trashCluster{newMemClusterWith(t, 2, 1, func(i int, o *Options) {
 			o.InitialTrash, o.Bricks[0].Capacity = time.Hour, []int64{256 << 20, 90 << 20}[i] // about 8 MiB of the second brick are usable

@@ -9,10 +9,14 @@ import (
 	"petal/cluster/volume/volumetest"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestTrimsAreResumed checks that a start completes the interrupted shrinks of many disks, and works on few at a time.
-func TestTrimsAreResumed(t *testing.T) { virtual(t, trimsAreResumed) }
+func TestTrimsAreResumed(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, trimsAreResumed)
+}
 
 func trimsAreResumed(t *testing.T) {
 	const count, size = 3 * trimsAtOnce, 1 << 20

@@ -169,6 +169,7 @@ func TestRemovedNodeKnowsNothing(t *testing.T) {
 // reaches no peer.
 func TestRemovedWhileAway(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	c := newTestCluster(t, 3)
 	ctx := t.Context()
 	for _, n := range c.nodes {

@@ -93,7 +93,10 @@ func readsGoToTheShard(t *testing.T) {
 }
 
 // TestCloseWhileSealing checks that sealing returns its buffers. Close fails if any is still in use.
-func TestCloseWhileSealing(t *testing.T) { virtual(t, closeWhileSealing) }
+func TestCloseWhileSealing(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, closeWhileSealing)
+}
 
 func closeWhileSealing(t *testing.T) {
 	const size = 1 << 20
@@ -144,7 +147,10 @@ func closeWhileSealing(t *testing.T) {
 
 // TestLongLists uses a link with more chunks than fit in one list, where the first list ends within a stripe.
 // Most chunks have one block, so they stay mirrored. One place has several lists of unreferenced shards.
-func TestLongLists(t *testing.T) { virtual(t, longLists) }
+func TestLongLists(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, longLists)
+}
 
 func longLists(t *testing.T) {
 	const thin, whole = shard.ListMax - 1, 4
@@ -253,7 +259,10 @@ func deadNodeAndRottenShard(t *testing.T) {
 
 // TestRottenRowThatNobodyReads checks that the place stops waiting, and is reported as complete, once hosts
 // have overwritten all blocks of the row.
-func TestRottenRowThatNobodyReads(t *testing.T) { virtual(t, rottenRowThatNobodyReads) }
+func TestRottenRowThatNobodyReads(t *testing.T) {
+	testenv.SlowRace(t)
+	virtual(t, rottenRowThatNobodyReads)
+}
 
 func rottenRowThatNobodyReads(t *testing.T) {
 	d, dead, _ := newStuck(t)

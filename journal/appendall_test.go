@@ -8,6 +8,7 @@ import (
 
 	"petal/journal/record"
 	"petal/journal/vfs"
+	"petal/tools/testenv"
 )
 
 // tally counts the Dones of a Manual journal.
@@ -157,6 +158,7 @@ func tear(t *testing.T, o Options, file string, block uint32) {
 // TestAppendAllInOneGroup checks that the records of one AppendAll are always in one group, wherever they are
 // in the queue and however little space the segment has left.
 func TestAppendAllInOneGroup(t *testing.T) {
+	testenv.SlowRace(t)
 	for before := range 40 {
 		o := small(vfs.NewMemory(64 << 20))
 		o.Segment, o.Capacity = 2<<20, 16<<20

@@ -9,6 +9,7 @@ import (
 	"petal/target/iscsi"
 	"petal/target/serial"
 	"petal/target/session"
+	"petal/tools/testenv"
 )
 
 // adopter returns a Config.Adopt with a new event loop if t is a part of TestOnLoop, and otherwise nil.
@@ -32,6 +33,7 @@ func adopter(t testing.TB) func(net.Conn) (net.Conn, session.Runner, session.Run
 
 // TestOnLoop repeats the tests of a session's life with sessions that run on an event loop.
 func TestOnLoop(t *testing.T) {
+	testenv.SlowRace(t)
 	for name, test := range map[string]func(*testing.T){
 		"session": TestSession, "reinstatement": TestReinstatement, "end": TestEnd, "cold reset": TestTargetColdReset,
 		"suspend": TestSuspend, "move": TestMoveBeforeStop, "slow host": TestHostThatDoesNotRead,

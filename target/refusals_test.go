@@ -66,6 +66,7 @@ func TestRefusedOnlyIfCurrent(t *testing.T) {
 // TestRefusalIsReported checks that a refusal that the administrator can fix is reported once, with the
 // initiator, the target, the reason and the advice.
 func TestRefusalIsReported(t *testing.T) {
+	testenv.SlowRace(t)
 	told := make(chan Refusal, 10)
 	b := newBench(t, Config{Refused: func(r Refusal) { told <- r }})
 	for _, c := range []struct {

@@ -304,6 +304,7 @@ func TestCHAP(t *testing.T) {
 
 // TestEnd checks every way in which the server can end a session.
 func TestEnd(t *testing.T) {
+	testenv.SlowRace(t)
 	for name, end := range map[string]func(*bench, uint16){
 		"kill":   func(b *bench, tsih uint16) { b.server.KillSession(tsih) },
 		"remove": func(b *bench, _ uint16) { b.server.RemoveTarget(testTarget) },

@@ -261,6 +261,7 @@ func stalling(t *testing.T, a *core, name string, x sample, meanwhile func(part 
 // TestMishapDuringStream checks that a stream fails if something happens to its part while it runs, and then starts over.
 func TestMishapDuringStream(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	a, x := loneService(t), sample{id: "a", size: 2 * mib}
 	for kind, mishap := range mishaps {
 		name := strings.ReplaceAll(kind, " ", "-")
@@ -350,6 +351,7 @@ func TestRestoreAfterLostDrive(t *testing.T) {
 // TestRestoreAfterMishap interrupts a restore when all its backups have arrived.
 func TestRestoreAfterMishap(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	a, ctx, last := loneService(t), t.Context(), sample{id: "b", size: 2 * mib}
 	chain := chainOf(t, sample{id: "a", size: 2 * mib}, last)
 	for kind, mishap := range mishaps {
@@ -407,6 +409,7 @@ func (s beforeNaming) ChangeDisk(ctx context.Context, name string, c api.DiskCha
 // without a fixed ID.
 func TestStalledRestore(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	a, ctx, first := loneService(t), t.Context(), sample{id: "a", size: 2 * mib}
 	chain := chainOf(t, first, sample{id: "b", size: 2 * mib})
 	for kind, to := range map[string]transfer.Destination{"job": a.api, "client": remoteClient(t, a, api.NewAccess{Name: "x", Role: api.Operator})} {

@@ -141,6 +141,7 @@ func TestRollbackWarnsOfLostHost(t *testing.T) {
 // TestReconnectingHost checks that a disk keeps its contents if a host is away for a moment, and not if it stays away.
 func TestReconnectingHost(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	x := newExportedCopy(t)
 	expected := map[string]int{export.Lost.Key(copyTarget): 1, export.Expected.Key(copyTarget): 1}
 	back, gone := map[string]int{copyTarget: 1}, map[string]int{export.Lost.Key(copyTarget): 1}

@@ -16,6 +16,7 @@ import (
 	"petal/cluster/query"
 	"petal/cluster/times"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // crowdedService returns a node that has room for 6 MiB. The disk filler has the rest.
@@ -34,6 +35,7 @@ func crowdedService(t *testing.T) *core {
 
 // TestTransfersLeaveRoom sends 12 MiB to a node that has room for 6 MiB.
 func TestTransfersLeaveRoom(t *testing.T) {
+	testenv.SlowRace(t)
 	a, ctx, x := crowdedService(t), t.Context(), sample{id: "a", size: 12 * mib}
 	node := a.node
 	restore := func(samples ...sample) error {
@@ -69,6 +71,7 @@ func TestTransfersLeaveRoom(t *testing.T) {
 
 // TestRefusedIncrementKeepsBase checks that a restore keeps its full backup if an increment is refused before it has written anything.
 func TestRefusedIncrementKeepsBase(t *testing.T) {
+	testenv.SlowRace(t)
 	a := crowdedService(t)
 	chain := chainOf(t, sample{id: "s", size: mib}, sample{id: "a", size: 12 * mib, random: true})
 	_, err := (&transfer.Restore{Chain: chain, Disk: api.RestoredDisk{Name: "new"}}).Run(t.Context(), a.api)
@@ -82,6 +85,7 @@ func TestRefusedIncrementKeepsBase(t *testing.T) {
 
 // TestReplicationWaitsForRoom repeats a replication of 12 MiB into 6 MiB, with ever newer snapshots and no announced size.
 func TestReplicationWaitsForRoom(t *testing.T) {
+	testenv.SlowRace(t)
 	a, ctx, must := crowdedService(t), t.Context(), succeeds(t)
 	send := func(id string) error {
 		x := sample{id: id, size: 12 * mib}

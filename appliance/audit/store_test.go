@@ -18,6 +18,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/logging"
 	"petal/cluster/query"
+	"petal/tools/testenv"
 )
 
 func hasRoom() error { return nil }
@@ -70,6 +71,7 @@ func TestLinesOfTheLog(t *testing.T) {
 
 // TestFlood also checks that the answer to a search fits into a message.
 func TestFlood(t *testing.T) {
+	testenv.SlowRace(t)
 	dir := t.TempDir()
 	s := New(dir, hasRoom)
 	s.Add(change(0, "precious"))

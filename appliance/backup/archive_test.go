@@ -131,6 +131,7 @@ func TestOldChainsInArchive(t *testing.T) {
 
 // TestNewestChainInArchive checks that a backup which needs the archive is neither damaged nor replaced by an older one.
 func TestNewestChainInArchive(t *testing.T) {
+	testenv.SlowRace(t)
 	for name, pick := range map[string]func(all []Backup) []string{
 		"everything":  func([]Backup) []string { return []string{""} },
 		"last chain":  func(all []Backup) []string { return filesOf(all[2:]...) },

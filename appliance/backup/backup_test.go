@@ -215,6 +215,7 @@ func TestFailingSource(t *testing.T) {
 
 // TestDamage checks that a flipped byte in any file, and the loss of any file, is detected. A restore needs no range list.
 func TestDamage(t *testing.T) {
+	testenv.SlowRace(t)
 	onAll(t, func(r *rig) {
 		r.snapshot(9, upTo(9)...)
 		b := r.write()
@@ -246,6 +247,7 @@ func TestDamage(t *testing.T) {
 
 // TestRetention checks that chains are deleted whole, and only when all their backups have expired.
 func TestRetention(t *testing.T) {
+	testenv.SlowRace(t)
 	onAll(t, func(r *rig) { // a chain has two daily backups, and each is kept for three days
 		for range 4 {
 			r.daily()
@@ -300,6 +302,7 @@ func TestPruneKeepsLastGoodChain(t *testing.T) {
 
 // TestKilledPrune checks that all listed backups can be restored wherever a prune is killed, and that the next one continues.
 func TestKilledPrune(t *testing.T) {
+	testenv.SlowRace(t)
 	onAll(t, func(r *rig) {
 		for range 4 {
 			r.daily()

@@ -14,6 +14,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/backup/s3test"
+	"petal/tools/testenv"
 )
 
 func record(r *http.Request, next http.Handler) *httptest.ResponseRecorder {
@@ -44,6 +45,7 @@ var faults = map[string]s3test.Interceptor{
 // TestFaults checks that backup, prune and restore succeed if the first attempt at every request fails, and that they
 // report an error if all attempts fail.
 func TestFaults(t *testing.T) {
+	testenv.SlowRace(t)
 	server := startServer(t)
 	for name, fault := range faults {
 		t.Run(name, func(t *testing.T) {
@@ -160,6 +162,7 @@ func TestManyVersions(t *testing.T) {
 
 // TestLongListing checks that a listing of several pages is complete, also while its files are being deleted.
 func TestLongListing(t *testing.T) {
+	testenv.SlowRace(t)
 	r := onS3(t)
 	const files = 1010 // a page has 1000
 	r.ok(forAll(t.Context(), make([]int, files), func(ctx context.Context, i int) error {

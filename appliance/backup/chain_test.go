@@ -175,6 +175,7 @@ func TestSalvage(t *testing.T) {
 // TestLostManifest checks that a backup does not need the manifests of earlier ones while their indexes are complete, and that
 // it otherwise keeps what it has written itself.
 func TestLostManifest(t *testing.T) {
+	testenv.SlowRace(t)
 	for victim := range 3 {
 		r := onDirectory(t)
 		all := r.history()
@@ -333,6 +334,7 @@ func TestBadFileInDirectory(t *testing.T) {
 
 // TestImageResumes interrupts a restore at each object, and checks that the next one reads few objects again and knows all losses.
 func TestImageResumes(t *testing.T) {
+	testenv.SlowRace(t)
 	r := onDirectory(t)
 	r.lost = []int{3, 8, 19}
 	all := r.history()

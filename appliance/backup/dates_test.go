@@ -99,6 +99,7 @@ func (r *rig) backUpWithError(wrong time.Duration) Backup {
 // TestRetentionWithWrongDate checks that one wrong date deletes no backup early, and keeps none for long.
 func TestRetentionWithWrongDate(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	for _, wrong := range []time.Duration{year, -3 * year} {
 		for _, wrongDay := range []uint64{5, 6} {
 			r := onDirectory(t) // a chain has two daily backups, and each is kept for three days
@@ -157,6 +158,7 @@ func TestSharedClockJumpsBackAndForth(t *testing.T) {
 // TestSharedClockKeepsJumping has a clock that jumps forward again and again while the node runs, also by less than two intervals.
 func TestSharedClockKeepsJumping(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	for _, jump := range []time.Duration{year, day} {
 		r := onDirectory(t)
 		r.noBase = true
@@ -191,6 +193,7 @@ func TestJumpBeforePrune(t *testing.T) {
 // TestExemptionWithWrongDates checks that exactly the backups from before a disk has joined a policy stay, whichever date is wrong.
 func TestExemptionWithWrongDates(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	for _, x := range []struct{ earlier, joined, later time.Duration }{{earlier: year}, {joined: -year}, {joined: year}, {later: -year}} {
 		r := onDirectory(t)
 		r.noBase = true

@@ -51,6 +51,7 @@ func TestRequestsOfIncrement(t *testing.T) {
 
 // TestDamageBehindFingerprint checks that a writer notices any file that disappears from the middle of a chain, or is replaced.
 func TestDamageBehindFingerprint(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, suffix := range []string{".age", ".ranges", "/index/", manifestsTree} {
 		for _, replacement := range [][]byte{nil, []byte("other")} {
 			r := onDirectory(t)

@@ -4,9 +4,12 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 func TestForget(t *testing.T) {
+	testenv.SlowRace(t)
 	onAll(t, func(r *rig) {
 		r.daily()
 		r.ExpireFrom = map[string]time.Time{diskID: r.daily().Written} // the first chain has one backup before that

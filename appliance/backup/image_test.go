@@ -46,6 +46,7 @@ func (r *rig) imageWith(data []byte) *os.File {
 // reports that only once. The next restore must still complete the right image.
 func TestImageAfterFileError(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	r := onDirectory(t)
 	all := r.history()
 	for _, inSync := range []bool{true, false} {

@@ -23,6 +23,7 @@ var losses = map[string]func(*rig){
 // expires once the disk is whole again.
 func TestLastWholeBackupStays(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	for name, lose := range losses {
 		t.Run(name, func(t *testing.T) {
 			r := onDirectory(t)
@@ -163,6 +164,7 @@ func TestLocksOfLastWholeBackup(t *testing.T) {
 // TestDamageIsReported checks that a writer reports every kind of missing file once, whether or not it could have
 // continued the chain, and that it replaces nothing before the report has succeeded.
 func TestDamageIsReported(t *testing.T) {
+	testenv.SlowRace(t)
 	for name, files := range map[string]func(full, last Backup) string{
 		"an object":           func(full, _ Backup) string { return full.directory() },
 		"the first manifest":  func(full, _ Backup) string { return full.manifestKey() },

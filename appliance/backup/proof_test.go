@@ -89,6 +89,7 @@ func TestProofPace(t *testing.T) {
 
 // TestProofFindsDamage flips a bit in each file of a backup in turn, and repairs it again.
 func TestProofFindsDamage(t *testing.T) {
+	testenv.SlowRace(t)
 	r := onS3(t)
 	all := r.twoChains()
 	for _, v := range append(r.files(all[4].directory()), r.files(all[4].manifestKey())...) {
@@ -143,6 +144,7 @@ func (m meddling) get(ctx context.Context, v version) (io.ReadCloser, error) {
 
 // TestProofRaisesNoFalseAlarm lets backups expire, and stores go away, between the listing and the reading.
 func TestProofRaisesNoFalseAlarm(t *testing.T) {
+	testenv.SlowRace(t)
 	for name, meddle := range map[string]func(r *rig, other *Writer){
 		"expiry": func(r *rig, other *Writer) {
 			other.Policy.Keep = 0
@@ -185,6 +187,7 @@ func TestProofRaisesNoFalseAlarm(t *testing.T) {
 
 // TestProofOfUnreadableFile checks that a read error counts as damage only if it lasts, and that later backups are checked anyway.
 func TestProofOfUnreadableFile(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, kind := range []api.Kind{api.Unavailable, api.Forbidden, api.Invalid} {
 		r, p := onDirectory(t), new(Proof)
 		all := r.twoChains()
@@ -279,6 +282,7 @@ func TestProofOfUnreadableManifest(t *testing.T) {
 // they nor the chain that they may continue can expire.
 func TestUnreadableManifestsAreNotDeleted(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	r := onDirectory(t)
 	var findings []Finding
 	unreadable := map[string]bool{}

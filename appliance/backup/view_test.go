@@ -39,6 +39,7 @@ func (d *distant) list(ctx context.Context, prefix string) iter.Seq2[version, er
 
 // TestReadsWithSeveralBatches measures, in virtual time, the first read in each region of a chain whose backups have a batch for each region.
 func TestReadsWithSeveralBatches(t *testing.T) {
+	testenv.SlowRace(t)
 	increments := testenv.Scale(20, 180)
 	r := onDirectory(t)
 	r.batchSize = 1

@@ -64,6 +64,7 @@ func bothWays(t *testing.T, head []byte, size int64, format string, judge func(b
 // TestTruncatedRawData checks that raw data is imported if it has the size that its contents need, and refused if a sector is missing.
 func TestTruncatedRawData(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	const mib = 1 << 20
 	disks := madeDisks(t)
 	for name, c := range map[string]struct {

@@ -10,6 +10,7 @@ import (
 	"petal/appliance/stream"
 	"petal/cluster"
 	"petal/cluster/volume/volumetest"
+	"petal/tools/testenv"
 )
 
 // stallingWriter calls stall when it gets its first frame with data.
@@ -28,6 +29,7 @@ func (w *stallingWriter) Write(b []byte) (int, error) {
 
 // TestSlowReadersOfStreams checks that only a few of many stalled streams hold frames in advance, and that another stream still ends.
 func TestSlowReadersOfStreams(t *testing.T) {
+	testenv.SlowRace(t)
 	const readers, size = 24, framesAhead * stream.MaxData
 	node, ctx := loneNode(t), t.Context()
 	must := func(_ any, err error) {

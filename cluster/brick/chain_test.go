@@ -7,11 +7,13 @@ import (
 
 	"petal/cluster/brick/pmap"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestChainsAreCurrent writes to a chunk in a tree of epochs. After each write it checks, for several lineages, that a
 // search which uses chains finds the same places as one in the map. A repeated search must not need the map.
 func TestChainsAreCurrent(t *testing.T) {
+	testenv.SlowRace(t)
 	g, r := newRig(7, func(*Options) {}), rand.New(rand.NewPCG(3, 4))
 	must := func(err error) {
 		t.Helper()

@@ -16,6 +16,7 @@ import (
 // after a restart, and that it deletes them from the map when they have expired.
 func TestDoneOpsOverflow(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	m, err := pmap.Open(pmap.Options{FS: pebblefs.NewMem(), Dir: "map", CacheBytes: 1 << 20, OpenFiles: 100, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)

@@ -6,11 +6,13 @@ import (
 	"testing"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestDriveOrder checks that each chunk with data is returned once, across batches and sets, that adjacent chunks form
 // one run, and that scattered chunks form short runs.
 func TestDriveOrder(t *testing.T) {
+	testenv.SlowRace(t)
 	o, rng := realOptions(t), rand.New(rand.NewPCG(1, 2))
 	b := openNew(t, o)
 	var whole, scattered []placement.Key

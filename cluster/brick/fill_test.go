@@ -66,6 +66,7 @@ func TestReserveHolds(t *testing.T) {
 // TestAllocateRefused checks that a quota or a lack of file descriptors fails writes as a full drive does.
 // Reads and overwrites still work, and new writes succeed once the file system recovers.
 func TestAllocateRefused(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, plan := range []string{"allocate data/* fail EDQUOT", "create data/* fail EMFILE", "allocate data/* fail ENOSPC\ncreate journal/* fail EDQUOT"} {
 		var disk *vfs.Fault
 		g := newRig(33, func(o *Options) {

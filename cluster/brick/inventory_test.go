@@ -23,6 +23,7 @@ import (
 	"petal/journal"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // scanEntries computes the inventory from the entries of a brick's map.
@@ -244,6 +245,7 @@ func TestCrashWhileInventoryIsRenewed(t *testing.T) {
 // TestWritesWhileTheMapIsRead checks that writes during a deferred scan are destaged and overwrite no other
 // data.
 func TestWritesWhileTheMapIsRead(t *testing.T) {
+	testenv.SlowRace(t)
 	pool := slab.New(64 << 20)
 	o := Options{FS: vfs.NewMemory(1 << 30), MapFS: pebblefs.NewMem(), Path: "brick", Pool: pool, Cache: cache.New(pool, 1<<20),
 		JournalBytes: 64 << 20, SegmentBytes: 1 << 20, DestageAge: time.Millisecond, fullScanMax: 1}

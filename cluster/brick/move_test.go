@@ -309,6 +309,7 @@ func TestMoveRelocated(t *testing.T) {
 // TestMoveInDoubtLeavesRoom checks that the marks and repairs which follow a move in doubt do not keep the journal from
 // being trimmed. A link that reopens writes such marks, and needs room in the journal before it can commit the move.
 func TestMoveInDoubtLeavesRoom(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, commit := range []bool{true, false} {
 		g := newMoveRig(t)
 		g.write(parentKey, placement.Full)

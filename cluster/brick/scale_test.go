@@ -239,6 +239,7 @@ func TestDiscardDoesNotStartOver(t *testing.T) {
 // TestCoveredExaminesOnlyChanges checks which chunks the passes of a query examine. Epoch 2 has all chunks, and epoch 1 has none
 // at first, so nothing is covered.
 func TestCoveredExaminesOnlyChanges(t *testing.T) {
+	testenv.SlowRace(t)
 	const chunks = 3000
 	g := newHollowRig(t, chunks, 2)
 	q := CoverQuery{Family: 1, Epoch: 1, Over: []Over{{Epoch: 2, Parent: 1, Read: true}}, Buckets: allBuckets}

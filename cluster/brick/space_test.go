@@ -256,6 +256,7 @@ func TestFullInPlace(t *testing.T) {
 
 // TestPunch checks that the space of zeroed blocks is returned to a real file system.
 func TestPunch(t *testing.T) {
+	testenv.SlowRace(t)
 	o := realOptions(t)
 	b := openNew(t, o)
 	defer func() { b.Close() }()

@@ -122,6 +122,7 @@ func journalRig(t *testing.T) (g moveRig, want []uint64, sector vfs.Plan) {
 // chunks are destaged meanwhile.
 func TestUnreadableJournalIsKept(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	for _, restart := range []bool{false, true} {
 		g, want, _ := journalRig(t)
 		g.fault.SetPlan(vfs.MustPlan("read journal/* fail EIO"))
@@ -143,6 +144,7 @@ func TestUnreadableJournalIsKept(t *testing.T) {
 // TestBadSectorInTheJournal checks that a sector which stays unreadable is given up, and reported, so that the journal can
 // be trimmed.
 func TestBadSectorInTheJournal(t *testing.T) {
+	testenv.SlowRace(t)
 	g, _, sector := journalRig(t)
 	var lost []Mark
 	g.b.o.OnGiveUp = func(m []Mark) { lost = append(lost, m...) }

@@ -17,6 +17,7 @@ import (
 	"petal/cluster/slab"
 	"petal/journal/vfs"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // workerRig is a Manual brick whose destager nevertheless has four workers. Each of its chunks has an extent, and a
@@ -151,6 +152,7 @@ func TestErrorsOfWorkers(t *testing.T) {
 
 // TestSlowDriveHasOneWriter checks that the number of writers follows the speed of the drive.
 func TestSlowDriveHasOneWriter(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, c := range []struct {
 		each time.Duration // for a request
 		want int

@@ -65,6 +65,7 @@ func TestScaleChangeKeepsLeases(t *testing.T) {
 // TestOldLeaseOutlastsScale checks that an isolated node is not excluded while it has a lease from before the scale
 // was lowered, neither by the same leader nor by a new one.
 func TestOldLeaseOutlastsScale(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, newLeader := range []bool{false, true} {
 		w := scaledWorld(t, 32)
 		lead := w.leader()

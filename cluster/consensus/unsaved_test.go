@@ -14,6 +14,7 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
 	"petal/journal/vfs"
+	"petal/tools/testenv"
 )
 
 // faultyNode is the only voter of a cluster, with real goroutines, a small log and a drive that can refuse writes.
@@ -78,6 +79,7 @@ const fullDrive = "create * fail ENOSPC"
 // TestDriveRecovers lets the drive refuse the state file until the log is full too. The group must name the cause, and continue
 // when the drive does.
 func TestDriveRecovers(t *testing.T) {
+	testenv.SlowRace(t)
 	for plan, cause := range map[string]string{
 		fullDrive: "no space left",
 		"allocate * fail EDQUOT\nwrite meta/snapshot.new fail EDQUOT": "quota",
@@ -126,6 +128,7 @@ func TestStartWithFullLog(t *testing.T) {
 
 // TestBlockedLeaderHandsOver checks that the other voters continue while the leader's drive refuses the state file.
 func TestBlockedLeaderHandsOver(t *testing.T) {
+	testenv.SlowRace(t)
 	w := newWorld(t, 1)
 	w.bootstrap()
 	w.join(2, metapb.NodeKind_DATA)

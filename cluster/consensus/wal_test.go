@@ -236,6 +236,7 @@ func liveUntil(t *testing.T, disk *vfs.Memory, l *life, cut int, seed uint64) *v
 
 // TestPowerCutOfAll checks that acknowledged commands survive repeated power failures of the whole cluster.
 func TestPowerCutOfAll(t *testing.T) {
+	testenv.SlowRace(t)
 	for seed := range uint64(5) {
 		w := clusterWorld(t, 200+seed, 3)
 		w.disk = func() time.Duration { return time.Duration(w.rnd.Int64N(int64(20 * time.Millisecond))) }

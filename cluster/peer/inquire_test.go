@@ -105,6 +105,7 @@ func twinOfTheLowest(f *fleet) {
 // TestOneTwinVotes starts a second process of node 2. It takes over the connections to node 1, while node 3 keeps those to the first process.
 func TestOneTwinVotes(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	t.Run("the twin is starting", func(t *testing.T) { bubble(t, false, func(f *fleet) { oneTwinVotes(f, 0) }) })
 	t.Run("the twin has started", func(t *testing.T) { bubble(t, false, func(f *fleet) { oneTwinVotes(f, 21) }) })
 }

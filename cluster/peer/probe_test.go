@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"petal/tools/testenv"
 )
 
 var packetLength = unix.SockFilter{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_LEN}
@@ -74,6 +76,7 @@ func TestProbe(t *testing.T) {
 
 // TestProbeOfTheWayBack checks that a probe notices when large packets are dropped only on their way to the prober.
 func TestProbeOfTheWayBack(t *testing.T) {
+	testenv.SlowRace(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -10,6 +10,7 @@ import (
 
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // connOf returns the first connection of a class that is up, or nil.
@@ -134,6 +135,7 @@ func (l *ledger) Receive(_ placement.NodeID, _ uint64, m *wire.Message) {
 // TestNothingIsLostSilently breaks connections while two nodes exchange messages in all data classes. It
 // checks that each accepted message arrives once and in order, unless Down was called.
 func TestNothingIsLostSilently(t *testing.T) {
+	testenv.SlowRace(t)
 	both(t, func(t *testing.T, plain bool) {
 		f := newFleet(t, plain)
 		var ledgers [2]*ledger

@@ -25,6 +25,7 @@ func (d *recording) AppendFill(r *brick.Record) error {
 // TestCopiesInAddressOrder checks that a member stores its missing chunks in the order of their addresses, although
 // they are listed by bucket, and that the source reads them in runs.
 func TestCopiesInAddressOrder(t *testing.T) {
+	testenv.SlowRace(t)
 	g, err := placement.NewUniform(1, placement.Mirror, []placement.Place{{Server: 1}, {Server: 2}}, 2)
 	if err != nil {
 		t.Fatal(err)
@@ -153,6 +154,7 @@ func (d *fullFor) AppendFill(r *brick.Record) error {
 
 // TestFullLinkCopiesLast checks that a link without space does not keep the others waiting with its lower addresses.
 func TestFullLinkCopiesLast(t *testing.T) {
+	testenv.SlowRace(t)
 	const stuck = 8 * copiesFirst
 	w := manyLinks(t, 2, 2, 2)
 	w.opened()

@@ -47,6 +47,7 @@ func copiedEarly(w *world, c placement.Chunk, setRoom func(bool)) {
 
 // TestEarlyCopyIsKept checks that a blank member copies while the head lists, and copies again only what was written meanwhile.
 func TestEarlyCopyIsKept(t *testing.T) {
+	testenv.SlowRace(t)
 	w, cs, setRoom := earlyWorld(t, 7)
 	copiedEarly(w, cs[0], setRoom)
 	w.run(time.Second)
@@ -68,6 +69,7 @@ func TestEarlyCopyIsKept(t *testing.T) {
 
 // TestEarlyCopyOvertakenByAMark delays the reply to a fetch until the chunk has been written and marked again.
 func TestEarlyCopyOvertakenByAMark(t *testing.T) {
+	testenv.SlowRace(t)
 	w, cs, setRoom := earlyWorld(t, 7)
 	var reply *wire.Message
 	questions := 0
@@ -107,6 +109,7 @@ func TestEarlyCopyOvertakenByAMark(t *testing.T) {
 // TestEarlyCopyAfterABreak zeroes a copied chunk while the new member is disconnected. No list of the head names that chunk afterwards.
 // The member's first attempt to discard its data fails.
 func TestEarlyCopyAfterABreak(t *testing.T) {
+	testenv.SlowRace(t)
 	w, cs, setRoom := earlyWorld(t, 7)
 	copiedEarly(w, cs[0], setRoom)
 	st := w.nodes[2].s.stores[0]
@@ -141,6 +144,7 @@ func TestEarlyCopyBesideWrites(t *testing.T) {
 // TestReturnAfterManyWrites checks that a member that has missed more than a page of chunks gets their marks before the sync points, and
 // copies only those chunks.
 func TestReturnAfterManyWrites(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, breaks := range []bool{false, true} {
 		w, cs, _ := earlyWorld(t, 7)
 		head, away := w.nodes[0], w.nodes[1]
@@ -233,6 +237,7 @@ func missWrites(w *world, cs []placement.Chunk) {
 // TestEarlyMarksOfATail lets a member return with a record in doubt. A mark for that chunk cannot be destaged before the sync point,
 // so it must not enter the journal while the head is listing.
 func TestEarlyMarksOfATail(t *testing.T) {
+	testenv.SlowRace(t)
 	w, cs, _ := earlyWorld(t, 7)
 	away := w.nodes[1]
 	away.stop(true) // its journal does not show that the last write is committed
@@ -296,6 +301,7 @@ func TestTwoMembersAskAtOnce(t *testing.T) {
 
 // TestEarlyMarksOutrunWrites checks that a member returns while hosts write more chunks than the head may list.
 func TestEarlyMarksOutrunWrites(t *testing.T) {
+	testenv.SlowRace(t)
 	w, cs, _ := earlyWorld(t, 7)
 	missWrites(w, cs)
 	w.nodes[0].s.earlyMarksRate = throttle{rate: 100, at: w.nodes[0].s.now()}

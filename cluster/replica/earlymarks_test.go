@@ -50,6 +50,7 @@ func withEarlyPages(t *testing.T, chunks int) {
 // points, so that no write waits for a listing. The member must get all data, including chunks zeroed
 // meanwhile, even if the connection breaks.
 func TestNewMemberDelaysNoWrites(t *testing.T) {
+	testenv.SlowRace(t)
 	withEarlyPages(t, 1)
 	for _, breaks := range []bool{false, true} {
 		w := newWorldOf(t, 7, 4, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
@@ -90,6 +91,7 @@ func TestNewMemberDelaysNoWrites(t *testing.T) {
 // TestEarlyMarksOneLinkAtATime checks that a node with new members in several links lists one link at a time,
 // and that an empty new member does not list its own blocks.
 func TestEarlyMarksOneLinkAtATime(t *testing.T) {
+	testenv.SlowRace(t)
 	w := manyLinks(t, 3, 2, 9)
 	w.opened()
 	var links []placement.LinkID
@@ -125,6 +127,7 @@ func TestEarlyMarksOneLinkAtATime(t *testing.T) {
 // TestEarlyMarksAndOldRelease checks that a member of a version without early marks receives everything with
 // the sync point.
 func TestEarlyMarksAndOldRelease(t *testing.T) {
+	testenv.SlowRace(t)
 	w := newWorldOf(t, 7, 3, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 	w.release = uint32(change.EarlyMarks) - 1
 	w.apply()
@@ -144,6 +147,7 @@ func TestEarlyMarksAndOldRelease(t *testing.T) {
 // again.
 func TestLateRejoin(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	w := newWorldOf(t, 7, 4, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 	w.opened()
 	cs, data := w.chunks(0, 10)
@@ -307,6 +311,7 @@ func (d *unlistable) List(f placement.Family, next func(placement.Chunk) placeme
 
 // TestEarlyMarksAfterAnError checks that the head repeats a listing by itself, because the member does not ask again.
 func TestEarlyMarksAfterAnError(t *testing.T) {
+	testenv.SlowRace(t)
 	w := newWorldOf(t, 7, 3, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 	w.opened()
 	w.chunks(0, 5)
@@ -323,6 +328,7 @@ func TestEarlyMarksAfterAnError(t *testing.T) {
 // TestEarlyMarksWhileAnotherLinkIsListed lets two links take turns, because their new member has no room. The head's history keeps only
 // the records of the last seconds. Neither link may have to start over.
 func TestEarlyMarksWhileAnotherLinkIsListed(t *testing.T) {
+	testenv.SlowRace(t)
 	withEarlyPages(t, 10)
 	w := manyLinks(t, 3, 2, 9)
 	w.release = uint32(change.PacedMarks)

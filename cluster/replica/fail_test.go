@@ -11,6 +11,7 @@ import (
 	"petal/cluster/times"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // dying is a brick whose drive stalls and then fails. Records that are not durable by then are lost.
@@ -142,6 +143,7 @@ func TestIdleDiskDies(t *testing.T) {
 // data. Otherwise its lease, which depends on the later state, would never take effect, and it would never
 // ask to rejoin.
 func TestBlankCatchesUp(t *testing.T) {
+	testenv.SlowRace(t)
 	w := newWorld(t, 9, 2, placement.Mirror)
 	w.opened()
 	w.ok(w.write(w.nodes[0], w.chunkOf(0, 0), 0, pattern(1, 4096)))
@@ -181,6 +183,7 @@ func (d *crowded) Space() (used, avail, total uint64) { return 0, d.avail, 1 << 
 // TestNoSpaceAtAMember checks that a member without space for a record leaves the link, reports why, and
 // rejoins when there is space. The other member continues meanwhile.
 func TestNoSpaceAtAMember(t *testing.T) {
+	testenv.SlowRace(t)
 	w := newWorld(t, 9, 2, placement.Mirror)
 	w.opened()
 	c := w.chunkOf(0, 0)
@@ -225,6 +228,7 @@ func (d *crowded) AppendFill(r *brick.Record) error {
 // TestNoSpaceToFill checks that a member without space for copied blocks reports that, stays in the link, and
 // resumes when there is space.
 func TestNoSpaceToFill(t *testing.T) {
+	testenv.SlowRace(t)
 	w := newWorld(t, 9, 2, placement.Mirror)
 	w.opened()
 	c := w.chunkOf(0, 0)

@@ -174,6 +174,7 @@ func TestHistoryAcrossASyncPoint(t *testing.T) {
 // ones only up to historyMax.
 func TestHistoryKeepsRecentOps(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	id := func(i int) placement.OpID { return placement.OpID{Coordinator: 1, Number: uint64(i)} }
 	fill := func(n int, between time.Duration) *history {
 		h := &history{}

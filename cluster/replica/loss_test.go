@@ -6,6 +6,7 @@ import (
 
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // lonely returns a world in which only node 2 is in sync. It missed node 1's writes to a chunk, and has
@@ -56,6 +57,7 @@ func (n *node) status(id placement.LinkID) LinkStatus {
 // member is declared blank, exactly those blocks are bad, until they are rewritten. This must still hold
 // after the member rejoins.
 func TestLossIsAccepted(t *testing.T) {
+	testenv.SlowRace(t)
 	w, c, data := lonely(t)
 	n := w.nodes[1]
 	x := w.read(n, c, 0, 65536)
@@ -130,6 +132,7 @@ func TestSilenceIsNoLoss(t *testing.T) {
 // TestOpensDespiteUnreadableBlocks checks R10 when one member has lost records and the other cannot read
 // them. The link must open anyway, and only the affected blocks are bad.
 func TestOpensDespiteUnreadableBlocks(t *testing.T) {
+	testenv.SlowRace(t)
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
 	c := w.chunkOf(0, 0)

@@ -100,6 +100,7 @@ func TestLostRecordsComeBack(t *testing.T) {
 // TestLostBeforeTheSyncPoint checks a head that has lost records from when it was alone. The member that has
 // rejoined since has their blocks, but never had the records.
 func TestLostBeforeTheSyncPoint(t *testing.T) {
+	testenv.SlowRace(t)
 	w, c, data := written(t)
 	w.continueAlone()
 	image := w.nodes[0].disk.Crash(1)

@@ -153,6 +153,7 @@ func mirrored(t *testing.T) *placement.GMap {
 // and records in doubt when it starts. It must keep everything unless the cluster state proves that it was
 // dropped.
 func TestDroppedWhileDown(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, old := range []bool{false, true} {
 		w := newWorldOf(t, 4, 3, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 		w.opened()
@@ -187,6 +188,7 @@ func TestDroppedWhileDown(t *testing.T) {
 
 // TestCrashWhileDiscarding checks that the next start completes a discard that a crash interrupted.
 func TestCrashWhileDiscarding(t *testing.T) {
+	testenv.SlowRace(t)
 	w := newWorldOf(t, 5, 3, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 	w.opened()
 	w.chunks(0, 4)

@@ -17,6 +17,7 @@ import (
 // becomes complete.
 func TestListInsteadOfRecords(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	w := newWorld(t, 9, 2, placement.Mirror)
 	w.opened()
 	c := w.chunkOf(0, 0)
@@ -107,6 +108,7 @@ func TestListCarriesEarlierVersions(t *testing.T) {
 // then continues without that record. The first must start over when it returns, and must not report a loss.
 func TestListOfAnUnfinishedOpening(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	w := newWorld(t, 1, 3, placement.Mirror3)
 	w.release = uint32(change.DivergedCopies)
 	w.apply()

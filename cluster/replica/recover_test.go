@@ -97,6 +97,7 @@ func (w *world) chunks(position uint32, n int) ([]placement.Chunk, [][]byte) {
 }
 
 func TestTakeoverAndRejoin(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, crashed := range []placement.NodeID{1, 2} {
 		t.Run(fmt.Sprint("server", crashed), func(t *testing.T) {
 			w := newWorld(t, 3, 2, placement.Mirror)
@@ -134,6 +135,7 @@ func TestTakeoverAndRejoin(t *testing.T) {
 }
 
 func TestRestartInSyncCopiesNothing(t *testing.T) {
+	testenv.SlowRace(t)
 	w := newWorld(t, 4, 2, placement.Mirror)
 	w.opened()
 	cs, data := w.chunks(0, 10)
@@ -202,6 +204,7 @@ func TestAllLosePower(t *testing.T) {
 // which records the member has.
 func TestZeroedWhileOut(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	for _, restart := range []bool{false, true} {
 		w := newWorld(t, 7, 2, placement.Mirror)
 		w.opened()

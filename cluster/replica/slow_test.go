@@ -12,6 +12,7 @@ import (
 // TestSlowDiskIsNotLetIn checks that a member with a slow drive does not ask to rejoin until the drive
 // recovers. Otherwise every write at the head would wait for it.
 func TestSlowDiskIsNotLetIn(t *testing.T) {
+	testenv.SlowRace(t)
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
 	n, c := w.nodes[1], w.chunkOf(0, 0)
@@ -57,6 +58,7 @@ func TestSlowMembersServeIfNotExcluded(t *testing.T) {
 // does not report a failure when the other member returns. It would be excluded in favour of a copy that lacks blocks.
 func TestLastMemberWithdrawsItsFailure(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
 	slow, other, c := w.nodes[0], w.nodes[1], w.chunkOf(0, 0)

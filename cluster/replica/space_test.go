@@ -9,6 +9,7 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // stubborn is a brick that rejects all records while its error is set.
@@ -27,6 +28,7 @@ func (d *stubborn) Append(r *brick.Record) error {
 // TestNoSpaceAtTheHead checks that a write for which the head has no space fails with NoSpace and changes
 // nothing. This is not a drive failure: the head stays, and accepts writes again when there is space.
 func TestNoSpaceAtTheHead(t *testing.T) {
+	testenv.SlowRace(t)
 	w := newWorld(t, 9, 2, placement.Mirror)
 	w.opened()
 	c := w.chunkOf(0, 0)

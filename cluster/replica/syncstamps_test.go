@@ -5,11 +5,13 @@ import (
 	"time"
 
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestRejoinsQueueOneSyncPoint checks that a member's repeated attempts to rejoin add nothing to the queue of a head whose
 // journal is blocked.
 func TestRejoinsQueueOneSyncPoint(t *testing.T) {
+	testenv.SlowRace(t)
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
 	head, other, c := w.nodes[0], w.nodes[1], w.chunkOf(0, 0)

@@ -98,6 +98,7 @@ func (w *forgotten) verify() {
 // TestLargeBucketIsCopiedInFull checks that a member rejoins although the listings are slow, and that no write waits for one.
 func TestLargeBucketIsCopiedInFull(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	w := newForgotten(t, change.PacedMarks)
 	w.nodes[1].start()
 	head, late := w.nodes[0].s.stores[0], w.nodes[1].s.stores[0]
@@ -115,6 +116,7 @@ func TestLargeBucketIsCopiedInFull(t *testing.T) {
 // TestWholeBucketKeepsTheOnlyCopy checks that a member keeps a block that the head is missing, but no outdated block of the same chunk.
 func TestWholeBucketKeepsTheOnlyCopy(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	for _, release := range []change.Feature{change.EarlyMarks, change.PacedMarks} {
 		t.Run(fmt.Sprint("release ", release), func(t *testing.T) {
 			w := newForgotten(t, release)
@@ -145,6 +147,7 @@ func (w *forgotten) awaitMember(chunks ...placement.Chunk) {
 // TestAwaitedMemberIsKept checks when a member that must copy a whole bucket becomes a kept copy. It must have hidden no block by then.
 func TestAwaitedMemberIsKept(t *testing.T) {
 	testenv.PastLoss(t)
+	testenv.SlowRace(t)
 	inBucket := func(w *forgotten) { w.awaitMember(w.chunks[2]) }
 	missBlock := func(w *forgotten, c placement.Chunk) {
 		key := placement.Key{Family: testFamily, Node: testEpoch, Chunk: c}
@@ -234,6 +237,7 @@ func TestAwaitedMemberReportsLostWrites(t *testing.T) {
 
 // TestKnownBucketStaysKnown writes to a bucket that was current when the member asked to rejoin, at a head that cannot rely on its marks.
 func TestKnownBucketStaysKnown(t *testing.T) {
+	testenv.SlowRace(t)
 	w := newForgotten(t, change.PacedMarks)
 	head, c := w.nodes[0], w.chunkOf(0, 1)
 	head.stop(true)
@@ -268,6 +272,7 @@ func (d *fillingLister) MissingInBucket(id placement.LinkID, from brick.Mark, ds
 
 // TestBucketIsListedOnceTheHeadIsComplete checks that the next attempt reconsiders a bucket that the pages had to omit.
 func TestBucketIsListedOnceTheHeadIsComplete(t *testing.T) {
+	testenv.SlowRace(t)
 	w := newForgotten(t, change.PacedMarks)
 	head := w.nodes[0].s.stores[0]
 	d := &fillingLister{slowLister{lister{spy: head.Store.(spy)}}}
@@ -280,6 +285,7 @@ func TestBucketIsListedOnceTheHeadIsComplete(t *testing.T) {
 
 // TestHidingIsInterrupted disturbs a member that has hidden only the first page of its chunks.
 func TestHidingIsInterrupted(t *testing.T) {
+	testenv.SlowRace(t)
 	for name, disturb := range map[string]func(*forgotten){
 		"hosts write":           func(w *forgotten) { w.put(2, 30) },
 		"the head forgets":      func(w *forgotten) { w.put(2, 30); w.forget() },
@@ -337,6 +343,7 @@ func (w *forgotten) hideOnePage() {
 
 // TestRejoinInParts checks that a head judges a Rejoin by all its parts. A bucket whose position it ignored would be copied in full.
 func TestRejoinInParts(t *testing.T) {
+	testenv.SlowRace(t)
 	w := &forgotten{world: newWorld(t, 1, 2, placement.Mirror)}
 	w.release = uint32(change.PacedMarks)
 	w.apply()

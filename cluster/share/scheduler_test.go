@@ -8,6 +8,7 @@ import (
 
 	"petal/cluster/times"
 	"petal/cluster/waits"
+	"petal/tools/testenv"
 )
 
 // world is a clock, and a drive that serves one request at a time, in order.
@@ -113,6 +114,7 @@ func measure(hardDisk bool, begin func(*world)) (chunks float64, reads []time.Du
 }
 
 func TestBothSidesGetTheirShare(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, hardDisk := range []bool{false, true} {
 		for _, scattered := range []bool{false, true} {
 			for c, least := range []float64{Routine: 0.14, Repair: 0.25} {

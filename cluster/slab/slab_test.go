@@ -51,6 +51,7 @@ func TestClassesAndAlignment(t *testing.T) {
 // TestDistinct holds many buffers at once, writes a different pattern to each and finds all
 // patterns intact.
 func TestDistinct(t *testing.T) {
+	testenv.SlowRace(t)
 	p := newPool(t, 64<<20)
 	r := rand.New(rand.NewPCG(1, 2))
 	held := map[*Buf]byte{}

@@ -115,6 +115,7 @@ func TestHedge(t *testing.T) {
 
 // TestHedgesArePaidFor checks that hedges stay within their budget when every copy is slow.
 func TestHedgesArePaidFor(t *testing.T) {
+	testenv.SlowRace(t)
 	asked := 0
 	b := readBench(t, []placement.NodeID{2, 3, 4}, func(placement.NodeID, *wire.Message) (time.Duration, wire.Status) {
 		asked++

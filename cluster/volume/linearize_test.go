@@ -5,10 +5,12 @@ import (
 	"testing"
 
 	"petal/cluster/volume/volumetest"
+	"petal/tools/testenv"
 )
 
 // TestLinearizable checks that concurrent clients see a single order of all commands.
 func TestLinearizable(t *testing.T) {
+	testenv.SlowRace(t)
 	for _, writeBack := range []bool{false, true} {
 		t.Run(fmt.Sprintf("writeback=%t", writeBack), func(t *testing.T) {
 			for seed := range uint64(10) {

@@ -7,6 +7,7 @@ import (
 
 	"petal/cluster/wire"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestCachedReadsStayLocal checks that reads return to this node's copy once they hit its cache, although its
@@ -103,6 +104,7 @@ func readInBursts(b *bench, n, depth int) float64 {
 // TestLargeReadsLeaveOnlyToGain checks that reads which take longer than promptTime stay on this node if the other is no faster,
 // and that they leave if this node's drive is the limit.
 func TestLargeReadsLeaveOnlyToGain(t *testing.T) {
+	testenv.SlowRace(t)
 	const size = 4 * placement.ChunkSize
 	for name, c := range map[string]struct {
 		latency, perOp time.Duration // of each drive

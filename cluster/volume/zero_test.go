@@ -7,11 +7,13 @@ import (
 
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // TestLongZeroInOrder checks that a Zero of many chunks waits for earlier writes, and that later writes wait
 // for it only if they overlap it.
 func TestLongZeroInOrder(t *testing.T) {
+	testenv.SlowRace(t)
 	for seed := range uint64(10) {
 		f := newFake(t)
 		run := f.queued(seed)

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"petal/tools/testenv"
 )
 
 // manyRequests returns n non-overlapping requests of one to three parts each, in random order, and the
@@ -64,6 +66,7 @@ func withoutAIO(f func()) {
 
 // TestMany checks that each method writes and reads every part at the right offset.
 func TestMany(t *testing.T) {
+	testenv.SlowRace(t)
 	memory := create(t, NewMemory(64<<20), "f", Direct)
 	buffered := create(t, newOS(t, NewBuffered), "f", Direct)
 	direct := create(t, newOS(t, NewOS), "f", Direct)

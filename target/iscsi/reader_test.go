@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/iotest"
 	"time"
+
+	"petal/tools/testenv"
 )
 
 // wire returns the messages as they are sent over a connection.
@@ -316,6 +318,7 @@ func (s *shortVectors) ReadVector(v [][]byte) (int, error) {
 // TestRandomScatter checks that PDUs of all sizes arrive complete with every combination of
 // sources, digests, vectors and short reads.
 func TestRandomScatter(t *testing.T) {
+	testenv.SlowRace(t)
 	for seed := range uint64(50) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		w := Writer{HeaderDigest: rnd.IntN(2) == 0, DataDigest: rnd.IntN(2) == 0}

@@ -52,12 +52,17 @@ func level() Level {
 	return l
 }
 
-// leaveTo skips a test below a level.
+// leaveTo skips a test below a level. It fails the test of a past loss if that level is beyond CI.
 func leaveTo(t testing.TB, l Level) {
 	t.Helper()
 	if _, marked := pastLosses.Load(t.Name()); marked && LevelCI.Below(l) {
 		t.Fatalf("the test guards against a past loss, so it must run in CI, but it is left to make %s", l)
 	}
+	skipBelow(t, l)
+}
+
+func skipBelow(t testing.TB, l Level) {
+	t.Helper()
 	if level().Below(l) && (l == LevelSoak || !chosenByName()) {
 		t.Skip(Elsewhere + "make " + string(l))
 	}
@@ -149,7 +154,7 @@ func NoRace(t testing.TB) {
 func SlowRace(t testing.TB) {
 	t.Helper()
 	if race {
-		Long(t)
+		skipBelow(t, LevelLong)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // ranges is a Service whose disks have n changed ranges. Its methods then return err.
@@ -92,6 +93,7 @@ func (u unwanted) Read(b []byte) (int, error) {
 
 // TestChanges checks that a response of any length arrives either complete or with the reason why it is not.
 func TestChanges(t *testing.T) {
+	testenv.SlowRace(t)
 	fails := &api.Error{Kind: api.Unavailable, Message: "node \"é\" is down\n", Advice: "wait"}
 	for _, x := range []struct {
 		n   int

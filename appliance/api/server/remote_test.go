@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/tools/testenv"
 )
 
 // remote is a node that serves the API over TLS to holders of one of its tokens.
@@ -103,6 +104,7 @@ func (r *remote) client(t *testing.T, role api.Role) *api.Client {
 // TestRoles checks that each operation is allowed for exactly the roles that should have it. A
 // new operation must be added here, unless every role may use it.
 func TestRoles(t *testing.T) {
+	testenv.SlowRace(t)
 	r := serveRemote(t)
 	changes := map[api.Role][]string{
 		api.Operator: {"CreateDisk", "ChangeDisk", "DeleteDisk", "CreateTarget", "DeleteTarget",

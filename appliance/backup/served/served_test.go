@@ -93,6 +93,7 @@ func read(t testing.TB, d *initiator.Disk, offset uint64) []byte {
 
 // TestLongChain checks that a cold read fetches one object, whichever backup has its data, and that hosts need the secret.
 func TestLongChain(t *testing.T) {
+	testenv.SlowRace(t)
 	increments := testenv.Scale(8, 180)
 	c := newLongChain(t, increments)
 	var requests, objects atomic.Int64

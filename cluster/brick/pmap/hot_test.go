@@ -6,6 +6,7 @@ import (
 
 	"petal/cluster/brick/extent"
 	"petal/placement"
+	"petal/tools/testenv"
 )
 
 // randomEntry returns an absent entry, or one with 1 to 16 blocks in an extent.
@@ -23,6 +24,7 @@ func randomEntry(r *rand.Rand) (e Entry, value []byte) {
 // TestHotEntriesAreCurrent checks that the cache returns only the map's present entries while it grows and evicts, even if
 // the map changes between a miss and its put. It also checks that the cache stays within its limit.
 func TestHotEntriesAreCurrent(t *testing.T) {
+	testenv.SlowRace(t)
 	const chunks = 20_000
 	r, h := rand.New(rand.NewPCG(1, 2)), &hotEntries{limit: 700 << 10}
 	entries, values := make([]Entry, chunks), make([][]byte, chunks)

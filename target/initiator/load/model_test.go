@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"petal/tools/testenv"
 )
 
 // event is one operation of a history on a single unit.
@@ -87,6 +89,7 @@ func allowedNow(m *model, began uint64) []uint64 {
 // refuse all other results, at least as long as no read has returned a write that was in
 // progress.
 func TestModelAgreesWithTwin(t *testing.T) {
+	testenv.SlowRace(t)
 	const seed = 1
 	rng := rand.New(rand.NewPCG(seed, 0))
 	exact := 0
