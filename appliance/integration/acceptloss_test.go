@@ -61,7 +61,7 @@ func TestAcceptLoss(t *testing.T) {
 	testenv.PastLoss(t)
 	testenv.CI(t)
 	const size, every = 8 << 20, 1 << 20
-	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--unsupervised")
+	d := startDemo(t, t.TempDir(), "--nodes", "3", "--scale", "3", "--size", "64MiB", "--unsupervised")
 	d.well("disk", "create", "data", "--size", "8MiB", "--scheme", "mirror", "--open")
 	d.well("disk", "create", "single", "--size", "8MiB", "--scheme", "stripe", "--open")
 	data := d.diskNamed(1, "data")
@@ -180,7 +180,7 @@ func TestAcceptLoss(t *testing.T) {
 func TestSendWhileGoodCopyIsAway(t *testing.T) {
 	testenv.PastLoss(t)
 	testenv.CI(t)
-	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--unsupervised")
+	d := startDemo(t, t.TempDir(), "--nodes", "3", "--scale", "3", "--size", "64MiB", "--unsupervised")
 	d.well("disk", "create", "data", "--size", "1MiB", "--scheme", "mirror", "--open")
 	lost, damaged := bytes.Repeat([]byte("is lost "), 512), bytes.Repeat([]byte("damaged "), 512)
 	if err := d.diskNamed(1, "data").Write(t.Context(), 0, slices.Concat(lost, damaged)); err != nil {

@@ -47,7 +47,7 @@ func TestLostRangesInEveryListing(t *testing.T) {
 func TestReceivedLossBesideKeptCopy(t *testing.T) {
 	testenv.PastLoss(t)
 	testenv.CI(t)
-	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "1MiB", "--unsupervised")
+	d := startDemo(t, t.TempDir(), "--nodes", "3", "--scale", "3", "--size", "1MiB", "--unsupervised")
 	d.awaitVoters(3)
 	for _, name := range []string{"single", "cleared"} {
 		d.well("disk", "create", name, "--size", "32MiB", "--scheme", "stripe")

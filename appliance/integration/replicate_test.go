@@ -22,7 +22,7 @@ import (
 func TestReplicate(t *testing.T) {
 	testenv.CI(t)
 	ctx, dir := context.Background(), t.TempDir()
-	first := startDemo(t, dir, "--nodes", "3", "--size", "64MiB")
+	first := startDemo(t, dir, "--nodes", "3", "--scale", "3", "--size", "64MiB")
 	second := startNode(t, "")
 	toSecond, toFirst := fmt.Sprintf("127.0.0.1:%d", freePort(t)), first.dashboard(2)
 	second.edit(t, "", "listen = \""+toSecond+"\"\n") // appended to [admin], the last table
@@ -105,7 +105,7 @@ func TestReplicate(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	startDemo(t, dir, "--nodes", "3")
+	startDemo(t, dir, "--nodes", "3", "--scale", "3")
 	eventually(t, healLimit, "s3 is taken", func() bool { // a node that is still rejoining may answer too late
 		return run(t, runLimit, binary, "snapshot", "create", "demo,log", "--name", "s3", "--admin", there).status == 0
 	})

@@ -14,7 +14,7 @@ import (
 // restart of all nodes.
 func TestSnapshots(t *testing.T) {
 	dir := t.TempDir()
-	d := startDemo(t, dir, "--nodes", "3")
+	d := startDemo(t, dir, "--nodes", "3", "--scale", "3")
 	petal := func(args ...string) {
 		t.Helper()
 		if o := d.petal(args...); o.status != 0 {
@@ -78,7 +78,7 @@ func TestSnapshots(t *testing.T) {
 	petal("snapshot", "delete", "demo@s0", "demo@s1", "log@s3")
 	petal("disk", "rename", "log", "journal")
 	d.stop()
-	d = startDemo(t, dir, "--nodes", "3")
+	d = startDemo(t, dir, "--nodes", "3", "--scale", "3")
 	for disk, want := range map[string]int{"demo": at[1], "end": last, "a0": at[0], "a3": at[3], "log": last} {
 		if got := number(2, disk); got != want {
 			t.Errorf("disk %s counts to %d after the restart, want %d", disk, got, want)
