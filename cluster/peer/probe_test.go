@@ -15,20 +15,23 @@ import (
 var packetLength = unix.SockFilter{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_LEN}
 
 // dropping returns a function that makes a socket drop each packet for which the value that load reads exceeds limit.
-func dropping(load unix.SockFilter, limit uint32) func(_, _ string, c syscall.RawConn) error {
+func dropping(t *testing.T, load unix.SockFilter, limit uint32) func(_, _ string, c syscall.RawConn) error {
 	program := []unix.SockFilter{load, {Code: unix.BPF_JMP | unix.BPF_JGT | unix.BPF_K, K: limit, Jt: 1},
 		{Code: unix.BPF_RET | unix.BPF_K, K: 1 << 20}, {Code: unix.BPF_RET | unix.BPF_K}}
 	return func(_, _ string, c syscall.RawConn) (err error) {
 		c.Control(func(fd uintptr) {
 			err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 4, Filter: &program[0]})
 		})
+		if err == unix.EPERM {
+			testenv.Lacks(t, "on this kernel, a filter on a TCP socket needs root")
+		}
 		return err
 	}
 }
 
 // probeThrough probes a listener that drops packets.
 func probeThrough(t *testing.T, load unix.SockFilter, limit uint32, timeout time.Duration) Path {
-	config := net.ListenConfig{Control: dropping(load, limit)}
+	config := net.ListenConfig{Control: dropping(t, load, limit)}
 	config.SetMultipathTCP(false) // such sockets take no filter
 	l, err := config.Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
@@ -87,7 +90,7 @@ func TestProbeOfTheWayBack(t *testing.T) {
 			serveProbe(conn)
 		}
 	}()
-	dialer := net.Dialer{Control: dropping(packetLength, 1500)}
+	dialer := net.Dialer{Control: dropping(t, packetLength, 1500)}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 	defer cancel()
 	conn, err := dialer.DialContext(ctx, "tcp", l.Addr().String())
