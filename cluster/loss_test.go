@@ -377,8 +377,8 @@ func returnWithoutRejoining(t *testing.T) (d *modelled, stays, away placement.No
 	return d, stays, away
 }
 
-// TestDamageStaysAwaitedUntilRejoin delays the rejoining of an awaited member. No scrub may drop the findings meanwhile, because the head
-// needs them to decide whether the member may hide its blocks.
+// TestDamageStaysAwaitedUntilRejoin delays the rejoining of an awaited member. No scrub may drop the findings meanwhile, because hosts
+// still cannot read these blocks.
 func TestDamageStaysAwaitedUntilRejoin(t *testing.T) {
 	testenv.PastLoss(t)
 	testenv.SlowRace(t)

@@ -32,8 +32,8 @@ func (x *scrub) hidesLoss() bool {
 	return x.result.Lost == 0 && x.state.Scrubbed(x.ID).Lost > 0 && len(x.state.KeptOf(x.ID)) > 0 && x.overlooksLosses()
 }
 
-// forgetsAwaited reports whether the result would drop the awaited blocks before the returning member has rejoined. The head needs that
-// list to decide whether the member must become a kept copy.
+// forgetsAwaited reports whether the result would drop the awaited blocks before the returning member has rejoined. That can take
+// hours, in which hosts still cannot read them.
 func (x *scrub) forgetsAwaited() bool {
 	return x.unjudged && x.state.Scrubbed(x.ID).Awaited > 0 && x.state.Supports(change.LastingRepairs)
 }

@@ -27,7 +27,7 @@ func (s *Server) Apply(st *meta.State) {
 // viewOf builds a node's view of the cluster state. It examines only the disks and families that have changed
 // since the old view.
 func viewOf(st *meta.State, old *view, self placement.NodeID) *view {
-	v := &view{index: st.Index(), state: st, release: st.Release(), parts: old.parts, gmaps: map[uint32]*placement.GMap{}, scrubbed: st.Scrubbed}
+	v := &view{index: st.Index(), state: st, release: st.Release(), parts: old.parts, gmaps: map[uint32]*placement.GMap{}}
 	for _, g := range st.GMaps() {
 		v.gmaps[g.ID] = g
 	}
@@ -374,7 +374,7 @@ func (l *linkMember) setConfig(v *linkView, index uint64) {
 		l.avail = [placement.MaxSlots]space{}
 		l.dropFetches()
 		l.earlyMarks, l.early.parked, l.early.hiding = [placement.MaxSlots]*earlyMarks{}, nil, nil
-		l.diverged, l.askedToKeep, l.compared = nil, 0, nil
+		l.diverged, l.bucketCheck, l.askedToKeep, l.compared = nil, nil, 0, nil
 		l.backfill.resetBackoff()
 	}
 	l.linkView, l.filling = *v, v.filling

@@ -1,53 +1,29 @@
 package replica
 
 import (
-	"slices"
-
 	"petal/cluster/brick"
 	"petal/cluster/link"
-	"petal/cluster/meta/change"
-	"petal/cluster/meta/layout"
 	"petal/cluster/wire"
 	"petal/placement"
 )
 
-// A member that copies a whole bucket hides its own blocks, although it may have the only good copy of one that is damaged on the head.
-// Nobody knows whether that copy is current, so the member must not serve it either. The member becomes a kept copy instead:
+// A member that copies a whole bucket hides its own blocks, although it may have the only good copy of one that is damaged on the head
+// (see bucketCheck). Nobody knows whether that copy is current, so the member must not serve it either. It becomes a kept copy instead:
 //
 //	head   -> member  the history of each bucket, so that the member can report writes that the head has lost (R14)
 //	head   -> member  asks the member to keep its copy, and names these buckets
 //	member            proposes Diverged, if it has all these histories
 //
 // The messages and the proposal may get lost, so the head repeats its steps until the version changes.
+// Petal 0.4 ignores them, so such a member stays out of sync, with its data, until it is upgraded.
 
-// keepsInstead reports whether a member must become a kept copy instead of copying the whole buckets of some sync points.
-// If so, it tells the member. The mutex is held.
-func (l *linkMember) keepsInstead(whole ...link.Effect) bool {
-	if !slices.ContainsFunc(whole, l.hidesAwaited) {
-		return false
+// keepInstead tells a member to become a kept copy instead of rejoining. The mutex is held.
+func (l *linkMember) keepInstead(member placement.Member) {
+	if !l.askedToKeep.Has(member) {
+		l.askedToKeep = l.askedToKeep.With(member)
+		e := &link.Effect{Member: member, Ver: l.ver}
+		l.worker.add(func() { l.askToKeep(e) })
 	}
-	if e := (link.Effect{Member: whole[0].Member, Ver: l.ver}); !l.askedToKeep.Has(e.Member) {
-		l.askedToKeep = l.askedToKeep.With(e.Member)
-		l.worker.add(func() { l.askToKeep(&e) })
-	}
-	return true
-}
-
-// hidesAwaited reports whether copying the whole bucket of a sync point may hide a block for which the last scrub awaits the member.
-// The result is false while this member is filling, because only a member that rejoins can supply its blocks as current. The mutex is held.
-func (l *linkMember) hidesAwaited(e link.Effect) bool {
-	v, c := l.s.view.Load(), l.m.Config()
-	if !change.LastingRepairs.In(v.release) || (c.InSync | c.Blank).Has(e.Member) {
-		return false
-	}
-	last := v.scrubbed(l.id)
-	if last.Awaited == 0 || l.filling.Has(l.self) && l.store.MissingCount(l.id) > 0 {
-		return false
-	}
-	inBucket := func(f layout.Finding) bool {
-		return f.Kind == layout.FoundLost && placement.BucketOf(f.Family.Disks(), f.Chunk) == e.Bucket
-	}
-	return len(last.Findings) == layout.MaxFindings || slices.ContainsFunc(last.Findings, inBucket) // a full list may omit any bucket
 }
 
 // askToKeep sends the histories and the request to keep the copy, and schedules the repetition. The worker calls it.

@@ -118,7 +118,7 @@ func (l *linkMember) passRejoin(from placement.Member, parts []link.Msg) {
 	}
 }
 
-// holdRejoin reports whether a member's Rejoin must wait until its lists are sent, or is refused. The mutex is held.
+// holdRejoin reports whether a member's Rejoin must wait until its lists are sent. The mutex is held.
 func (l *linkMember) holdRejoin(from placement.Member, parts []link.Msg) bool {
 	c, x := l.m.Config(), l.earlyMarks[from]
 	if parts[0].Ver != l.ver || l.closed || l.m.State() != link.Open || !l.m.Head() || c.InSync.Has(from) || l.m.Joining() {
@@ -129,9 +129,6 @@ func (l *linkMember) holdRejoin(from placement.Member, parts []link.Msg) bool {
 		return true
 	}
 	r := l.newRejoinRequest(from, parts)
-	if l.keepsInstead(r.unknown...) {
-		return true
-	}
 	if x == nil && len(r.unknown) == 0 && !l.listsEarly(from) {
 		return false
 	}
@@ -216,6 +213,8 @@ func (x *earlyMarks) sendNext() (pause time.Duration, over bool) {
 	switch {
 	case l.earlyMarks[x.member] != x || l.closed || l.ver != x.ver: // the member's brick may be closed, too
 		return 0, true
+	case x.upTo == nil && !l.mayHide(x.member, x.whole...):
+		return x.yield(hidePause)
 	case len(x.parts) > 0:
 		return x.sendPart()
 	case x.last && x.toHide != nil && x.hidden != x.pass:

@@ -78,6 +78,7 @@ type linkMember struct {
 	early          earlyCopy                       // lists being received
 	rejoinProbe    rejoinProbe
 	diverged       *Proposal                 // set by checkDiverged or receiveAskToKeep, for this version of the link
+	bucketCheck    *bucketCheck              // nil until a member has to copy whole buckets in this version
 	askedToKeep    placement.Members         // the members for which askToKeep runs, in this version
 	compared       map[placement.Bucket]bool // the buckets whose histories askToKeep has delivered here, in this version
 	leftFilling    bool                      // blocks were missing here when this member fell out of sync, or was created out of sync

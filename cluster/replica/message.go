@@ -40,7 +40,7 @@ const (
 	codeHasRoom    = codeMarks | codeCommitted // the answer, with the same Index; a member that has no room is silent
 	codeAskHidden  = codeKeep | codeAsk        // see wholeBuckets; Index numbers the pass, and the body has a BucketSet and the spared marks
 	codeHidden     = codeKeep | codeCommitted  // the answer, with the same Index
-	codeCompare    = codeHistory | codeAsk     // see keepsInstead; like codeHistory, but the member does not store it
+	codeCompare    = codeHistory | codeAsk     // see keepInstead; like codeHistory, but the member does not store it
 	codeAskToKeep  = codeHistory | codeKeep    // asks the member to become a kept copy; the body has a BucketSet
 
 	// codeWhole is set in the first part of a SyncPoint. The receiver must treat all its blocks of the bucket

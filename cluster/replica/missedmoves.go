@@ -133,19 +133,13 @@ func (l *linkMember) verifyMove(x missedMove, e *link.Effect, done func()) {
 			}
 		})
 	}
-	op := &brick.ReadOp{Family: x.key.Family, Lineage: []placement.Epoch{x.key.Node}, Chunk: x.key.Chunk, Count: placement.BlocksPerChunk, Raw: true}
-	op.Done = func(*brick.ReadOp) {
-		bad, err := op.Bad()
-		if op.Bufs.Release(); err != nil {
+	l.findBad(x.key, func(bad placement.Mask, err error) {
+		if err != nil {
 			return // the brick has failed, which stops this member
 		}
-		l.runLocked(func() {
-			l.repairs++
-			r.bad, r.toAsk, r.watch = bad&x.mask, l.sources().With(e.Member), l.watch(x.key.Family)
-			r.next()
-		})
-	}
-	l.store.Read(op)
+		r.bad = bad & x.mask
+		l.runLocked(func() { r.start(l.sources().With(e.Member)) })
+	})
 }
 
 // failingRepair is the history of the interrupted repairs of a missed move.

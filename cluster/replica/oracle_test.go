@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"petal/cluster/meta"
-	"petal/cluster/meta/layout"
 	"petal/placement"
 )
 
@@ -24,8 +23,6 @@ func (w *world) state(self placement.NodeID) *view {
 		}
 		return 0
 	}
-	scrub := w.scrub
-	v.scrubbed = func(placement.LinkID) layout.LinkScrub { return scrub }
 	for k, d := range w.disks {
 		x := *d
 		x.family = &familyView{next: testEpoch + 1, seen: new(atomic.Uint32), disks: new(sync.Map)}

@@ -45,8 +45,24 @@ func (l *linkMember) repair(key placement.Key, bad placement.Mask, done func()) 
 		l.afterUnlock = append(l.afterUnlock, done)
 		return
 	}
-	l.repairs++
-	x := &repair{l: l, key: key, bad: bad, toAsk: l.sources(), watch: l.watch(key.Family), ver: l.ver, done: done}
+	x := &repair{l: l, key: key, bad: bad, ver: l.ver, done: done}
+	x.start(l.sources())
+}
+
+// findBad reads a chunk of one epoch from the drive, and passes its unreadable blocks to done, which must not block.
+func (l *linkMember) findBad(key placement.Key, done func(bad placement.Mask, err error)) {
+	op := &brick.ReadOp{Family: key.Family, Lineage: []placement.Epoch{key.Node}, Chunk: key.Chunk, Count: placement.BlocksPerChunk, Raw: true, Job: true}
+	op.Done = func(*brick.ReadOp) {
+		op.Bufs.Release()
+		done(op.Bad())
+	}
+	l.store.Read(op)
+}
+
+// start begins to ask some members for the bad blocks. The mutex is held.
+func (x *repair) start(sources placement.Members) {
+	x.l.repairs++
+	x.toAsk, x.watch = sources, x.l.watch(x.key.Family)
 	x.next()
 }
 

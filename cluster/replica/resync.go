@@ -74,8 +74,8 @@ func (l *linkMember) sendSyncPoint(e link.Effect) {
 		marks, how = append(marks, rest[e.Member]...), scopeRecent
 	case blank:
 		how = scopeAll
-	case !known && l.keepsInstead(e):
-		return // the version will change, or the join will time out
+	case !known && !l.mayHide(e.Member, e):
+		return // the join will time out, and the next attempt waits for the check
 	case !known:
 		how = scopeHeld
 	}

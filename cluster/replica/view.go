@@ -9,7 +9,6 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/meta"
 	"petal/cluster/meta/disks"
-	"petal/cluster/meta/layout"
 	"petal/placement"
 )
 
@@ -26,8 +25,6 @@ type view struct {
 	// version returns the version of any link in the cluster state. It returns 0 if the link does not exist
 	// yet, and math.MaxUint64 if its gmap has been removed.
 	version func(placement.LinkID) uint64
-	// scrubbed returns the result of a link's last scrub.
-	scrubbed func(placement.LinkID) layout.LinkScrub
 }
 
 // part holds a subset of the families. Successive views share unchanged parts.

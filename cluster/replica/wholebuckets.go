@@ -14,13 +14,14 @@ import (
 // If a head does not know what a returning member has missed in a bucket, the member must copy the whole bucket (R9). Listing a large
 // bucket takes longer than a join may pause, so such buckets are part of earlyMarks:
 //
+//	head              reads these buckets (see bucketCheck)
 //	head   -> member  after the member's marks: all chunks that the head has in these buckets
 //	head   -> member  asks repeatedly whether the member has hidden the rest of them
 //	member            for each question, marks a page of its own chunks as missing, because a chunk
 //	                  that was zeroed has left nothing on the head
 //	member -> head    answers after the last page
 
-// hidePause is the time between two of these questions.
+// hidePause is the time between two of these questions, and between two looks at the check.
 const hidePause = 100 * time.Millisecond
 
 // rejoinRequest is a member's Rejoin, and what the head knew about the member when it arrived. That stays true while the request waits, because

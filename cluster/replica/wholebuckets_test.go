@@ -9,7 +9,6 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/link"
 	"petal/cluster/meta/change"
-	"petal/cluster/meta/layout"
 	"petal/cluster/wire"
 	"petal/placement"
 	"petal/tools/testenv"
@@ -42,8 +41,12 @@ type forgotten struct {
 }
 
 func newForgotten(t *testing.T, release change.Feature) *forgotten {
+	return newForgottenOf(t, release, placement.Mirror)
+}
+
+func newForgottenOf(t *testing.T, release change.Feature, scheme placement.Scheme) *forgotten {
 	withEarlyPages(t, 4)
-	w := &forgotten{world: newWorld(t, 1, 2, placement.Mirror), data: make([][]byte, 9)}
+	w := &forgotten{world: newWorld(t, 1, scheme.Copies(), scheme), data: make([][]byte, 9)}
 	w.release = uint32(release)
 	w.apply()
 	w.opened()
@@ -130,108 +133,6 @@ func TestWholeBucketKeepsTheOnlyCopy(t *testing.T) {
 				t.Errorf("%d listings have held writes", d.held)
 			}
 		})
-	}
-}
-
-// awaitMember makes the last scrub list a damaged block in each of some chunks, of which the absent member may have a good copy.
-func (w *forgotten) awaitMember(chunks ...placement.Chunk) {
-	w.scrub = layout.LinkScrub{Lost: uint64(len(chunks)), Awaited: uint64(len(chunks))}
-	for _, c := range chunks {
-		key := placement.Key{Family: testFamily, Node: testEpoch, Chunk: c}
-		w.scrub.Findings = append(w.scrub.Findings, layout.Finding{Kind: layout.FoundLost, Key: key, Mask: 1})
-	}
-	w.apply()
-	w.run(100 * time.Millisecond)
-}
-
-// TestAwaitedMemberIsKept checks when a member that must copy a whole bucket becomes a kept copy. It must have hidden no block by then.
-func TestAwaitedMemberIsKept(t *testing.T) {
-	testenv.PastLoss(t)
-	testenv.SlowRace(t)
-	inBucket := func(w *forgotten) { w.awaitMember(w.chunks[2]) }
-	missBlock := func(w *forgotten, c placement.Chunk) {
-		key := placement.Key{Family: testFamily, Node: testEpoch, Chunk: c}
-		w.nodes[0].brick.AddMissing(link10, placement.BucketOf(testFamily, key.Chunk), []brick.Mark{{Key: key, Mask: 1}}, placement.Stamp{}, func(error) {})
-	}
-	for _, c := range []struct {
-		name    string
-		release change.Feature
-		prepare func(*forgotten)
-		kept    bool
-	}{
-		{"damage in the bucket", change.LastingRepairs, inBucket, true},
-		{"damage that the scrub cannot list", change.LastingRepairs, func(w *forgotten) {
-			w.awaitMember(slices.Repeat([]placement.Chunk{w.chunkOf(0, 1)}, layout.MaxFindings)...)
-		}, true},
-		{"the head forgets during the join", change.LastingRepairs, func(w *forgotten) {
-			inBucket(w)
-			l := w.nodes[0].s.member(link10)
-			w.drop = func(_, _ placement.NodeID, m *wire.Message) bool {
-				if m.Kind == wire.Rejoin && m.Link == link10 { // pass it on as if all buckets had been known
-					var part link.Msg
-					l.runLocked(func() { l.parse(m, &part); l.passRejoin(1, []link.Msg{part}) })
-					return true
-				}
-				return false
-			}
-		}, true},
-		{"damage in another bucket", change.LastingRepairs, func(w *forgotten) { w.awaitMember(w.chunkOf(0, 1)) }, false},
-		{"a final loss", change.LastingRepairs, func(w *forgotten) { inBucket(w); w.scrub.Awaited = 0; w.apply() }, false},
-		{"the head needs the member's block", change.LastingRepairs, func(w *forgotten) {
-			missBlock(w, w.chunks[2])
-			w.link(link10).filling = placement.Members(0).With(0)
-			inBucket(w)
-		}, false},
-		{"the head misses a block since an earlier loss", change.LastingRepairs, func(w *forgotten) {
-			missBlock(w, w.chunkOf(0, 1))
-			inBucket(w)
-		}, true},
-		{"during an upgrade", change.DivergedCopies, inBucket, false},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			w := newForgotten(t, c.release)
-			c.prepare(w)
-			asked := func() bool {
-				return slices.Contains(w.asked, Proposal{Kind: Diverged, Link: link10, Member: 1, By: 1, Ver: w.link(link10).config.Ver})
-			}
-			w.auto = !c.kept
-			w.nodes[1].start()
-			if c.kept {
-				w.run(5 * time.Second)
-				if hidden := w.nodes[1].brick.MissingCount(link10); !asked() || hidden > 0 {
-					t.Fatalf("the member has asked to be kept: %t; it has hidden %d blocks", asked(), hidden)
-				}
-				w.auto, w.drop = true, nil // the member must repeat its proposal
-			}
-			w.verify()
-			if kept := slices.ContainsFunc(w.asked, func(p Proposal) bool { return p.Kind == Diverged }); kept != c.kept {
-				t.Errorf("the copy was kept: %t", kept)
-			}
-		})
-	}
-}
-
-// TestAwaitedMemberReportsLostWrites checks that a member that becomes a kept copy still reveals committed records that the head lacks.
-func TestAwaitedMemberReportsLostWrites(t *testing.T) {
-	testenv.PastLoss(t)
-	w := newForgotten(t, change.LastingRepairs)
-	w.awaitMember(w.chunks[2])
-	w.auto = false
-	late, b := w.nodes[1], placement.BucketOf(testFamily, w.chunkOf(0, 1))
-	late.start()
-	h := w.nodes[0].brick.History(link10, b)
-	last := h.Ends[len(h.Ends)-1]
-	late.brick.AddHistory(link10, b, brick.History{Ends: []placement.Stamp{{Ver: last.Ver, Seq: last.Seq + 1}}})
-	lost := false
-	w.drop = func(_, _ placement.NodeID, m *wire.Message) bool { // the first history of that bucket gets lost
-		first := !lost && m.Kind == wire.LinkControl && m.Code == codeCompare && m.Link == link10 && m.Bucket == b
-		lost = lost || first
-		return first
-	}
-	diverged := func(p Proposal) bool { return p.Kind == Diverged }
-	w.until("the member refuses to rejoin", 10*time.Second, func() bool { return slices.ContainsFunc(w.asked, diverged) })
-	if p := w.asked[slices.IndexFunc(w.asked, diverged)]; !p.Lost {
-		t.Errorf("%+v reports no loss", p)
 	}
 }
 

@@ -12,7 +12,6 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/cache"
 	"petal/cluster/meta/change"
-	"petal/cluster/meta/layout"
 	"petal/cluster/slab"
 	"petal/cluster/times"
 	"petal/cluster/wire"
@@ -35,8 +34,7 @@ type world struct {
 	bricks      map[placement.LinkID][placement.MaxSlots]uint32 // the brick of each member
 	fences      map[placement.LinkID]fenced
 	disks       map[diskKey]*diskView
-	scrub       layout.LinkScrub // the last result of every link
-	auto        bool             // proposals are accepted automatically
+	auto        bool // proposals are accepted automatically
 	asked       []Proposal
 	partitioned map[[2]placement.NodeID]bool
 	drop        func(from, to placement.NodeID, m *wire.Message) bool // selects messages to drop
