@@ -20,6 +20,7 @@ const (
 type task struct {
 	want    int
 	open    bool     // the task may also choose any room that is not full, at costMove
+	barred  []Brick  // the exceptions to open
 	options []option // rooms with an explicit cost; they may be full
 	chosen  []int32
 }
@@ -158,7 +159,7 @@ func (f *flow) begin(task, first int32) {
 // false if the task cannot use the room.
 func (f *flow) price(t *task, others []int32, room int32) (int64, bool) {
 	cost, ok := t.cost(room)
-	if !ok && (!t.open || f.rooms[room].Full) {
+	if !ok && (!t.open || !f.rooms[room].takes(t.barred)) {
 		return 0, false
 	}
 	for _, o := range others {

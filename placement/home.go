@@ -69,7 +69,8 @@ func planHomes(rooms []Room, links []Holding, even bool) [][]Brick {
 			out[l.index] = make([]Brick, len(nodes))
 			for i, n := range nodes {
 				have := slices.DeleteFunc(slices.Clone(l.Have), func(c Copy) bool { return c.Server != p.nodeID(n) })
-				parts[n], dests[n] = append(parts[n], Holding{Link: l.Link, Copies: 1, Have: have}), append(dests[n], &out[l.index][i])
+				parts[n] = append(parts[n], Holding{Link: l.Link, Copies: 1, Have: have, Barred: l.Barred})
+				dests[n] = append(dests[n], &out[l.index][i])
 			}
 		}
 	}
@@ -128,7 +129,8 @@ func (p *planner) rankNodes(links []indexed, load []int) []int {
 func (p *planner) chooseNodes(l *Holding, order []int) (nodes []int) {
 	holders := p.holders(l.Have)
 	left := slices.DeleteFunc(slices.Clone(order), func(n int) bool {
-		return !slices.Contains(holders, n) && !slices.ContainsFunc(p.rooms[p.nodes[n].from:p.nodes[n].to], func(r Room) bool { return !r.Full })
+		rooms := p.rooms[p.nodes[n].from:p.nodes[n].to]
+		return !slices.Contains(holders, n) && !slices.ContainsFunc(rooms, func(r Room) bool { return r.takes(l.Barred) })
 	})
 	site, copies := func(n int) int32 { return p.sites[p.nodes[n].from] }, map[int32]int{}
 	for len(nodes) < l.Copies && len(left) > 0 {

@@ -25,6 +25,9 @@ type Room struct {
 	Class  Class
 }
 
+// takes reports whether the room may receive a new copy of a link that bars some bricks.
+func (r *Room) takes(barred []Brick) bool { return !r.Full && !slices.Contains(barred, r.Brick) }
+
 // Copy is a member of a link that holds a copy or is receiving one.
 type Copy struct {
 	Brick
@@ -36,6 +39,7 @@ type Holding struct {
 	Link   LinkID
 	Copies int // number of copies wanted; the same for all links of a gmap
 	Have   []Copy
+	Barred []Brick // the bricks that must not receive a new copy of this link
 	Head   Brick
 	Home   NodeID // GMap.Home
 	Class  Class  // the same for all links of a gmap
@@ -45,7 +49,7 @@ type Holding struct {
 // bricks than wanted only if too few nodes have space. A plan meets these conditions, in order of importance:
 //
 //   - Every copy is in a room of its link's class. Each class is planned separately.
-//   - No two copies of a link are on the same node.
+//   - No two copies of a link are on the same node, and no new copy is on a brick that its link bars.
 //   - Each room holds its weighted share of the copies, to within one link or 5 %, whichever is more.
 //   - The copies of a link are in different sites, or as few pairs as possible share a site.
 //   - As few new copies as possible are made. Existing members are kept, and a member with a complete copy is
@@ -222,7 +226,7 @@ func (p *planner) spread(bounds bounds) (rooms [][]int32, unchanged bool) {
 		copies, held := min(p.links[links.from].Copies, len(p.nodes)), make([]int, len(p.rooms))
 		for i := links.from; i < links.to; i++ {
 			t := &f.tasks[i]
-			t.want, t.open = copies, true
+			t.want, t.open, t.barred = copies, true, p.links[i].Barred
 			for _, c := range p.links[i].Have {
 				cost := int64(0)
 				if !c.Whole {

@@ -10,7 +10,8 @@ type Sharding struct {
 	Link   LinkID
 	Data   int // number of places that hold data shards and serve reads; they come first in Places
 	Places []ShardHolder
-	Class  Class // the same for all links of a gmap
+	Barred []Brick // the bricks that must not receive a place of this link
+	Class  Class   // the same for all links of a gmap
 }
 
 // ShardHolder is one place of a Sharding.
@@ -38,7 +39,7 @@ func PlanShards(rooms []Room, links []Sharding, even bool) [][]Brick {
 func planClassShards(rooms []Room, links []Sharding, even bool) [][]Brick {
 	holdings := make([]Holding, len(links))
 	for i, l := range links {
-		holdings[i] = Holding{Link: l.Link, Copies: len(l.Places)}
+		holdings[i] = Holding{Link: l.Link, Copies: len(l.Places), Barred: l.Barred}
 		for _, p := range l.Places { // only the destination of a move is passed as Whole, so that the planner prefers it to the source
 			holdings[i].Have = append(holdings[i].Have, Copy{p.At, p.To.Server == 0}, Copy{p.To, true})
 		}

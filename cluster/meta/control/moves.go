@@ -92,8 +92,11 @@ func plan(s *meta.State, rooms []placement.Room) []want {
 		l := s.LinkInfo(id)
 		at, g := s.LinkBricks(id), s.GMap(id.GMap)
 		h := placement.Holding{Link: id, Copies: g.Copies, Head: at[l.Head], Home: g.Home, Class: g.Classes.Copies}
+		h.Barred = barredFrom(s, &l)
 		for m := range l.Members() {
-			h.Have = append(h.Have, placement.Copy{Brick: at[m], Whole: l.Whole().Has(m)})
+			if !awaitingRelease(s, &l).Has(m) {
+				h.Have = append(h.Have, placement.Copy{Brick: at[m], Whole: l.Whole().Has(m)})
+			}
 		}
 		links = append(links, h)
 	}
@@ -128,7 +131,7 @@ func (c *Controller) wants(s *meta.State, unixMs int64) []want {
 	rooms, gmaps := rooms(s, unixMs), [3]uint32{next, present, uint32(s.NodeCount())}
 	_, reserve := barRooms(s, rooms)
 	began := c.Clock()
-	stepped := s.LinksChanged(&p.from) || s.ShardsChanged(&p.from)
+	stepped := s.LinksChanged(&p.from) || s.ShardsChanged(&p.from) || s.KeptChanged(&p.from)
 	if p.wants == nil || stepped && began >= p.again || p.gmaps != gmaps || p.even != s.Rebalancing() ||
 		!slices.Equal(p.rooms, rooms) || !slices.Equal(p.reserve, reserve) {
 		*p = cachedPlan{from: s.Layout, gmaps: gmaps, even: s.Rebalancing(), rooms: rooms, reserve: reserve,
@@ -398,7 +401,7 @@ func (v *Situation) nextMember(l *layout.Link, wanted []placement.Brick) (a add,
 func needs(s *meta.State, l *layout.Link, now int64) (why need) {
 	staying := 0
 	for m, id := range l.Members() {
-		if node := s.Node(id); node != nil && !abandoned(s, node, now) && !onFailedBrick(s, l, m, now) {
+		if node := s.Node(id); node != nil && !abandoned(s, node, now) && !onFailedBrick(s, l, m, now) && !awaitingRelease(s, l).Has(m) {
 			staying++
 		}
 	}
@@ -409,6 +412,26 @@ func needs(s *meta.State, l *layout.Link, now int64) (why need) {
 		return forDrain
 	}
 	return forBalance
+}
+
+// barredFrom returns the bricks that must not be planned for a link's copies, because they keep a former one. It returns none for a link
+// that would move only for balance, which can wait until they are released.
+func barredFrom(s *meta.State, l *layout.Link) []placement.Brick {
+	kept := s.KeptOf(l.ID)
+	if len(kept) == 0 || l.Copies(l.Whole()) >= s.CopiesRequired(l.ID) && !drains(s, l) && awaitingRelease(s, l) == 0 {
+		return nil
+	}
+	return s.KeptBricks(kept)
+}
+
+// awaitingRelease returns the blank members that cannot begin to copy, because their bricks keep a former copy of the link.
+func awaitingRelease(s *meta.State, l *layout.Link) (some placement.Members) {
+	for m, id := range l.Members() {
+		if l.Blank.Has(m) && s.Keeps(l.ID, placement.Brick{Server: id, Number: l.Bricks[m]}) {
+			some = some.With(m)
+		}
+	}
+	return some
 }
 
 // drains reports whether a member of the link should leave its brick without waiting for rebalancing.

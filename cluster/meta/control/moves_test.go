@@ -105,7 +105,7 @@ func (w *movers) serve() bool {
 			}
 			pos := func() (uint32, uint32, uint64, uint32) { return id.GMap, id.Position, l.Ver, uint32(m) }
 			switch g, p, ver, member := pos(); {
-			case w.down[node]:
+			case w.down[node], l.Blank.Has(m) && w.s.Keeps(id, at[m]):
 			case l.Fenced.Has(m) && !l.Confirmed.Has(m):
 				w.apply(meta.Command(&metapb.FenceConfirm{Gmap: g, Position: p, Ver: ver, Member: member}))
 				return true

@@ -30,6 +30,9 @@ func planShards(s *meta.State, rooms []placement.Room, wants []want) {
 				p.To = placement.Brick{} // cancel the move, because the link could not seal until that node returns
 			}
 			l.Places = append(l.Places, placement.ShardHolder{At: p.At, To: p.To, Lost: !s.Serves(p.At)})
+			if !s.Serves(p.At) || drained(s, p.At, l.Class) { // only rebalancing waits until a kept copy is released
+				l.Barred = s.KeptBricks(s.KeptOf(w.link))
+			}
 		}
 		links, of = append(links, l), append(of, &wants[i])
 	}

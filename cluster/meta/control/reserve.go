@@ -61,7 +61,7 @@ func (p *reservePlanner) addCopies(w *want) {
 		}
 	}
 	for len(have) < p.s.CopiesRequired(w.link) {
-		b, ok := p.choose(class, have)
+		b, ok := p.choose(w.link, class, have)
 		if !ok {
 			return
 		}
@@ -82,16 +82,18 @@ func (p *reservePlanner) movePlaces(w *want) {
 				others = append(others, w.places[j], o.At, o.To)
 			}
 		}
-		if b, ok := p.choose(class, others); ok {
+		if b, ok := p.choose(w.link, class, others); ok {
 			w.places[i] = b
 		}
 	}
 }
 
-// choose returns a reserve room of a class, on a node that has none of the given bricks. It prefers a site with few
+// choose returns a reserve room of a class for a link, on a node that has none of the given bricks. It prefers a site with few
 // of those bricks, and then the room that holds least.
-func (p *reservePlanner) choose(class placement.Class, others []placement.Brick) (placement.Brick, bool) {
-	free := slices.DeleteFunc(slices.Clone(p.reserve), func(r placement.Room) bool { return r.Class != class || onNode(others, r.Server) })
+func (p *reservePlanner) choose(link placement.LinkID, class placement.Class, others []placement.Brick) (placement.Brick, bool) {
+	free := slices.DeleteFunc(slices.Clone(p.reserve), func(r placement.Room) bool {
+		return r.Class != class || onNode(others, r.Server) || p.s.Keeps(link, r.Brick)
+	})
 	if len(free) == 0 {
 		return placement.Brick{}, false
 	}
