@@ -21,6 +21,8 @@ import (
 func (l *linkMember) keepInstead(member placement.Member) {
 	if !l.askedToKeep.Has(member) {
 		l.askedToKeep = l.askedToKeep.With(member)
+		l.s.c.Log.Warn("a returning node must keep its older copy of some data, because blocks are damaged here; if it runs petal 0.4, upgrade it next",
+			"link", l.id, "node", l.node(member))
 		e := &link.Effect{Member: member, Ver: l.ver}
 		l.worker.add(func() { l.askToKeep(e) })
 	}

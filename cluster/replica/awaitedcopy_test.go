@@ -86,11 +86,32 @@ func TestHarmlessDamageKeepsNoCopy(t *testing.T) {
 		w.nodes[0].corrupt(t, pattern(9, bs))
 		rejoins(w)
 	})
+	t.Run("a read error passes", func(t *testing.T) {
+		w := newForgotten(t, change.LastingRepairs)
+		st := w.nodes[0].s.stores[0]
+		st.Store = &unreachable{st.Store.(spy), w.now + 5*time.Second}
+		rejoins(w)
+	})
 	t.Run("a third member has the block", func(t *testing.T) {
 		w := newForgottenOf(t, change.LastingRepairs, placement.Mirror3)
 		w.damage()
 		rejoins(w)
 	})
+}
+
+// TestBadSectorKeepsCopy checks that a member is kept once the head's read errors have lasted.
+func TestBadSectorKeepsCopy(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.SlowRace(t)
+	w := newForgotten(t, change.LastingRepairs)
+	st := w.nodes[0].s.stores[0]
+	st.Store = &unreachable{st.Store.(spy), w.now + time.Hour}
+	w.auto = false
+	w.nodes[1].start()
+	w.until("the member is kept", 2*st.s.c.Times.Current().GiveUp(), func() bool { return slices.ContainsFunc(w.asked, isDiverged) })
+	if hidden := w.nodes[1].brick.MissingCount(link10); hidden > 0 {
+		t.Errorf("the member has hidden %d blocks", hidden)
+	}
 }
 
 // TestAwaitedMemberReportsLostWrites checks that a member that becomes a kept copy still reveals committed records that the head lacks.

@@ -311,6 +311,7 @@ func (p *backfill) unrecoverable(missing uint64) uint64 {
 // allCopied proposes Filled, and repeats the proposal until the cluster state reflects it.
 func (p *backfill) allCopied() {
 	p.left = 0
+	p.l.dropOpeningList()
 	if p.proposeFilled(false) {
 		p.sleep(backfillRetry)
 	}

@@ -1,10 +1,13 @@
 package replica
 
 import (
+	"sync/atomic"
+
 	"petal/cluster/brick"
 	"petal/cluster/link"
 	"petal/cluster/meta/change"
 	"petal/cluster/share"
+	"petal/cluster/times"
 	"petal/placement"
 )
 
@@ -23,15 +26,11 @@ type bucketCheck struct {
 
 // checkPass is the progress of a bucketCheck through some buckets.
 type checkPass struct {
-	chunks  allChunks    // only the worker advances it
-	unread  []brick.Mark // the rest of the page
-	listed  bool         // the page is the last one
-	reading int          // chunks in flight
-	stopped bool         // by damage or an error
+	chunks allChunks    // only the worker advances it
+	unread []brick.Mark // the rest of the page
+	listed bool         // the page is the last one
+	outage times.Outage // of the first unread chunk
 }
-
-// checkWindow is the number of chunks that a bucketCheck reads concurrently.
-const checkWindow = 8
 
 // mayHide reports whether a member may copy the whole buckets of some sync points. If not, it either starts to read them, or it tells
 // the member to become a kept copy. The caller must try again later. The mutex is held.
@@ -57,6 +56,7 @@ func (l *linkMember) mayHide(member placement.Member, whole ...link.Effect) bool
 		return true
 	}
 	if x.pass == nil {
+		l.s.c.Log.Info("reading some data before a returning copy replaces its own", "link", l.id, "node", l.node(member))
 		x.pass = &checkPass{chunks: allChunks{l: l, buckets: unchecked}}
 		x.advance()
 	}
@@ -66,73 +66,102 @@ func (l *linkMember) mayHide(member placement.Member, whole ...link.Effect) bool
 // current reports whether the link still has the version of the check. The mutex is held.
 func (x *bucketCheck) current() bool { return !x.l.closed && x.l.bucketCheck == x }
 
-// advance starts the next reads, lists the next page, or ends the pass. The mutex is held.
+// advance takes the next step of the pass. The mutex is held.
 func (x *bucketCheck) advance() {
 	l, p := x.l, x.pass
-	if !x.current() {
-		return
-	}
-	for ; p.reading < checkWindow && len(p.unread) > 0 && !p.stopped; p.unread = p.unread[1:] {
-		chunk := p.unread[0]
-		p.reading++
-		l.worker.add(func() { x.read(p, chunk) })
-	}
 	switch {
-	case p.reading > 0:
-	case p.stopped:
-		x.pass = nil
-	case p.listed:
+	case !x.current():
+	case len(p.unread) > 0:
+		run, class := p.unread[:min(len(p.unread), RunChunks)], l.copyClass()
+		l.worker.add(func() { x.read(run, class) })
+	case !p.listed:
+		l.worker.add(func() { x.list(p) })
+	default:
 		for b := range placement.Bucket(placement.Buckets) {
 			if p.chunks.buckets.Has(b) {
 				x.sound.Add(b)
 			}
 		}
 		x.pass = nil
-	default:
-		l.worker.add(func() { x.list(p) })
 	}
+}
+
+// repeatLater takes the present step again after a pause.
+func (x *bucketCheck) repeatLater() {
+	x.l.s.c.Clock.AfterFunc(x.l.s.c.Times.Current().Complain, func() { x.l.runLocked(x.advance) })
 }
 
 // list gets the next page of chunks. The worker calls it.
 func (x *bucketCheck) list(p *checkPass) {
 	l := x.l
-	l.lock()
-	current := x.current()
-	l.unlockAndRun()
-	if !current {
-		return // the brick may be closed
-	}
+	before := p.chunks
 	page, more, err := p.chunks.next(nil)
+	if err != nil {
+		l.s.c.Log.Warn("cannot list the data that a returning copy will replace; trying again", "link", l.id, "error", err)
+		p.chunks = before
+		x.repeatLater()
+		return
+	}
 	l.runLocked(func() {
-		p.unread, p.listed, p.stopped = page, !more, err != nil
+		p.unread, p.listed = page, !more
 		x.advance()
 	})
 }
 
-// read checks a chunk when the drive has time for it. The worker calls it.
-func (x *bucketCheck) read(p *checkPass, chunk brick.Mark) {
+// read reads the next chunks when the drive has time for them. The worker calls it.
+func (x *bucketCheck) read(run []brick.Mark, class share.Class) {
 	l := x.l
-	end := func(bad placement.Mask, err error) {
-		l.runLocked(func() {
-			if bad != 0 && x.current() {
-				x.damaged.Add(chunk.Bucket)
-				l.suspicions.add(l, chunk.Key)
-			}
-			p.stopped = p.stopped || bad != 0 || err != nil
-			p.reading--
-			x.advance()
-		})
-	}
-	l.store.Share().Enter(share.Repair, 1, func(int, int) {
-		l.findBad(chunk.Key, func(bad placement.Mask, err error) {
+	ops := make([]*brick.ReadOp, len(run))
+	var finished atomic.Int32
+	for i, chunk := range run {
+		ops[i] = rawRead(chunk.Key)
+		ops[i].Done = func(op *brick.ReadOp) {
+			op.Bufs.Release()
 			l.store.Share().Leave(1)
-			if bad == 0 {
-				end(0, err)
-				return
+			if int(finished.Add(1)) == len(ops) {
+				l.runLocked(func() { x.examine(ops) })
 			}
-			r := &repair{l: l, key: chunk.Key, bad: bad, ver: x.ver}
-			r.done = func() { end(r.bad, nil) }
-			l.runLocked(func() { r.start(l.sources()) })
-		})
-	})
+		}
+	}
+	l.store.Share().Enter(class, len(ops), func(from, to int) { l.store.ReadTogether(ops[from:to]) })
 }
+
+// examine passes over the chunks that were readable, and starts to repair the first other one. The mutex is held.
+func (x *bucketCheck) examine(ops []*brick.ReadOp) {
+	l, p := x.l, x.pass
+	for _, op := range ops {
+		switch bad, err := op.Bad(); {
+		case err != nil: // the brick has failed, or its map is unreadable
+			x.repeatLater()
+			return
+		case bad != 0:
+			r := &repair{l: l, key: p.unread[0].Key, bad: bad, ver: x.ver}
+			r.done = func() { l.runLocked(func() { x.judge(r, op.DriveFailed()) }) }
+			r.start(l.sources())
+			return
+		}
+		p.skipChunk()
+	}
+	x.advance()
+}
+
+// judge continues after the repair of the first unread chunk. Blocks that are still bad are damaged, unless the cause may
+// pass. The mutex is held.
+func (x *bucketCheck) judge(r *repair, driveFailed bool) {
+	l, p := x.l, x.pass
+	allAsked := l.sources() == l.m.Config().InSync.Without(l.self) && !r.interrupted
+	switch {
+	case r.bad == 0:
+		p.skipChunk()
+		x.advance()
+	case !r.current(), p.outage.Passing(driveFailed || !allAsked, l.s.now(), l.s.c.Times.Current()):
+		x.repeatLater()
+	default:
+		x.damaged.Add(p.unread[0].Bucket)
+		l.suspicions.add(l, r.key)
+		x.pass = nil
+	}
+}
+
+// skipChunk records that the first unread chunk is sound.
+func (p *checkPass) skipChunk() { p.unread, p.outage = p.unread[1:], times.Outage{} }

@@ -205,6 +205,9 @@ func (x *logSender) sendSyncPoint() {
 	var keep []brick.Mark
 	if !known {
 		var err error
+		if marks, err = l.appendOpeningList(marks, x.e.Bucket); err != nil {
+			return
+		}
 		if marks, keep, err = l.allBlocks(x.e.Bucket, false, marks); err != nil {
 			return
 		}

@@ -133,13 +133,16 @@ func (l *linkMember) verifyMove(x missedMove, e *link.Effect, done func()) {
 			}
 		})
 	}
-	l.findBad(x.key, func(bad placement.Mask, err error) {
-		if err != nil {
+	op := rawRead(x.key)
+	op.Done = func(*brick.ReadOp) {
+		bad, err := op.Bad()
+		if op.Bufs.Release(); err != nil {
 			return // the brick has failed, which stops this member
 		}
 		r.bad = bad & x.mask
 		l.runLocked(func() { r.start(l.sources().With(e.Member)) })
-	})
+	}
+	l.store.Read(op)
 }
 
 // failingRepair is the history of the interrupted repairs of a missed move.

@@ -70,6 +70,64 @@ func TestListInsteadOfRecords(t *testing.T) {
 	w.same()
 }
 
+// TestListIsPassedOn lets a head get a list in place of records that a third member lacks too. That member must not keep its older blocks,
+// whether it gets its own list at once, after further restarts, or when it rejoins.
+func TestListIsPassedOn(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.SlowRace(t)
+	for name, disturb := range map[string]func(w *world, third *node){
+		"at once": nil,
+		"after a restart": func(w *world, _ *node) {
+			w.nodes[0].stop(false)
+			w.nodes[0].start()
+		},
+		"when it rejoins": func(w *world, third *node) {
+			third.stop(false)
+			w.exclude(third.id)
+			w.opened()
+			third.start()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, 9, 3, placement.Mirror3)
+			w.opened()
+			c := w.chunkOf(0, 0)
+			head, ahead, third := w.nodes[0], w.nodes[1], w.nodes[2]
+			w.ok(w.write(head, c, 0, pattern(1, placement.ChunkSize)))
+			w.run(100 * time.Millisecond)
+			headBefore := head.disk.Crash(1)
+			w.drop = func(_, to placement.NodeID, m *wire.Message) bool { return m.Kind == wire.Replicate && to == third.id }
+			for i := range rangeMax + 1 {
+				w.write(head, c+placement.Chunk(i/16*placement.Buckets), uint32(i%16*bs), pattern(byte(2+i), bs))
+			}
+			w.run(50 * time.Millisecond)
+			ahead.stop(false)
+			third.stop(false)
+			head.back(headBefore) // its journal was the slowest
+
+			listed, copying := disturb == nil, false
+			w.drop = func(_, to placement.NodeID, m *wire.Message) bool {
+				return m.Link == link10 && (m.Kind == wire.Fetch && !copying || m.Kind == wire.Missing && to == third.id && !listed)
+			}
+			for _, n := range w.nodes {
+				n.start()
+			}
+			w.until("the head has the list", 10*time.Second, func() bool { return w.link(link10).filling.Has(0) })
+			if w.run(50 * time.Millisecond); disturb != nil {
+				listed = true
+				disturb(w, third)
+			}
+			w.until("the third member has its list", 10*time.Second, func() bool { return w.link(link10).filling.Has(2) })
+			copying = true
+			w.healed()
+			w.same()
+			if w.run(time.Second); head.brick.MarkCount(link10, 0) > 0 {
+				t.Error("the head still stores the list")
+			}
+		})
+	}
+}
+
 // TestListCarriesEarlierVersions checks the history of a member that gets a list in place of records of two versions, all of which are
 // in doubt on the sender. If the history lacked the first version's end, a member that returns with that record would seem to have diverged.
 func TestListCarriesEarlierVersions(t *testing.T) {

@@ -49,14 +49,9 @@ func (l *linkMember) repair(key placement.Key, bad placement.Mask, done func()) 
 	x.start(l.sources())
 }
 
-// findBad reads a chunk of one epoch from the drive, and passes its unreadable blocks to done, which must not block.
-func (l *linkMember) findBad(key placement.Key, done func(bad placement.Mask, err error)) {
-	op := &brick.ReadOp{Family: key.Family, Lineage: []placement.Epoch{key.Node}, Chunk: key.Chunk, Count: placement.BlocksPerChunk, Raw: true, Job: true}
-	op.Done = func(*brick.ReadOp) {
-		op.Bufs.Release()
-		done(op.Bad())
-	}
-	l.store.Read(op)
+// rawRead returns a read of a whole chunk in one epoch, which bypasses the cache.
+func rawRead(key placement.Key) *brick.ReadOp {
+	return &brick.ReadOp{Family: key.Family, Lineage: []placement.Epoch{key.Node}, Chunk: key.Chunk, Count: placement.BlocksPerChunk, Raw: true, Job: true}
 }
 
 // start begins to ask some members for the bad blocks. The mutex is held.

@@ -125,6 +125,9 @@ func (l *linkMember) finishSyncPoint(e *link.Effect, marks, spared []brick.Mark,
 	}
 	var keep []brick.Mark
 	marks, err := l.appendSpared(marks, spared)
+	if err == nil && (len(spared) > 0 || how == scopeHeld) {
+		marks, err = l.appendOpeningList(marks, e.Bucket)
+	}
 	if err == nil && how != scopeRecent {
 		marks, err = l.marksAfter(placement.Key{}, e.Member, e.Bucket, marks)
 	}
@@ -339,6 +342,7 @@ func (l *linkMember) receiveSyncPoint(from placement.Member, m *wire.Message) {
 
 // storeSyncPoint records the marks of the current message as missing blocks, and the bucket's early marks that had to wait.
 func (l *linkMember) storeSyncPoint(e *link.Effect) {
+	l.storeOpeningList(l.syncPointMarks)
 	l.addMissing(e.Bucket, append(l.syncPointMarks, l.early.parked[e.Bucket]...))
 	delete(l.early.parked, e.Bucket)
 	l.early.hiding = nil // it is complete, or the head has given it up

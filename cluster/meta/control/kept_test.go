@@ -107,3 +107,21 @@ func TestKeptCopyDelaysNoRebuild(t *testing.T) {
 		}
 	})
 }
+
+// TestKeptCopyWithoutAnotherBrick checks that a link waits for the release if the only other brick is not encrypted as required, and
+// that a requested rebalancing still ends.
+func TestKeptCopyWithoutAnotherBrick(t *testing.T) {
+	testenv.PastLoss(t)
+	rapid.Check(t, func(t *rapid.T) {
+		w := newKeepers(t, 2, 1, SpreadDisk("d", 1, "mirror"))
+		for _, c := range []*metapb.Command{EncryptedBrick(1, 0), EncryptedBrick(2, 0), Requirement(true), JoinCmd("n3", nil), startWithBrick(3)} {
+			w.apply(c)
+		}
+		w.diverge()
+		w.apply(meta.Command(&metapb.Rebalance{Now: true}))
+		asked := w.s.Rebalancing()
+		if w.settle(); ClearParts(w.s) > 0 || !asked || w.s.Rebalancing() {
+			t.Fatalf("%d parts are in clear; rebalancing was %t, and is %t", ClearParts(w.s), asked, w.s.Rebalancing())
+		}
+	})
+}

@@ -199,7 +199,7 @@ func (v *Situation) move() *metapb.Command {
 		l := s.LinkInfo(w.link)
 		begin, cancel, placed := v.nextPlaces(&l, w.places)
 		adds, cancels = append(adds, begin...), append(cancels, cancel...)
-		there = there && placed && l.Coming == 0 && l.Slots.Len() == len(w.bricks) &&
+		there = there && placed && l.Coming == 0 && (l.Slots&^awaitingRelease(s, &l)).Len() == len(w.bricks) &&
 			!slices.ContainsFunc(w.bricks, func(b placement.Brick) bool { return !liesOn(&l, b) })
 		if b := v.removable(&l, w.bricks); b.Server != 0 {
 			drops = append(drops, &metapb.DropMember{Gmap: l.ID.GMap, Position: l.ID.Position, Ver: l.Ver, Node: uint32(b.Server), Brick: &b.Number})

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/layout"
 	"petal/placement"
 )
 
@@ -94,7 +95,7 @@ func (p *reservePlanner) choose(link placement.LinkID, class placement.Class, ot
 	free := slices.DeleteFunc(slices.Clone(p.reserve), func(r placement.Room) bool {
 		return r.Class != class || onNode(others, r.Server) || p.s.Keeps(link, r.Brick)
 	})
-	if len(free) == 0 {
+	if len(free) == 0 || p.soonFree(link, class, others) {
 		return placement.Brick{}, false
 	}
 	inSite := map[string]int{}
@@ -108,6 +109,16 @@ func (p *reservePlanner) choose(link placement.LinkID, class placement.Class, ot
 	})
 	p.held[best.Brick]++
 	return best.Brick, true
+}
+
+// soonFree reports whether an encrypted brick of a class, on a node that has none of the given bricks, keeps a copy of the link only
+// until a scrub has ended. Data is not stored in clear for that time.
+func (p *reservePlanner) soonFree(link placement.LinkID, class placement.Class, others []placement.Brick) bool {
+	return slices.ContainsFunc(p.s.KeptOf(link), func(k layout.KeptCopy) bool {
+		at, _ := p.s.KeptAt(k)
+		open := func(r placement.Room) bool { return r.Brick == at && r.Class == class && !r.Full }
+		return !k.Checked && p.s.KeptReadable(k) && slices.ContainsFunc(p.rooms, open) && !onNode(others, at.Server)
+	})
 }
 
 func onNode(bricks []placement.Brick, id placement.NodeID) bool {
