@@ -167,7 +167,7 @@ func (x *export) write(p *checkedStream, out *destination) error {
 		x.c.say("petal: the image has zeros in place of lost data (%s of %s): %s", phrase.Size(zeroed.bytes), x.disk, &zeroed)
 	}
 	if !x.qcow2 && out.room == 0 && !head.IsDisk(h.Size) {
-		x.c.say("petal: %s has no partition table or file system that petal knows and that fits its size; import the image with --format raw", x.disk)
+		x.c.say("petal: the contents of %s do not show that its image is complete; import the image with --format raw", x.disk)
 	}
 	if h.BlockSize != 512 {
 		x.c.say("petal: the image does not record that %s has blocks of %d bytes; import it with --block-size %[2]d", x.disk, h.BlockSize)

@@ -35,7 +35,7 @@ array has an access list or needs CHAP, give --initiator, or --user and --secret
 The source must not change during the import. Zeros take no space. Damaged images and
 images with a backing file are refused. A raw file or a pipe must hold a partition table,
 a file system or a volume that fits its size; --format raw imports any data unchanged.
-A pipe needs --size if its contents do not record the size, as with LUKS.
+It also needs --size if its contents do not record the size, as with LUKS.
 
 The disk appears when it is complete. Until then the data is in a disk named NAME.part-....
 If the command is interrupted, delete that disk, or run the command again. It then reads
@@ -45,7 +45,7 @@ the whole source, but writes only the blocks that differ from those already impo
 			DefaultText: "determined by the file name"},
 		&cli.IntFlag{Name: "block-size", Usage: "logical block size in `BYTES`, 512 or 4096",
 			DefaultText: "the block size of the source, if known; otherwise 512"},
-		&cli.StringFlag{Name: "size", Usage: "fail unless the source has exactly `SIZE`; this detects a pipe that ends early"},
+		&cli.StringFlag{Name: "size", Usage: "fail unless the source has exactly `SIZE`; this detects a truncated file or pipe"},
 		&cli.StringFlag{Name: "initiator", Usage: "log in to the source with the iSCSI `NAME`", DefaultText: initiator.DefaultName},
 		&cli.StringFlag{Name: "user", Usage: "log in to the source as the CHAP user `NAME`"},
 		&cli.StringFlag{Name: "secret-file", Usage: "read that user's CHAP secret from `FILE`, or from standard input with -"},
@@ -180,12 +180,13 @@ func (s *importSource) open(ctx context.Context) (err error) {
 	}
 	if err == nil && s.size != 0 && s.size != s.Size {
 		err = &image.Refusal{Damaged: true, Text: fmt.Sprintf("the source has %d bytes, not %d", s.Size, s.size),
-			Advice: "leave --size out; `petal disk resize` changes the size afterwards"}
+			Advice: "check that the source is complete; --size does not resize the disk, but `petal disk resize` does that afterwards"}
 	}
 	if err != nil {
 		s.close()
 		return err
 	}
+	s.SizeGiven = s.size != 0
 	block := s.c.Int("block-size")
 	if block == 0 && s.BlockSize != 4096 {
 		block = 512

@@ -15,6 +15,7 @@ type inspector struct {
 	head   Head   // nil once it has been passed on
 	held   int    // bytes of head up to the end of the last write
 	layout layout // valid once head is nil
+	closed bool   // the anchor that closes a UDF volume has passed
 }
 
 // WriteAt adds data that lies after all earlier data.
@@ -51,9 +52,10 @@ func (x *inspector) release() error {
 		if err := x.checkSize(s.Size); err != nil {
 			return err
 		}
-	} else if s.guessed && (x.layout.needs == 0 || x.layout.unsure) {
-		return &Refusal{Text: fmt.Sprintf("the %s in %s does not show where the disk ends, so a truncated pipe would go unnoticed", x.layout.name, s.name),
-			Advice: "give the size of the disk with --size" + asRaw}
+	}
+	if s.mayBeTruncated() && x.layout.unsure {
+		return &Refusal{Text: fmt.Sprintf("the %s in %s does not show where the disk ends, so a truncation would go unnoticed", x.layout.name, s.name),
+			Advice: giveSize}
 	}
 	if x.to.h.BlockSize == 0 {
 		x.to.h.BlockSize = sectorSize
@@ -65,12 +67,31 @@ func (x *inspector) release() error {
 	return err
 }
 
+const giveSize = "give the size of the original disk with --size" + asRaw
+
+// seekAnchor searches the packer's window, which is aligned, unlike the writes of a pipe.
+func (x *inspector) seekAnchor() {
+	p := x.to
+	x.closed = x.closed || x.layout.closesIn(p.at, p.window[:min(uint64(len(p.window)), max(p.end, p.at)-p.at)])
+}
+
 // finish must follow the last write.
 func (x *inspector) finish() error {
-	if err := x.release(); err != nil || x.source.Size != 0 {
+	s := x.source
+	if err := x.release(); err != nil {
 		return err
 	}
-	return x.checkSize(x.to.end)
+	if s.Size == 0 {
+		if err := x.checkSize(x.to.end); err != nil {
+			return err
+		}
+	}
+	x.seekAnchor()
+	if s.mayBeTruncated() && x.layout.anchorSize != 0 && !x.closed {
+		return &Refusal{Damaged: true, Text: fmt.Sprintf("%s is incomplete: its %s lacks the closing anchor", s.name, x.layout.name),
+			Advice: "copy or download it again, or " + giveSize}
+	}
+	return nil
 }
 
 // checkSize compares the size of the source, in bytes, with its contents.
@@ -80,12 +101,16 @@ func (x *inspector) checkSize(size uint64) error {
 		return nil
 	}
 	problem := fmt.Sprintf("it has %d bytes (%s), but its %s needs %d (%s)", size, phrase.Size(size), l.name, l.needs, phrase.Size(l.needs))
-	if l.needs == 0 {
+	if size >= l.needs {
 		problem = fmt.Sprintf("its %s ends in the middle of a sector, after %d bytes", l.name, size)
 	}
 	if s.AsIs {
 		s.warn("the source may be incomplete: " + problem)
 		return nil
+	}
+	if s.piped && s.SizeGiven {
+		return &Refusal{Damaged: true, Text: fmt.Sprintf("--size is too small for %s: with that size, %s", s.name, problem),
+			Advice: "give the exact size of the original disk" + asRaw}
 	}
 	anyway := asRaw
 	if s.decoded {

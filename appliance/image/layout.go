@@ -18,7 +18,7 @@ func (h Head) Add(offset uint64, data []byte) int { return copy(h[min(offset, ui
 // IsDisk reports whether an import accepts raw data of size bytes with this head, although nobody has named its format.
 func (h Head) IsDisk(size uint64) bool {
 	l := h.layout(0)
-	return l.name != "" && l.fits(size)
+	return l.name != "" && !l.unsure && l.fits(size)
 }
 
 // layout describes a partition table, a file system or a volume. The zero value means unknown contents.
@@ -26,15 +26,15 @@ type layout struct {
 	name      string // for messages
 	needs     uint64 // the least size of the disk, in bytes; 0 if the contents do not record it
 	blockSize uint64 // in bytes, if the contents work with only one; otherwise 0
-	unsure    bool   // needs assumes sectors of 512 bytes, and is too small if they are larger
+	unsure    bool   // the contents may extend beyond needs, so they cannot show that the disk is complete
+
+	firstSector uint64 // of an MBR: where its first partition begins
+	anchorSize  uint64 // of UDF: the size in bytes of the anchor that must lie beyond needs
 }
 
 // fits reports whether the contents can be complete in size bytes.
 func (l layout) fits(size uint64) bool {
-	if l.needs == 0 {
-		return size%sectorSize == 0
-	}
-	return size >= l.needs
+	return size >= l.needs && (!l.unsure || size%sectorSize == 0)
 }
 
 // layout returns the contents that need the largest disk. There may be several, as in an ISO image with a partition table.
@@ -48,9 +48,10 @@ func (h Head) layout(blockSize int) layout {
 	if found.name == "" {
 		return volume
 	}
-	found.unsure = found.unsure && volume.needs == 0
+	found.unsure = found.unsure && (volume.name == "" || volume.unsure)
 	if volume.needs > found.needs {
-		found.name, found.needs = volume.name, volume.needs
+		volume.blockSize = found.blockSize
+		return volume
 	}
 	return found
 }
@@ -82,7 +83,7 @@ func (h Head) mbr(blockSize int) layout {
 	if end == 0 || !h.has(510, "\x55\xaa") {
 		return layout{}
 	}
-	l := layout{name: "MBR partition table", blockSize: 512}
+	l := layout{name: "MBR partition table", blockSize: 512, firstSector: first}
 	switch {
 	case h.from(first*512).volume().name != "":
 	case blockSize == 4096 || h.from(first*4096).volume().name != "":
@@ -101,6 +102,7 @@ func (h Head) volume() (found layout) {
 			found = l
 		}
 	}
+	found.unsure = found.unsure || found.name != "" && found.needs == 0
 	return found
 }
 
@@ -124,10 +126,14 @@ func (h Head) volumes() (all []layout) {
 	add(h.has(3, "EXFAT   "), "exFAT file system", times(h.le(72, 8), exfatSector, 0), exfatSector)
 	add(h.isFAT(), "FAT file system", h.fatSectors()*sector, sector)
 	add(h.has(0x8001, "CD001"), "ISO 9660 file system", h.le(0x8050, 4)*h.le(0x8080, 2), 0)
-	add(h.has(0x8001, "BEA01"), "UDF file system", 0, 0)
 	add(h.has(512, "LABELONE\x01") && h.has(536, "LVM2 001"), "LVM physical volume", h.le(512+h.le(532, 4)+32, 8), 0)
 	add(h.has(4086, "SWAPSPACE2"), "swap area", (h.le(super+4, 4)+1)*4096, 0)
-	add(h.has(0, "LUKS\xba\xbe"), "LUKS volume", 0, 0)
+	if h.isUDF() {
+		all = append(all, h.udf())
+	}
+	if h.has(0, "LUKS\xba\xbe") {
+		all = append(all, h.luks())
+	}
 	return all
 }
 

@@ -13,7 +13,6 @@ import (
 	"testing"
 
 	"petal/appliance/stream"
-	"petal/cluster/phrase"
 	"petal/tools/testenv"
 )
 
@@ -75,7 +74,7 @@ func TestTruncatedRawData(t *testing.T) {
 		"ext2": {8 * mib, 512}, "ext4": {8 * mib, 512}, "xfs": {16 * mib, 512}, "btrfs": {16 * mib, 512}, "f2fs": {64 * mib, 512},
 		"ntfs": {8*mib - 512, 512}, "ntfs-4096": {8*mib - 4096, 4096}, "fat12": {2 * mib, 512}, "fat32": {34 * mib, 512},
 		"fat-4096": {8 * mib, 4096}, "exfat": {8 * mib, 512}, "lvm": {8 * mib, 512}, "swap": {2 * mib, 512},
-		"iso": {175 * 2048, 512}, "erofs": {4096, 512},
+		"iso": {175 * 2048, 512}, "erofs": {4096, 512}, "udf": {2 * mib, 512}, "udf-4096": {4 * mib, 512},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, size := range []int64{c.needs, c.needs + 3*mib} {
@@ -104,36 +103,87 @@ func TestMBRWithGivenBlockSize(t *testing.T) {
 	wantRefusal(t, s.WriteStream(t.Context(), io.Discard, stream.Header{BlockSize: 4096}), "needs 8388608")
 }
 
-// TestContentsWithoutSize checks that a pipe whose contents cannot show its end is refused at its start, unless something else shows it.
+// TestContentsWithoutSize checks that a file or a pipe whose contents cannot show its end is refused at its start, unless something else
+// shows it.
 func TestContentsWithoutSize(t *testing.T) {
 	testenv.PastLoss(t)
-	const size = 8 << 20
+	testenv.SlowRace(t)
+	const size = 17 << 20
 	disks := madeDisks(t)
 	disks["table of 4096-byte sectors"] = disks["mbr-4096"][:4096]
 	disks["only logical partitions"] = withPartition(make([]byte, 512), 0, extended, 2048, 4096)
-	for _, name := range []string{"luks1", "luks2", "udf", "table of 4096-byte sectors", "only logical partitions"} {
-		data := append(slices.Clone(disks[name]), make([]byte, size-len(disks[name]))...)
-		pipe := func(length int, format string, size uint64) (unread int, _ error) {
-			r := bytes.NewReader(data[:length])
-			s, err := FromPipe(r, "pipe", format, size)
+	disks["udf without an anchor"] = disks["udf"][:64<<10]
+	disks["btrfs without a size"] = disks["btrfs"][:0x10048]
+	for _, name := range []string{"luks1", "luks2", "table of 4096-byte sectors", "only logical partitions", "udf without an anchor", "btrfs without a size"} {
+		t.Run(name, func(t *testing.T) {
+			bothWays(t, disks[name], size, "", func(_ int, err error) { wantRefusal(t, err, "--size") })
+			bothWays(t, disks[name], size, "raw", func(_ int, err error) { check(t, err) })
+			if Head(disks[name]).IsDisk(size) {
+				t.Error("an export does not say that the image needs --format raw")
+			}
+			data := append(slices.Clone(disks[name]), make([]byte, size-len(disks[name]))...)
+			pipe := func(length int, size uint64) (unread int, _ error) {
+				r := bytes.NewReader(data[:length])
+				s, err := FromPipe(r, "pipe", "", size)
+				check(t, err)
+				_, err = blockSizeOf(t, s)
+				return r.Len(), err
+			}
+			if unread, _ := pipe(size, 0); unread == 0 {
+				t.Error("the whole pipe was read")
+			}
+			_, err := pipe(size/2, size)
+			wantRefusal(t, err, "ended after")
+			_, err = pipe(size, size)
 			check(t, err)
-			_, err = blockSizeOf(t, s)
-			return r.Len(), err
-		}
-		if unread, err := pipe(size, "", 0); unread == 0 || err == nil || !strings.Contains(phrase.HintOf(err), "--size") {
-			t.Errorf("%s: %v, with %d bytes left", name, err, unread)
-		}
-		_, err := pipe(size/2, "", size)
-		wantRefusal(t, err, "ended after")
-		_, err = pipe(size, "", size)
-		check(t, err)
-		_, err = pipe(size, "raw", 0)
-		check(t, err)
+			_, err = blockSizeOf(t, device(data))
+			check(t, err)
+		})
 	}
-	_, err := imported(t, saved(t, "d.img", disks["luks2"]), "")
+}
+
+// device returns a source that has a size of its own.
+func device(data []byte) *Source {
+	return FromReaderAt(bytes.NewReader(data), uint64(len(data)), func(at uint64) uint64 { return at })
+}
+
+// TestLUKSSize checks the sizes that a LUKS header does record: its own, and that of a fixed segment.
+func TestLUKSSize(t *testing.T) {
+	testenv.PastLoss(t)
+	disks := madeDisks(t)
+	for _, name := range []string{"luks1", "luks2"} {
+		_, err := blockSizeOf(t, device(append(disks[name], make([]byte, 1<<20)...)))
+		wantRefusal(t, err, "incomplete")
+	}
+	_, err := blockSizeOf(t, device(append(disks["luks1"], make([]byte, 2<<20+100)...)))
+	wantRefusal(t, err, "middle of a sector")
+	fixed := bytes.Replace(disks["luks2"], []byte(`"dynamic"`), []byte(`"1048576"`), 1)
+	bothWays(t, fixed, 17<<20, "", func(_ int, err error) { check(t, err) })
+	bothWays(t, fixed, 17<<20-4096, "", func(_ int, err error) { wantRefusal(t, err, "needs 17825792") })
+}
+
+// TestMBRWithDistantPartition checks that a file shows the size of a sector even if its first partition lies beyond the head.
+func TestMBRWithDistantPartition(t *testing.T) {
+	testenv.PastLoss(t)
+	const mib = 1 << 20
+	for _, sector := range []int{512, 4096} {
+		disk := withPartition(make([]byte, 12*mib), 0, 0x83, uint32(4*mib/sector), uint32(8*mib/sector))
+		copy(disk[4*mib:], madeDisks(t)["ext4"])
+		got, err := imported(t, saved(t, "d.img", disk), "")
+		if err != nil || !bytes.Equal(got, disk) {
+			t.Errorf("sectors of %d bytes: %v", sector, err)
+		}
+		_, err = imported(t, saved(t, "d.img", disk[:6*mib]), "")
+		wantRefusal(t, err, "needs 12582912")
+	}
+}
+
+// TestGivenSizeTooSmall checks that the refusal blames the size, and not the pipe, which has not been read.
+func TestGivenSizeTooSmall(t *testing.T) {
+	s, err := FromPipe(io.MultiReader(bytes.NewReader(madeDisks(t)["gpt"]), zeroReader{}), "pipe", "", 4<<20)
 	check(t, err)
-	_, err = imported(t, saved(t, "d.img", disks["luks2"][:4000]), "")
-	wantRefusal(t, err, "incomplete")
+	_, err = blockSizeOf(t, s)
+	wantRefusal(t, err, "--size is too small")
 }
 
 // TestSizeNotInSectors checks contents whose size does not end at a sector.
@@ -174,7 +224,7 @@ func TestEveryPartitionIsWhole(t *testing.T) {
 func TestContentsLargerThanSource(t *testing.T) {
 	testenv.PastLoss(t)
 	half := append(madeDisks(t)["gpt"], make([]byte, 4<<20)...)[:4<<20]
-	_, err := blockSizeOf(t, FromReaderAt(bytes.NewReader(half), 4<<20, func(at uint64) uint64 { return at }))
+	_, err := blockSizeOf(t, device(half))
 	wantRefusal(t, err, "needs 8388608")
 
 	path := filepath.Join(t.TempDir(), "d.qcow2")
@@ -214,15 +264,16 @@ func TestUnknownData(t *testing.T) {
 	}
 }
 
-// FuzzLayout checks that no head causes a panic, and that a disk which has the size that its contents need is accepted.
+// FuzzLayout checks that no head causes a panic, and that a disk which has the size that its contents record is accepted.
 func FuzzLayout(f *testing.F) {
 	for _, disk := range madeDisks(f) {
 		f.Add(disk[:min(len(disk), 8192)])
 	}
+	f.Add(madeDisks(f)["udf"][:257*512])
 	f.Fuzz(func(t *testing.T, b []byte) {
 		h := NewHead()
 		h.Add(0, b)
-		if l := h.layout(0); h.IsDisk(l.needs) != (l.name != "") {
+		if l := h.layout(0); h.IsDisk(l.needs) != (l.name != "" && !l.unsure) {
 			t.Errorf("%+v does not fit its own size", l)
 		}
 	})

@@ -22,6 +22,7 @@ func (s *Source) WriteStream(ctx context.Context, to io.Writer, h stream.Header)
 	h.Size = s.Size
 	p := &packer{to: to, h: h, window: make([]byte, stream.MaxData)}
 	x := &inspector{source: s, to: p, head: NewHead()}
+	p.watch = x.seekAnchor
 	if err := s.Copy(ctx, x); err != nil {
 		return err
 	}
@@ -46,6 +47,8 @@ type packer struct {
 	to io.Writer
 	h  stream.Header  // h.Size is not rounded to blocks, and is 0 while it is unknown
 	w  *stream.Writer // nil until the first flush
+
+	watch func() // called before the window is flushed
 
 	window []byte    // the part of the disk that is being written
 	at     uint64    // where the window begins
@@ -81,6 +84,7 @@ func (p *packer) WriteAt(b []byte, offset int64) (int, error) {
 
 // flush writes the non-zero parts of the window and clears it.
 func (p *packer) flush() (err error) {
+	p.watch()
 	if p.w == nil {
 		h := p.h
 		h.Size, h.Unsized, p.sent = p.size(), p.h.Size == 0, time.Now()

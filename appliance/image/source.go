@@ -24,11 +24,17 @@ type Source struct {
 	Warn func(text string)
 	// AsIs means that the user has named the format raw, so contents that exceed the size cause only a warning.
 	AsIs bool
+	// SizeGiven means that the user has stated Size, so the contents need not show where the disk ends.
+	SizeGiven bool
 
 	name    string // for messages; may be empty
 	decoded bool   // the contents come from an image that is not raw
-	guessed bool   // only the contents can show that the source is a disk, and that it is complete
+	guessed bool   // only the contents can show that the source is a disk
+	piped   bool   // Size is not measured, but expected
 }
+
+// mayBeTruncated reports whether only the contents can show that the source is complete.
+func (s *Source) mayBeTruncated() bool { return s.guessed && !s.SizeGiven }
 
 func (s *Source) warn(text string) {
 	if s.Warn != nil {
@@ -71,6 +77,9 @@ func Open(ctx context.Context, f *os.File, name, format string) (*Source, error)
 		return s, err
 	}
 	s.guessed = !named && format == "raw"
+	if s.guessed {
+		s.BlockSize = x.sectorSizeOfMBR()
+	}
 	copyAll := s.Copy
 	s.Copy = func(ctx context.Context, to io.WriterAt) error {
 		if err := copyAll(ctx, to); err != nil {
@@ -112,6 +121,24 @@ func (f file) contains(offset, n uint64) error {
 		return damaged(f.name, "the file has %d bytes, but the image needs %d bytes at offset %d", f.size, n, offset)
 	}
 	return nil
+}
+
+// headAt returns the head of the data at an offset. What cannot be read counts as zeros; the copy reports the error.
+func (f file) headAt(offset uint64) Head {
+	h := NewHead()
+	f.ReadAt(h, int64(offset))
+	return h
+}
+
+// sectorSizeOfMBR returns the size of a sector in bytes, if only a first partition beyond the head shows it. Otherwise it returns 0.
+func (f file) sectorSizeOfMBR() int {
+	l := f.headAt(0).layout(0)
+	for _, size := range []int{512, 4096} {
+		if l.unsure && l.firstSector != 0 && f.headAt(l.firstSector*uint64(size)).volume().name != "" {
+			return size
+		}
+	}
+	return 0
 }
 
 func (f file) detect() (string, error) {
@@ -207,7 +234,8 @@ func FromPipe(r io.Reader, name, format string, size uint64) (*Source, error) {
 		}
 		return nil
 	}
-	return &Source{Size: size, AsIs: format == "raw", name: name, guessed: format == "", Copy: func(_ context.Context, to io.WriterAt) error {
+	s := &Source{Size: size, AsIs: format == "raw", SizeGiven: size != 0, name: name, guessed: format == "", piped: true}
+	s.Copy = func(_ context.Context, to io.WriterAt) error {
 		in := bufio.NewReader(r)
 		head, err := in.Peek(headSize)
 		switch {
@@ -238,7 +266,8 @@ func FromPipe(r io.Reader, name, format string, size uint64) (*Source, error) {
 				Advice: "check --size and the program that writes to the pipe"}
 		}
 		return checkRaw(ends{trailer: last})
-	}}, nil
+	}
+	return s, nil
 }
 
 // lastSector is an io.Writer that keeps the last 512 bytes.

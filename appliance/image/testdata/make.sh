@@ -45,9 +45,10 @@ image fat32 34M 4K mkfs.fat -a -F 32 "$d"
 image fat-4096 8M 4K mkfs.fat -S 4096 "$d"
 image exfat 8M 4K mkfs.exfat "$d"
 image swap 2M 4K mkswap -q "$d"
-image udf 2M 64K mkudffs "$d"
+image udf 2M 2M mkudffs "$d"
+image udf-4096 4M 4M mkudffs -b 4096 "$d"
 image luks1 20M 4K luks luks1
-image luks2 20M 4K luks luks2
+image luks2 20M 16K luks luks2
 image iso 0 64K genisoimage -quiet -o "$d" "$work/files"
 image erofs 0 4K mkfs.erofs "$d" "$work/files"
 image squashfs 0 4K mksquashfs "$work/files" "$d" -noappend
