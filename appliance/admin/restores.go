@@ -150,7 +150,11 @@ func chooseBackup(ctx context.Context, s *meta.State, store storeReader, n api.N
 	defer cancel()
 	disk, _, _ := strings.Cut(n.Backup, "@")
 	filter := backup.Filter{Origin: backup.OriginFilter(n.Origin, store.of.Origin), Before: *cmp.Or(n.Before, new(time.Time))}
-	catalog, err := store.listDisk(ctx, s, filter, cmp.Or(disk, "?"))
+	var identities backup.Keys
+	for _, key := range keys {
+		identities = append(identities, key.Keys()...)
+	}
+	catalog, err := store.listDisk(ctx, s, filter, cmp.Or(disk, "?"), identities)
 	if err != nil {
 		return b, key, err
 	}
@@ -160,6 +164,9 @@ func chooseBackup(ctx context.Context, s *meta.State, store storeReader, n api.N
 			err = &api.Error{Kind: api.NotFound, Message: err.Error(), Advice: backup.OtherOrigins(n.Store)}
 		}
 		return b, key, err
+	}
+	if b.Origin != store.of.Origin {
+		warn("restoring " + b.Describe())
 	}
 	for _, text := range catalog.Caveats(b) {
 		warn(text)

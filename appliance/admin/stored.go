@@ -13,6 +13,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/appliance/backup"
+	"petal/appliance/rebuild"
 	"petal/appliance/transfer"
 	"petal/cluster/meta"
 	"petal/cluster/meta/plans"
@@ -118,7 +119,7 @@ func (a restores) StoredBackups(ctx context.Context, store string, q api.BackupS
 		}
 		return out, storeError(err)
 	}
-	catalog, err := r.listDisk(ctx, a.node.State(), backup.Filter{Origin: q.Origin}, q.Disk)
+	catalog, err := r.listDisk(ctx, a.node.State(), backup.Filter{Origin: q.Origin}, q.Disk, nil)
 	if err != nil {
 		return nil, storeError(err)
 	}
@@ -132,7 +133,8 @@ func (a restores) StoredBackups(ctx context.Context, store string, q api.BackupS
 }
 
 // listDisk is ListDisk for a request, with the names of the disks in s. It reports all reasons why the catalog may lack backups.
-func (r storeReader) listDisk(ctx context.Context, s *meta.State, f backup.Filter, disk string) (*backup.Catalog, error) {
+// The keys may be nil.
+func (r storeReader) listDisk(ctx context.Context, s *meta.State, f backup.Filter, disk string, keys backup.Keys) (*backup.Catalog, error) {
 	names := backup.Names{}
 	for _, d := range s.Disks() {
 		names[d.Name] = meta.UUID(d.ID)
@@ -141,7 +143,8 @@ func (r storeReader) listDisk(ctx context.Context, s *meta.State, f backup.Filte
 	if err != nil {
 		return nil, err
 	}
-	catalog.UseNames(names, r.of.Origin)
+	live := rebuild.LiveNames{ClusterID: meta.UUID(s.ClusterID()), Names: names, Origins: []string{r.of.Origin}}
+	live.Apply(ctx, r.Store, catalog, disk, f.Before, keys, func(text string) { api.Warn(ctx, text) })
 	warnIgnored(ctx, catalog.Ignored)
 	if err := catalog.CheckDescribed(disk); err != nil {
 		api.Warn(ctx, err.Error()+"; "+phrase.HintOf(err))

@@ -159,7 +159,8 @@ func (c *Catalog) IsUnreadable(id string) bool {
 // Find returns the newest backup of a disk that matches name, which is an ID or its first 12 or more digits, the name
 // of a snapshot, or empty. If name selects none and at is not zero, Find returns the last backup of UpTo, or its refusal.
 // The backup may bear an earlier or later name of the disk. Find refuses to choose between disks that have or have had the
-// same name, and between origins, because anybody who can write to the store can add an origin.
+// same name, and between origins, because anybody who can write to the store can add an origin. A former name of an existing disk
+// needs an ID or a snapshot, because a disk that has been deleted since may have had the name last.
 func (c *Catalog) Find(disk, name string, at time.Time) (Backup, error) {
 	const hint = "`petal backup list STORE --origin all` shows the backups, under the names that their disks had then"
 	all := c.Of(disk)
@@ -198,11 +199,15 @@ func (c *Catalog) Find(disk, name string, at time.Time) (Backup, error) {
 		return Backup{}, refuse(api.Invalid, "`petal backup list STORE --origin all` shows the origins; choose your cluster's with --origin",
 			"the backups of disk %q come from several origins: several clusters use this store, the store was removed and added again, "+
 				"or somebody has added forged backups", disk)
-	case first.DiskID != last.DiskID, holder != "" && holder != last.DiskID && !explicit:
+	case first.DiskID != last.DiskID, holder != "" && holder != last.DiskID && (!explicit || last.Disk != disk):
 		if err := c.CheckNext(Backup{Origin: last.Origin, DiskID: holder, Disk: disk}); err != nil && len(c.Of(holder)) == 0 {
 			return Backup{}, err
 		}
 		return Backup{}, c.ambiguous(disk, list)
+	}
+	if now := c.names.NameOf(last.DiskID); now != "" && now != disk && last.DiskID != disk && !explicit {
+		return Backup{}, refuse(api.Invalid, fmt.Sprintf("to select that disk, write %s or %s", now, last),
+			"the backups under the name %q are of the disk that is now named %s", disk, now)
 	}
 	if err := c.CheckNext(last); err != nil && !explicit {
 		return Backup{}, err
@@ -215,7 +220,7 @@ func (b Backup) HasID(text string) bool { return len(text) >= 12 && strings.HasP
 
 // candidate returns DISK@ID for a backup that a name may select, and says if it is not of the disk that has the name now.
 func (c *Catalog) candidate(disk string, b Backup) string {
-	switch now := c.names.nameOf(b.DiskID); {
+	switch now := c.names.NameOf(b.DiskID); {
 	case c.names == nil || now == disk:
 		return b.String()
 	case now == "":
@@ -238,7 +243,7 @@ func (c *Catalog) Choose(reference string, at time.Time, warn func(string)) (Bac
 	if b.Disk != disk && b.DiskID != disk {
 		warn(fmt.Sprintf("disk %s was renamed; it had the name %s when backup %s was made", disk, b.Disk, b))
 	}
-	if now := c.names.nameOf(b.DiskID); now != "" && now != disk && b.DiskID != disk {
+	if now := c.names.NameOf(b.DiskID); now != "" && now != disk && b.DiskID != disk {
 		warn(fmt.Sprintf("backup %s is of the disk that is now named %s", b, now))
 	} else if holder := c.names[disk]; holder != "" && holder != b.DiskID {
 		warn(fmt.Sprintf("backup %s is of a deleted disk, and not of the present disk %s", b, disk))

@@ -3,6 +3,7 @@ package backup
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"petal/appliance/api"
 	"petal/cluster/phrase"
@@ -27,14 +28,20 @@ func (c *Catalog) UseNames(names Names, origins ...string) bool {
 	return applies
 }
 
-// nameOf returns the present name of the disk with an ID, or "".
-func (n Names) nameOf(diskID string) string {
+// NameOf returns the present name of the disk with an ID, or "".
+func (n Names) NameOf(diskID string) string {
 	for name, id := range n {
 		if id == diskID {
 			return name
 		}
 	}
 	return ""
+}
+
+// Describe says which backup a command has chosen, and of which disk.
+func (b Backup) Describe() string {
+	return fmt.Sprintf("%s, the snapshot %s of %s, of the disk with the ID %s, which was then named %s",
+		b, b.Snapshot, b.Created.Local().Format(time.DateTime), b.DiskID, b.Disk)
 }
 
 // CheckName returns an error if all backups under a name are of other disks than the one that has the name now.
@@ -53,13 +60,13 @@ func (c *Catalog) ambiguous(disk string, list []Backup) error {
 	holder, listed := c.names[disk], false
 	for _, ofDisk := range byDisk(list) {
 		b := ofDisk[len(ofDisk)-1]
-		switch now := c.names.nameOf(b.DiskID); {
+		switch now := c.names.NameOf(b.DiskID); {
 		case b.DiskID == holder:
 			choices, listed = slices.Insert(choices, 0, fmt.Sprintf("%s for the present disk %s", b, disk)), true
 		case now != "":
 			choices = append(choices, fmt.Sprintf("%s for the disk that is now named %s", b, now))
 		case c.names != nil:
-			choices = append(choices, fmt.Sprintf("%s for the deleted disk (%s)", b, b.dates()))
+			choices = append(choices, fmt.Sprintf("%s for a disk that the cluster does not have (%s)", b, b.dates()))
 		default:
 			choices = append(choices, fmt.Sprintf("%s (%s)", b, b.dates()))
 		}

@@ -225,8 +225,8 @@ func openStore(c *call) (_ *backup.Store, origin string, _ error) {
 }
 
 // withCatalog opens the store that the first argument names, lists it, and calls use. If the second argument names a disk, the
-// catalog may lack the others.
-func withCatalog(c *call, use func(context.Context, *backup.Store, *backup.Catalog) error) error {
+// catalog may lack the others. The keys may be nil.
+func withCatalog(c *call, keys backup.Keys, use func(context.Context, *backup.Store, *backup.Catalog) error) error {
 	before, err := c.before()
 	if err != nil {
 		return err
@@ -240,15 +240,13 @@ func withCatalog(c *call, use func(context.Context, *backup.Store, *backup.Catal
 	ctx, cancel := c.untilSignalOrHangup()
 	defer cancel()
 	disk, _, _ := strings.Cut(c.arg(1), "@")
-	names, origins, err := clusterNames(ctx, c)
+	live, err := liveNames(ctx, c)
 	if err != nil {
 		return err
 	}
-	catalog, err := store.ListDisk(ctx, backup.Filter{Origin: backup.OriginFilter(c.String("origin"), own), Before: before}, disk, names[disk])
+	catalog, err := store.ListDisk(ctx, backup.Filter{Origin: backup.OriginFilter(c.String("origin"), own), Before: before}, disk, live.Names[disk])
 	if err == nil {
-		if !catalog.UseNames(names, origins...) && disk != "" && own == "" {
-			useSavedNames(ctx, c, store, catalog, disk, before)
-		}
+		live.Apply(ctx, store, catalog, disk, before, keys, func(text string) { c.say("petal: %s", text) })
 		for _, key := range slices.Sorted(maps.Keys(catalog.Ignored)) {
 			c.warn(fmt.Sprintf("ignoring %s: %s", key, catalog.Ignored[key]))
 		}
@@ -312,7 +310,7 @@ is missing. DATA LOST marks the backup of a disk that had lost data. DISK select
 backups of the disks that have had this name, also those under their other names.`,
 	flags: nodeFlags(catalogFlags()...),
 	run: func(c *call) error {
-		return withCatalog(c, func(_ context.Context, _ *backup.Store, catalog *backup.Catalog) error {
+		return withCatalog(c, nil, func(_ context.Context, _ *backup.Store, catalog *backup.Catalog) error {
 			if err := catalog.CheckName(c.arg(1)); err != nil {
 				c.warn(err.Error())
 			}

@@ -74,7 +74,7 @@ func runBackupRestore(c *call) error {
 			return err
 		}
 	}
-	return withCatalog(c, func(ctx context.Context, store *backup.Store, catalog *backup.Catalog) error {
+	return withCatalog(c, keys, func(ctx context.Context, store *backup.Store, catalog *backup.Catalog) error {
 		b, err := findBackup(c, catalog, c.arg(1))
 		if err != nil {
 			return err
@@ -83,7 +83,7 @@ func runBackupRestore(c *call) error {
 		if err != nil {
 			return err
 		}
-		c.say("petal: restoring %s", describeChoice(b))
+		c.say("petal: restoring %s", b.Describe())
 		for _, text := range catalog.Caveats(b) {
 			c.warn(text)
 		}

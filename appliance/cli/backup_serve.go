@@ -57,7 +57,7 @@ func runBackupServe(c *call) error {
 		return err
 	}
 	failures := &hostFailures{c: c, said: map[string]bool{}}
-	err = withCatalog(c, func(ctx context.Context, store *backup.Store, catalog *backup.Catalog) error {
+	err = withCatalog(c, keys, func(ctx context.Context, store *backup.Store, catalog *backup.Catalog) error {
 		b, err := findBackup(c, catalog, c.arg(1))
 		if err != nil {
 			return err
@@ -109,7 +109,7 @@ func serveAddress(c *call) (netip.AddrPort, error) {
 }
 
 func introduceServed(c *call, catalog *backup.Catalog, b backup.Backup, address netip.Addr) {
-	c.say("petal: serving %s, until this command is interrupted", describeChoice(b))
+	c.say("petal: serving %s, until this command is interrupted", b.Describe())
 	if b.HasLoss() {
 		c.say("petal: warning: %s", b.Loss)
 	}

@@ -46,7 +46,7 @@ func runBackupVerify(c *call) error {
 	if err != nil {
 		return err
 	}
-	return withCatalog(c, func(ctx context.Context, store *backup.Store, catalog *backup.Catalog) error {
+	return withCatalog(c, keys, func(ctx context.Context, store *backup.Store, catalog *backup.Catalog) error {
 		if err := catalog.CheckName(c.arg(1)); err != nil {
 			return err
 		}

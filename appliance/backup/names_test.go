@@ -1,0 +1,39 @@
+package backup
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"petal/tools/testenv"
+)
+
+// TestNameAndBackupOfDifferentDisks chooses among the backups of two disks. The first was named a, and is now named c. The second
+// was named b, and is now named a.
+func TestNameAndBackupOfDifferentDisks(t *testing.T) {
+	testenv.PastLoss(t)
+	id := func(digit string) string { return strings.Repeat(digit, 32) }
+	c := newCatalog([]Backup{
+		{ID: id("1"), DiskID: "first", Disk: "a", Snapshot: "monday", Sequence: 1, Chain: 1},
+		{ID: id("2"), DiskID: "first", Disk: "c", Snapshot: "tuesday", Sequence: 2, Chain: 2},
+		{ID: id("3"), DiskID: "second", Disk: "b", Snapshot: "monday", Sequence: 1, Chain: 1},
+	}, nil)
+	c.UseNames(Names{"c": "first", "a": "second"})
+	for reference, want := range map[string]string{
+		"a@" + id("1"): id("1"), // as a list shows it
+		"a@" + id("3"): id("3"),
+		"b@" + id("3"): id("3"),
+		"c":            id("2"),
+		"first":        id("2"),
+		"a@" + id("2"): "",
+		"a@tuesday":    "",
+		"c@" + id("3"): "",
+		"b":            "",
+	} {
+		var warnings []string
+		b, err := c.Choose(reference, time.Time{}, func(text string) { warnings = append(warnings, text) })
+		if b.ID != want || (err == nil) != (want != "") {
+			t.Errorf("%s selects %q: %v, with the warnings %q", reference, b.ID, err, warnings)
+		}
+	}
+}
