@@ -367,9 +367,15 @@ func (p *Plan) place(m *member) {
 		p.explainNoBackup(m)
 	case exists && p.here.isDone(byID):
 		m.State, m.Backup, m.Taken, m.Notes, m.Damaged, m.Scheme = Untouched, "", time.Time{}, nil, false, byID.Scheme
+		if byID.Name != m.Name && named {
+			m.note("it is named %s in this cluster, where %s is another disk", byID.Name, m.Name)
+		} else if byID.Name != m.Name {
+			m.note("it is named %s in this cluster", byID.Name)
+		}
 	case m.State == Failed:
 	case foreign && len(byID.Exports) > 0:
-		m.fail(Refused, refuse(api.Exists, "keep it; to mark it as finished, give it its final name and delete only its snapshot "+Marker,
+		m.fail(Refused, refuse(api.Exists, "keep it; to mark it as finished, give it its final name and delete only its snapshot "+
+			cmp.Or(p.here.markers[byID.Name].Name, Marker),
 			"an unfinished run has restored it as %s, which is exported, so hosts may have written to it", byID.Name))
 	case foreign:
 		m.fail(Refused, refuse(api.Exists, "repeat that run with the same arguments; or, if no host has used it, delete that disk with --snapshots, "+

@@ -40,7 +40,7 @@ func TestPlace(t *testing.T) {
 		{disk: api.RestoredDisk{Scheme: "stripe", Class: "ssd"}, state: Refused, note: "no bricks of class ssd"},
 		{disk: api.RestoredDisk{Scheme: "parity:2+1", Class: "ssd", SealedClass: "hdd"}, anyLayout: true, state: Planned, note: "gets the default"},
 		{disk: api.RestoredDisk{Name: "taken"}, state: Refused, note: "another disk of this name"},
-		{disk: api.RestoredDisk{Name: "taken", ID: "done"}, state: Untouched},
+		{disk: api.RestoredDisk{Name: "taken", ID: "done"}, state: Untouched, note: "it is named renamed in this cluster, where taken is another disk"},
 		{disk: api.RestoredDisk{Name: "arrived", ID: "arrived"}, state: Planned},
 		{disk: api.RestoredDisk{Name: "other", ID: "other"}, state: Refused, note: "from another backup"},
 		{disk: api.RestoredDisk{Name: "used", ID: "used"}, state: Refused, note: "hosts may have written to it; keep it"},

@@ -125,14 +125,39 @@ func (x *protection) rename(saved string) {
 // maxBound is the number of disks whose names and IDs fit into the headers of a request.
 const maxBound = 128
 
-// bind returns a context for a request that names some disks. It fails if another disk has taken one of the last maxBound names.
-func (x *protection) bind(ctx context.Context, disks ...string) context.Context {
-	for _, name := range disks[max(0, len(disks)-maxBound):] {
-		if id, known := x.ids[name]; known {
-			ctx = api.BindDisk(ctx, name, id)
+// tryFor is like try for a request that names some disks. It fails if another disk has taken one of the names. The node checks
+// the last maxBound names together with the change. The others are checked before and after it.
+func (r *run) tryFor(ctx context.Context, what string, disks []string, request func(context.Context) error) bool {
+	split, bound := max(0, len(disks)-maxBound), ctx
+	for _, name := range disks[split:] {
+		if id, known := r.protection.ids[name]; known {
+			bound = api.BindDisk(bound, name, id)
 		}
 	}
-	return ctx
+	return r.try(ctx, what, func() error {
+		if err := r.checkNames(ctx, disks[:split]); err != nil {
+			return err
+		}
+		if err := request(bound); err != nil {
+			return err
+		}
+		return r.checkNames(ctx, disks[:split])
+	})
+}
+
+// checkNames returns an error if another disk has taken one of some names.
+func (r *run) checkNames(ctx context.Context, names []string) error {
+	if len(names) == 0 {
+		return nil
+	}
+	all, err := r.node.Disks(ctx)
+	for _, d := range all {
+		if id, known := r.protection.ids[d.Name]; known && id != d.ID && slices.Contains(names, d.Name) {
+			return refuse(api.InUse, "check the names with `petal disk list` before you repeat the command",
+				"another disk has taken the name %s while the command was running", d.Name)
+		}
+	}
+	return err
 }
 
 // protect adds the disks of a group that have just been exported to their plans and schedules, and turns their automatic locks
@@ -157,8 +182,8 @@ func (r *run) protect(ctx context.Context, g *group) {
 	}
 	for _, d := range r.settings.Disks {
 		if name, done := x.done[d.Name]; done && d.AutoLock > 0 && !x.autoLocks[name] && concerns(d.Name) {
-			x.autoLocks[name] = r.try(ctx, "the automatic lock of disk "+name, func() error {
-				return only(r.node.SetAutoLock(x.bind(ctx, name), name, api.Lock{For: d.AutoLock}))
+			x.autoLocks[name] = r.tryFor(ctx, "the automatic lock of disk "+name, []string{name}, func(ctx context.Context) error {
+				return only(r.node.SetAutoLock(ctx, name, api.Lock{For: d.AutoLock}))
 			})
 		}
 	}
@@ -190,8 +215,8 @@ func (r *run) setPlan(ctx context.Context, plan api.NewBackupPlan) {
 		plan = x.plans[at]
 	}
 	plan.Disks, plan.DeleteNow = slices.Concat(plan.Disks, disks), false
-	ctx = x.bind(ctx, plan.Disks...)
-	if r.try(ctx, "the backups of disk "+disks[0]+" to store "+plan.Store, func() error { return only(r.node.SetBackupPlan(ctx, plan)) }) {
+	set := func(ctx context.Context) error { return only(r.node.SetBackupPlan(ctx, plan)) }
+	if r.tryFor(ctx, "the backups of disk "+disks[0]+" to store "+plan.Store, plan.Disks, set) {
 		x.plans = put(x.plans, at, plan)
 	}
 }
@@ -207,8 +232,8 @@ func (r *run) setSchedule(ctx context.Context, schedule api.Schedule) {
 		return
 	}
 	schedule.Disks, schedule.DeleteNow = slices.Concat(schedule.Disks, disks), false
-	ctx = x.bind(ctx, schedule.Disks...)
-	if r.try(ctx, "schedule "+schedule.Name, func() error { return only(r.node.SetSchedule(ctx, schedule)) }) {
+	set := func(ctx context.Context) error { return only(r.node.SetSchedule(ctx, schedule)) }
+	if r.tryFor(ctx, "schedule "+schedule.Name, schedule.Disks, set) {
 		x.schedules = put(x.schedules, at, schedule)
 	}
 }
@@ -227,7 +252,7 @@ func (r *run) setPolicies(ctx context.Context) {
 			}
 		}
 		policy.Add, policy.DeleteNow = add, false
-		r.try(ctx, "policy "+policy.Name, func() error { return only(r.node.SetPolicy(r.protection.bind(ctx, add...), policy)) })
+		r.tryFor(ctx, "policy "+policy.Name, add, func(ctx context.Context) error { return only(r.node.SetPolicy(ctx, policy)) })
 	}
 }
 

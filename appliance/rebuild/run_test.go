@@ -1,6 +1,7 @@
 package rebuild
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
@@ -9,6 +10,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/backup"
+	"petal/cluster/meta/change"
 	"petal/tools/testenv"
 )
 
@@ -52,5 +54,82 @@ func TestChangesNameTheirDisks(t *testing.T) {
 	want := []string{waitingName("db") + `=1 "chosen"`, "db=1", "db=1 log=2", "db=1", "db=1"} // rename, plan, schedule, lock, policy
 	if !slices.Equal(changes, want) || len(r.Failures) > 0 {
 		t.Errorf("the conditions are %q, want %q; failures: %q", changes, want, r.Failures)
+	}
+}
+
+// TestNameTakenInLargeRequest lets another disk take the first of more names than a request can bind, before the request or during it.
+func TestNameTakenInLargeRequest(t *testing.T) {
+	testenv.PastLoss(t)
+	for _, when := range []string{"never", "before", "during"} {
+		for kind, set := range map[string]func(r *run, all []string){
+			"plan":     func(r *run, all []string) { r.setPlan(t.Context(), api.NewBackupPlan{Store: "nas", Disks: all}) },
+			"schedule": func(r *run, all []string) { r.setSchedule(t.Context(), api.Schedule{Name: "daily", Disks: all}) },
+			"policy": func(r *run, all []string) {
+				r.settings.Policies = []api.NewPolicy{{Name: "all", Add: all}}
+				r.setPolicies(t.Context())
+			},
+		} {
+			var present []api.Disk
+			changed := false
+			node := api.NewHandlerClient(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				switch {
+				case r.Method != http.MethodGet:
+					changed = true
+					fmt.Fprint(w, "{}")
+				case strings.HasSuffix(r.URL.Path, "disks"):
+					if when == "before" || when == "during" && changed {
+						present[0].ID = "a stranger"
+					}
+					json.NewEncoder(w).Encode(present)
+				default:
+					fmt.Fprint(w, "[]")
+				}
+			}), "token", "127.0.0.1:1")
+			r := (&Plan{config: Config{Node: node}, settings: new(Settings)}).newRun()
+			r.protection.done = r.protection.whole
+			var all []string
+			for i := range maxBound + 1 {
+				name := fmt.Sprint("d", i)
+				all = append(all, name)
+				present = append(present, api.Disk{Name: name, ID: name})
+				r.protection.whole[name], r.protection.ids[name] = name, name
+			}
+			set(r, all)
+			if changed != (when != "before") || (len(r.Failures) == 0) != (when == "never") {
+				t.Errorf("%s, %s: it was set: %t; failures: %q", kind, when, changed, r.Failures)
+			}
+		}
+	}
+}
+
+// TestRenamedTemporaryDisk checks that a disk which holds only the start of its chain does not count as restored after a rename.
+func TestRenamedTemporaryDisk(t *testing.T) {
+	testenv.PastLoss(t)
+	const interim = "backup-0123456789ab"
+	node := api.NewHandlerClient(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var answer any
+		switch r.URL.RequestURI() {
+		case "/v1/status":
+			answer = api.Status{Cluster: api.Cluster{Release: change.Release}}
+		case "/v1/disks":
+			answer = []api.Disk{{Name: "db", ID: "1", Snapshots: 1}, {Name: "log", ID: "2", Snapshots: 1}}
+		case "/v1/snapshots?disk=db":
+			answer = []api.Snapshot{{Disk: "db", Name: interim, Contents: "first", Labels: map[string]string{"received": "first"}}}
+		case "/v1/snapshots?disk=log": // an administrator has taken it
+			answer = []api.Snapshot{{Disk: "log", Name: interim}}
+		}
+		json.NewEncoder(w).Encode(answer)
+	}), "token", "127.0.0.1:1")
+	here, err := examine(t.Context(), node)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := &Plan{config: Config{Temporary: func(string, backup.Backup) string { return "" }}, here: here}
+	for name, want := range map[string]State{"db": Refused, "log": Untouched} {
+		m := &member{DiskReport: &DiskReport{Name: name, State: Planned}, as: api.RestoredDisk{ID: here.byName[name].ID}, backup: backup.Backup{Contents: "last"}}
+		p.place(m)
+		if m.State != want {
+			t.Errorf("disk %s is %s: %q", name, m.State, m.Notes)
+		}
 	}
 }
