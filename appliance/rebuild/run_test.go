@@ -126,7 +126,8 @@ func TestRenamedTemporaryDisk(t *testing.T) {
 	}
 	p := &Plan{config: Config{Temporary: func(string, backup.Backup) string { return "" }}, here: here}
 	for name, want := range map[string]State{"db": Refused, "log": Untouched} {
-		m := &member{DiskReport: &DiskReport{Name: name, State: Planned}, as: api.RestoredDisk{ID: here.byName[name].ID}, backup: backup.Backup{Contents: "last"}}
+		m := &member{DiskReport: &DiskReport{Name: name, State: Planned}, as: api.RestoredDisk{ID: here.byName[name].ID},
+			backup: backup.Backup{Contents: "last"}}
 		p.place(m)
 		if m.State != want {
 			t.Errorf("disk %s is %s: %q", name, m.State, m.Notes)
