@@ -159,8 +159,8 @@ func (c *Catalog) IsUnreadable(id string) bool {
 // Find returns the newest backup of a disk that matches name, which is an ID or its first 12 or more digits, the name
 // of a snapshot, or empty. If name selects none and at is not zero, Find returns the last backup of UpTo, or its refusal.
 // The backup may bear an earlier or later name of the disk. Find refuses to choose between disks that have or have had the
-// same name, and between origins, because anybody who can write to the store can add an origin. A former name of an existing disk
-// needs an ID or a snapshot, because a disk that has been deleted since may have had the name last.
+// same name, and between origins, because anybody who can write to the store can add an origin. Between a rename and the next backup,
+// the former name needs an ID or a snapshot, because another disk may have had it since, without a backup to show that.
 func (c *Catalog) Find(disk, name string, at time.Time) (Backup, error) {
 	const hint = "`petal backup list STORE --origin all` shows the backups, under the names that their disks had then"
 	all := c.Of(disk)
@@ -205,7 +205,8 @@ func (c *Catalog) Find(disk, name string, at time.Time) (Backup, error) {
 		}
 		return Backup{}, c.ambiguous(disk, list)
 	}
-	if now := c.names.NameOf(last.DiskID); now != "" && now != disk && last.DiskID != disk && !explicit {
+	ofDisk := c.Of(last.DiskID)
+	if now := c.names.NameOf(last.DiskID); now != "" && now != disk && ofDisk[len(ofDisk)-1].Disk == disk && !explicit {
 		return Backup{}, refuse(api.Invalid, fmt.Sprintf("to select that disk, write %s or %s", now, last),
 			"the backups under the name %q are of the disk that is now named %s", disk, now)
 	}
