@@ -18,10 +18,11 @@ import (
 	"petal/tools/testenv"
 )
 
-// useOlderData does what `petal disk set data --clear-loss` does.
+// useOlderData gives up the copies that are away, and then does what `petal disk set data --clear-loss --force` does.
 func (d *modelled) useOlderData() {
 	d.t.Helper()
 	d.until("the disk is writable", func(s *meta.State) bool { return !s.Disk("data").Gaps.Hide(s.Disk("data").Epoch) })
+	d.giveUpAway()
 	s := d.nodes[0].State()
 	disk := s.Disk("data")
 	if len(s.NeededBy(disk)) == 0 {
@@ -35,9 +36,19 @@ func (d *modelled) useOlderData() {
 	d.published()
 }
 
+// giveUpAway releases the kept copies that were given up and have not returned.
+func (d *modelled) giveUpAway() {
+	d.t.Helper()
+	s := d.nodes[0].State()
+	if away := slices.DeleteFunc(s.Needed(), func(k layout.KeptCopy) bool { return !s.Away(k) }); len(away) > 0 {
+		d.propose(layout.ReleaseKept(away))
+	}
+}
+
 // clearLoss clears the loss of the disk, without a salvage.
 func (d *modelled) clearLoss() {
 	d.t.Helper()
+	d.giveUpAway()
 	d.propose(&metapb.UpdateDisk{Name: "data", ClearLoss: true})
 	d.published()
 }

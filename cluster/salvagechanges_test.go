@@ -181,7 +181,7 @@ func TestCopyWaitsForRepair(t *testing.T) {
 			}
 		}
 		d.giveUp(2)
-		refused("petal node remove n3")
+		refused("--older-copies n3")
 		d.bringBack(2)
 		refused("--clear-loss")
 		d.repair("data")

@@ -281,9 +281,6 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 		return api.Disk{}, err
 	}
 	a.api.trash.warnTrashed(ctx, before, d.ID)
-	if change.ClearLoss {
-		warnGivenUp(ctx, before, d.ID)
-	}
 	if old := before.DiskByID(d.ID); old != nil && !old.WriteBack && d.WriteBack {
 		if _, inUse := a.checkDiskUnused(ctx, d, ""); inUse != nil {
 			api.Warn(ctx, fmt.Sprintf("hosts that are logged in may still take disk %s for write-through and send no flushes, "+

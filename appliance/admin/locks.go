@@ -177,7 +177,7 @@ func checkMayLoseData(ctx context.Context, s *meta.State) error {
 	for _, id := range s.Links() {
 		awaited[id.GMap] = awaited[id.GMap] || len(s.AwaitedBy(id)) > 0
 	}
-	for _, k := range s.Wanted() {
+	for _, k := range s.Needed() {
 		awaited[k.Link.GMap] = true
 	}
 	var disks []string

@@ -18,7 +18,7 @@ import (
 	"petal/placement"
 )
 
-// AcceptLoss gives up the data on those bricks of the selected nodes that are out of service, or the kept copies on the others.
+// AcceptLoss gives up the data on those bricks of the selected nodes that are out of service, or the copies that their bricks keep.
 // The request must say which. Otherwise a request that is repeated, or comes too early, would erase what can repair the loss.
 func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedLoss, error) {
 	s := a.node.State()
@@ -35,7 +35,7 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 	var kept []layout.KeptCopy
 	for _, id := range ids {
 		failed := s.OutOfService(id)
-		older := slices.DeleteFunc(s.Wanted(), func(k layout.KeptCopy) bool { return k.Node != id || !s.KeptReadable(k) })
+		older := olderCopies(s, id)
 		switch {
 		case in.OlderCopies && len(older) > 0:
 			kept = append(kept, older...)
@@ -60,11 +60,21 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 	return out, a.commit(ctx, err, "loss accepted", "nodes", out.Nodes)
 }
 
+// olderCopies returns the copies of a node that --older-copies gives up. If some are away, it spares those in service, which can be used at once.
+func olderCopies(s *meta.State, node placement.NodeID) []layout.KeptCopy {
+	selected := s.KeptReadable
+	needed := slices.DeleteFunc(s.Needed(), func(k layout.KeptCopy) bool { return k.Node != node })
+	if slices.ContainsFunc(needed, s.Away) {
+		selected = s.Away
+	}
+	return slices.DeleteFunc(needed, func(k layout.KeptCopy) bool { return !selected(k) })
+}
+
 func nothingToGiveUp(node string, askedForOlder, keepsOlder bool) error {
 	refusal := &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("there is nothing to give up on node %s: ", node),
 		Advice: "`petal status --cluster` shows which nodes are down, which drives have failed, and which keep older copies"}
 	if askedForOlder {
-		refusal.Message += "no drive in service keeps an older copy of lost data"
+		refusal.Message += "no drive that is in service or was given up keeps an older copy of lost data"
 		return refusal
 	}
 	refusal.Message += "its drives are in service, or were given up already"
@@ -100,10 +110,19 @@ func nodesToGiveUp(s *meta.State, names []string) (ids []placement.NodeID, _ err
 	return slices.Compact(ids), nil
 }
 
-// checkClearable refuses a request that only clears a disk's loss, if the disk has lost blocks and the request would have no
+// checkClearable refuses to clear a loss without a salvage while a drive that can repair it is away. The cluster state does not refuse that
+// during an upgrade.
+//
+// It also refuses a request that only clears a disk's loss, if the disk has lost blocks and the request would have no
 // effect. Blocks that were lost individually, as in a received disk, stay unreadable until a host overwrites them.
 func checkClearable(s *meta.State, d *disks.Disk, c api.DiskChange) error {
-	if c != (api.DiskChange{ClearLoss: true}) || d.Loss != (disks.Loss{}) || len(s.NeededBy(d)) > 0 {
+	if !c.ClearLoss || len(s.NeededBy(d)) > 0 {
+		return nil
+	}
+	if err := s.CheckNoneAway(d); err != nil {
+		return apierr.From(err)
+	}
+	if c != (api.DiskChange{ClearLoss: true, Force: c.Force}) || d.Loss != (disks.Loss{}) {
 		return nil
 	}
 	for _, x := range s.ListLost() {
@@ -176,18 +195,6 @@ func (a diskService) checkFilled(ctx context.Context, d *disks.Disk, runs []disk
 	return nil
 }
 
-// warnGivenUp names the drives that could have repaired a disk in the state before its loss was cleared.
-func warnGivenUp(ctx context.Context, before *meta.State, disk meta.ID) {
-	d := before.DiskByID(disk)
-	if d == nil {
-		return
-	}
-	if away := before.KeptBricks(before.GivesUp(d)); len(away) > 0 {
-		api.Warn(ctx, fmt.Sprintf("hosts now read zeros or older data in the lost blocks of disk %s, even if %s returns",
-			d.Name, phrase.Or(before.BrickNames(away))))
-	}
-}
-
 // checkSalvageable refuses a salvage during an upgrade, because older nodes cannot record that blocks stay lost.
 func checkSalvageable(s *meta.State, d *disks.Disk) error {
 	if err := s.CheckSupported(change.LastingRepairs); err != nil {
@@ -211,16 +218,15 @@ func salvageResult(ctx context.Context, s *meta.State, disk meta.ID, earlier []*
 			return e.Code == code && e.About.ID == meta.UUID(disk) && (len(earlier) == 0 || e.Number > earlier[len(earlier)-1].Number)
 		})
 	}
-	switch away := s.KeptBricks(s.GivesUp(d)); {
+	switch away := s.AwayBricks(s.CanRepair(d)); {
 	case logged(disks.SalvageIncomplete):
 		return &api.Error{Kind: api.Invalid,
 			Message: fmt.Sprintf("some blocks of disk %q stay lost, because no older copy can supply them; elsewhere, %s", d.Name, salvageCaveat),
 			Advice: "on a host, overwrite the lost ranges that `petal status` and `petal status events` name, and repeat this command; " +
 				"if too much stays lost, give up the older copy with `petal cluster accept-loss --older-copies NODE` before you repeat it"}
-	case len(away) > 0 && logged(disks.PartlySalvaged):
-		who := phrase.And(s.BrickNames(away))
+	case len(away) > 0 && (logged(disks.PartlySalvaged) || d.Loss == disks.Loss{}):
 		api.Warn(ctx, fmt.Sprintf("other blocks of disk %s stay lost, because %s may still return with them; repeat this command after it has "+
-			"returned, or now to give them up", d.Name, who))
+			"returned, or after `petal cluster accept-loss --older-copies %s`", d.Name, phrase.And(s.BrickNames(away)), s.NameOf(away[0].Server)))
 	case d.Loss != disks.Loss{}:
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the filling of the lost blocks of disk %q was interrupted, so its loss remains", d.Name),
 			Advice: "`petal status events` shows the reason; repeat the command"}

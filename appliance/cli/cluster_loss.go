@@ -19,15 +19,18 @@ var clusterAcceptLossCommand = spec{
 it may have the only good copy of some data. This command gives up the data on the nodes
 that you name. Without names, it applies to all nodes that the cluster is waiting for. If a
 node is up, only its drives that are out of service are given up. This cannot be undone: if
-these nodes or drives return, their data is at most an older copy of lost blocks. Only
---older-copies gives up such a copy.
+these nodes or drives return, their data is at most an older copy of lost blocks.
 
 The command first shows what will be lost, and asks for confirmation. Scripts need --yes.
 
 Afterwards everything else is rebuilt, and drains and removals can complete. Hosts get an
 I/O error when they read a lost block, until they overwrite or discard it. The status
 lists the lost ranges. If an outdated copy of these blocks remains, hosts
-cannot read it until you run "petal disk set DISK --clear-loss".`,
+cannot read it until you run "petal disk set DISK --clear-loss".
+
+That command is refused while a drive that was given up may return with the lost blocks.
+--older-copies gives up the copy on that drive too. If the node has no such drive, it gives
+up the older copies on the node's drives in service.`,
 	flags: nodeFlags(
 		&cli.BoolFlag{Name: "older-copies", Usage: "give up the older copies of lost blocks that the named nodes keep, instead of drives that have failed"},
 		&cli.BoolFlag{Name: "dry-run", Usage: "only show what would be lost"},

@@ -57,7 +57,7 @@ func NewDisks(s *meta.State, quorum bool) Disks {
 // Of returns the health of a disk.
 func (j Disks) Of(d *disks.Disk) api.Health {
 	lost := j.lost()[contents{disk: d.ID}]
-	a := j.fitted(j.placed(j.gmapOf(d.Family)), d).withLoss(j.s, d).withGaps(j.s, d, lost).withLostBlocks(d, lost)
+	a := j.fitted(j.placed(j.gmapOf(d.Family)), d).withLoss(j.s, d).withGaps(j.s, d, lost).withLostBlocks(j.s, d, lost)
 	return a.health(subjectOf(j.s, disks.AboutDisk(d)), j.quorum)
 }
 

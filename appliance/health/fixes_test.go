@@ -65,18 +65,18 @@ func fixesFitTheFailure(t *testing.T) {
 	expect("three", "`petal drive replace /b --drive DRIVE`", "add a node")
 }
 
-// TestClearLossWarnsOfReturn checks that the status advises waiting for a brick that was given up, but only until it is replaced.
-func TestClearLossWarnsOfReturn(t *testing.T) {
+// TestClearLossAwaitsReturn checks that the status offers --clear-loss only after a brick that was given up has been replaced.
+func TestClearLossAwaitsReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		agree, second := agreeing(t), start(2)
 		second.GetStart().Bricks = [][]byte{append(make([]byte, 15), 2)}
 		s := agree(start(1), join("n2"), second, create("one", 1, "stripe"), meta.Command(&metapb.BrickSpace{Node: 2, Incarnation: 1, Path: "/b"}),
 			meta.Command(&metapb.BrickFailed{Node: 2, Incarnation: 1}))
-		expect := func(s *meta.State, warns bool) {
+		expect := func(s *meta.State, away bool) {
 			t.Helper()
 			text := fmt.Sprint(NewDisks(s, true).Of(s.Disk("one")).Fix)
-			if !strings.Contains(text, "--clear-loss") || strings.Contains(text, "n2 may still return, wait") != warns {
-				t.Errorf("want --clear-loss, with a warning: %t, in: %s", warns, text)
+			if strings.Contains(text, "--clear-loss") == away || strings.Contains(text, "accept-loss --older-copies n2") != away {
+				t.Errorf("the brick is away: %t; the fixes are: %s", away, text)
 			}
 		}
 		giveUp := meta.Command(layout.AcceptLoss([]placement.Brick{{Server: 2}}))

@@ -62,7 +62,7 @@ func useOlderData(s *meta.State, d *disks.Disk) api.Fix {
 	who := phrase.And(s.BrickNames(s.KeptBricks(needed)))
 	switch {
 	case len(needed) == 0:
-		return lossyFix("or let hosts read zeros or older data there, without an error"+waitIfGivenUp(s, d), command)
+		return lossyFix("or let hosts read zeros or older data there, without an error", command)
 	case slices.ContainsFunc(needed, func(k layout.KeptCopy) bool { return !s.KeptReadable(k) }):
 		return fix("or bring "+who+" back into service, to use the older copy there", "")
 	case slices.ContainsFunc(needed, func(k layout.KeptCopy) bool { return k.Salvaging(d.ID) }):
@@ -72,15 +72,17 @@ func useOlderData(s *meta.State, d *disks.Disk) api.Fix {
 	case d.ReadOnly:
 		return look("or make the disk writable, and then fill its lost blocks from the older copy on "+who, command)
 	}
-	return lossyFix("or fill the lost blocks of disk "+d.Name+" from the older copy on "+who+"; hosts then read that data, which may be out of date"+
-		waitIfGivenUp(s, d), command)
+	return lossyFix("or fill the lost blocks of disk "+d.Name+" from the older copy on "+who+"; hosts then read that data, which may be out of date", command)
 }
 
-// waitIfGivenUp returns a warning if clearing the loss of a disk ends the chance to use a drive that was given up. Otherwise it returns "".
-func waitIfGivenUp(s *meta.State, d *disks.Disk) string {
-	away := s.KeptBricks(s.GivesUp(d))
+// awaitOrGiveUp returns the fixes that must come before a disk's loss can be cleared, if bricks that can repair it are away.
+func awaitOrGiveUp(s *meta.State, d *disks.Disk) []api.Fix {
+	away := s.AwayBricks(s.CanRepair(d))
 	if len(away) == 0 {
-		return ""
+		return nil
 	}
-	return " (if " + phrase.Or(s.BrickNames(away)) + " may still return, wait, because this command cannot use a drive that returns later)"
+	who := s.BrickNames(away)[0]
+	return []api.Fix{fix("or bring "+who+" back into service, to fill the lost blocks from its copy", ""),
+		lossyFix("or, if "+who+" will never return, give up that copy, so that the loss can be cleared",
+			"petal cluster accept-loss --older-copies "+s.NameOf(away[0].Server))}
 }

@@ -124,7 +124,12 @@ func (a assessment) withGaps(s *meta.State, d *disks.Disk, blocks uint64) assess
 		message = "was lost: hosts get an I/O error when they read blocks that have not been overwritten since"
 		share = shareOf(s, d, func(p uint32) bool { return d.Gaps.In(p) != nil })
 	}
-	loss := rangesLost.of(api.Subject{}, message, overwrite(""), useOlderData(s, d))
+	loss := rangesLost.of(api.Subject{}, message, overwrite(""))
+	forAway := awaitOrGiveUp(s, d)
+	if forAway == nil || len(s.NeededBy(d)) > 0 {
+		loss.Fixes = append(loss.Fixes, useOlderData(s, d))
+	}
+	loss.Fixes = append(loss.Fixes, forAway...)
 	if d.Gaps.Lost() == nil {
 		loss.Message = "was never written, or is on bricks that the recovery could not identify: hosts get an I/O error when they read these blocks"
 		loss.Fixes = []api.Fix{lossyFix("check the disk from a host; then let hosts read zeros there, without an error",

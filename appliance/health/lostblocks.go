@@ -38,11 +38,12 @@ func finalLosses(s *meta.State) func() map[contents]uint64 {
 // withLostBlocks adds a finding to the assessment if the disk has lost individual blocks. That happens, for
 // example, if the disk is a copy of another disk that had lost these blocks. A disk with gaps gets no such
 // finding, because the finding about its gaps already covers the blocks.
-func (a assessment) withLostBlocks(d *disks.Disk, blocks uint64) assessment {
+func (a assessment) withLostBlocks(s *meta.State, d *disks.Disk, blocks uint64) assessment {
 	if blocks == 0 || d.Gaps != nil {
 		return a
 	}
 	loss := rangesLost.of(api.Subject{}, lostMessage(d, blocks), overwrite(""))
+	loss.Fixes = append(loss.Fixes, awaitOrGiveUp(s, d)...)
 	if d.Replica {
 		loss.Fixes = []api.Fix{fix("overwrite the lost ranges of the original disk; the next replication then repairs the replica", "")}
 	}

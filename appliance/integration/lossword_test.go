@@ -54,9 +54,7 @@ func TestReceivedLossBesideKeptCopy(t *testing.T) {
 	}
 	d.play("kill", 3)
 	eventually(t, healLimit, "n3 is given up", func() bool { return d.petal("cluster", "accept-loss", "n3", "--yes").status == 0 })
-	if o := d.petal("disk", "set", "cleared", "--clear-loss"); o.status != 0 || !strings.Contains(o.stderr, "even if node n3 returns") {
-		t.Errorf("clearing a loss while the node is away: status %d\n%s", o.status, o.stderr)
-	}
+	d.refuses(1, 5, []string{"node n3", "--older-copies n3"}, "disk", "set", "cleared", "--clear-loss")
 	stream := filepath.Join(t.TempDir(), "stream")
 	d.well("snapshot", "create", "single", "--name", "lossy")
 	eventually(t, healLimit, "the snapshot is sent", func() bool { return d.petal("snapshot", "send", "single@lossy", "--output", stream).status == 6 })

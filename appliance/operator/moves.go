@@ -98,7 +98,7 @@ func (m *meddler) giveUpAgain(*image) error {
 	return m.attempt("cluster accept-loss --yes %s", strings.Join(m.givenUp, " "))
 }
 
-// repairDisk fills the lost blocks of one disk while the others keep theirs. With a node absent, that would give its data up.
+// repairDisk fills the lost blocks of one disk while the others keep theirs. With a node absent, verifyDisk would give its data up.
 func (m *meddler) repairDisk(d *image) error {
 	if len(m.givenUp) == 0 || len(m.present()) < len(m.Nodes()) {
 		return nil

@@ -261,7 +261,12 @@ func (o *Operator) choose(v view, waited time.Duration) (condition api.Condition
 
 // cleansUp reports whether a fix deals with data that is already lost. Such a fix is chosen last.
 func cleansUp(f api.Fix) bool {
-	return f.Needs == api.NeedsBackup || strings.Contains(f.Command, "petal snapshot delete") || strings.Contains(f.Command, "--clear-loss")
+	return f.Needs == api.NeedsBackup || strings.Contains(f.Command, "petal snapshot delete") || clearsLoss(f)
+}
+
+// clearsLoss reports whether a fix clears the loss of a disk, or is the step before that.
+func clearsLoss(f api.Fix) bool {
+	return strings.Contains(f.Command, "--clear-loss") || strings.Contains(f.Command, "--older-copies")
 }
 
 var replaceFlag = regexp.MustCompile(`--replace (\S+)`)

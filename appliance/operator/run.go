@@ -318,8 +318,7 @@ func (r *run) before(c api.Condition, f api.Fix) error {
 			return err
 		}
 	}
-	clears := func(f api.Fix) bool { return strings.Contains(f.Command, "--clear-loss") }
-	if f.Needs == api.NeedsBackup && !slices.ContainsFunc(c.Fixes, clears) {
+	if f.Needs == api.NeedsBackup && !slices.ContainsFunc(c.Fixes, clearsLoss) {
 		if err := r.overwriteUnused(c.Subject.Name); err != nil {
 			return err
 		}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 )
 
@@ -136,13 +137,29 @@ func (r *run) verifyDisk(d *image) error {
 	}
 	r.Hidden += len(hidden)
 	r.operator.Logf("%d blocks of %s are unreadable although a copy survived: asking for older data", len(hidden), d.name)
-	if _, err := r.petal("disk set " + d.name + " --clear-loss"); err != nil {
+	if err := r.clearLoss(d.name); err != nil {
 		return errors.Join(r.excuse(hidden[0]), err)
 	}
 	if wrong, err = r.readAll(d); len(wrong) > 0 {
 		return fmt.Errorf("%w (and %d more)", r.oracle.needlessLoss(wrong[0]), len(wrong)-1)
 	}
 	return err
+}
+
+var awayAdvice = regexp.MustCompile("may still return(?s:.*)`petal (cluster accept-loss --older-copies [^`]+)`")
+
+// clearLoss asks for the older data of a disk, and follows the advice of that command.
+func (r *run) clearLoss(disk string) error {
+	for {
+		result, err := r.petal("disk set " + disk + " --clear-loss")
+		advice := awayAdvice.FindStringSubmatch(result.Err)
+		if advice == nil {
+			return err
+		}
+		if _, err := r.petal(advice[1] + " --yes"); err != nil {
+			return err
+		}
+	}
 }
 
 // readAll returns the blocks of a disk that are unreadable or wrong.

@@ -147,6 +147,11 @@ func (n Edit) updateDisk(c *metapb.UpdateDisk) error {
 			return err
 		}
 	}
+	if c.ClearLoss && n.Supports(change.LastingRepairs) {
+		if err := n.CheckNoneAway(d); err != nil {
+			return err
+		}
+	}
 	if c.Size != nil {
 		if err := CheckSize(*c.Size, d.BlockSize); err != nil {
 			return err

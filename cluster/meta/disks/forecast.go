@@ -63,7 +63,7 @@ func (s *Catalog) ForecastLoss(bricks []placement.Brick) (out Forecast) {
 }
 
 // ForecastRisks returns what ForecastLoss leaves out: the data whose other copies are all out of service once some bricks are
-// given up, and the wanted kept copies on the bricks in the last argument.
+// given up, and the needed kept copies on the bricks in the last argument.
 func (s *Catalog) ForecastRisks(bricks, keeping []placement.Brick) (out Forecast) {
 	var links, kept []placement.LinkID
 	var away []placement.Brick
@@ -77,8 +77,10 @@ func (s *Catalog) ForecastRisks(bricks, keeping []placement.Brick) (out Forecast
 		out = append(out, fmt.Sprintf("parts of %s, unless %s returns: the only other copies are out of service too",
 			phrase.Named("disk", disks), phrase.And(s.BrickNames(layout.SortedBricks(away)))))
 	}
-	for _, b := range keeping {
-		kept = layout.UnionOfLinks(kept, s.WantedOn(b))
+	for _, k := range s.Needed() {
+		if at, _ := s.KeptAt(k); slices.Contains(keeping, at) {
+			kept = append(kept, k.Link)
+		}
 	}
 	if disks := s.DiskNamesOn(kept); len(disks) > 0 {
 		out = append(out, "the older copy from which `petal disk set --clear-loss` could fill lost blocks of "+phrase.Named("disk", disks))

@@ -91,14 +91,13 @@ func (s *Catalog) keptWhere(d *Disk, lacks func(*Disk, placement.LinkID) bool) [
 	})
 }
 
-// NeededBy returns the kept copies from which the next salvage of a disk fills it. These are the copies of CanRepair that are not away.
-// The links with a copy that is away are left for a later salvage, as long as there are other gaps to fill.
+// NeededBy returns the kept copies from which the next salvage of a disk fills it. These are the copies of CanRepair, except in the links
+// with a copy that is away. A block is filled only once, so those links are left for a later salvage.
 func (s *Catalog) NeededBy(d *Disk) []layout.KeptCopy {
-	all := s.CanRepair(d)
-	if s.fillsGapsFirst(d, all) {
-		return slices.DeleteFunc(all, s.waitsForReturn)
+	if !s.Supports(change.LastingRepairs) {
+		return slices.DeleteFunc(s.CanRepair(d), s.Away)
 	}
-	return slices.DeleteFunc(all, s.Away)
+	return slices.DeleteFunc(s.CanRepair(d), s.waitsForReturn)
 }
 
 // waitsForReturn reports whether the link of a kept copy has a copy that is away.
@@ -106,19 +105,26 @@ func (s *Catalog) waitsForReturn(k layout.KeptCopy) bool {
 	return slices.ContainsFunc(s.KeptOf(k.Link), s.Away)
 }
 
-// fillsGapsFirst reports whether some of the copies can fill a gap of a disk without giving up a copy that is away.
-func (s *Catalog) fillsGapsFirst(d *Disk, copies []layout.KeptCopy) bool {
-	return s.Supports(change.LastingRepairs) &&
-		slices.ContainsFunc(copies, func(k layout.KeptCopy) bool { return d.Gaps.Lost().In(k.Link.Position) != nil && !s.waitsForReturn(k) })
+// AwayBricks returns the sorted bricks of those copies that are away.
+func (s *Catalog) AwayBricks(copies []layout.KeptCopy) []placement.Brick {
+	return s.KeptBricks(slices.DeleteFunc(slices.Clone(copies), func(k layout.KeptCopy) bool { return !s.Away(k) }))
 }
 
-// GivesUp returns the copies that are away, and that can no longer repair a disk once the next request to clear its loss has ended.
-func (s *Catalog) GivesUp(d *Disk) []layout.KeptCopy {
-	all := s.CanRepair(d)
-	if s.fillsGapsFirst(d, all) {
+// CheckNoneAway refuses to clear the loss of a disk while a copy that can repair it is away. The error is of kind ErrInUse.
+func (s *Catalog) CheckNoneAway(d *Disk) error {
+	away := s.AwayBricks(s.CanRepair(d))
+	if len(away) == 0 {
 		return nil
 	}
-	return slices.DeleteFunc(all, func(k layout.KeptCopy) bool { return !s.Away(k) || d.Gaps.Lost().In(k.Link.Position) == nil })
+	return s.refuseForAway(DiskThing(d.Name), "it has lost blocks; ", "repeat the command", away)
+}
+
+// refuseForAway returns the refusal of a command after which some bricks could no longer repair lost blocks.
+func (s *Catalog) refuseForAway(thing, why, repair string, away []placement.Brick) error {
+	who := s.BrickNames(away)[0]
+	return change.Refuse(change.ErrInUse, thing, why+who+" was given up, but may still return with them",
+		"bring "+who+" back, and "+repair+"; if it will never return, first give up its copy with `petal cluster accept-loss --older-copies "+
+			s.NameOf(away[0].Server)+"`")
 }
 
 // CheckCopyable refuses to copy a disk, or its snapshot x if that is not nil, while a kept copy can repair it. The copy would have the
@@ -141,14 +147,8 @@ func (s *Catalog) CheckCopyable(d *Disk, x *Snapshot, unreadable ...placement.Li
 		return nil
 	}
 	const why = "it has lost blocks that could not be repaired after a copy or a conversion; "
-	if away := slices.DeleteFunc(slices.Clone(copies), func(k layout.KeptCopy) bool { return !s.Away(k) }); len(away) > 0 {
-		who, node := s.BrickNames(s.KeptBricks(away))[0], s.Node(s.KeptBricks(away)[0].Server)
-		remove := "`petal node remove " + node.Name + "`"
-		if node.Down.IsZero() {
-			remove = "`petal drive remove` or `petal drive replace`"
-		}
-		return change.Refuse(change.ErrInUse, thing, why+who+" was given up, but may still return with them",
-			"bring "+who+" back, and "+repair+"; if it will never return, first remove it with "+remove)
+	if away := s.AwayBricks(copies); len(away) > 0 {
+		return s.refuseForAway(thing, why, repair, away)
 	}
 	return change.Refuse(change.ErrInUse, thing, why+phrase.And(s.BrickNames(s.KeptBricks(copies)))+" keeps an older copy of them",
 		"first "+repair+"; if you do not need the older copy, or have used it already, give it up with `petal cluster accept-loss --older-copies "+
@@ -209,13 +209,6 @@ func (n Edit) salvageDisk(c *metapb.Salvage) error {
 	if err := n.checkSalvage(d, needed); err != nil {
 		return err
 	}
-	if n.Supports(change.LastingRepairs) {
-		for _, k := range n.GivesUp(d) {
-			if !slices.ContainsFunc(needed, func(o layout.KeptCopy) bool { return o.Link == k.Link }) {
-				n.endGap(id, k.Link)
-			}
-		}
-	}
 	n.beginSalvages(id, needed)
 	n.LogOnce("disk.salvage-started", AboutDisk(d),
 		fmt.Sprintf("filling the lost blocks of disk %s from the older copy on %s", d.Name, change.SomeOf(n.BrickNames(n.KeptBricks(needed)))))
@@ -247,6 +240,9 @@ func (n Edit) endGap(disk uuid.ID, id placement.LinkID) bool {
 
 func (s *Catalog) checkSalvage(d *Disk, needed []layout.KeptCopy) error {
 	if len(needed) == 0 {
+		if err := s.CheckNoneAway(d); err != nil {
+			return err
+		}
 		return change.Refuse(change.ErrStale, DiskThing(d.Name), "no brick keeps an older copy of its lost blocks any more", "repeat the command")
 	}
 	away := s.KeptBricks(slices.DeleteFunc(slices.Clone(needed), func(k layout.KeptCopy) bool { return s.KeptReadable(k) }))

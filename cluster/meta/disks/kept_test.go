@@ -130,3 +130,30 @@ func TestSalvageEndsItsGap(t *testing.T) {
 		t.Errorf("the gap remains without a salvage: %t; during one: %t", idle, filling)
 	}
 }
+
+// TestLossAwaitsCopyThatIsAway checks that neither a salvage nor the clearing of a loss gives up a copy that may return.
+func TestLossAwaitsCopyThatIsAway(t *testing.T) {
+	testenv.PastLoss(t)
+	for _, scheme := range []string{"stripe", "mirror3"} {
+		t.Run(scheme, func(t *testing.T) {
+			s := With(t, withBrickIDs(t), DiskOf("data", 1, scheme), giveUpKeeping(2, 3), DownSince(1, 3))
+			d := s.Disk("data")
+			salvage := meta.Command(&metapb.Salvage{Disk: d.ID[:]})
+			if link := s.Kept()[0].Link; d.Gaps == nil { // single blocks are lost, of which n2 may have an older version than n3
+				s = With(t, s, meta.Command(&metapb.LostBlocks{Gmap: link.GMap, Position: link.Position, Ver: s.Link(link).Ver,
+					Marked: []uint32{uint32(d.Family)}}))
+			} else { // n2 fills its part
+				s = With(t, s, salvage)
+				for _, k := range s.Kept() {
+					s = With(t, s, meta.Command(k.Salvaged(d.ID)))
+				}
+			}
+			clearLoss := meta.Command(&metapb.UpdateDisk{Name: "data", ClearLoss: true})
+			Refused(t, s, salvage, change.ErrInUse, "node n3")
+			Refused(t, s, clearLoss, change.ErrInUse, "node n3")
+
+			away := slices.DeleteFunc(s.Kept(), func(k layout.KeptCopy) bool { return k.Node != 3 })
+			With(t, s, meta.Command(layout.ReleaseKept(away)), clearLoss)
+		})
+	}
+}

@@ -1,0 +1,110 @@
+package admin
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"path/filepath"
+	"testing"
+
+	"petal/appliance/api"
+	"petal/cluster"
+	"petal/cluster/meta/layout"
+	"petal/cluster/times"
+	"petal/cluster/volume"
+	"petal/cluster/volume/volumetest"
+	"petal/tools/testenv"
+)
+
+// twoDrives is a node with the drives "a" and "b". Its disk "data" is striped over both, and starts with the contents in written.
+type twoDrives struct {
+	*core
+	t       *testing.T
+	dir     string
+	written []byte
+}
+
+func newTwoDrives(t *testing.T) *twoDrives {
+	x := &twoDrives{t: t, dir: t.TempDir(), written: bytes.Repeat([]byte{1}, 4*mib)}
+	x.open("a", "b")
+	t.Cleanup(x.close)
+	succeeds(t)(x.api.CreateDisk(t.Context(), api.NewDisk{Name: "data", Size: 4 * mib, Scheme: "stripe"}))
+	succeeds(t)(nil, <-volumetest.Write(x.volume(), 0, x.written, false))
+	return x
+}
+
+func (x *twoDrives) open(drives ...string) {
+	o := cluster.Options{Dir: filepath.Join(x.dir, "node"), Name: "n1", CacheBytes: 4 * mib, Times: times.Default().Scale(15)}
+	for _, name := range drives {
+		o.Bricks = append(o.Bricks, cluster.BrickOptions{Path: filepath.Join(x.dir, name), Journal: 16 * mib, Segment: 4 * mib, Capacity: 64 * mib})
+	}
+	node, err := cluster.Open(o)
+	succeeds(x.t)(nil, err)
+	x.core = serviceOf(x.t, node)
+}
+
+func (x *twoDrives) close() { x.node.Close(context.Background()) }
+
+func (x *twoDrives) volume() *volume.Volume {
+	v, err := x.node.Volume(x.node.State().Disk("data").ID)
+	succeeds(x.t)(nil, err)
+	return v
+}
+
+// giveUpSecond restarts the node without the drive "b", and gives that drive up.
+func (x *twoDrives) giveUpSecond() {
+	x.close()
+	x.open("a")
+	succeeds(x.t)(nil, x.node.Submit(x.t.Context(), layout.AcceptLoss(x.node.State().AwaitedBricks())))
+}
+
+func (x *twoDrives) clearLoss(force bool) error {
+	_, err := x.api.ChangeDisk(x.t.Context(), "data", api.DiskChange{ClearLoss: true, Force: force})
+	return err
+}
+
+// refusesToClear checks that a request fails with some words in its message or advice, and that the disk keeps its gap.
+func (x *twoDrives) refusesToClear(force bool, words ...string) {
+	x.t.Helper()
+	refusal, ok := x.clearLoss(force).(*api.Error)
+	if !ok || x.node.State().Disk("data").Gaps == nil {
+		x.t.Fatalf("the loss was cleared, and hosts read %s; error: %v", x.contents(), refusal)
+	}
+	wantWords(x.t, []string{refusal.Message + refusal.Advice}, words...)
+}
+
+// contents describes what hosts read.
+func (x *twoDrives) contents() string {
+	r := <-volumetest.Read(x.volume(), 0, len(x.written))
+	if r.Err != nil {
+		return r.Err.Error()
+	}
+	return fmt.Sprintf("%d%% of the first contents", 100*bytes.Count(r.Data, x.written[:1])/len(x.written))
+}
+
+// TestClearLossAwaitsGivenUpDrive checks that only the return of a drive, or a command that gives up its copy, lets a loss be cleared.
+func TestClearLossAwaitsGivenUpDrive(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
+	for _, returns := range []bool{true, false} {
+		t.Run(fmt.Sprint("returns=", returns), func(t *testing.T) {
+			x := newTwoDrives(t)
+			x.giveUpSecond()
+			for _, force := range []bool{false, true} {
+				x.refusesToClear(force, filepath.Join(x.dir, "b"), "bring", "`petal cluster accept-loss --older-copies n1`")
+			}
+			if returns {
+				x.close()
+				x.open("a", "b")
+			} else {
+				given, err := x.api.AcceptLoss(t.Context(), api.AcceptLoss{Nodes: []string{"n1"}, OlderCopies: true})
+				succeeds(t)(nil, err)
+				wantWords(t, given.Losses, "could fill lost blocks of disk")
+			}
+			succeeds(t)(nil, x.clearLoss(false))
+			if got := x.contents(); x.node.State().Disk("data").Gaps != nil || returns && got != "100% of the first contents" {
+				t.Errorf("the disk has the gaps %v, and hosts read %s", x.node.State().Disk("data").Gaps, got)
+			}
+		})
+	}
+}
