@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
 	"testing"
 
@@ -34,7 +35,7 @@ func newTwoDrives(t *testing.T) *twoDrives {
 }
 
 func (x *twoDrives) open(drives ...string) {
-	o := cluster.Options{Dir: filepath.Join(x.dir, "node"), Name: "n1", CacheBytes: 4 * mib, Times: times.Default().Scale(15)}
+	o := cluster.Options{Dir: filepath.Join(x.dir, "node"), Name: "n1", CacheBytes: 4 * mib, Times: times.Default()}
 	for _, name := range drives {
 		o.Bricks = append(o.Bricks, cluster.BrickOptions{Path: filepath.Join(x.dir, name), Journal: 16 * mib, Segment: 4 * mib, Capacity: 64 * mib})
 	}
@@ -106,5 +107,29 @@ func TestClearLossAwaitsGivenUpDrive(t *testing.T) {
 				t.Errorf("the disk has the gaps %v, and hosts read %s", x.node.State().Disk("data").Gaps, got)
 			}
 		})
+	}
+}
+
+// TestClearLossRefusesRevertedDrive lets a drive return in the state from before a discard. Only force may bring the discarded data back.
+func TestClearLossRefusesRevertedDrive(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
+	x := newTwoDrives(t)
+	must := succeeds(t)
+	drive, image := filepath.Join(x.dir, "b"), filepath.Join(x.dir, "image")
+	x.close()
+	must(nil, os.CopyFS(image, os.DirFS(drive)))
+	x.open("a", "b")
+	must(nil, <-volumetest.Zero(x.volume(), 0, uint64(len(x.written))))
+	x.giveUpSecond()
+	x.close()
+	must(nil, os.RemoveAll(drive))
+	must(nil, os.Rename(image, drive))
+	x.open("a", "b")
+
+	x.refusesToClear(false, drive, "discarded", "--force")
+	must(nil, x.clearLoss(true))
+	if d := x.node.State().Disk("data"); d.Gaps != nil {
+		t.Errorf("the disk still has the gaps %v", d.Gaps)
 	}
 }

@@ -265,7 +265,7 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 	}
 	markTransfer(d, c, &change)
 	if c.ClearLoss && len(a.node.State().NeededBy(d)) > 0 {
-		if err := a.salvage(ctx, d); err != nil {
+		if err := a.salvage(ctx, d, c.Force); err != nil {
 			return api.Disk{}, err
 		}
 		change.ClearLoss = false

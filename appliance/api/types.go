@@ -162,7 +162,7 @@ type DiskChange struct {
 	Name      *string `json:"name,omitempty" scope:"disk" doc:"a new name; the disk keeps its identity, LUNs and targets"`
 	Size      *uint64 `json:"size,omitempty" doc:"bytes"`
 	Shrink    bool    `json:"shrink,omitempty" doc:"allow a smaller size; the data beyond it is lost"`
-	Force     bool    `json:"force,omitempty" doc:"shrink it even if initiators use it"`
+	Force     bool    `json:"force,omitempty" doc:"shrink it even if initiators use it; with clear_loss, use an older copy even if it may have overwritten or discarded data"`
 	WriteBack *bool   `json:"write_back,omitempty"`
 	ReadOnly  *bool   `json:"read_only,omitempty"`
 	Scheme    *string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"converted in the background; see copied_to"`

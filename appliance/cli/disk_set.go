@@ -30,6 +30,7 @@ var diskSetCommand = spec{
 		unlabelFlag(),
 		noWaitFlag,
 		&cli.BoolFlag{Name: "clear-loss", Usage: "stop reporting lost data; hosts then read zeros or older data in the lost blocks, without an error"},
+		&cli.BoolFlag{Name: "force", Usage: "with --clear-loss, use an older copy even if it may have data that was overwritten or discarded"},
 	}, limitFlags()...)...),
 	run: runDiskSet,
 }
@@ -64,6 +65,10 @@ func runDiskSet(c *call) error {
 	if change == (api.DiskChange{}) {
 		return c.misuse("nothing to set",
 			"give --write, --read-only, --scheme, --class, --sealed-class, --home, --offload, --sender, --label, --iops, --bandwidth, --burst or --clear-loss")
+	}
+	change.Force = c.Bool("force")
+	if change.Force && !change.ClearLoss {
+		return c.misuse("--force applies only to --clear-loss", "leave it out")
 	}
 	d, err := c.node().ChangeDisk(c.ctx(), c.arg(0), change)
 	if err != nil || !converts(change, d) { // a copy of the disk is then somebody else's, such as the move of a home

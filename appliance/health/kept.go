@@ -71,6 +71,9 @@ func useOlderData(s *meta.State, d *disks.Disk) api.Fix {
 		return fix("or take the replica over, and then clear its loss to use the older copy on "+who, "")
 	case d.ReadOnly:
 		return look("or make the disk writable, and then fill its lost blocks from the older copy on "+who, command)
+	case len(s.Inexact(d)) > 0:
+		return lossyFix("or fill the lost blocks of disk "+d.Name+" from the outdated copy on "+who+
+			"; hosts may then read data that was overwritten or discarded", command+" --force")
 	}
 	return lossyFix("or fill the lost blocks of disk "+d.Name+" from the older copy on "+who+"; hosts then read that data, which may be out of date", command)
 }

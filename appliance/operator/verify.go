@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 )
 
 func (r *run) verify() error { return r.verifyImages(r.snapshots, r.load.disks) }
@@ -150,13 +151,17 @@ var awayAdvice = regexp.MustCompile("may still return(?s:.*)`petal (cluster acce
 
 // clearLoss asks for the older data of a disk, and follows the advice of that command.
 func (r *run) clearLoss(disk string) error {
+	line := "disk set " + disk + " --clear-loss"
 	for {
-		result, err := r.petal("disk set " + disk + " --clear-loss")
-		advice := awayAdvice.FindStringSubmatch(result.Err)
-		if advice == nil {
-			return err
-		}
-		if _, err := r.petal(advice[1] + " --yes"); err != nil {
+		result, err := r.petal(line)
+		switch advice := awayAdvice.FindStringSubmatch(result.Err); {
+		case advice != nil:
+			if _, err := r.petal(advice[1] + " --yes"); err != nil {
+				return err
+			}
+		case strings.Contains(result.Err, line+" --force`"):
+			line += " --force"
+		default:
 			return err
 		}
 	}

@@ -33,6 +33,8 @@ func TestFixesBecomeForms(t *testing.T) {
 		{api.Fix{Command: "petal disk delete data --snapshots"}, "delete-disk?disk=data&snapshots=yes", "DELETE /v1/disks/data?snapshots=true"},
 		{api.Fix{Command: "petal disk set data --scheme mirror3"}, "convert-disk?disk=data&scheme=mirror3", `PATCH /v1/disks/data {"scheme":"mirror3"}`},
 		{api.Fix{Command: "petal disk set data --clear-loss"}, "clear-loss?disk=data", `PATCH /v1/disks/data {"clear_loss":true}`},
+		{api.Fix{Command: "petal disk set data --clear-loss --force"}, "clear-loss?disk=data&force=yes",
+			`PATCH /v1/disks/data {"clear_loss":true,"force":true}`},
 		{api.Fix{Command: "petal node drain n1 --off"}, "undrain-node?node=n1", `PUT /v1/nodes/n1/drain {"on":false}`},
 		{api.Fix{Command: "petal node maintenance n1 off"}, "end-maintenance?node=n1", `PUT /v1/nodes/n1/maintenance {"on":false}`},
 		{api.Fix{Command: `petal drive drain n1 '/srv/it'\''s'`}, "drain-brick?brick=%2Fsrv%2Fit%27s&node=n1", `PUT /v1/nodes/n1/bricks/1/drain {"on":true}`},

@@ -39,6 +39,19 @@ func (g *Gap) BeganWith(k layout.KeptCopy) bool {
 	return g != nil && k.Intact && int(k.LaterLosses) == len(g.Earlier)
 }
 
+// restoredBy reports whether the copies have every write that the gap has taken. That needs an intact copy for each of its losses. g may be nil.
+func (g *Gap) restoredBy(copies []layout.KeptCopy) bool {
+	if g == nil {
+		return false
+	}
+	for later := range len(g.Earlier) + 1 {
+		if !slices.ContainsFunc(copies, func(k layout.KeptCopy) bool { return k.Intact && int(k.LaterLosses) == later }) {
+			return false
+		}
+	}
+	return true
+}
+
 // Gaps holds the gaps of a disk or snapshot. No two of them share a link. A Gaps is immutable, and nil if there are no gaps.
 type Gaps struct{ list []Gap }
 

@@ -105,6 +105,16 @@ func (s *Catalog) waitsForReturn(k layout.KeptCopy) bool {
 	return slices.ContainsFunc(s.KeptOf(k.Link), s.Away)
 }
 
+// Inexact returns the copies of NeededBy that may bring back data which hosts have overwritten or discarded. A salvage from the other
+// copies leaves each block either right or lost.
+func (s *Catalog) Inexact(d *Disk) []layout.KeptCopy {
+	inexact := s.keptWhere(d, func(x *Disk, id placement.LinkID) bool {
+		readable := slices.DeleteFunc(slices.Clone(s.KeptOf(id)), func(k layout.KeptCopy) bool { return !s.KeptReadable(k) })
+		return s.Lacks(x, id) && !x.Gaps.Lost().In(id.Position).restoredBy(readable)
+	})
+	return slices.DeleteFunc(inexact, s.waitsForReturn)
+}
+
 // AwayBricks returns the sorted bricks of those copies that are away.
 func (s *Catalog) AwayBricks(copies []layout.KeptCopy) []placement.Brick {
 	return s.KeptBricks(slices.DeleteFunc(slices.Clone(copies), func(k layout.KeptCopy) bool { return !s.Away(k) }))
@@ -365,9 +375,9 @@ func (n Edit) clearIfSalvaged(disk uuid.ID) {
 	n.disks.Set(d.ID, d)
 }
 
-// ReportInterrupted logs the salvages that have ended because one of their copies was given up.
+// ReportInterrupted logs the salvages that have ended because one of their copies was given up or has lost writes.
 func (n Edit) ReportInterrupted(disks layout.Interrupted) {
-	n.reportCanceled(disks, "an older copy was given up")
+	n.reportCanceled(disks, "an older copy was given up or has lost writes")
 }
 
 func (n Edit) reportCanceled(disks layout.Interrupted, why string) {

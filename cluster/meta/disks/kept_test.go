@@ -157,3 +157,39 @@ func TestLossAwaitsCopyThatIsAway(t *testing.T) {
 		})
 	}
 }
+
+// TestRevertCancelsSalvage checks that a salvage which began with an exact copy does not continue with an older state of it.
+func TestRevertCancelsSalvage(t *testing.T) {
+	testenv.PastLoss(t)
+	s := With(t, withBrickIDs(t), DiskOf("data", 1, "stripe"), giveUpKeeping(3))
+	s = Clone(With(t, s, meta.Command(&metapb.Salvage{Disk: s.Disk("data").ID[:]})))
+	_, interrupted, err := EditLayout(s).BlankCopies(s.Node(3), 0, layout.SetBack)
+	if err != nil || len(s.SalvagingDisks()) > 0 || len(interrupted) != 1 {
+		t.Errorf("%d salvages continue, and %d are reported as canceled; error: %v", len(s.SalvagingDisks()), len(interrupted), err)
+	}
+}
+
+// TestInexactCopies checks which copies may bring back discarded data.
+func TestInexactCopies(t *testing.T) {
+	testenv.PastLoss(t)
+	s := With(t, withBrickIDs(t), DiskOf("data", 1, "stripe"))
+	twice := With(t, s, giveUpKeeping(3), giveUpKeeping(1)) // the link of n3 has continued on n1
+	without := func(node placement.NodeID) *meta.State {
+		released := slices.DeleteFunc(twice.Kept(), func(k layout.KeptCopy) bool { return k.Node != node })
+		return With(t, twice, meta.Command(layout.ReleaseKept(released)))
+	}
+	for name, x := range map[string]struct {
+		state   *meta.State
+		inexact bool
+	}{
+		"current until its loss":  {With(t, s, giveUpKeeping(3)), false},
+		"given up by petal 0.4":   {AtRelease(With(t, AtRelease(s, 5), giveUpKeeping(3)), 6), true},
+		"copies of both losses":   {twice, false},
+		"copy of the first loss":  {without(1), true},
+		"copy of the second loss": {without(3), true},
+	} {
+		if got := x.state.Inexact(x.state.Disk("data")); len(got) > 0 != x.inexact {
+			t.Errorf("%s: %d copies are inexact", name, len(got))
+		}
+	}
+}

@@ -140,7 +140,7 @@ func (s *Layout) checkNotOlderThanBrick(node *Node, witnessed uint64, links []*m
 // BlankCopies fails if an empty brick would become the valid copy while a member on another node has a copy, however old.
 func (n Edit) BlankCopies(node *Node, brick uint32, past BrickHistory) (only []placement.LinkID, interrupted Interrupted, _ error) {
 	old, others := 0, map[placement.NodeID][]placement.LinkID{} // links of which other nodes have an older copy
-	n.distrustKept(placement.Brick{Server: node.ID, Number: brick})
+	interrupted = n.distrustKept(placement.Brick{Server: node.ID, Number: brick})
 	for _, id := range n.LinksOn(node.ID, brick) {
 		m, _ := n.MemberOn(id, placement.Brick{Server: node.ID, Number: brick})
 		l, self := n.LinkInfo(id), placement.Members(0).With(m)

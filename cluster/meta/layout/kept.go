@@ -195,13 +195,19 @@ func (n Edit) keep(id placement.LinkID, at placement.Brick, givenUp bool) Interr
 	return n.CancelSalvages(waiting...)
 }
 
-// distrustKept records that the kept copies on a brick may lack writes that they had.
-func (n Edit) distrustKept(b placement.Brick) {
+// distrustKept records that the kept copies on a brick may lack writes that they had. It cancels the salvages that have relied on those writes.
+func (n Edit) distrustKept(b placement.Brick) (interrupted Interrupted) {
 	for _, x := range n.Kept() {
 		if at, exists := n.KeptAt(x); exists && at == b && x.Intact {
 			n.ChangeKept(x.Link, func(k *KeptCopy) { k.Intact = k.Intact && k.Brick != x.Brick })
+			for _, disk := range x.Salvages {
+				if !slices.Contains(interrupted, disk) {
+					interrupted = append(interrupted, disk)
+				}
+			}
 		}
 	}
+	return n.CancelSalvages(interrupted...)
 }
 
 // CancelSalvages ends the salvages of some disks from all copies. The disks keep their losses, so the copies stay too.
