@@ -253,6 +253,7 @@ func TestRepairFromFirstOfTwoLosses(t *testing.T) {
 		d.bringBack(d.loseCurrent(func() { d.write(0, 2*placement.BlockSize) }))
 		d.write(placement.BlockSize, placement.BlockSize)
 		d.loseCurrent(func() { d.must(<-volumetest.Write(d.volume(0, "data"), placement.BlockSize, d.block(0, 1), false)) })
+		d.giveUpAway()
 		d.repair("data")
 		d.holds("data", d.want)
 	})

@@ -124,7 +124,7 @@ func TestEveryConfirmationHolds(t *testing.T) {
 		}
 	}
 	for _, name := range strings.Fields("delete-disk delete-snapshot roll-back resize-disk clear-loss unmap-lun delete-target delete-trash-entry " +
-		"empty-trash remove-node remove-brick accept-loss force-link replace-brick yield-disks lock-snapshot") {
+		"force-clear-loss empty-trash remove-node remove-brick accept-loss force-link replace-brick yield-disks lock-snapshot") {
 		if !asked[name] {
 			t.Errorf("%s asks for no confirmation", name)
 		}
