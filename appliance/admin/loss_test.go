@@ -22,7 +22,7 @@ func clearLossWithoutEffect(t *testing.T) {
 	agree := stateMachine(t)
 	s := agree(start(1), create("received", 1, "stripe"), create("sound", 2, "stripe"))
 	d, link, clearOnly := s.Disk("received"), s.Links()[0], api.DiskChange{ClearLoss: true}
-	s = agree(meta.Command(&metapb.LostBlocks{Gmap: link.GMap, Position: link.Position, Ver: s.Link(link).Ver,
+	s = agree(meta.Command(&metapb.LostBlocks{Gmap: link.GMap, Position: link.Position, Ver: s.Link(link).Ver, Marked: []uint32{uint32(d.Family)},
 		Parts: []*metapb.LostPart{{Disk: d.ID[:], Cut: make([]byte, len(d.ID)), Blocks: 2, Runs: []uint64{3, 2}}}}))
 	wantWords(t, []string{fmt.Sprint(checkClearable(s, d, clearOnly))}, `disk "received" (8 KiB)`, "nothing was changed")
 

@@ -22,7 +22,8 @@ func diskWithLostBlocks(t *testing.T) {
 	s := agree(start(1), create("copy", 1, "stripe"), create("other", 2, "stripe"))
 	id, link := s.Disk("copy").ID, s.Links()[0]
 	s = agree(meta.Command(&metapb.LostBlocks{Gmap: link.GMap, Position: link.Position, Ver: s.Link(link).Ver,
-		Parts: []*metapb.LostPart{{Disk: id[:], Cut: make([]byte, len(id)), Blocks: 2, Runs: []uint64{3, 2}}}}))
+		Marked: []uint32{uint32(s.Disk("copy").Family)},
+		Parts:  []*metapb.LostPart{{Disk: id[:], Cut: make([]byte, len(id)), Blocks: 2, Runs: []uint64{3, 2}}}}))
 	if h := NewDisks(s, true).Of(s.Disk("copy")); h.State != api.DiskDegraded || !strings.Contains(fmt.Sprint(h.Why), "was lost (8 KiB)") {
 		t.Errorf("the disk is %s: %v", h.State, h.Why)
 	}
@@ -39,7 +40,7 @@ func lostShareIncludesAllBlocks(t *testing.T) {
 	s := agree(start(1), join("n2"), start(2), create("d", 1, "stripe"))
 	d, link := s.Disk("d"), s.LinksOf(1)[0]
 	s = agree(meta.Command(&metapb.BrickFailed{Node: 2, Incarnation: s.Node(2).Incarnation}), meta.Command(layout.AcceptLoss([]placement.Brick{{Server: 2}})))
-	s = agree(meta.Command(&metapb.LostBlocks{Gmap: link.GMap, Position: link.Position, Ver: s.Link(link).Ver,
+	s = agree(meta.Command(&metapb.LostBlocks{Gmap: link.GMap, Position: link.Position, Ver: s.Link(link).Ver, Marked: []uint32{uint32(d.Family)},
 		Parts: []*metapb.LostPart{{Disk: d.ID[:], Cut: make([]byte, len(d.ID)), Blocks: disks.BlocksOf(d.Size) / 4}}}))
 	wantWords(t, NewDisks(s, true).Of(s.Disk("d")).Why, `75% of disk "d" was lost (192 MiB)`)
 }

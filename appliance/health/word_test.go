@@ -16,7 +16,7 @@ func TestEveryLossIsNamed(t *testing.T) {
 	whole := metatest.With(t, metatest.ClusterOf(t, 2), create("d", 1, "stripe"))
 	d, link := whole.Disk("d"), whole.LinksOf(1)[0]
 	failed := metatest.With(t, whole, meta.Command(&metapb.BrickFailed{Node: 2, Incarnation: whole.Node(2).Incarnation}))
-	blocks := meta.Command(&metapb.LostBlocks{Gmap: link.GMap, Position: link.Position, Ver: whole.Link(link).Ver,
+	blocks := meta.Command(&metapb.LostBlocks{Gmap: link.GMap, Position: link.Position, Ver: whole.Link(link).Ver, Marked: []uint32{uint32(d.Family)},
 		Parts: []*metapb.LostPart{{Disk: d.ID[:], Cut: make([]byte, len(d.ID)), Blocks: 2, Runs: []uint64{3, 2}}}})
 	for name, c := range map[string]struct {
 		s           *meta.State

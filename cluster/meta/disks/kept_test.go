@@ -193,3 +193,17 @@ func TestInexactCopies(t *testing.T) {
 		}
 	}
 }
+
+// TestClearedLossIsNotListed checks that the blocks of a gap are not listed as lost after it has ended, although the head has not reported yet.
+func TestClearedLossIsNotListed(t *testing.T) {
+	s := With(t, withBrickIDs(t), DiskOf("data", 1, "stripe"), giveUpKeeping(3))
+	d, link := s.Disk("data"), s.Kept()[0].Link
+	for _, marked := range [][]uint32{nil, {uint32(d.Family)}} {
+		list := meta.Command(&metapb.LostBlocks{Gmap: link.GMap, Position: link.Position, Ver: s.Link(link).Ver, Marked: marked,
+			Parts: []*metapb.LostPart{{Disk: d.ID[:], Cut: make([]byte, len(d.ID)), Blocks: 2, Runs: []uint64{3, 2}}}})
+		cleared := With(t, s, list, meta.Command(&metapb.UpdateDisk{Name: "data", ClearLoss: true}))
+		if got := cleared.ListLost(); len(got) != len(marked) {
+			t.Errorf("%d families have lost seals, and %d disks are listed", len(marked), len(got))
+		}
+	}
+}

@@ -191,6 +191,9 @@ func (s *Catalog) countLost(x *LostData, d *Disk, listed []lostPart, most int) {
 		if p.link.GMap != g.ID { // the disk has switched to its copy
 			continue
 		}
+		if d.Gaps.In(p.link.Position) == nil && !s.Lacks(d, p.link) { // the entry is from before the end of a gap
+			continue
+		}
 		known.Add(p.link.Position)
 		x.Blocks += p.Blocks
 		for pair := range slices.Chunk(p.Runs, 2) {
