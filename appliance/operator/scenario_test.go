@@ -81,6 +81,13 @@ var scenarios = []scenario{
 		s.await("the copy is erased", "copy-kept", false)
 		s.Petal("disk delete c")
 	}},
+	{"given up for good", 3, "stripe", []Failure{{Kind: NodeLost, Node: "n3"}}, func(s *Script, _ *simWorld) {
+		s.Await("node-down")
+		s.Petal("cluster accept-loss --yes n3")
+		s.Await("ranges-lost")
+		s.Fix("petal cluster accept-loss --older-copies n3")
+		s.Fix("petal disk set a --clear-loss")
+	}},
 	{"maintenance", 3, "mirror", nil, func(s *Script, _ *simWorld) {
 		s.Petal("node maintenance n3 on")
 		s.Do(func() error {
