@@ -206,7 +206,8 @@ func checkSalvageable(s *meta.State, d *disks.Disk, force bool) error {
 		return &api.Error{Kind: api.Invalid,
 			Message: fmt.Sprintf("the copy of the lost blocks of disk %q on %s may be outdated: hosts could read data that was overwritten or discarded",
 				d.Name, phrase.And(s.BrickNames(s.KeptBricks(inexact)))),
-			Advice: "overwrite the ranges that `petal status` lists from a backup, or accept such data with `petal disk set " + d.Name + " --clear-loss --force`"}
+			Advice: "overwrite the ranges that `petal status` lists from a backup, " +
+				"or accept such data with `petal disk set " + d.Name + " --clear-loss --force`"}
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ type AcceptLoss struct {
 	Nodes  []string `json:"nodes,omitempty" doc:"default: all nodes that may have the only good copy of some data"`
 	DryRun bool     `json:"dry_run,omitempty" doc:"change nothing, and only return what would be lost"`
 
-	OlderCopies bool `json:"older_copies,omitempty" doc:"instead, give up the older copies of lost data on the named nodes: those on drives that were given up and have not returned, or else those in service"`
+	OlderCopies bool `json:"older_copies,omitempty" doc:"instead, give up the older copies of lost data on the named nodes: on given-up drives that are away, or else on those in service"`
 }
 
 // AcceptedLoss describes the effect of an AcceptLoss request.

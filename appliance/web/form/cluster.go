@@ -69,7 +69,7 @@ var clusterRows = []row{
 		fields: []field{{key: "nodes", label: "Nodes", required: true,
 			help: "Their names, separated by commas. Of a node that is up, only the failed drives are given up."},
 			{key: "older_copies", label: "Give up older copies instead", rare: true,
-				help: "A drive that was given up keeps an older copy of lost blocks. This gives up that copy, so it cannot fill them, even if the drive returns."}},
+				help: "A drive that was given up keeps an older copy of lost blocks. This gives up that copy too, even if the drive returns."}},
 		explain: explainLoss, done: "The data on {nodes} was given up.", report: reporting(func(_ *Form, x api.AcceptedLoss, r *Result) {
 			r.Done, r.Warnings = "Given up: "+cmp.Or(phrase.And(x.GivenUp), "nothing")+".", append(r.Warnings, x.Losses...)
 		})},
