@@ -265,7 +265,7 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 	}
 	markTransfer(d, c, &change)
 	if c.ClearLoss && len(a.node.State().NeededBy(d)) > 0 {
-		if err := a.salvage(ctx, d); err != nil {
+		if err := a.salvage(ctx, d, c.Force); err != nil {
 			return api.Disk{}, err
 		}
 		change.ClearLoss = false
@@ -281,9 +281,6 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 		return api.Disk{}, err
 	}
 	a.api.trash.warnTrashed(ctx, before, d.ID)
-	if change.ClearLoss {
-		warnGivenUp(ctx, before, d.ID)
-	}
 	if old := before.DiskByID(d.ID); old != nil && !old.WriteBack && d.WriteBack {
 		if _, inUse := a.checkDiskUnused(ctx, d, ""); inUse != nil {
 			api.Warn(ctx, fmt.Sprintf("hosts that are logged in may still take disk %s for write-through and send no flushes, "+

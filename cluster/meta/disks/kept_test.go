@@ -130,3 +130,80 @@ func TestSalvageEndsItsGap(t *testing.T) {
 		t.Errorf("the gap remains without a salvage: %t; during one: %t", idle, filling)
 	}
 }
+
+// TestLossAwaitsCopyThatIsAway checks that neither a salvage nor the clearing of a loss gives up a copy that may return.
+func TestLossAwaitsCopyThatIsAway(t *testing.T) {
+	testenv.PastLoss(t)
+	for _, scheme := range []string{"stripe", "mirror3"} {
+		t.Run(scheme, func(t *testing.T) {
+			s := With(t, withBrickIDs(t), DiskOf("data", 1, scheme), giveUpKeeping(2, 3), DownSince(1, 3))
+			d := s.Disk("data")
+			salvage := meta.Command(&metapb.Salvage{Disk: d.ID[:]})
+			if link := s.Kept()[0].Link; d.Gaps == nil { // single blocks are lost, of which n2 may have an older version than n3
+				s = With(t, s, meta.Command(&metapb.LostBlocks{Gmap: link.GMap, Position: link.Position, Ver: s.Link(link).Ver,
+					Marked: []uint32{uint32(d.Family)}}))
+			} else { // n2 fills its part
+				s = With(t, s, salvage)
+				for _, k := range s.Kept() {
+					s = With(t, s, meta.Command(k.Salvaged(d.ID)))
+				}
+			}
+			clearLoss := meta.Command(&metapb.UpdateDisk{Name: "data", ClearLoss: true})
+			Refused(t, s, salvage, change.ErrInUse, "node n3")
+			Refused(t, s, clearLoss, change.ErrInUse, "node n3")
+
+			away := slices.DeleteFunc(s.Kept(), func(k layout.KeptCopy) bool { return k.Node != 3 })
+			With(t, s, meta.Command(layout.ReleaseKept(away)), clearLoss)
+		})
+	}
+}
+
+// TestRevertCancelsSalvage checks that a salvage which began with an exact copy does not continue with an older state of it.
+func TestRevertCancelsSalvage(t *testing.T) {
+	testenv.PastLoss(t)
+	s := With(t, withBrickIDs(t), DiskOf("data", 1, "stripe"), giveUpKeeping(3))
+	s = Clone(With(t, s, meta.Command(&metapb.Salvage{Disk: s.Disk("data").ID[:]})))
+	_, interrupted, err := EditLayout(s).BlankCopies(s.Node(3), 0, layout.SetBack)
+	if err != nil || len(s.SalvagingDisks()) > 0 || len(interrupted) != 1 {
+		t.Errorf("%d salvages continue, and %d are reported as canceled; error: %v", len(s.SalvagingDisks()), len(interrupted), err)
+	}
+}
+
+// TestInexactCopies checks which copies may bring back discarded data.
+func TestInexactCopies(t *testing.T) {
+	testenv.PastLoss(t)
+	s := With(t, withBrickIDs(t), DiskOf("data", 1, "stripe"))
+	twice := With(t, s, giveUpKeeping(3), giveUpKeeping(1)) // the link of n3 has continued on n1
+	without := func(node placement.NodeID) *meta.State {
+		released := slices.DeleteFunc(twice.Kept(), func(k layout.KeptCopy) bool { return k.Node != node })
+		return With(t, twice, meta.Command(layout.ReleaseKept(released)))
+	}
+	for name, x := range map[string]struct {
+		state   *meta.State
+		inexact bool
+	}{
+		"current until its loss":  {With(t, s, giveUpKeeping(3)), false},
+		"given up by petal 0.4":   {AtRelease(With(t, AtRelease(s, 5), giveUpKeeping(3)), 6), true},
+		"copies of both losses":   {twice, false},
+		"copy of the first loss":  {without(1), true},
+		"copy of the second loss": {without(3), true},
+	} {
+		if got := x.state.Inexact(x.state.Disk("data")); len(got) > 0 != x.inexact {
+			t.Errorf("%s: %d copies are inexact", name, len(got))
+		}
+	}
+}
+
+// TestClearedLossIsNotListed checks that the blocks of a gap are not listed as lost after it has ended, although the head has not reported yet.
+func TestClearedLossIsNotListed(t *testing.T) {
+	s := With(t, withBrickIDs(t), DiskOf("data", 1, "stripe"), giveUpKeeping(3))
+	d, link := s.Disk("data"), s.Kept()[0].Link
+	for _, marked := range [][]uint32{nil, {uint32(d.Family)}} {
+		list := meta.Command(&metapb.LostBlocks{Gmap: link.GMap, Position: link.Position, Ver: s.Link(link).Ver, Marked: marked,
+			Parts: []*metapb.LostPart{{Disk: d.ID[:], Cut: make([]byte, len(d.ID)), Blocks: 2, Runs: []uint64{3, 2}}}})
+		cleared := With(t, s, list, meta.Command(&metapb.UpdateDisk{Name: "data", ClearLoss: true}))
+		if got := cleared.ListLost(); len(got) != len(marked) {
+			t.Errorf("%d families have lost seals, and %d disks are listed", len(marked), len(got))
+		}
+	}
+}
