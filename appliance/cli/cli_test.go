@@ -10,10 +10,12 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/urfave/cli/v2"
+
+	"petal/tools/testenv"
 )
 
 func TestMain(m *testing.M) {
-	testscript.Main(m, map[string]func(){"petal": func() { os.Exit(Main()) }, relaxedCommand: relaxed})
+	testscript.Main(testenv.WithoutNode{M: m}, map[string]func(){"petal": func() { os.Exit(Main()) }, relaxedCommand: relaxed})
 }
 
 var rewrite = flag.Bool("rewrite", false, "rewrite what the scripts compare with")
@@ -150,4 +152,12 @@ func TestManual(t *testing.T) {
 		}
 	}
 	walk("petal", newApp(nil, nil, nil).Commands)
+}
+
+// TestNoInstalledNode checks that the commands of other tests cannot reach a node that is installed on the machine.
+func TestNoInstalledNode(t *testing.T) {
+	testenv.PastLoss(t)
+	if e := endpointFromEnv(); !strings.HasPrefix(e.admin, os.TempDir()) || e.node != "" {
+		t.Errorf("commands use %+v", e)
+	}
 }

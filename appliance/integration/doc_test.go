@@ -41,7 +41,7 @@ func TestMain(m *testing.M) {
 	if !testenv.Soaking() {
 		os.Setenv("GOGC", "300") // small nodes would otherwise spend up to a fifth of their processor time on garbage collection
 	}
-	code, err := withBinary(m.Run)
+	code, err := withBinary(testenv.WithoutNode{M: m}.Run)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		code = 1

@@ -87,6 +87,7 @@ exec $binary "\$@"
 END
 chmod +x bin/petal
 PATH=$PWD/bin:$PATH
+unset PETAL_ADMIN # this machine has its own /etc and /run
 systemctl() {
 	case "$*" in
 	"start petal" | "enable --now petal")

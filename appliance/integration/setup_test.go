@@ -17,6 +17,7 @@ const freshMachine = `set -e
 mkdir etc lib && cp -a /etc/. etc && mount --bind etc /etc && mount --bind lib /var/lib
 mount -t tmpfs tmpfs /run && mount -t tmpfs tmpfs /usr/local/bin && cp "$PETAL" /usr/local/bin/petal
 PATH=/usr/local/bin:$PATH
+unset PETAL_ADMIN # this machine has its own /etc and /run
 id petal >/dev/null 2>&1 || useradd --system --shell /usr/sbin/nologin petal
 install -D -g petal -m 640 "$PACKAGED" /etc/petal/petal.toml
 serve() { # starts the node as setup says

@@ -21,14 +21,14 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-// petal returns a command that runs petal, with no settings from the environment.
+// petal returns a command that runs petal, with no settings from the environment but the socket that TestMain has chosen.
 func petal(t *testing.T, args ...string) *exec.Cmd {
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
 	cmd := exec.Command(cmp.Or(*binary, self), args...)
-	cmd.Env = []string{asPetal + "=1"}
+	cmd.Env = []string{asPetal + "=1", "PETAL_ADMIN=" + os.Getenv("PETAL_ADMIN")}
 	return cmd
 }
 

@@ -20,6 +20,7 @@ import (
 	"testing"
 
 	"petal/appliance/cli"
+	"petal/tools/testenv"
 )
 
 //testenv:norace The tests compare declarations.
@@ -37,7 +38,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv(asPetal) != "" {
 		os.Exit(cli.Main())
 	}
-	os.Exit(m.Run())
+	os.Exit(testenv.WithoutNode{M: m}.Run())
 }
 
 // facts is a set of lines.
