@@ -159,8 +159,8 @@ func (c *Catalog) IsUnreadable(id string) bool {
 // Find returns the newest backup of a disk that matches name, which is an ID or its first 12 or more digits, the name
 // of a snapshot, or empty. If name selects none and at is not zero, Find returns the last backup of UpTo, or its refusal.
 // The backup may bear an earlier or later name of the disk. Find refuses to choose between disks that have or have had the
-// same name, and between origins, because anybody who can write to the store can add an origin. Between a rename and the next backup,
-// the former name needs an ID or a snapshot, because another disk may have had it since, without a backup to show that.
+// same name, and between origins, because anybody who can write to the store can add an origin. A former name selects only a backup
+// that bears it, by its ID or its snapshot, because another disk may have had the name since, without a backup to show that.
 func (c *Catalog) Find(disk, name string, at time.Time) (Backup, error) {
 	const hint = "`petal backup list STORE --origin all` shows the backups, under the names that their disks had then"
 	all := c.Of(disk)
@@ -194,19 +194,19 @@ func (c *Catalog) Find(disk, name string, at time.Time) (Backup, error) {
 	holder := c.names[disk]
 	list = only(list, func(b Backup) bool { return len(named) == 0 || named[b.DiskID] || b.DiskID == holder })
 	first, last := list[0], list[len(list)-1]
+	exact := explicit && last.Disk == disk
 	switch {
 	case first.Origin != last.Origin:
 		return Backup{}, refuse(api.Invalid, "`petal backup list STORE --origin all` shows the origins; choose your cluster's with --origin",
 			"the backups of disk %q come from several origins: several clusters use this store, the store was removed and added again, "+
 				"or somebody has added forged backups", disk)
-	case first.DiskID != last.DiskID, holder != "" && holder != last.DiskID && (!explicit || last.Disk != disk):
+	case first.DiskID != last.DiskID, holder != "" && holder != last.DiskID && !exact:
 		if err := c.CheckNext(Backup{Origin: last.Origin, DiskID: holder, Disk: disk}); err != nil && len(c.Of(holder)) == 0 {
 			return Backup{}, err
 		}
 		return Backup{}, c.ambiguous(disk, list)
 	}
-	ofDisk := c.Of(last.DiskID)
-	if now := c.names.NameOf(last.DiskID); now != "" && now != disk && ofDisk[len(ofDisk)-1].Disk == disk && !explicit {
+	if now := c.lastName(last); now != disk && last.DiskID != disk && !exact {
 		return Backup{}, refuse(api.Invalid, fmt.Sprintf("to select that disk, write %s or %s", now, last),
 			"the backups under the name %q are of the disk that is now named %s", disk, now)
 	}
@@ -214,6 +214,12 @@ func (c *Catalog) Find(disk, name string, at time.Time) (Backup, error) {
 		return Backup{}, err
 	}
 	return last, nil
+}
+
+// lastName returns the present name of the disk of b. If that is unknown, it returns the name in the disk's newest backup.
+func (c *Catalog) lastName(b Backup) string {
+	ofDisk := only(c.Backups, func(x Backup) bool { return x.Origin == b.Origin && x.DiskID == b.DiskID })
+	return cmp.Or(c.names.NameOf(b.DiskID), ofDisk[len(ofDisk)-1].Disk)
 }
 
 // HasID reports whether a text is the ID of b, or its first 12 or more digits.

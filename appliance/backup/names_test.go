@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/phrase"
 	"petal/tools/testenv"
 )
 
@@ -34,6 +35,34 @@ func TestNameAndBackupOfDifferentDisks(t *testing.T) {
 		b, err := c.Choose(reference, time.Time{}, func(text string) { warnings = append(warnings, text) })
 		if b.ID != want || (err == nil) != (want != "") {
 			t.Errorf("%s selects %q: %v, with the warnings %q", reference, b.ID, err, warnings)
+		}
+	}
+}
+
+// TestFormerName chooses among the backups of a disk that was named db, and then db-old. Another disk may have been named db since,
+// without a backup.
+func TestFormerName(t *testing.T) {
+	testenv.PastLoss(t)
+	id := func(digit string) string { return strings.Repeat(digit, 32) }
+	for situation, names := range map[string]Names{"present": {"db-old": "first"}, "deleted": {}, "unknown": nil} {
+		c := newCatalog([]Backup{
+			{ID: id("1"), DiskID: "first", Disk: "db", Snapshot: "monday", Sequence: 1, Chain: 1},
+			{ID: id("2"), DiskID: "first", Disk: "db-old", Snapshot: "tuesday", Sequence: 2, Chain: 2},
+		}, nil)
+		c.names = names
+		for reference, want := range map[string]string{
+			"db":            "",
+			"db@tuesday":    "",
+			"db@monday":     id("1"),
+			"db@" + id("1"): id("1"),
+			"db-old":        id("2"),
+			"db-old@monday": id("1"),
+			"first":         id("2"),
+		} {
+			b, err := c.Choose(reference, time.Time{}, func(string) {})
+			if b.ID != want || want == "" && !strings.Contains(phrase.HintOf(err), "db-old or db-old@222222222222") {
+				t.Errorf("%s disk: %s selects %q: %v", situation, reference, b.ID, err)
+			}
 		}
 	}
 }

@@ -230,7 +230,8 @@ func TestBackupNamesAndDamage(t *testing.T) {
 	if err := json.Unmarshal([]byte(s.want(0, "", "backup", "now", "new", "--json")), &plan); err != nil {
 		t.Fatal(err)
 	}
-	for _, what := range []string{"data", "new@" + plan.Made.Local().Format(time.DateOnly), "new@" + plan.Made.Local().Format("2006-01-02T15:04")} {
+	s.want(5, "now named new", s.vault.restore("data", "--image", filepath.Join(t.TempDir(), "image"))...)
+	for _, what := range []string{"new", "new@" + plan.Made.Local().Format(time.DateOnly), "new@" + plan.Made.Local().Format("2006-01-02T15:04")} {
 		file := filepath.Join(t.TempDir(), "image")
 		s.want(0, "9MiB", s.vault.restore(what, "--image", file)...)
 	}
