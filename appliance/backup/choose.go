@@ -159,8 +159,9 @@ func (c *Catalog) IsUnreadable(id string) bool {
 // Find returns the newest backup of a disk that matches name, which is an ID or its first 12 or more digits, the name
 // of a snapshot, or empty. If name selects none and at is not zero, Find returns the last backup of UpTo, or its refusal.
 // The backup may bear an earlier or later name of the disk. Find refuses to choose between disks that have or have had the
-// same name, and between origins, because anybody who can write to the store can add an origin. A former name selects only a backup
-// that bears it, by its ID or its snapshot, because another disk may have had the name since, without a backup to show that.
+// same name. Only a backup's ID chooses between origins, because each has its own names, and anybody who can write to the store can
+// add one. A former name selects only a backup that bears it, by its ID or its snapshot, because another disk may have had the name
+// since, without a backup to show that.
 func (c *Catalog) Find(disk, name string, at time.Time) (Backup, error) {
 	const hint = "`petal backup list STORE --origin all` shows the backups, under the names that their disks had then"
 	all := c.Of(disk)
@@ -168,6 +169,14 @@ func (c *Catalog) Find(disk, name string, at time.Time) (Backup, error) {
 		return Backup{}, cmp.Or(c.CheckDescribed(disk), refuse(api.NotFound, hint, "the store has no backup of disk %q", disk))
 	}
 	list := only(all, func(b Backup) bool { return b.HasID(name) })
+	if len(list) > 0 {
+		all = list
+	}
+	if all[0].Origin != all[len(all)-1].Origin {
+		return Backup{}, refuse(api.Invalid, "`petal backup list STORE --origin all` shows the origins; choose your cluster's with --origin",
+			"the backups of disk %q come from several origins: several clusters use this store, the store was removed and added again, "+
+				"or somebody has added forged backups", disk)
+	}
 	if len(list) == 0 {
 		list = only(all, func(b Backup) bool { return name == "" && at.IsZero() || name != "" && b.Snapshot == name })
 	}
@@ -195,12 +204,7 @@ func (c *Catalog) Find(disk, name string, at time.Time) (Backup, error) {
 	list = only(list, func(b Backup) bool { return len(named) == 0 || named[b.DiskID] || b.DiskID == holder })
 	first, last := list[0], list[len(list)-1]
 	exact := explicit && last.Disk == disk
-	switch {
-	case first.Origin != last.Origin:
-		return Backup{}, refuse(api.Invalid, "`petal backup list STORE --origin all` shows the origins; choose your cluster's with --origin",
-			"the backups of disk %q come from several origins: several clusters use this store, the store was removed and added again, "+
-				"or somebody has added forged backups", disk)
-	case first.DiskID != last.DiskID, holder != "" && holder != last.DiskID && !exact:
+	if first.DiskID != last.DiskID || holder != "" && holder != last.DiskID && !exact {
 		if err := c.CheckNext(Backup{Origin: last.Origin, DiskID: holder, Disk: disk}); err != nil && len(c.Of(holder)) == 0 {
 			return Backup{}, err
 		}

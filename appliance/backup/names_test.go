@@ -66,3 +66,23 @@ func TestFormerName(t *testing.T) {
 		}
 	}
 }
+
+// TestNameInSeveralOrigins checks that only an ID chooses between origins, whose present names the catalog does not have.
+func TestNameInSeveralOrigins(t *testing.T) {
+	testenv.PastLoss(t)
+	id := func(digit string) string { return strings.Repeat(digit, 32) }
+	monday := time.Date(2026, 1, 5, 0, 0, 0, 0, time.UTC)
+	friday := monday.AddDate(0, 0, 4)
+	c := newCatalog([]Backup{
+		{ID: id("1"), Origin: "a", DiskID: "first", Disk: "db", Snapshot: "monday", Sequence: 1, Chain: 1, Created: monday, Written: monday, Stored: monday},
+		{ID: id("2"), Origin: "b", DiskID: "second", Disk: "db", Snapshot: "friday", Sequence: 1, Chain: 1, Created: friday, Written: friday, Stored: friday},
+	}, nil)
+	for name, at := range map[string]time.Time{"monday": {}, "2026-01-06": monday.AddDate(0, 0, 2)} {
+		if b, err := c.Find("db", name, at); !strings.Contains(phrase.HintOf(err), "--origin") {
+			t.Errorf("db@%s selects %q: %v", name, b.ID, err)
+		}
+	}
+	if b, err := c.Find("db", id("1"), time.Time{}); b.ID != id("1") {
+		t.Errorf("an ID selects %q: %v", b.ID, err)
+	}
+}
