@@ -197,7 +197,7 @@ func TestDamageIsReported(t *testing.T) {
 	}
 }
 
-// TestNamesAreNotIdentities checks that every name of a disk selects all its backups, and that a reused name does not.
+// TestNamesAreNotIdentities checks that the last name of a disk selects all its backups, and that a former or reused name does not.
 func TestNamesAreNotIdentities(t *testing.T) {
 	testenv.PastLoss(t)
 	noon := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
@@ -216,10 +216,10 @@ func TestNamesAreNotIdentities(t *testing.T) {
 	if len(c.Of("old")) != 2 || len(c.Of("new")) != 2 || len(c.Of("x")) != 2 {
 		t.Errorf("the names select %v and %v", c.Of("old"), c.Of("new"))
 	}
-	want(c, "old", "", time.Time{}, after)
+	want(c, "old", "", time.Time{}, Backup{})
 	want(c, "new", "s1", time.Time{}, before)
 	want(c, "new", "time", before.Created, before)
-	want(c, "old", "time", after.Created, after)
+	want(c, "old", "time", after.Created, Backup{})
 
 	c = newCatalog([]Backup{before, after, other}, nil)
 	want(c, "old", "", time.Time{}, Backup{})
