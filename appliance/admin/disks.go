@@ -263,7 +263,7 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 	if change.Labels, change.RemoveLabels, err = labelsChange(c.Labels); err != nil {
 		return api.Disk{}, err
 	}
-	markTransfer(d, c, &change)
+	markTransfer(a.node.State(), d, c, &change)
 	if c.ClearLoss && len(a.node.State().NeededBy(d)) > 0 {
 		if err := a.salvage(ctx, d); err != nil {
 			return api.Disk{}, err
@@ -312,14 +312,19 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 }
 
 // markTransfer extends the change of a temporary disk, if its transfer cannot trust the disk afterwards; see disks.TransferKey.
-func markTransfer(d *disks.Disk, c api.DiskChange, change *cluster.DiskChange) {
+// Only a rename that names the received contents completes a restore.
+func markTransfer(s *meta.State, d *disks.Disk, c api.DiskChange, update *cluster.DiskChange) {
 	converts := c.Scheme != nil || c.Home != nil || c.Class != nil || c.SealedClass != nil || c.Flatten
+	leavesRestore := disks.IsRestoring(d.Name) && c.Name != nil && !disks.IsRestoring(*c.Name)
+	if leavesRestore && update.IfReceived == "" && s.Supports(change.DiskLabels) {
+		update.Labels = append(update.Labels, disks.UnfinishedKey+"=restore")
+	}
 	switch {
 	case !d.InTransfer():
 	case c.Name != nil && !disks.IsTemporary(*c.Name):
-		change.RemoveLabels = append(slices.Clip(change.RemoveLabels), disks.TransferKey)
+		update.RemoveLabels = append(slices.Clip(update.RemoveLabels), disks.TransferKey)
 	case c.Size != nil || c.ClearLoss || converts:
-		change.Labels = append(change.Labels, disks.ChangedLabel)
+		update.Labels = append(update.Labels, disks.ChangedLabel)
 	}
 }
 

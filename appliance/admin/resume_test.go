@@ -484,3 +484,17 @@ func TestResumeAtUnreadableBlock(t *testing.T) {
 	}
 	x.check(t, a, "data")
 }
+
+// TestRenamedRestore checks that the temporary disk of a restore still shows that it is unfinished after a rename, without a snapshot.
+func TestRenamedRestore(t *testing.T) {
+	testenv.PastLoss(t)
+	a, ctx := loneService(t), t.Context()
+	x := sample{id: "a", size: mib}
+	temporary := transfer.TemporaryDisk("db", "backup", false)
+	succeeds(t)(a.api.Receive(ctx, temporary, api.Receive{}, x.stream(t, 0, x.size)))
+	succeeds(t)(nil, a.api.DeleteSnapshot(ctx, temporary, x.id))
+	d, err := a.api.ChangeDisk(ctx, temporary, api.DiskChange{Name: new("db")})
+	if d.Labels[disks.UnfinishedKey] == "" {
+		t.Errorf("the disk has the labels %v: %v", d.Labels, err)
+	}
+}

@@ -38,9 +38,6 @@ func (n Names) NameOf(diskID string) string {
 	return ""
 }
 
-// InterimPrefix begins the names of the snapshots that a restore gives its temporary disk for the earlier backups of a chain.
-const InterimPrefix = "backup-"
-
 // Describe says which backup a command has chosen, and of which disk.
 func (b Backup) Describe() string {
 	return fmt.Sprintf("%s, the snapshot %s of %s, of the disk with the ID %s, which was then named %s",

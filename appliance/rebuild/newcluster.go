@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"petal/appliance/api"
-	"petal/appliance/backup"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
 	"petal/cluster/phrase"
@@ -63,36 +62,13 @@ func examine(ctx context.Context, node *api.Client) (*newCluster, error) {
 	for _, x := range markers {
 		c.markers[x.Disk] = x
 	}
-	if err := cmp.Or(errs[:]...); err != nil {
-		return nil, err
-	}
-	return c, c.markRenamed(ctx, node)
-}
-
-// markRenamed finds the temporary disks that somebody has renamed before their last backup arrived. They have their IDs already,
-// but not yet the snapshot Marker. The snapshot of an earlier backup takes its place, without contents that a plan could accept.
-func (c *newCluster) markRenamed(ctx context.Context, node *api.Client) error {
-	for _, d := range c.byName {
-		if d.Snapshots == 0 || !c.isDone(d) {
-			continue
-		}
-		all, err := node.Snapshots(ctx, d.Name)
-		if err != nil && !api.IsKind(err, api.NotFound) {
-			return err
-		}
-		for _, x := range all {
-			if strings.HasPrefix(x.Name, backup.InterimPrefix) && x.Labels["received"] != "" {
-				c.markers[d.Name] = api.Snapshot{Name: x.Name}
-			}
-		}
-	}
-	return nil
+	return c, cmp.Or(errs[:]...)
 }
 
 // isDone reports whether a disk that exists needs no further step of a restore.
 func (c *newCluster) isDone(d api.Disk) bool {
 	_, marked := c.markers[d.Name]
-	return !marked && !disks.IsRestoring(d.Name)
+	return !marked && !disks.IsRestoring(d.Name) && d.Labels[disks.UnfinishedKey] == ""
 }
 
 func (c *newCluster) hasOrigin(origin string) bool {

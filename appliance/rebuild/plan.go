@@ -359,6 +359,7 @@ func waitingName(name string) string { return disks.RestoringName(name, name) }
 // place decides what is to be done with a disk.
 func (p *Plan) place(m *member) {
 	m.as.Name = waitingName(m.Name)
+	delete(m.as.Labels, disks.UnfinishedKey) // it refers to a restore in the old cluster
 	byID, exists := p.here.byID[m.as.ID]
 	arrived := exists && (byID.Name == m.Name || byID.Name == m.as.Name) && m.State == Planned && p.here.markers[byID.Name].Contents == m.backup.Contents
 	foreign := exists && !arrived && byID.Name != p.config.Temporary(m.as.Name, m.backup)
@@ -373,9 +374,12 @@ func (p *Plan) place(m *member) {
 			m.note("it is named %s in this cluster", byID.Name)
 		}
 	case m.State == Failed:
+	case byID.Labels[disks.UnfinishedKey] != "":
+		m.fail(Refused, refuse(api.Exists, "if no host has used it, delete that disk with --snapshots, also from the trash; "+
+			fmt.Sprintf("to keep its data as it is, run `petal disk set %s --unlabel %s`", byID.Name, disks.UnfinishedKey),
+			"it was renamed to %s before its restore was complete, so it may lack data", byID.Name))
 	case foreign && len(byID.Exports) > 0:
-		m.fail(Refused, refuse(api.Exists, "keep it; to mark it as finished, give it its final name and delete only its snapshot "+
-			cmp.Or(p.here.markers[byID.Name].Name, Marker),
+		m.fail(Refused, refuse(api.Exists, "keep it; to mark it as finished, give it its final name and delete only its snapshot "+Marker,
 			"an unfinished run has restored it as %s, which is exported, so hosts may have written to it", byID.Name))
 	case foreign:
 		m.fail(Refused, refuse(api.Exists, "repeat that run with the same arguments; or, if no host has used it, delete that disk with --snapshots, "+

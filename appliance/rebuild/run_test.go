@@ -3,6 +3,7 @@ package rebuild
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/backup"
 	"petal/cluster/meta/change"
+	"petal/cluster/meta/disks"
 	"petal/tools/testenv"
 )
 
@@ -105,18 +107,16 @@ func TestNameTakenInLargeRequest(t *testing.T) {
 // TestRenamedTemporaryDisk checks that a disk which holds only the start of its chain does not count as restored after a rename.
 func TestRenamedTemporaryDisk(t *testing.T) {
 	testenv.PastLoss(t)
-	const interim = "backup-0123456789ab"
+	unfinished := map[string]string{disks.UnfinishedKey: "restore"}
 	node := api.NewHandlerClient(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var answer any
 		switch r.URL.RequestURI() {
 		case "/v1/status":
 			answer = api.Status{Cluster: api.Cluster{Release: change.Release}}
 		case "/v1/disks":
-			answer = []api.Disk{{Name: "db", ID: "1", Snapshots: 1}, {Name: "log", ID: "2", Snapshots: 1}}
-		case "/v1/snapshots?disk=db":
-			answer = []api.Snapshot{{Disk: "db", Name: interim, Contents: "first", Labels: map[string]string{"received": "first"}}}
-		case "/v1/snapshots?disk=log": // an administrator has taken it
-			answer = []api.Snapshot{{Disk: "log", Name: interim}}
+			answer = []api.Disk{{Name: "db", ID: "1", Labels: unfinished}, {Name: "log", ID: "2", Snapshots: 1}}
+		case "/v1/snapshots?disk=log": // the name proves nothing
+			answer = []api.Snapshot{{Disk: "log", Name: "backup-0123456789ab", Labels: map[string]string{"received": "last"}}}
 		}
 		json.NewEncoder(w).Encode(answer)
 	}), "token", "127.0.0.1:1")
@@ -128,9 +128,10 @@ func TestRenamedTemporaryDisk(t *testing.T) {
 	for name, want := range map[string]State{"db": Refused, "log": Untouched} {
 		m := &member{DiskReport: &DiskReport{Name: name, State: Planned}, as: api.RestoredDisk{ID: here.byName[name].ID},
 			backup: backup.Backup{Contents: "last"}}
+		m.as.Labels = maps.Clone(unfinished) // the old cluster's label says nothing about this restore
 		p.place(m)
-		if m.State != want {
-			t.Errorf("disk %s is %s: %q", name, m.State, m.Notes)
+		if m.State != want || len(m.as.Labels) > 0 {
+			t.Errorf("disk %s is %s, with the labels %v: %q", name, m.State, m.as.Labels, m.Notes)
 		}
 	}
 }

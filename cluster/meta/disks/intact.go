@@ -25,6 +25,10 @@ const (
 	ChangedLabel = TransferKey + "=changed"
 )
 
+// UnfinishedKey is the key of the label that a disk gets if it is renamed before its restore is complete.
+// Such a disk may have the ID of the original, so nothing else distinguishes it from a restored one.
+const UnfinishedKey = "petal-unfinished"
+
 // TransferLabels returns the labels for a new temporary disk in a family. f is nil if the family is new too.
 func (s *Catalog) TransferLabels(f *Family) []string {
 	if !s.Supports(change.DiskLabels) {
