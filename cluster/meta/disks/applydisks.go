@@ -54,7 +54,7 @@ func (n Edit) CreateDisk(c *metapb.CreateDisk, exported bool) error {
 	if err := n.checkInService(d, c.Name); err != nil {
 		return err
 	}
-	if d.Labels, err = changeLabels(nil, c.Labels, nil); err != nil {
+	if d.Labels, err = n.changeLabels(nil, c.Labels, nil); err != nil {
 		return err
 	}
 	d.ID, d.Name, d.VVer, d.Created = id, c.Name, 1, time.Unix(c.CreatedUnix, 0).UTC()
@@ -131,7 +131,7 @@ func (n Edit) updateDisk(c *metapb.UpdateDisk) error {
 	if err := n.renameDisk(d, c.Rename); err != nil {
 		return err
 	}
-	if d.Labels, err = changeLabels(d.Labels, c.Labels, c.RemoveLabels); err != nil {
+	if d.Labels, err = n.changeLabels(d.Labels, c.Labels, c.RemoveLabels); err != nil {
 		return err
 	}
 	if err := n.checkNotDisguised(&old, d); err != nil {

@@ -65,3 +65,16 @@ func TestDiskLabelsLast(t *testing.T) {
 	}
 	wantLabels(t, s, "data", "k=v")
 }
+
+// TestTransferLabelsTakeNoSlot checks that a disk with the most labels can be restored. A node of 0.4 would refuse that, so the
+// others must agree with it.
+func TestTransferLabelsTakeNoSlot(t *testing.T) {
+	labels := []string{disks.ChangedLabel, disks.UnfinishedKey + "=restore"}
+	for i := range disks.MaxLabels {
+		labels = append(labels, fmt.Sprint("k", i, "=v"))
+	}
+	s := With(t, ClusterOf(t, 1), DiskOf("data", 1, "stripe"))
+	update := meta.Command(&metapb.UpdateDisk{Name: "data", Labels: labels})
+	With(t, s, update)
+	Refused(t, AtRelease(s, uint32(change.DiskLabels)), update, change.ErrInvalid, "at most 16")
+}
