@@ -27,10 +27,15 @@ func (b *Brick) AddMarks(link LinkID, members placement.Members, marks []Mark, v
 // The marks of prepared records are included, so a caller that copies the blocks to the member must wait
 // until those records are committed (see Conflict).
 func (b *Brick) Marks(link LinkID, m placement.Member, bucket placement.Bucket, from placement.Key, dst []Mark) ([]Mark, error) {
+	return b.MarksSince(0, link, m, bucket, from, dst)
+}
+
+// MarksSince is like Marks, but omits the chunks that were last marked under a link version below ver.
+func (b *Brick) MarksSince(ver uint64, link LinkID, m placement.Member, bucket placement.Bucket, from placement.Key, dst []Mark) ([]Mark, error) {
 	// Read the index before the map, because destaging moves records from the index to the map.
 	space := memberKey{link, m}
-	pending := b.progress.pendingStale(b.progress.get(link, bucket), m, false, from)
-	return b.mergeStale(dst, bucket, marksPrefix(space, bucket), b.progress.voidAt(space), from, pending)
+	pending := b.progress.pendingStale(b.progress.get(link, bucket), m, ver, false, from)
+	return b.mergeStale(dst, bucket, marksPrefix(space, bucket), max(ver, b.progress.voidAt(space)), from, pending)
 }
 
 // DropMarks erases the member's marks from link versions below ver. These marks are obsolete if the member is

@@ -117,7 +117,7 @@ func (b *Brick) Missing(link LinkID, from Mark, dst []Mark) (_ []Mark, err error
 func (b *Brick) MissingInBucket(link LinkID, from Mark, dst []Mark) ([]Mark, error) {
 	var pending []Mark
 	if l := b.progress.find(link, from.Bucket); l != nil {
-		pending = b.progress.pendingStale(l, 0, true, from.Key)
+		pending = b.progress.pendingStale(l, 0, 0, true, from.Key)
 	}
 	return b.missingIn(link, from.Bucket, from.Key, pending, dst)
 }

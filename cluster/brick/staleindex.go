@@ -217,12 +217,12 @@ func (p *pendingRecord) marksMember(m placement.Member, ver uint64) bool {
 	return p.excluded.Has(m) && p.stamp.Ver >= ver
 }
 
-// pendingStale returns a bucket's marks for member m, or its missing blocks if missing is true, from the
+// pendingStale returns a bucket's marks for member m from the link version since onward, or its missing blocks if missing is true, from the
 // records that are not in the map yet, including prepared ones. The result is sorted by key, and has only
 // keys greater than the key "after". A key may occur several times.
-func (x *progressTable) pendingStale(l *bucketProgress, m placement.Member, missing bool, after placement.Key) (marks []Mark) {
+func (x *progressTable) pendingStale(l *bucketProgress, m placement.Member, since uint64, missing bool, after placement.Key) (marks []Mark) {
 	x.mu.Lock()
-	void := x.voidMarks[memberKey{l.link, m}]
+	void := max(since, x.voidMarks[memberKey{l.link, m}])
 	for _, p := range l.staleRecords {
 		if missing && !p.mayLeaveMissing() || !missing && !p.marksMember(m, void) {
 			continue

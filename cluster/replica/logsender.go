@@ -205,7 +205,7 @@ func (x *logSender) sendSyncPoint() {
 	var keep []brick.Mark
 	if !known {
 		var err error
-		if marks, err = l.appendOpeningList(marks, x.e.Bucket); err != nil {
+		if marks, err = l.appendOpeningList(marks, &x.e); err != nil {
 			return
 		}
 		if marks, keep, err = l.allBlocks(x.e.Bucket, false, marks); err != nil {

@@ -71,7 +71,7 @@ func TestListInsteadOfRecords(t *testing.T) {
 }
 
 // TestListIsPassedOn lets a head get a list in place of records that a third member lacks too. That member must not keep its older blocks,
-// whether it gets its own list at once, after further restarts, or when it rejoins.
+// whether it gets its own list at once, after further restarts, or when it rejoins. The list must not return to its source.
 func TestListIsPassedOn(t *testing.T) {
 	testenv.PastLoss(t)
 	testenv.SlowRace(t)
@@ -86,6 +86,26 @@ func TestListIsPassedOn(t *testing.T) {
 			w.exclude(third.id)
 			w.opened()
 			third.start()
+		},
+		"the source rejoins": func(w *world, third *node) {
+			head, source := w.nodes[0], w.nodes[1]
+			head.stop(false)
+			head.start()
+			w.opened()
+			source.stop(false)
+			w.exclude(source.id)
+			w.opened()
+			w.ok(w.write(head, w.chunkOf(0, 0)+100*placement.Buckets, 0, pattern(7, bs)))
+			w.run(100 * time.Millisecond)
+			for _, n := range []*node{head, third} {
+				n.destage()
+				n.stop(true)
+				n.start()
+			}
+			w.opened()
+			(&forgotten{world: w}).forget()
+			source.start()
+			w.until("the source rejoins", 10*time.Second, func() bool { return w.link(link10).config.InSync.Has(1) })
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -121,6 +141,7 @@ func TestListIsPassedOn(t *testing.T) {
 			copying = true
 			w.healed()
 			w.same()
+			w.want(head, c, 0, pattern(2, bs))
 			if w.run(time.Second); head.brick.MarkCount(link10, 0) > 0 {
 				t.Error("the head still stores the list")
 			}

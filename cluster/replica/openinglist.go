@@ -14,10 +14,10 @@ import (
 //
 // The member therefore stores the list as marks under its own slot, which has no other marks, until it has copied the blocks.
 
-// storeOpeningList stores the marks of a sync point, if a third member in sync may need them. They precede the sync point in the
+// storeOpeningList stores the marks of a sync point, if a third member may need them. They precede the sync point in the
 // journal. The mutex is held.
 func (l *linkMember) storeOpeningList(marks []brick.Mark) {
-	if l.m.State() != link.Opening || l.m.Config().InSync.Len() < 3 {
+	if l.m.State() != link.Opening || l.slots().Len() < 3 {
 		return
 	}
 	for part := range slices.Chunk(marks, marksMax) {
@@ -25,13 +25,19 @@ func (l *linkMember) storeOpeningList(marks []brick.Mark) {
 	}
 }
 
-// appendOpeningList appends the stored marks of a bucket. A member that copies the whole bucket must not keep these blocks.
-// It may wait for the drive.
-func (l *linkMember) appendOpeningList(marks []brick.Mark, b placement.Bucket) ([]brick.Mark, error) {
-	if l.store.MarkCount(l.id, l.self) == 0 {
+// appendOpeningList appends the stored marks of a sync point's bucket, if its receiver lacks some of their records. Any other receiver
+// may have the only copy of these blocks. It may wait for the drive.
+func (l *linkMember) appendOpeningList(marks []brick.Mark, e *link.Effect) ([]brick.Mark, error) {
+	// A list ends with the last record before the version under which it was stored. The receiver therefore needs exactly the
+	// lists from after the version of the first record that it lacks.
+	ends := l.store.History(l.id, e.Bucket).Ends
+	lacked := slices.IndexFunc(ends, e.Prev.Before)
+	if lacked < 0 || l.store.MarkCount(l.id, l.self) == 0 {
 		return marks, nil
 	}
-	return l.marksAfter(placement.Key{}, l.self, b, marks)
+	return appendPages(marks, placement.Key{}, func(from placement.Key, dst []brick.Mark) ([]brick.Mark, error) {
+		return l.store.MarksSince(ends[lacked].Ver+1, l.id, l.self, e.Bucket, from, dst)
+	})
 }
 
 // dropOpeningList drops the stored marks. No block may be missing here. The mutex is held.

@@ -126,7 +126,7 @@ func (l *linkMember) finishSyncPoint(e *link.Effect, marks, spared []brick.Mark,
 	var keep []brick.Mark
 	marks, err := l.appendSpared(marks, spared)
 	if err == nil && (len(spared) > 0 || how == scopeHeld) {
-		marks, err = l.appendOpeningList(marks, e.Bucket)
+		marks, err = l.appendOpeningList(marks, e)
 	}
 	if err == nil && how != scopeRecent {
 		marks, err = l.marksAfter(placement.Key{}, e.Member, e.Bucket, marks)
@@ -153,9 +153,16 @@ func (l *linkMember) finishSyncPoint(e *link.Effect, marks, spared []brick.Mark,
 
 // marksAfter appends the brick's marks for one member and bucket to marks. It begins after a key, or at the start if the key is zero.
 func (l *linkMember) marksAfter(from placement.Key, to placement.Member, bucket placement.Bucket, marks []brick.Mark) ([]brick.Mark, error) {
+	return appendPages(marks, from, func(from placement.Key, dst []brick.Mark) ([]brick.Mark, error) {
+		return l.store.Marks(l.id, to, bucket, from, dst)
+	})
+}
+
+// appendPages appends the pages of a list that begins after a key.
+func appendPages(marks []brick.Mark, from placement.Key, page func(from placement.Key, dst []brick.Mark) ([]brick.Mark, error)) ([]brick.Mark, error) {
 	dst := make([]brick.Mark, 0, 256)
 	for {
-		got, err := l.store.Marks(l.id, to, bucket, from, dst[:0])
+		got, err := page(from, dst[:0])
 		if err != nil {
 			return nil, err
 		}
