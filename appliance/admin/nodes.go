@@ -45,7 +45,7 @@ const firstStateLimit = 10 * time.Second
 func (a nodes) Nodes(context.Context) ([]api.Node, error) {
 	s, agreed := a.node.State(), a.node.RaftStatus()
 	conf, needed, versions := s.Conf(), health.NeededVoters(s), a.node.Versions()
-	out := []api.Node{}
+	out, kept := []api.Node{}, s.KeptBricks(s.Needed())
 	for _, member := range s.Nodes() {
 		n := api.Node{Bricks: bricksOf(s, member), Full: member.Fullest(), Draining: member.Draining, SetAside: s.SetAside(member.ID),
 			Maintenance: member.Maintenance, Links: len(partsToDrain(s, member)), Shards: len(s.PlacesOf(member.ID)),
@@ -53,6 +53,7 @@ func (a nodes) Nodes(context.Context) ([]api.Node, error) {
 			Kind: member.Kind.String(), Site: member.Site, State: "up", Vote: "none", Leader: member.ID == agreed.Leader,
 			Self: member.ID == a.node.Self(), Incarnation: member.Incarnation, Release: member.Release,
 			Version: versions[member.ID], Addresses: append([]string{}, member.Addresses...), Portals: []string{}, Joined: member.Joined}
+		n.OlderCopies = slices.ContainsFunc(kept, func(b placement.Brick) bool { return b.Server == member.ID })
 		n.Portals = append(n.Portals, export.Addresses(member)...)
 		switch {
 		case member.Leaving:

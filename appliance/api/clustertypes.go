@@ -76,6 +76,7 @@ type Node struct {
 	Full        int         `json:"full_percent,omitempty" enum:"80,95" doc:"one of its bricks is fuller than this percentage"`
 	Links       int         `json:"links" doc:"number of links for which it stores a copy or shards; 0 if it holds no data"`
 	Shards      int         `json:"shards,omitempty" doc:"number of those links for which it stores shards"`
+	OlderCopies bool        `json:"older_copies,omitempty" doc:"it keeps an older copy of lost data, which links does not count"`
 	Draining    bool        `json:"draining,omitempty" doc:"its data is moving to other nodes, and it receives no new data"`
 	SetAside    bool        `json:"set_aside,omitempty" doc:"it works so badly that the cluster treats it as down"`
 	Maintenance bool        `json:"maintenance,omitempty" doc:"it may be off for a while, and its copies are not recreated elsewhere"`

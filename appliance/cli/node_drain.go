@@ -47,6 +47,9 @@ func runNodeDrain(c *call) error {
 				Advice: "`petal status events` shows when"}
 		}
 		switch n = nodes[i]; {
+		case n.Links == 0 && n.OlderCopies && n.State == api.NodeUp:
+			return "", false, &api.Error{Kind: api.InUse, Message: "node " + n.Name + " is drained, but keeps an older copy of lost data",
+				Advice: "leave it running; `petal status --cluster` shows how to use that copy, or to give it up"}
 		case n.Links == 0:
 			return "", true, nil
 		case !n.Draining:
@@ -55,11 +58,14 @@ func runNodeDrain(c *call) error {
 		moves, _ := node.Moves(ctx) // on an error, the progress line lacks only the size and the rate
 		return drainProgress(n, moves), false, nil
 	})
-	next := ": safe to switch off permanently"
-	if n.Needed {
-		next = fmt.Sprintf(", but the cluster needs its vote: run `petal node remove %s` before you switch it off", n.Name)
+	result := "holds no data: safe to switch off permanently"
+	switch {
+	case n.OlderCopies:
+		result = "holds no current data; removing it gives up its older copy of lost data, which could still repair disks if it returned"
+	case n.Needed:
+		result = fmt.Sprintf("holds no data, but the cluster needs its vote: run `petal node remove %s` before you switch it off", n.Name)
 	}
-	return c.line(map[string]string{"drained": n.Name}, err, "%s holds no data%s", n.Name, next)
+	return c.line(map[string]string{"drained": n.Name}, err, "%s %s", n.Name, result)
 }
 
 func checkDrainFlags(c *call) error {
