@@ -203,15 +203,16 @@ func (a moves) RemoveBrick(ctx context.Context, node string, brick uint32) error
 	if err != nil {
 		return err
 	}
+	if err := checkMayRemove(ctx, a.node.State(), func(b placement.Brick) bool { return b.Server == member.ID && b.Number == brick }); err != nil {
+		return err
+	}
 	_, err = a.node.Propose(ctx, a.node.State().RemoveBrickCommand(member, brick))
 	return a.commit(ctx, err, "brick removed", "node", member.Name, "brick", brick)
 }
 
 func (a moves) ReplaceBrick(ctx context.Context, r api.BrickReplacement) (out api.BrickReplaced, err error) {
-	if r.AcceptLoss {
-		if err := checkMayLoseData(ctx, a.node.State()); err != nil {
-			return out, err
-		}
+	if err := a.checkMayReplace(ctx, r); err != nil {
+		return out, err
 	}
 	out.Finished, err = job.Wait(ctx, func(done func(bool, error)) {
 		a.node.ReplaceBrick(cluster.BrickReplacement{Old: r.Old, New: r.New, AcceptLoss: r.AcceptLoss, Check: r.Check, Caller: change.CallerOf(ctx)}, done)
@@ -226,6 +227,17 @@ func (a moves) ReplaceBrick(ctx context.Context, r api.BrickReplacement) (out ap
 		out.Links, out.Down = len(left), downNodes(s, left)
 	}
 	return out, nil
+}
+
+// checkMayReplace refuses a token's replacement of a brick, if it could give up data of a locked snapshot.
+func (a moves) checkMayReplace(ctx context.Context, r api.BrickReplacement) error {
+	s := a.node.State()
+	if r.AcceptLoss {
+		return checkMayLoseData(ctx, s)
+	}
+	return checkMayRemove(ctx, s, func(b placement.Brick) bool {
+		return b.Server == a.node.Self() && s.Node(b.Server).Brick(b.Number).Path == r.Old
+	})
 }
 
 // downNodes returns the names of the nodes that are down and hold a copy or shards of any of the links.
