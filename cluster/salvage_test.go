@@ -29,7 +29,7 @@ func (d *modelled) useOlderData() {
 		d.clearLoss()
 		return
 	}
-	d.propose(&metapb.Salvage{Disk: disk.ID[:]})
+	d.propose(&metapb.Salvage{Disk: disk.ID[:], Force: s.Supports(change.LastingRepairs)})
 	d.until("the lost blocks are filled", func(s *meta.State) bool {
 		return !slices.ContainsFunc(s.Kept(), func(k layout.KeptCopy) bool { return k.Salvaging(disk.ID) })
 	})

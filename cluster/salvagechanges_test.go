@@ -56,7 +56,7 @@ func (d *modelled) bringBack(i int) {
 func (d *modelled) repair(name string) {
 	d.t.Helper()
 	id := d.nodes[0].State().Disk(name).ID
-	d.propose(&metapb.Salvage{Disk: id[:]})
+	d.propose(&metapb.Salvage{Disk: id[:], Force: true})
 	d.until("the salvage has ended", func(s *meta.State) bool { return len(s.SalvagingDisks()) == 0 })
 	d.published()
 }

@@ -44,7 +44,7 @@ func (d *flaky) returnGivenUp(x *memMachine) {
 }
 
 func (d *flaky) beginSalvage() {
-	d.propose(&metapb.Salvage{Disk: d.nodes[0].State().Disk("data").ID[:]})
+	d.propose(&metapb.Salvage{Disk: d.nodes[0].State().Disk("data").ID[:], Force: true})
 }
 
 func (d *flaky) salvageEnds() {

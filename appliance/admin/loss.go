@@ -146,11 +146,11 @@ const salvageWait = 20 * time.Second
 // salvage clears the loss of a disk after filling its lost blocks from the kept copies. If that takes long, it continues
 // in the background.
 func (a diskService) salvage(ctx context.Context, d *disks.Disk, force bool) error {
-	if err := checkSalvageable(a.node.State(), d, force); err != nil {
+	if err := checkSalvageable(a.node.State(), d); err != nil {
 		return err
 	}
 	earlier, listed := a.node.State().Events(), lostOutsideGaps(a.node.State(), d)
-	if err := a.node.Submit(ctx, &metapb.Salvage{Disk: d.ID[:]}); err != nil {
+	if err := a.node.Submit(ctx, &metapb.Salvage{Disk: d.ID[:], Force: force}); err != nil {
 		return apierr.From(err)
 	}
 	for end := time.Now().Add(salvageWait); slices.ContainsFunc(a.node.State().Kept(), func(k layout.KeptCopy) bool { return k.Salvaging(d.ID) }); {
@@ -196,18 +196,10 @@ func (a diskService) checkFilled(ctx context.Context, d *disks.Disk, runs []disk
 }
 
 // checkSalvageable refuses a salvage during an upgrade, because older nodes cannot record that blocks stay lost.
-// Without force, it also refuses copies that may be outdated.
-func checkSalvageable(s *meta.State, d *disks.Disk, force bool) error {
+func checkSalvageable(s *meta.State, d *disks.Disk) error {
 	if err := s.CheckSupported(change.LastingRepairs); err != nil {
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the lost blocks of disk %q cannot be filled during an upgrade: %v", d.Name, err),
 			Advice: "finish the upgrade, and repeat this command; the older copy is kept meanwhile; remove a node that will never return"}
-	}
-	if inexact := s.Inexact(d); len(inexact) > 0 && !force {
-		return &api.Error{Kind: api.Invalid,
-			Message: fmt.Sprintf("the copy of the lost blocks of disk %q on %s may be outdated: hosts could read data that was overwritten or discarded",
-				d.Name, phrase.And(s.BrickNames(s.KeptBricks(inexact)))),
-			Advice: "overwrite the ranges that `petal status` lists from a backup, " +
-				"or accept such data with `petal disk set " + d.Name + " --clear-loss --force`"}
 	}
 	return nil
 }

@@ -219,10 +219,41 @@ func (n Edit) salvageDisk(c *metapb.Salvage) error {
 	if err := n.checkSalvage(d, needed); err != nil {
 		return err
 	}
+	if n.Supports(change.LastingRepairs) {
+		if err := n.approve(d, needed, c.Force); err != nil {
+			return err
+		}
+	}
 	n.beginSalvages(id, needed)
 	n.LogOnce("disk.salvage-started", AboutDisk(d),
 		fmt.Sprintf("filling the lost blocks of disk %s from the older copy on %s", d.Name, change.SomeOf(n.BrickNames(n.KeptBricks(needed)))))
 	return nil
+}
+
+// approve records which copies a request for a salvage includes. Without force, it refuses inexact ones.
+func (n Edit) approve(d *Disk, needed []layout.KeptCopy, force bool) error {
+	if inexact := n.Inexact(d); len(inexact) > 0 && !force {
+		who := phrase.And(n.BrickNames(n.KeptBricks(inexact)))
+		return change.Refuse(change.ErrInvalid, DiskThing(d.Name),
+			"the copy of its lost blocks on "+who+" may be outdated, so hosts could read data that was overwritten or discarded",
+			"overwrite the ranges that `petal status` lists from a backup, or accept such data with `petal disk set "+d.Name+" --clear-loss --force`")
+	}
+	links := linksOfCopies(needed)
+	for _, id := range linksOfCopies(n.Kept()) {
+		n.layout().ChangeKept(id, func(k *layout.KeptCopy) { k.Approve(d.ID, slices.Contains(links, id)) })
+	}
+	return nil
+}
+
+// withheld returns the links that a running salvage of a disk must leave alone. They have an inexact copy that the request has not included,
+// such as one on a reverted drive that has returned since.
+func (s *Catalog) withheld(d *Disk) []placement.LinkID {
+	return linksOfCopies(slices.DeleteFunc(s.Inexact(d), func(k layout.KeptCopy) bool { return slices.Contains(k.Approved, d.ID) }))
+}
+
+// linksOfCopies returns the links of some copies, which must be sorted by link.
+func linksOfCopies(copies []layout.KeptCopy) []placement.LinkID {
+	return slices.Compact(conv.Map(copies, func(k layout.KeptCopy) placement.LinkID { return k.Link }))
 }
 
 func (n Edit) beginSalvages(disk uuid.ID, copies []layout.KeptCopy) {
@@ -309,7 +340,7 @@ func (n Edit) linkSalvaged(disk uuid.ID, c *metapb.UpdateKept) {
 	switch hasGap, sourcesLack := d.Gaps.Lost().In(id.Position) != nil, n.anyLacks(n.SourcesOf(d), id); {
 	case hasGap && !c.Incomplete:
 		n.endGap(disk, id)
-		if sourcesLack {
+		if sourcesLack && !slices.Contains(n.withheld(d), id) {
 			n.beginSalvages(disk, slices.DeleteFunc(slices.Clone(n.KeptOf(id)), func(k layout.KeptCopy) bool { return !n.KeptReadable(k) }))
 		}
 	case !hasGap && sourcesLack:
@@ -351,8 +382,10 @@ func (n Edit) clearIfSalvaged(disk uuid.ID) {
 		others.Add(id.Position)
 	}
 	var forSources []layout.KeptCopy // the copies in service from which the disk can get blocks of its sources
+	var withheld []placement.LinkID
 	if n.Supports(change.LastingRepairs) {
 		sources := n.SourcesOf(d)
+		withheld = n.withheld(d)
 		for _, k := range n.CanRepair(d) {
 			others.Remove(k.Link.Position)
 			if d.Gaps.Lost().In(k.Link.Position) == nil && n.KeptReadable(k) && !n.waitsForReturn(k) && n.anyLacks(sources, k.Link) {
@@ -360,11 +393,20 @@ func (n Edit) clearIfSalvaged(disk uuid.ID) {
 			}
 		}
 	}
+	var usable []layout.KeptCopy
+	for _, k := range forSources {
+		if slices.Contains(withheld, k.Link) {
+			n.recordUnfilled(d, k.Link, true)
+			d = new(*n.disks.Get(disk))
+		} else {
+			usable = append(usable, k)
+		}
+	}
 	left := d.Gaps.Lost().without(others)
 	switch {
-	case len(forSources) > 0 && d.Gaps.Lost().overlap(others): // the end of these gaps uncovers further references
+	case len(usable) > 0 && d.Gaps.Lost().overlap(others): // the end of these gaps uncovers further references
 		d.Gaps = left
-		n.beginSalvages(disk, forSources)
+		n.beginSalvages(disk, usable)
 	case left != nil || slices.ContainsFunc(forSources, func(k layout.KeptCopy) bool { return d.Lost.Has(k.Link.Position) }):
 		n.Log(PartlySalvaged, AboutDisk(d), "filled some lost blocks of disk %s from an older copy; others stay lost", d.Name)
 		d.Gaps = left

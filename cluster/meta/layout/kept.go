@@ -32,9 +32,10 @@ type KeptCopy struct {
 	Salvages []uuid.ID // the disks that wait for its blocks, oldest request first; replaced, not modified
 
 	// These fields stay zero while a node lacks change.LastingRepairs.
-	LaterLosses uint32 // if Latest was set, the number of times that the link has lost data since
-	Intact      bool   // Latest is or was set, and the brick has lost no write since, so it lists every block that the link had
-	SinceMs     int64  // time of the command that last kept the copy
+	Approved    []uuid.ID // the disks whose last request for a salvage has included the copy, in its present state; replaced, not modified
+	LaterLosses uint32    // if Latest was set, the number of times that the link has lost data since
+	Intact      bool      // Latest is or was set, and the brick has lost no write since, so it lists every block that the link had
+	SinceMs     int64     // time of the command that last kept the copy
 }
 
 // Rank tells which of two copies of a link is known to be newer. It is 0 unless the link got a gap because the copy was given up.
@@ -199,7 +200,12 @@ func (n Edit) keep(id placement.LinkID, at placement.Brick, givenUp bool) Interr
 func (n Edit) distrustKept(b placement.Brick) (interrupted Interrupted) {
 	for _, x := range n.Kept() {
 		if at, exists := n.KeptAt(x); exists && at == b && x.Intact {
-			n.ChangeKept(x.Link, func(k *KeptCopy) { k.Intact = k.Intact && k.Brick != x.Brick })
+			n.ChangeKept(x.Link, func(k *KeptCopy) {
+				if k.Brick == x.Brick {
+					k.Intact = false
+					k.Approved = nil
+				}
+			})
 			for _, disk := range x.Salvages {
 				if !slices.Contains(interrupted, disk) {
 					interrupted = append(interrupted, disk)
@@ -224,7 +230,20 @@ func (n Edit) CancelSalvages(disks ...uuid.ID) Interrupted {
 
 // EndSalvage makes a disk stop waiting for the blocks of the copy.
 func (k *KeptCopy) EndSalvage(disk uuid.ID) {
-	k.Salvages = append([]uuid.ID(nil), slices.DeleteFunc(slices.Clone(k.Salvages), func(x uuid.ID) bool { return x == disk })...)
+	k.Salvages = withoutDisk(k.Salvages, disk)
+}
+
+// Approve records whether the last request for a salvage of a disk includes the copy.
+func (k *KeptCopy) Approve(disk uuid.ID, included bool) {
+	k.Approved = withoutDisk(k.Approved, disk)
+	if included {
+		k.Approved = append(k.Approved, disk)
+	}
+}
+
+// withoutDisk returns a new list, which is nil if it is empty.
+func withoutDisk(disks []uuid.ID, disk uuid.ID) []uuid.ID {
+	return append([]uuid.ID(nil), slices.DeleteFunc(slices.Clone(disks), func(x uuid.ID) bool { return x == disk })...)
 }
 
 // ChangeKept calls change with a modifiable copy of each kept copy of a link. Those with Latest then come last, by Rank.
@@ -275,6 +294,9 @@ func (n Edit) UpdateKept(c *metapb.UpdateKept) (salvaged bool, _ Interrupted, _ 
 	if !c.AcceptLoss && (!k.Checked || len(k.Salvages) > 0 || n.Scrubbed(link).Lost > 0) {
 		return false, nil, change.Refuse(change.ErrStale, LinkThing(link), "its kept copy may still be needed", "")
 	}
+	for j := range all {
+		all[j].Approved = nil // the others may be inexact without this copy
+	}
 	if n.kept.Remove(link); len(all) > 1 {
 		n.kept.Set(link, slices.Delete(all, i, i+1))
 	}
@@ -286,6 +308,7 @@ func (s *Layout) encodeKept(p *metapb.State) {
 		p.Kept = append(p.Kept, &metapb.KeptCopies{Gmap: id.GMap, Position: id.Position, Copies: conv.Map(all, func(k KeptCopy) *metapb.KeptCopy {
 			return &metapb.KeptCopy{Node: uint32(k.Node), Brick: k.Brick[:], GivenUp: k.GivenUp, Checked: k.Checked, Latest: k.Latest,
 				LaterLosses: k.LaterLosses, Intact: k.Intact, SinceMs: k.SinceMs,
+				Approved: conv.Map(k.Approved, func(disk uuid.ID) []byte { return disk[:] }),
 				Salvages: conv.Map(k.Salvages, func(disk uuid.ID) *metapb.Salvage { return &metapb.Salvage{Disk: disk[:]} })}
 		})})
 	}
@@ -298,6 +321,9 @@ func (n Edit) decodeKept(p *metapb.State) error {
 			k = KeptCopy{Link: id, Node: placement.NodeID(c.Node), GivenUp: c.GivenUp, Checked: c.Checked, Latest: c.Latest,
 				LaterLosses: c.LaterLosses, Intact: c.Intact, SinceMs: c.SinceMs}
 			if k.Brick, err = uuid.Decode(c.Brick, "brick id"); err != nil {
+				return k, err
+			}
+			if k.Approved, err = conv.TryMap(c.Approved, func(disk []byte) (uuid.ID, error) { return uuid.Decode(disk, "disk id") }); err != nil {
 				return k, err
 			}
 			k.Salvages, err = conv.TryMap(c.Salvages, func(x *metapb.Salvage) (uuid.ID, error) { return uuid.Decode(x.Disk, "disk id") })

@@ -13075,6 +13075,7 @@ type KeptCopy struct {
 	LaterLosses   uint32                 `protobuf:"varint,7,opt,name=later_losses,json=laterLosses,proto3" json:"later_losses,omitempty"` // of the link, since latest was set; since petal 0.5
 	SinceMs       int64                  `protobuf:"varint,8,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`             // when the copy was last kept; since petal 0.5
 	Intact        bool                   `protobuf:"varint,9,opt,name=intact,proto3" json:"intact,omitempty"`                              // latest is or was set, and the brick has lost no write since; since petal 0.5
+	Approved      [][]byte               `protobuf:"bytes,10,rep,name=approved,proto3" json:"approved,omitempty"`                          // the disks whose last request for a salvage has included the copy; since petal 0.5
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -13172,10 +13173,18 @@ func (x *KeptCopy) GetIntact() bool {
 	return false
 }
 
+func (x *KeptCopy) GetApproved() [][]byte {
+	if x != nil {
+		return x.Approved
+	}
+	return nil
+}
+
 // Salvage fills the lost blocks of a disk from kept copies, and then clears the disk's loss.
 type Salvage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
+	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"` // also use copies that may be outdated; only in the command; since petal 0.5
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -13217,6 +13226,13 @@ func (x *Salvage) GetDisk() []byte {
 	return nil
 }
 
+func (x *Salvage) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
 // UpdateKept ends a salvage from a kept copy, or releases that copy.
 type UpdateKept struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -13227,6 +13243,7 @@ type UpdateKept struct {
 	AcceptLoss    bool                   `protobuf:"varint,5,opt,name=accept_loss,json=acceptLoss,proto3" json:"accept_loss,omitempty"` // release the copy even if it may be needed
 	Incomplete    bool                   `protobuf:"varint,6,opt,name=incomplete,proto3" json:"incomplete,omitempty"`                   // the salvage has left out blocks that the copy may have; since petal 0.5
 	LostAt        *uint64                `protobuf:"varint,7,opt,name=lost_at,json=lostAt,proto3,oneof" json:"lost_at,omitempty"`       // the offset of a block that stays lost; since petal 0.5
+	IfAway        *bool                  `protobuf:"varint,8,opt,name=if_away,json=ifAway,proto3,oneof" json:"if_away,omitempty"`       // release the copy only if it is away (true), or only if it is not (false); since petal 0.5
 	More          []*UpdateKept          `protobuf:"bytes,70,rep,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -13309,6 +13326,13 @@ func (x *UpdateKept) GetLostAt() uint64 {
 		return *x.LostAt
 	}
 	return 0
+}
+
+func (x *UpdateKept) GetIfAway() bool {
+	if x != nil && x.IfAway != nil {
+		return *x.IfAway
+	}
+	return false
 }
 
 func (x *UpdateKept) GetMore() []*UpdateKept {
@@ -21099,7 +21123,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"KeptCopies\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12,\n" +
-	"\x06copies\x18\x03 \x03(\v2\x14.petal.meta.KeptCopyR\x06copies\"\x88\x02\n" +
+	"\x06copies\x18\x03 \x03(\v2\x14.petal.meta.KeptCopyR\x06copies\"\xa4\x02\n" +
 	"\bKeptCopy\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x14\n" +
 	"\x05brick\x18\x02 \x01(\fR\x05brick\x12\x19\n" +
@@ -21109,9 +21133,12 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06latest\x18\x06 \x01(\bR\x06latest\x12!\n" +
 	"\flater_losses\x18\a \x01(\rR\vlaterLosses\x12\x19\n" +
 	"\bsince_ms\x18\b \x01(\x03R\asinceMs\x12\x16\n" +
-	"\x06intact\x18\t \x01(\bR\x06intact\"\x1d\n" +
+	"\x06intact\x18\t \x01(\bR\x06intact\x12\x1a\n" +
+	"\bapproved\x18\n" +
+	" \x03(\fR\bapproved\"3\n" +
 	"\aSalvage\x12\x12\n" +
-	"\x04disk\x18\x01 \x01(\fR\x04disk\"\x85\x02\n" +
+	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x14\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\"\xaf\x02\n" +
 	"\n" +
 	"UpdateKept\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
@@ -21123,10 +21150,13 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"incomplete\x18\x06 \x01(\bR\n" +
 	"incomplete\x12\x1c\n" +
-	"\alost_at\x18\a \x01(\x04H\x00R\x06lostAt\x88\x01\x01\x12*\n" +
+	"\alost_at\x18\a \x01(\x04H\x00R\x06lostAt\x88\x01\x01\x12\x1c\n" +
+	"\aif_away\x18\b \x01(\bH\x01R\x06ifAway\x88\x01\x01\x12*\n" +
 	"\x04more\x18F \x03(\v2\x16.petal.meta.UpdateKeptR\x04moreB\n" +
 	"\n" +
-	"\b_lost_at\"\xe6\x01\n" +
+	"\b_lost_atB\n" +
+	"\n" +
+	"\b_if_away\"\xe6\x01\n" +
 	"\n" +
 	"LostBlocks\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
