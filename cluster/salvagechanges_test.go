@@ -181,7 +181,7 @@ func TestCopyWaitsForRepair(t *testing.T) {
 			}
 		}
 		d.giveUp(2)
-		refused("--older-copies n3")
+		refused("--away-copies n3")
 		d.bringBack(2)
 		refused("--clear-loss")
 		d.repair("data")

@@ -92,13 +92,13 @@ func TestClearLossAwaitsGivenUpDrive(t *testing.T) {
 			x := newTwoDrives(t)
 			x.giveUpSecond()
 			for _, force := range []bool{false, true} {
-				x.refusesToClear(force, filepath.Join(x.dir, "b"), "bring", "`petal cluster accept-loss --older-copies n1`")
+				x.refusesToClear(force, filepath.Join(x.dir, "b"), "bring", "`petal cluster accept-loss --away-copies n1`")
 			}
 			if returns {
 				x.close()
 				x.open("a", "b")
 			} else {
-				given, err := x.api.AcceptLoss(t.Context(), api.AcceptLoss{Nodes: []string{"n1"}, OlderCopies: true})
+				given, err := x.api.AcceptLoss(t.Context(), api.AcceptLoss{Nodes: []string{"n1"}, AwayCopies: true})
 				succeeds(t)(nil, err)
 				wantWords(t, given.Losses, "could fill lost blocks of disk")
 			}
@@ -131,5 +131,34 @@ func TestClearLossRefusesRevertedDrive(t *testing.T) {
 	must(nil, x.clearLoss(true))
 	if d := x.node.State().Disk("data"); d.Gaps != nil {
 		t.Errorf("the disk still has the gaps %v", d.Gaps)
+	}
+}
+
+// TestCopiesAreGivenUpByKind checks that a request for a copy in service spares one that is away, and that a late or repeated request
+// for a copy that is away spares one that has returned.
+func TestCopiesAreGivenUpByKind(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
+	x := newTwoDrives(t)
+	spares := func(request api.AcceptLoss, advice string) {
+		t.Helper()
+		request.Nodes = []string{"n1"}
+		before := len(x.node.State().Needed())
+		_, err := x.api.AcceptLoss(t.Context(), request)
+		refusal, ok := err.(*api.Error)
+		if after := len(x.node.State().Needed()); !ok || after != before {
+			t.Fatalf("%+v leaves %d of %d copies; error: %v", request, after, before, err)
+		}
+		wantWords(t, []string{refusal.Advice}, advice)
+	}
+	x.giveUpSecond()
+	spares(api.AcceptLoss{OlderCopies: true}, "may still return")
+	x.close()
+	x.open("a", "b")
+	spares(api.AcceptLoss{AwayCopies: true}, "--clear-loss")
+
+	succeeds(t)(x.api.AcceptLoss(t.Context(), api.AcceptLoss{Nodes: []string{"n1"}, OlderCopies: true}))
+	if left := x.node.State().Needed(); len(left) > 0 {
+		t.Errorf("%d copies in service were not given up", len(left))
 	}
 }

@@ -18,12 +18,14 @@ import (
 	"petal/placement"
 )
 
-// AcceptLoss gives up the data on those bricks of the selected nodes that are out of service, or the copies that their bricks keep.
-// The request must say which. Otherwise a request that is repeated, or comes too early, would erase what can repair the loss.
+// AcceptLoss gives up the data on those bricks of the selected nodes that are out of service, the copies that their bricks in service
+// keep, or the copies that are away. The request must say which. Otherwise a request that is repeated, early or late would
+// erase what can repair the loss.
 func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedLoss, error) {
 	s := a.node.State()
-	if in.OlderCopies && len(in.Nodes) == 0 {
-		return api.AcceptedLoss{}, &api.Error{Kind: api.Invalid, Message: "no node is named whose older copies are to be given up",
+	releases := in.OlderCopies || in.AwayCopies
+	if releases && len(in.Nodes) == 0 {
+		return api.AcceptedLoss{}, &api.Error{Kind: api.Invalid, Message: "no node is named whose copies of lost data are to be given up",
 			Advice: "`petal status --cluster` shows the drives that keep such copies"}
 	}
 	ids, err := nodesToGiveUp(s, in.Nodes)
@@ -35,14 +37,14 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 	var kept []layout.KeptCopy
 	for _, id := range ids {
 		failed := s.OutOfService(id)
-		older := olderCopies(s, id)
+		copies := selectCopies(s, id, in)
 		switch {
-		case in.OlderCopies && len(older) > 0:
-			kept = append(kept, older...)
-		case !in.OlderCopies && len(failed) > 0:
+		case len(copies) > 0:
+			kept = append(kept, copies...)
+		case !releases && len(failed) > 0:
 			bricks = append(bricks, failed...)
 		default:
-			return out, nothingToGiveUp(s.NameOf(id), in.OlderCopies, len(older) > 0)
+			return out, nothingToGiveUp(s, id, in)
 		}
 		out.Nodes = append(out.Nodes, s.NameOf(id))
 	}
@@ -52,34 +54,38 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 	if in.DryRun || len(given) == 0 {
 		return out, nil
 	}
-	if err = checkMayLoseData(ctx, s); err == nil && in.OlderCopies {
-		err = a.node.Submit(ctx, layout.ReleaseKept(kept))
+	if err = checkMayLoseData(ctx, s); err == nil && releases {
+		err = a.node.Submit(ctx, s.ReleaseIfUnchanged(kept))
 	} else if err == nil {
 		err = a.node.Submit(ctx, layout.AcceptLoss(bricks))
 	}
 	return out, a.commit(ctx, err, "loss accepted", "nodes", out.Nodes)
 }
 
-// olderCopies returns the copies of a node that --older-copies gives up. If some are away, it spares those in service, which can be used at once.
-func olderCopies(s *meta.State, node placement.NodeID) []layout.KeptCopy {
-	selected := s.KeptReadable
-	needed := slices.DeleteFunc(s.Needed(), func(k layout.KeptCopy) bool { return k.Node != node })
-	if slices.ContainsFunc(needed, s.Away) {
-		selected = s.Away
-	}
-	return slices.DeleteFunc(needed, func(k layout.KeptCopy) bool { return !selected(k) })
+// selectCopies returns the copies of lost data on a node that are of the kinds which a request names.
+func selectCopies(s *meta.State, node placement.NodeID, in api.AcceptLoss) []layout.KeptCopy {
+	return slices.DeleteFunc(s.Needed(), func(k layout.KeptCopy) bool {
+		selected := in.OlderCopies && s.KeptReadable(k) || in.AwayCopies && s.Away(k)
+		return k.Node != node || !selected
+	})
 }
 
-func nothingToGiveUp(node string, askedForOlder, keepsOlder bool) error {
-	refusal := &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("there is nothing to give up on node %s: ", node),
+func nothingToGiveUp(s *meta.State, node placement.NodeID, in api.AcceptLoss) error {
+	refusal := &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("there is nothing to give up on node %s: ", s.NameOf(node)),
 		Advice: "`petal status --cluster` shows which nodes are down, which drives have failed, and which keep older copies"}
-	if askedForOlder {
-		refusal.Message += "no drive that is in service or was given up keeps an older copy of lost data"
-		return refusal
+	switch {
+	case in.AwayCopies:
+		refusal.Message += "no drive that was given up is still away with a copy of lost data"
+	case in.OlderCopies:
+		refusal.Message += "no drive in service keeps an older copy of lost data"
+	default:
+		refusal.Message += "its drives are in service, or were given up already"
 	}
-	refusal.Message += "its drives are in service, or were given up already"
-	if keepsOlder {
-		refusal.Advice = "the node keeps an older copy of lost data, which `petal disk set DISK --clear-loss` uses; --older-copies gives that copy up"
+	switch {
+	case len(selectCopies(s, node, api.AcceptLoss{OlderCopies: true})) > 0:
+		refusal.Advice = "a drive in service keeps an older copy of lost data, which `petal disk set DISK --clear-loss` uses; --older-copies gives that copy up"
+	case len(selectCopies(s, node, api.AcceptLoss{AwayCopies: true})) > 0:
+		refusal.Advice = "a drive that was given up may still return with lost data; if it will never return, --away-copies gives up its copy"
 	}
 	return refusal
 }
@@ -226,7 +232,7 @@ func salvageResult(ctx context.Context, s *meta.State, disk meta.ID, earlier []*
 				"if too much stays lost, give up the older copy with `petal cluster accept-loss --older-copies NODE` before you repeat it"}
 	case len(away) > 0 && (logged(disks.PartlySalvaged) || d.Loss == disks.Loss{}):
 		api.Warn(ctx, fmt.Sprintf("other blocks of disk %s stay lost, because %s may still return with them; repeat this command after it has "+
-			"returned, or after `petal cluster accept-loss --older-copies %s`", d.Name, phrase.And(s.BrickNames(away)), s.NameOf(away[0].Server)))
+			"returned, or after `petal cluster accept-loss --away-copies %s`", d.Name, phrase.And(s.BrickNames(away)), s.NameOf(away[0].Server)))
 	case d.Loss != disks.Loss{}:
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the filling of the lost blocks of disk %q was interrupted, so its loss remains", d.Name),
 			Advice: "`petal status events` shows the reason; repeat the command"}

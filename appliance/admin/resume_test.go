@@ -343,7 +343,7 @@ func TestRestoreAfterLostDrive(t *testing.T) {
 	a.node.Close(ctx)
 	a = open("a")
 	must(nil, a.node.Submit(ctx, layout.AcceptLoss(a.node.State().AwaitedBricks())))
-	must(a.api.AcceptLoss(ctx, api.AcceptLoss{Nodes: []string{"n1"}, OlderCopies: true}))
+	must(a.api.AcceptLoss(ctx, api.AcceptLoss{Nodes: []string{"n1"}, AwayCopies: true}))
 	must(a.api.ChangeDisk(ctx, temporaryDisks(a)[0].Name, api.DiskChange{ClearLoss: true}))
 	must((&transfer.Restore{Chain: chain, Disk: api.RestoredDisk{Name: "new"}}).Run(ctx, a.api))
 	x.check(t, a, "new")

@@ -22,7 +22,8 @@ type AcceptLoss struct {
 	Nodes  []string `json:"nodes,omitempty" doc:"default: all nodes that may have the only good copy of some data"`
 	DryRun bool     `json:"dry_run,omitempty" doc:"change nothing, and only return what would be lost"`
 
-	OlderCopies bool `json:"older_copies,omitempty" doc:"instead, give up the older copies of lost data on the named nodes: on given-up drives that are away, or else on those in service"`
+	OlderCopies bool `json:"older_copies,omitempty" doc:"instead, give up the older copies of lost data that the named nodes keep on drives in service"`
+	AwayCopies  bool `json:"away_copies,omitempty" doc:"instead, give up the copies of lost data on those drives of the named nodes that were given up and have not returned"`
 }
 
 // AcceptedLoss describes the effect of an AcceptLoss request.

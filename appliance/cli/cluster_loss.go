@@ -29,10 +29,11 @@ lists the lost ranges. If an outdated copy of these blocks remains, hosts
 cannot read it until you run "petal disk set DISK --clear-loss".
 
 That command is refused while a drive that was given up may return with the lost blocks.
---older-copies gives up the copy on that drive too. If the node has no such drive, it gives
-up the older copies on the node's drives in service.`,
+--away-copies gives up the copy on such a drive too, and spares a drive that has returned.
+--older-copies gives up only the older copies on drives that are in service.`,
 	flags: nodeFlags(
-		&cli.BoolFlag{Name: "older-copies", Usage: "give up the older copies of lost blocks that the named nodes keep, instead of drives that have failed"},
+		&cli.BoolFlag{Name: "older-copies", Usage: "instead, give up the older copies of lost blocks on the named nodes' drives in service"},
+		&cli.BoolFlag{Name: "away-copies", Usage: "instead, give up the copies on the named nodes' drives that were given up and have not returned"},
 		&cli.BoolFlag{Name: "dry-run", Usage: "only show what would be lost"},
 		&cli.BoolFlag{Name: "yes", Usage: "do not ask"},
 	),
@@ -40,8 +41,9 @@ up the older copies on the node's drives in service.`,
 }
 
 func runAcceptLoss(c *call) error {
-	node, older := c.node(), c.Bool("older-copies")
-	plan, err := node.AcceptLoss(c.ctx(), api.AcceptLoss{Nodes: c.Args().Slice(), OlderCopies: older, DryRun: true})
+	node := c.node()
+	request := api.AcceptLoss{Nodes: c.Args().Slice(), OlderCopies: c.Bool("older-copies"), AwayCopies: c.Bool("away-copies"), DryRun: true}
+	plan, err := node.AcceptLoss(c.ctx(), request)
 	if err != nil || c.Bool("dry-run") || len(plan.Nodes) == 0 {
 		return show(c, plan, err, showAcceptedLoss)
 	}
@@ -52,7 +54,9 @@ func runAcceptLoss(c *call) error {
 		return config.WithHint(errors.New("petal cluster accept-loss: nothing was changed"),
 			"if you can, bring "+phrase.And(plan.GivenUp)+" back into service; to confirm in a script, use --yes")
 	}
-	done, err := node.AcceptLoss(c.ctx(), api.AcceptLoss{Nodes: plan.Nodes, OlderCopies: older})
+	request.Nodes = plan.Nodes
+	request.DryRun = false
+	done, err := node.AcceptLoss(c.ctx(), request)
 	return c.line(done, err, "gave up the data on %s; `petal status --cluster` lists the lost ranges", phrase.And(done.GivenUp))
 }
 

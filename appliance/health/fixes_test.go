@@ -75,7 +75,7 @@ func TestClearLossAwaitsReturn(t *testing.T) {
 		expect := func(s *meta.State, away bool) {
 			t.Helper()
 			text := fmt.Sprint(NewDisks(s, true).Of(s.Disk("one")).Fix)
-			if strings.Contains(text, "--clear-loss") == away || strings.Contains(text, "accept-loss --older-copies n2") != away {
+			if strings.Contains(text, "--clear-loss") == away || strings.Contains(text, "accept-loss --away-copies n2") != away {
 				t.Errorf("the brick is away: %t; the fixes are: %s", away, text)
 			}
 		}

@@ -87,5 +87,5 @@ func awaitOrGiveUp(s *meta.State, d *disks.Disk) []api.Fix {
 	who := s.BrickNames(away)[0]
 	return []api.Fix{fix("or bring "+who+" back into service, to fill the lost blocks from its copy", ""),
 		lossyFix("or, if "+who+" will never return, give up that copy, so that the loss can be cleared",
-			"petal cluster accept-loss --older-copies "+s.NameOf(away[0].Server))}
+			"petal cluster accept-loss --away-copies "+s.NameOf(away[0].Server))}
 }

@@ -140,7 +140,7 @@ func TestClearedLoss(t *testing.T) {
 			replica.wants(t, 0, "", "snapshot", "receive", dir+"/full", "received")
 			s.loseBrick(silently)
 			if !silently {
-				s.want(0, "", "cluster", "accept-loss", "--older-copies", s.status(t).Node, "--yes")
+				s.want(0, "", "cluster", "accept-loss", "--away-copies", s.status(t).Node, "--yes")
 			}
 			s.want(0, "", "disk", "set", "data", "--clear-loss")
 			s.want(0, "", "snapshot", "create", "data", "--name", "after")

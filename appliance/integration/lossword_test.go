@@ -54,7 +54,7 @@ func TestReceivedLossBesideKeptCopy(t *testing.T) {
 	}
 	d.play("kill", 3)
 	eventually(t, healLimit, "n3 is given up", func() bool { return d.petal("cluster", "accept-loss", "n3", "--yes").status == 0 })
-	d.refuses(1, 5, []string{"node n3", "--older-copies n3"}, "disk", "set", "cleared", "--clear-loss")
+	d.refuses(1, 5, []string{"node n3", "--away-copies n3"}, "disk", "set", "cleared", "--clear-loss")
 	stream := filepath.Join(t.TempDir(), "stream")
 	d.well("snapshot", "create", "single", "--name", "lossy")
 	eventually(t, healLimit, "the snapshot is sent", func() bool { return d.petal("snapshot", "send", "single@lossy", "--output", stream).status == 6 })

@@ -266,7 +266,7 @@ func cleansUp(f api.Fix) bool {
 
 // clearsLoss reports whether a fix clears the loss of a disk, or is the step before that.
 func clearsLoss(f api.Fix) bool {
-	return strings.Contains(f.Command, "--clear-loss") || strings.Contains(f.Command, "--older-copies")
+	return strings.Contains(f.Command, "--clear-loss") || strings.Contains(f.Command, "--older-copies") || strings.Contains(f.Command, "--away-copies")
 }
 
 var replaceFlag = regexp.MustCompile(`--replace (\S+)`)

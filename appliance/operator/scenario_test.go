@@ -85,7 +85,7 @@ var scenarios = []scenario{
 		s.Await("node-down")
 		s.Petal("cluster accept-loss --yes n3")
 		s.Await("ranges-lost")
-		s.Fix("petal cluster accept-loss --older-copies n3")
+		s.Fix("petal cluster accept-loss --away-copies n3")
 		s.Fix("petal disk set b --clear-loss")
 	}},
 	{"maintenance", 3, "mirror", nil, func(s *Script, _ *simWorld) {

@@ -147,7 +147,7 @@ func (r *run) verifyDisk(d *image) error {
 	return err
 }
 
-var awayAdvice = regexp.MustCompile("may still return(?s:.*)`petal (cluster accept-loss --older-copies [^`]+)`")
+var awayAdvice = regexp.MustCompile("may still return(?s:.*)`petal (cluster accept-loss --away-copies [^`]+)`")
 
 // clearLoss asks for the older data of a disk, and follows the advice of that command.
 func (r *run) clearLoss(disk string) error {

@@ -121,7 +121,7 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in6 = c.Force
 	case *metapb.UpdateKept:
 		leavesLost := func(c *metapb.UpdateKept) bool { return c.Incomplete || c.LostAt != nil }
-		in6 = leavesLost(c) || slices.ContainsFunc(c.More, leavesLost)
+		in6 = c.IfAway != nil || leavesLost(c) || slices.ContainsFunc(c.More, leavesLost)
 	case *metapb.Scrubbed:
 		in4, in5 = c.Awaited > 0, len(c.Kept) > 0
 	case *metapb.Filled:

@@ -69,7 +69,9 @@ var clusterRows = []row{
 		fields: []field{{key: "nodes", label: "Nodes", required: true,
 			help: "Their names, separated by commas. Of a node that is up, only the failed drives are given up."},
 			{key: "older_copies", label: "Give up older copies instead", rare: true,
-				help: "A drive that was given up keeps an older copy of lost blocks. This gives up that copy too, even if the drive returns."}},
+				help: "A drive that has returned keeps an older copy of lost blocks. This gives up the copies on drives in service."},
+			{key: "away_copies", label: "Give up copies that are away instead", rare: true,
+				help: "A drive that was given up may still return with lost blocks. This gives up its copy too, unless it has returned already."}},
 		explain: explainLoss, done: "The data on {nodes} was given up.", report: reporting(func(_ *Form, x api.AcceptedLoss, r *Result) {
 			r.Done, r.Warnings = "Given up: "+cmp.Or(phrase.And(x.GivenUp), "nothing")+".", append(r.Warnings, x.Losses...)
 		})},
@@ -92,7 +94,8 @@ func explainLoss(f *Form) {
 		return
 	}
 	older := slices.Contains(f.values["older_copies"], "yes")
-	plan, err := f.client.AcceptLoss(f.ctx, api.AcceptLoss{Nodes: f.values["nodes"], OlderCopies: older, DryRun: true})
+	away := slices.Contains(f.values["away_copies"], "yes")
+	plan, err := f.client.AcceptLoss(f.ctx, api.AcceptLoss{Nodes: f.values["nodes"], OlderCopies: older, AwayCopies: away, DryRun: true})
 	f.note(err)
 	if f.values["nodes"] = plan.Nodes; err == nil && len(plan.Nodes) == 0 {
 		f.About = append(f.About, "The cluster is not waiting for data on any node or drive.")

@@ -44,6 +44,8 @@ func TestFixesBecomeForms(t *testing.T) {
 		{api.Fix{Command: "petal cluster accept-loss n1"}, "accept-loss?nodes=n1", `POST /v1/loss {"nodes":["n1"]}`},
 		{api.Fix{Command: "petal cluster accept-loss --older-copies n1"}, "accept-loss?nodes=n1&older_copies=yes",
 			`POST /v1/loss {"nodes":["n1"],"older_copies":true}`},
+		{api.Fix{Command: "petal cluster accept-loss --away-copies n1"}, "accept-loss?away_copies=yes&nodes=n1",
+			`POST /v1/loss {"away_copies":true,"nodes":["n1"]}`},
 		{api.Fix{Command: "petal cluster rebalance now"}, "rebalance-now", "POST /v1/rebalance"},
 		{api.Fix{Command: "petal disk trash restore gone --as NEW"}, "restore-disk?entry=gone", "POST /v1/trash/entries/gone~1/restore {}"},
 		{api.Fix{Command: "petal target acl " + target + " --add iqn.2026-11.example:b"},

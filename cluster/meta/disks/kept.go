@@ -133,7 +133,7 @@ func (s *Catalog) CheckNoneAway(d *Disk) error {
 func (s *Catalog) refuseForAway(thing, why, repair string, away []placement.Brick) error {
 	who := s.BrickNames(away)[0]
 	return change.Refuse(change.ErrInUse, thing, why+who+" was given up, but may still return with them",
-		"bring "+who+" back, and "+repair+"; if it will never return, first give up its copy with `petal cluster accept-loss --older-copies "+
+		"bring "+who+" back, and "+repair+"; if it will never return, first give up its copy with `petal cluster accept-loss --away-copies "+
 			s.NameOf(away[0].Server)+"`")
 }
 

@@ -158,6 +158,17 @@ func TestLossAwaitsCopyThatIsAway(t *testing.T) {
 	}
 }
 
+// TestReleaseSparesReturnedCopy lets a drive return after the release of its copy was requested, and before it is applied.
+func TestReleaseSparesReturnedCopy(t *testing.T) {
+	testenv.PastLoss(t)
+	s := With(t, withBrickIDs(t), DiskOf("data", 1, "stripe"), giveUpKeeping(3), DownSince(1, 3))
+	release := meta.Command(s.ReleaseIfUnchanged(s.Kept()))
+	Refused(t, withReturned(t, s, false), release, change.ErrStale, "returned")
+	if left := With(t, s, release).Kept(); len(left) > 0 {
+		t.Errorf("%d copies that are away were not released", len(left))
+	}
+}
+
 // TestRevertCancelsSalvage checks that a salvage which began with an exact copy does not continue with an older state of it.
 func TestRevertCancelsSalvage(t *testing.T) {
 	testenv.PastLoss(t)

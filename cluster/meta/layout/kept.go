@@ -80,6 +80,18 @@ func ReleaseKept(copies []KeptCopy) *metapb.UpdateKept {
 	return all[0]
 }
 
+// ReleaseIfUnchanged is like ReleaseKept, but spares the copies whose bricks return or go away before the command is applied.
+// During an upgrade it spares none, because older nodes would not.
+func (s *Layout) ReleaseIfUnchanged(copies []KeptCopy) *metapb.UpdateKept {
+	first := ReleaseKept(copies)
+	if s.Supports(change.LastingRepairs) {
+		for i, c := range append([]*metapb.UpdateKept{first}, first.More...) {
+			c.IfAway = new(s.Away(copies[i]))
+		}
+	}
+	return first
+}
+
 // Salvaged returns the command that ends the salvage of a disk from the copy.
 func (k KeptCopy) Salvaged(disk uuid.ID) *metapb.UpdateKept {
 	return &metapb.UpdateKept{Gmap: k.Link.GMap, Position: k.Link.Position, Brick: k.Brick[:], Salvaged: disk[:]}
@@ -290,6 +302,9 @@ func (n Edit) UpdateKept(c *metapb.UpdateKept) (salvaged bool, _ Interrupted, _ 
 			n.kept.Set(link, all)
 		}
 		return salvaged, nil, err
+	}
+	if c.IfAway != nil && *c.IfAway != n.Away(k) {
+		return false, nil, change.Refuse(change.ErrStale, "the copy of lost data", "its drive has just returned or gone away", "see `petal status --cluster`")
 	}
 	if !c.AcceptLoss && (!k.Checked || len(k.Salvages) > 0 || n.Scrubbed(link).Lost > 0) {
 		return false, nil, change.Refuse(change.ErrStale, LinkThing(link), "its kept copy may still be needed", "")
