@@ -169,7 +169,7 @@ var diskRows = []row{
 		done:  "The sealing of {disk} has begun."},
 	{name: "clear-loss", route: changeDisk, label: "Clear the loss", title: "Stop reporting the lost data of {disk}", when: "health.lost_links",
 		command: "petal disk set {disk} --clear-loss", fixed: map[string]string{"clear_loss": "yes"}, confirm: "{disk}",
-		about:  "Hosts then read zeros or older data in the lost blocks, without an error.", done: "The loss of {disk} was cleared."},
+		about: "Hosts then read zeros or older data in the lost blocks, without an error.", done: "The loss of {disk} was cleared."},
 	{name: "force-clear-loss", route: changeDisk, label: "Fill from an outdated copy", title: "Fill {disk} from an outdated copy", when: never,
 		command: "petal disk set {disk} --clear-loss --force", fixed: map[string]string{"clear_loss": "yes", "force": "yes"}, confirm: "{disk}",
 		about: "Hosts may then read data that was overwritten or discarded, without an error.", done: "The loss of {disk} was cleared."},
