@@ -64,7 +64,11 @@ type DiskSpec struct {
 func (n *Node) CreateDisk(ctx context.Context, spec DiskSpec) (*disks.Disk, error) {
 	if s := n.State(); spec.Copy && s.Disk(spec.FromDisk) != nil { // the copy checks again before it loses a block or replaces the disk
 		from := s.Disk(spec.FromDisk)
-		if err := s.CheckCopyable(from, s.Snapshot(from.ID, spec.FromSnapshot)); err != nil {
+		err := s.CheckCopyable(from, s.Snapshot(from.ID, spec.FromSnapshot))
+		if spec.Replaces {
+			err = cmp.Or(err, s.CheckConvertible(from))
+		}
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -236,10 +236,11 @@ func (v view) String() string {
 // that lose no data. Among those, it prefers the fixes that their condition lists first.
 func (o *Operator) choose(v view, waited time.Duration) (condition api.Condition, fix api.Fix, found bool) {
 	best := 0
+	stopped := slices.ContainsFunc(v.conditions, func(c api.Condition) bool { return c.Code == "no-quorum" }) // hosts cannot restore anything
 	for _, c := range v.conditions {
 		rank := 0
 		for _, f := range c.Fixes {
-			if f.Command == "" && f.Needs != api.NeedsBackup {
+			if f.Command == "" && f.Needs != api.NeedsBackup || stopped && cleansUp(f) {
 				continue
 			}
 			rank++

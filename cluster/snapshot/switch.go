@@ -36,7 +36,7 @@ func (m *Manager) BeginSwitch(disk, to meta.ID, name string, done func(*Switch, 
 	case other == nil:
 		err = disks.NoDiskWithID(to)
 	default:
-		err = cmp.Or(s.CheckSwitch(d, other), s.CheckCopyable(d, nil)) // the first includes the second only after an upgrade is complete
+		err = cmp.Or(s.CheckSwitch(d, other), s.CheckConvertible(d)) // the first includes the second only after an upgrade is complete
 	}
 	if err != nil {
 		done(nil, err)

@@ -375,7 +375,7 @@ func (s *Catalog) CheckSwitchable(d, to *Disk, exported bool) error {
 		return change.Refuse(change.ErrInvalid, DiskThing(to.Name), "it has lost data permanently, so "+DiskThing(d.Name)+" is left unchanged",
 			fmt.Sprintf("run `petal disk delete %s`, and start again", to.Name))
 	}
-	if err := s.CheckCopyable(d, nil); err != nil && s.Supports(change.LastingRepairs) {
+	if err := s.CheckConvertible(d); err != nil && s.Supports(change.LastingRepairs) {
 		return err
 	}
 	return s.checkKeepsRedundancy(d, to)

@@ -165,6 +165,31 @@ func (s *Catalog) CheckCopyable(d *Disk, x *Snapshot, unreadable ...placement.Li
 			s.NameOf(copies[0].Node)+"`")
 }
 
+// CheckConvertible is like CheckCopyable, for a copy that replaces the disk and its snapshots. That also erases the outdated copies or
+// the shards that their gaps hide. A disk with a single copy has neither.
+func (s *Catalog) CheckConvertible(d *Disk) error {
+	if err := s.CheckCopyable(d, nil); err != nil {
+		return err
+	}
+	const why = "it has lost ranges, and a conversion would erase the older data that may be left there"
+	if s.hidesData(d.Family, d.Gaps) {
+		return change.Refuse(change.ErrInUse, DiskThing(d.Name), why,
+			"first overwrite the ranges that `petal status` lists, or accept that data with `petal disk set "+d.Name+" --clear-loss`")
+	}
+	for x := range s.EachSnapshot(d.ID) {
+		if !x.Internal() && s.hidesData(x.Family, x.Gaps) {
+			return change.Refuse(change.ErrInUse, SnapshotThing(d.Name, x.Name), why,
+				"first delete the snapshot; to keep that data, clone it before, and run `petal disk set CLONE --clear-loss`")
+		}
+	}
+	return nil
+}
+
+// hidesData reports whether clearing some gaps of a family may uncover data.
+func (s *Catalog) hidesData(f placement.Family, gaps *Gaps) bool {
+	return gaps.Lost() != nil && s.GMap(s.families.Get(f).GMap).Scheme != placement.Stripe
+}
+
 // KeepsReferences returns a function that reports whether a merge must wait, because it would replace references that a salvage needs. A
 // kept copy lacks the data that such a merge writes, and the source's lost blocks could not be traced any more. The function visits the
 // disks and snapshots at most once, and is not safe for concurrent use.
