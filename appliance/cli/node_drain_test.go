@@ -22,7 +22,8 @@ func TestDrainKnowsOlderCopies(t *testing.T) {
 		inVirtualTime(t, func(t *testing.T) {
 			var out strings.Builder
 			node := phases(map[string]string{"/v1/nodes": `[{"name":"n3","draining":true,` + c.node + `}]`})
-			if status := RunAt(node, strings.Fields("petal node drain n3 --wait"), nil, &out, &out); status != c.status || !strings.Contains(out.String(), c.says) {
+			status := RunAt(node, strings.Fields("petal node drain n3 --wait"), nil, &out, &out)
+			if status != c.status || !strings.Contains(out.String(), c.says) {
 				t.Errorf("%s: exit status %d; want %d and %q\n%s", c.node, status, c.status, c.says, &out)
 			}
 		})
