@@ -62,8 +62,7 @@ func TestNewDrivesKeepTheDefaultClass(t *testing.T) {
 func TestDataStaysInItsClass(t *testing.T) {
 	base := MixedCluster(t)
 	rapid.Check(t, func(t *rapid.T) {
-		w := &movers{t: t, s: base, ms: 1, down: map[placement.NodeID]bool{}, has: map[placement.LinkID]map[placement.Brick]uint64{},
-			acked: map[placement.LinkID]uint64{}}
+		w := newMovers(t, base)
 		d := Drawn{T: t}
 		classes := []placement.Classes{{Copies: "ssd", Shards: "hdd"}, placement.OneClass("hdd"), placement.OneClass("ssd")}[d.N(0, 2, "classes")]
 		w.apply(ClassedDisk("a", 1, "parity:2+1", classes.Copies, classes.Shards))

@@ -42,8 +42,7 @@ func TestEncryptedDataStaysEncrypted(t *testing.T) {
 func TestChangeToEncryption(t *testing.T) {
 	base := ClusterOf(t, 4)
 	rapid.Check(t, func(t *rapid.T) {
-		w := &movers{t: t, s: base, ms: 1, down: map[placement.NodeID]bool{}, has: map[placement.LinkID]map[placement.Brick]uint64{},
-			acked: map[placement.LinkID]uint64{}}
+		w := newMovers(t, base)
 		d := Drawn{T: t}
 		w.apply(SpreadDisk("a", 1, []string{"mirror", "mirror3", "parity:2+1"}[d.N(0, 2, "scheme")]))
 		if d.N(0, 19, "home") == 11 { // rarely, because a home has many links

@@ -28,11 +28,10 @@ func startWithBrick(node int) *metapb.Command {
 
 // newKeepers returns settled nodes with a number of bricks each, and with one disk.
 func newKeepers(t *rapid.T, nodes, bricks int, disk *metapb.Command) *movers {
-	w := &movers{t: t, ms: 1, down: map[placement.NodeID]bool{}, has: map[placement.LinkID]map[placement.Brick]uint64{},
-		acked: map[placement.LinkID]uint64{}}
+	w := newMovers(t, &meta.State{})
 	first := InitCmd()
 	first.GetInit().Release = change.Release
-	w.s = Must(t, &meta.State{}, first)
+	w.s = Must(t, w.s, first)
 	for i := 1; i <= nodes; i++ {
 		if i > 1 {
 			w.apply(JoinCmd(fmt.Sprint("n", i), nil))

@@ -30,6 +30,12 @@ type movers struct {
 	writes int
 }
 
+// newMovers returns nodes that are all up, and have had no write.
+func newMovers(t *rapid.T, s *meta.State) *movers {
+	return &movers{t: t, s: s, ms: 1, down: map[placement.NodeID]bool{}, has: map[placement.LinkID]map[placement.Brick]uint64{},
+		acked: map[placement.LinkID]uint64{}}
+}
+
 func (w *movers) apply(c *metapb.Command) {
 	c.UnixMs = w.ms
 	n, err := w.s.Apply(c)
@@ -146,12 +152,11 @@ func (w *movers) lead() bool {
 func TestDataFollows(t *testing.T) {
 	testenv.Long(t)
 	rapid.Check(t, func(t *rapid.T) {
-		w := &movers{t: t, ms: 1, down: map[placement.NodeID]bool{}, has: map[placement.LinkID]map[placement.Brick]uint64{},
-			acked: map[placement.LinkID]uint64{}}
+		w := newMovers(t, &meta.State{})
 		d := Drawn{T: t}
 		first := InitCmd()
 		first.GetInit().Release = change.Release
-		w.s = Must(t, &meta.State{}, first)
+		w.s = Must(t, w.s, first)
 		w.apply(StartCmd(1))
 		servers := d.N(3, 5, "servers")
 		for i := 2; i <= servers; i++ {
