@@ -19,18 +19,14 @@ func (b *Brick) AddMarks(link LinkID, members placement.Members, marks []Mark, v
 	b.appendStale(typeMarks, link, members, marks, ver, nil, done)
 }
 
-// Marks appends to dst the blocks of a bucket that member m of a link lacks: the marks from AddMarks and from
-// records that exclude m, unless they were dropped. The marks are sorted by family, chunk and epoch, newest
-// epoch first. The list starts after the key "from", or at the beginning if that key is zero. Marks stops when
-// dst reaches its capacity, so if dst is not full, there are no more marks. Marks may wait for the drive.
+// MarksSince appends to dst the blocks of a bucket that member m of a link lacks: the marks from AddMarks and from
+// records that exclude m, unless they were dropped. It omits the chunks that were last marked under a link version
+// below ver. The marks are sorted by family, chunk and epoch, newest epoch first. The list starts after the key "from", or at
+// the beginning if that key is zero. It ends when dst reaches its capacity, so if dst is not full, there are no more marks.
+// MarksSince may wait for the drive.
 //
 // The marks of prepared records are included, so a caller that copies the blocks to the member must wait
 // until those records are committed (see Conflict).
-func (b *Brick) Marks(link LinkID, m placement.Member, bucket placement.Bucket, from placement.Key, dst []Mark) ([]Mark, error) {
-	return b.MarksSince(0, link, m, bucket, from, dst)
-}
-
-// MarksSince is like Marks, but omits the chunks that were last marked under a link version below ver.
 func (b *Brick) MarksSince(ver uint64, link LinkID, m placement.Member, bucket placement.Bucket, from placement.Key, dst []Mark) ([]Mark, error) {
 	// Read the index before the map, because destaging moves records from the index to the map.
 	space := memberKey{link, m}
@@ -47,6 +43,11 @@ func (b *Brick) DropMarks(link LinkID, m placement.Member, ver uint64, done func
 		b.kickDestage()
 		done(err)
 	})
+}
+
+// MarksDroppedBelow returns the highest version that DropMarks was given for a member. Marks of lower versions are void, even new ones.
+func (b *Brick) MarksDroppedBelow(link LinkID, m placement.Member) uint64 {
+	return b.progress.voidAt(memberKey{link, m})
 }
 
 // MarkCount returns the number of chunks with marks for a member. The result may be too high until all

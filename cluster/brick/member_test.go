@@ -147,7 +147,7 @@ func TestDropMarks(t *testing.T) {
 	}
 	check := func(when string, want ...placement.Chunk) {
 		t.Helper()
-		marks, err := g.b.Marks(memberLink, 1, bucket, placement.Key{}, make([]Mark, 0, 8))
+		marks, err := g.b.MarksSince(0, memberLink, 1, bucket, placement.Key{}, make([]Mark, 0, 8))
 		var got []placement.Chunk
 		for _, m := range marks {
 			got = append(got, m.Key.Chunk)
@@ -295,7 +295,7 @@ func TestDiscard(t *testing.T) {
 				t.Error(when, err)
 			}
 		}
-		marks, err := g.b.Marks(memberLink, 1, gone, placement.Key{}, make([]Mark, 0, 4))
+		marks, err := g.b.MarksSince(0, memberLink, 1, gone, placement.Key{}, make([]Mark, 0, 4))
 		missing, err2 := g.b.Missing(memberLink, Mark{}, make([]Mark, 0, 4))
 		if len(marks)+len(missing) != 0 || err != nil || err2 != nil || g.b.MarkCount(memberLink, 1)+g.b.MissingCount(memberLink) != 0 {
 			t.Errorf("%s: left are marks %v, missing %v (%d, %d)", when, marks, missing, g.b.MarkCount(memberLink, 1), g.b.MissingCount(memberLink))

@@ -153,7 +153,7 @@ func (g *memberRig) verifyMarks() error {
 			var from placement.Key
 			for {
 				var err error
-				if dst, err = g.b.Marks(memberLink, m, bucket, from, dst[:0]); err != nil {
+				if dst, err = g.b.MarksSince(0, memberLink, m, bucket, from, dst[:0]); err != nil {
 					return err
 				}
 				for _, x := range dst {

@@ -97,7 +97,7 @@ func (b *Brick) appendConditional(r *Record, typ recordType) error {
 	return nil
 }
 
-// Missing appends to dst the blocks of a link that this copy lacks, sorted by bucket and then as in Marks.
+// Missing appends to dst the blocks of a link that this copy lacks, sorted by bucket and then as in MarksSince.
 // They start after the mark "from", whose Mask is ignored, or at the beginning if that is zero. The result is
 // exact for committed records: if it is empty, nothing is missing. Missing may wait for the drive.
 func (b *Brick) Missing(link LinkID, from Mark, dst []Mark) (_ []Mark, err error) {

@@ -237,7 +237,7 @@ func TestMoveInDoubt(t *testing.T) {
 		want, merged := g.reads(1), g.reads(2)
 		g.prepareMove(0x0010)
 		g.powerCycle()
-		marks, err := g.b.Marks(LinkID{}, 1, 0, placement.Key{}, make([]Mark, 0, 4))
+		marks, err := g.b.MarksSince(0, LinkID{}, 1, 0, placement.Key{}, make([]Mark, 0, 4))
 		if want := []Mark{{0, childKey, placement.Full}, {0, parentKey, 0x0010}}; err != nil || !slices.Equal(marks, want) {
 			t.Fatalf("the marks are %v, %v; want %v", marks, err, want)
 		}
@@ -341,7 +341,7 @@ func TestMoveInDoubtLeavesRoom(t *testing.T) {
 		}
 		g.must(g.audit())
 		g.parentReads(want)
-		if got, err := g.b.Marks(LinkID{}, 2, 0, placement.Key{}, make([]Mark, 0, 4)); err != nil || !slices.Equal(got, marks) {
+		if got, err := g.b.MarksSince(0, LinkID{}, 2, 0, placement.Key{}, make([]Mark, 0, 4)); err != nil || !slices.Equal(got, marks) {
 			t.Errorf("the marks are %v, %v; want %v", got, err, marks)
 		}
 	}

@@ -116,7 +116,7 @@ func TestDropInPieces(t *testing.T) {
 	if used, marks, missing := g.Usage(1, 0), g.MarkCount(link, 1), g.MissingCount(link); used != 0 || marks != 500 || missing != 2*500 {
 		t.Errorf("%d bytes, %d marked chunks and %d missing blocks are left; only those of family 2 should be", used, marks, missing)
 	}
-	marks, err := g.Marks(link, 1, 7, placement.Key{}, make([]Mark, 0, 1000))
+	marks, err := g.MarksSince(0, link, 1, 7, placement.Key{}, make([]Mark, 0, 1000))
 	if err != nil || len(marks) != 500 || marks[0].Key.Family != 2 {
 		t.Errorf("%d marks are listed: %v", len(marks), err)
 	}
@@ -162,7 +162,7 @@ func TestMarksAreDroppedInPieces(t *testing.T) {
 	g.destage(1000)
 	g.DropMarks(link, 1, 2, g.must)
 	most := g.destage(1000)
-	marks, err := g.Marks(link, 1, 7, placement.Key{}, make([]Mark, 0, 2000))
+	marks, err := g.MarksSince(0, link, 1, 7, placement.Key{}, make([]Mark, 0, 2000))
 	if count := g.MarkCount(link, 1); err != nil || most > 2*piece || count != 500 || len(marks) != 500 {
 		t.Errorf("the longest batch took %d steps; %d marks are counted and %d listed: %v", most, count, len(marks), err)
 	}

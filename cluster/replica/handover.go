@@ -2,6 +2,7 @@ package replica
 
 import (
 	"encoding/binary"
+	"slices"
 	"time"
 
 	"petal/cluster/brick"
@@ -26,8 +27,9 @@ import (
 func (l *linkMember) handOver(e *link.Effect, rest unsent) bool {
 	l.lock()
 	out := l.slots() &^ l.m.Config().InSync &^ placement.Members(0).With(e.Member)
+	blank := l.m.Config().Blank
 	l.unlockAndRun()
-	if !l.sendHistory(e, codeHistory) {
+	if !l.sendHistory(e, codeHistory) || out&^blank != 0 && !l.sendOpeningList(e) {
 		return false
 	}
 	for ; out != 0; out = out.Without(out.First()) {
@@ -36,14 +38,7 @@ func (l *linkMember) handOver(e *link.Effect, rest unsent) bool {
 		if !early {
 			marks, err = l.marksAfter(placement.Key{}, out.First(), e.Bucket, nil)
 		}
-		for err == nil && len(marks) > 0 {
-			n := min(len(marks), marksMax)
-			if !l.sendOthers(e, out.First(), marks[:n]) {
-				return false
-			}
-			marks = marks[n:]
-		}
-		if err != nil {
+		if err != nil || !l.sendParts(e, codeMarks, []byte{byte(placement.Members(0).With(out.First()))}, marks) {
 			return false
 		}
 	}
@@ -68,12 +63,18 @@ func (l *linkMember) sendHistory(e *link.Effect, code uint8) bool {
 	return l.sendControl(e, code)
 }
 
-func (l *linkMember) sendOthers(e *link.Effect, who placement.Member, marks []brick.Mark) bool {
-	l.lock()
-	defer l.unlockAndRun()
-	l.body = append(l.body[:0], byte(placement.Members(0).With(who)))
-	l.body = appendMarks(l.body, marks)
-	return l.sendControl(e, codeMarks)
+// sendParts sends marks in as many messages as they need. Each body begins with the prefix. The mutex is not held.
+func (l *linkMember) sendParts(e *link.Effect, code uint8, prefix []byte, marks []brick.Mark) bool {
+	for part := range slices.Chunk(marks, marksMax) {
+		l.lock()
+		l.body = appendMarks(append(l.body[:0], prefix...), part)
+		sent := l.sendControl(e, code)
+		l.unlockAndRun()
+		if !sent {
+			return false
+		}
+	}
+	return true
 }
 
 // sendControl sends l.body. The mutex is held.
@@ -131,6 +132,7 @@ func (l *linkMember) receiveHistory(from placement.Member, m *wire.Message) {
 		return
 	}
 	delete(l.keepBlocks, m.Bucket) // the history is the first message of a sync point, so any older list is obsolete
+	l.listRefused = false
 	l.store.AddHistory(l.id, m.Bucket, h)
 }
 
@@ -153,17 +155,7 @@ func (l *linkMember) checkDiverged(head brick.History, b placement.Bucket) {
 // sendKeep sends a member a list of the blocks of a bucket that are missing here. The receiver must keep its
 // own data for these blocks, because it cannot copy them from this member.
 func (l *linkMember) sendKeep(e *link.Effect, marks []brick.Mark) bool {
-	l.lock()
-	defer l.unlockAndRun()
-	for len(marks) > 0 {
-		n := min(len(marks), marksMax)
-		l.body = appendMarks(l.body[:0], marks[:n])
-		if !l.sendControl(e, codeKeep) {
-			return false
-		}
-		marks = marks[n:]
-	}
-	return true
+	return l.sendParts(e, codeKeep, nil, marks)
 }
 
 // keepMax limits the marks in keepBlocks for one bucket. Each takes 32 bytes.
@@ -182,7 +174,7 @@ func (l *linkMember) receiveKeep(from placement.Member, m *wire.Message) {
 	l.unlockAndRun()
 }
 
-// receiveMarks handles the message from sendOthers.
+// receiveMarks handles the marks that handOver sends for another member.
 func (l *linkMember) receiveMarks(from placement.Member, m *wire.Message) {
 	marks, ok := parseMarks(m, 1)
 	if !ok {

@@ -96,7 +96,7 @@ func (x *missedWrites) next(marks []brick.Mark) (_ []brick.Mark, more bool, err 
 				return nil, false, err
 			}
 		}
-		list, err := x.l.store.Marks(x.l.id, x.member, x.buckets[0], x.after, page[:0:left])
+		list, err := x.l.store.MarksSince(0, x.l.id, x.member, x.buckets[0], x.after, page[:0:left])
 		if err != nil {
 			return nil, false, err
 		}

@@ -42,6 +42,7 @@ const (
 	codeHidden     = codeKeep | codeCommitted  // the answer, with the same Index
 	codeCompare    = codeHistory | codeAsk     // see keepInstead; like codeHistory, but the member does not store it
 	codeAskToKeep  = codeHistory | codeKeep    // asks the member to become a kept copy; the body has a BucketSet
+	codeList       = codeMarks | codeOps       // see sendOpeningList; petal 0.4 ignores it
 
 	// codeWhole is set in the first part of a SyncPoint. The receiver must treat all its blocks of the bucket
 	// as missing, except those that were sent with codeKeep.

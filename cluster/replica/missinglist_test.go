@@ -70,6 +70,24 @@ func TestListInsteadOfRecords(t *testing.T) {
 	w.same()
 }
 
+// failWithOneAhead overwrites the returned chunk and others, and stops all nodes. Only the second has the new records, which are too many to resend.
+func (w *world) failWithOneAhead() placement.Chunk {
+	c, head := w.chunkOf(0, 0), w.nodes[0]
+	w.ok(w.write(head, c, 0, pattern(1, placement.ChunkSize)))
+	w.run(100 * time.Millisecond)
+	headBefore := head.disk.Crash(1)
+	w.drop = func(_, to placement.NodeID, m *wire.Message) bool { return m.Kind == wire.Replicate && to > 2 }
+	for i := range rangeMax + 1 {
+		w.write(head, c+placement.Chunk(i/16*placement.Buckets), uint32(i%16*bs), pattern(byte(2+i), bs))
+	}
+	w.run(50 * time.Millisecond)
+	for _, n := range w.nodes[1:] {
+		n.stop(false)
+	}
+	head.back(headBefore) // its journal was the slowest
+	return c
+}
+
 // TestListIsPassedOn lets a head get a list in place of records that a third member lacks too. That member must not keep its older blocks,
 // whether it gets its own list at once, after further restarts, or when it rejoins. The list must not return to its source.
 func TestListIsPassedOn(t *testing.T) {
@@ -111,20 +129,8 @@ func TestListIsPassedOn(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, 9, 3, placement.Mirror3)
 			w.opened()
-			c := w.chunkOf(0, 0)
-			head, ahead, third := w.nodes[0], w.nodes[1], w.nodes[2]
-			w.ok(w.write(head, c, 0, pattern(1, placement.ChunkSize)))
-			w.run(100 * time.Millisecond)
-			headBefore := head.disk.Crash(1)
-			w.drop = func(_, to placement.NodeID, m *wire.Message) bool { return m.Kind == wire.Replicate && to == third.id }
-			for i := range rangeMax + 1 {
-				w.write(head, c+placement.Chunk(i/16*placement.Buckets), uint32(i%16*bs), pattern(byte(2+i), bs))
-			}
-			w.run(50 * time.Millisecond)
-			ahead.stop(false)
-			third.stop(false)
-			head.back(headBefore) // its journal was the slowest
-
+			c := w.failWithOneAhead()
+			head, third := w.nodes[0], w.nodes[2]
 			listed, copying := disturb == nil, false
 			w.drop = func(_, to placement.NodeID, m *wire.Message) bool {
 				return m.Link == link10 && (m.Kind == wire.Fetch && !copying || m.Kind == wire.Missing && to == third.id && !listed)
@@ -147,6 +153,82 @@ func TestListIsPassedOn(t *testing.T) {
 			}
 		})
 	}
+}
+
+// fourMembers is a link with four members. The head has got a list from the second, and the other two are out of sync without it.
+type fourMembers struct {
+	*world
+	chunk   placement.Chunk // is on the list
+	copying bool            // the members can copy missing blocks
+}
+
+func newFourMembers(t *testing.T) *fourMembers {
+	w := &fourMembers{world: newWorld(t, 9, 4, placement.Mirror3)}
+	w.opened()
+	w.add(link10, 4)
+	w.healed()
+	w.chunk = w.failWithOneAhead()
+	listing := false
+	w.drop = func(_, to placement.NodeID, m *wire.Message) bool {
+		return m.Link == link10 && (m.Kind == wire.Fetch && !w.copying || m.Kind == wire.Missing && to > 2 && !listing)
+	}
+	for _, n := range w.nodes {
+		n.start()
+	}
+	w.awaitList(0)
+	w.leave(w.nodes[2:])
+	listing = true
+	return w
+}
+
+func (w *fourMembers) leave(nodes []*node) {
+	for _, n := range nodes {
+		n.stop(false)
+		w.excludeMembers(w.link(link10), w.link(link10).on(n.id))
+	}
+	w.apply()
+	w.run(time.Second)
+}
+
+func (w *fourMembers) awaitList(m placement.Member) {
+	w.until("a member has its list", 10*time.Second, func() bool { return w.link(link10).filling.Has(m) })
+	w.run(50 * time.Millisecond)
+}
+
+// TestListReachesFourthMember lets a member get the head's list while it rejoins, and then become the head of a fourth that lacks the same
+// records. The fourth must not keep its older blocks, and the list's source must keep its own.
+func TestListReachesFourthMember(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.SlowRace(t)
+	w := newFourMembers(t)
+	w.nodes[2].start()
+	w.awaitList(2)
+	w.leave(w.nodes[:2])
+	w.ok(w.write(w.nodes[2], w.chunk+100*placement.Buckets, 0, pattern(7, bs)))
+	w.nodes[3].start()
+	w.awaitList(3)
+	w.copying = true
+	w.run(time.Second)
+	w.nodes[0].start()
+	w.nodes[1].start()
+	w.healed()
+	w.same()
+	w.want(w.head(w.chunk), w.chunk, 0, pattern(2, bs))
+}
+
+// TestListThatCannotBeStored checks that a member whose brick would take a list for void rejoins only when the head has copied its blocks.
+func TestListThatCannotBeStored(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.SlowRace(t)
+	w := newFourMembers(t)
+	third := w.nodes[2]
+	third.start()
+	third.brick.DropMarks(link10, 2, w.link(link10).config.Ver, func(error) {})
+	if w.run(3 * time.Second); w.link(link10).config.InSync.Has(2) {
+		t.Fatal("the member has rejoined without the list")
+	}
+	w.copying = true
+	w.until("the member rejoins", 30*time.Second, func() bool { return w.link(link10).config.InSync.Has(2) })
 }
 
 // TestListCarriesEarlierVersions checks the history of a member that gets a list in place of records of two versions, all of which are

@@ -1,10 +1,12 @@
 package replica
 
 import (
+	"encoding/binary"
 	"slices"
 
 	"petal/cluster/brick"
 	"petal/cluster/link"
+	"petal/cluster/wire"
 	"petal/placement"
 )
 
@@ -12,7 +14,10 @@ import (
 // data nor a memory of them. If a third member lacks these records too, it gets the whole bucket from this one, and keeps the blocks
 // that are missing here. That would include the listed blocks, of which it has older versions.
 //
-// The member therefore stores the list as marks under its own slot, which has no other marks, until it has copied the blocks.
+// The member therefore stores the list as marks under its own slot, which has no other marks, until it has copied the blocks. A member
+// that rejoins meanwhile stores the list too, because it may become the head of a fourth. It gets the list before its sync point:
+//
+//	LinkControl, codeList   the link version under which to store it u64, then marks as in wire.Missing
 
 // storeOpeningList stores the marks of a sync point, if a third member may need them. They precede the sync point in the
 // journal. The mutex is held.
@@ -25,19 +30,59 @@ func (l *linkMember) storeOpeningList(marks []brick.Mark) {
 	}
 }
 
-// appendOpeningList appends the stored marks of a sync point's bucket, if its receiver lacks some of their records. Any other receiver
-// may have the only copy of these blocks. It may wait for the drive.
-func (l *linkMember) appendOpeningList(marks []brick.Mark, e *link.Effect) ([]brick.Mark, error) {
+// lackedLists returns the versions of the lists that the receiver of a sync point needs, if any exist, in ascending order. Any other
+// list may name blocks of which the receiver has the only copy.
+func (l *linkMember) lackedLists(e *link.Effect) (versions []uint64) {
+	if l.store.MarkCount(l.id, l.self) == 0 {
+		return nil
+	}
 	// A list ends with the last record before the version under which it was stored. The receiver therefore needs exactly the
-	// lists from after the version of the first record that it lacks.
-	ends := l.store.History(l.id, e.Bucket).Ends
-	lacked := slices.IndexFunc(ends, e.Prev.Before)
-	if lacked < 0 || l.store.MarkCount(l.id, l.self) == 0 {
+	// lists from after the versions of the records that it lacks.
+	for _, end := range l.store.History(l.id, e.Bucket).Ends {
+		if e.Prev.Before(end) {
+			versions = append(versions, end.Ver+1)
+		}
+	}
+	return versions
+}
+
+// appendOpeningList appends the stored marks that the receiver of a sync point needs. It may wait for the drive.
+func (l *linkMember) appendOpeningList(marks []brick.Mark, e *link.Effect) ([]brick.Mark, error) {
+	versions := l.lackedLists(e)
+	if len(versions) == 0 {
 		return marks, nil
 	}
-	return appendPages(marks, placement.Key{}, func(from placement.Key, dst []brick.Mark) ([]brick.Mark, error) {
-		return l.store.MarksSince(ends[lacked].Ver+1, l.id, l.self, e.Bucket, from, dst)
-	})
+	return l.marksSince(versions[0], placement.Key{}, l.self, e.Bucket, marks)
+}
+
+// sendOpeningList sends these marks for the receiver to store. It sends each chunk once, with its latest version. The mutex is not held.
+func (l *linkMember) sendOpeningList(e *link.Effect) bool {
+	sent := map[placement.Key]bool{}
+	for _, ver := range slices.Backward(l.lackedLists(e)) {
+		marks, err := l.marksSince(ver, placement.Key{}, l.self, e.Bucket, nil)
+		marks = slices.DeleteFunc(marks, func(m brick.Mark) bool { return sent[m.Key] })
+		if err != nil || !l.sendParts(e, codeList, binary.LittleEndian.AppendUint64(nil, ver), marks) {
+			return false
+		}
+		for _, m := range marks {
+			sent[m.Key] = true
+		}
+	}
+	return true
+}
+
+// receiveOpeningList handles the message from sendOpeningList.
+func (l *linkMember) receiveOpeningList(from placement.Member, m *wire.Message) {
+	marks, ok := parseMarks(m, 8)
+	l.lock()
+	defer l.unlockAndRun()
+	if !ok || !l.acceptsHandover(from, m) {
+		return
+	}
+	ver := binary.LittleEndian.Uint64(m.Body)
+	// A brick whose earlier copy of the link was erased may have dropped later marks. It then waits until the sender has no list.
+	l.listRefused = l.listRefused || ver < l.store.MarksDroppedBelow(l.id, l.self)
+	l.store.AddMarks(l.id, placement.Members(0).With(l.self), marks, ver, func(error) {}) // an error fails the sync point too
 }
 
 // dropOpeningList drops the stored marks. No block may be missing here. The mutex is held.

@@ -163,6 +163,9 @@ func (l *linkMember) toMachine(from placement.Member, m *wire.Message) {
 		case codeKeep:
 			l.receiveKeep(from, m)
 			return
+		case codeList:
+			l.receiveOpeningList(from, m)
+			return
 		case codeEarlyMarks:
 			l.receiveEarlyMarks(from, m)
 			return

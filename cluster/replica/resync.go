@@ -153,16 +153,14 @@ func (l *linkMember) finishSyncPoint(e *link.Effect, marks, spared []brick.Mark,
 
 // marksAfter appends the brick's marks for one member and bucket to marks. It begins after a key, or at the start if the key is zero.
 func (l *linkMember) marksAfter(from placement.Key, to placement.Member, bucket placement.Bucket, marks []brick.Mark) ([]brick.Mark, error) {
-	return appendPages(marks, from, func(from placement.Key, dst []brick.Mark) ([]brick.Mark, error) {
-		return l.store.Marks(l.id, to, bucket, from, dst)
-	})
+	return l.marksSince(0, from, to, bucket, marks)
 }
 
-// appendPages appends the pages of a list that begins after a key.
-func appendPages(marks []brick.Mark, from placement.Key, page func(from placement.Key, dst []brick.Mark) ([]brick.Mark, error)) ([]brick.Mark, error) {
+// marksSince is like marksAfter, but omits the chunks that were last marked under a link version below ver.
+func (l *linkMember) marksSince(ver uint64, from placement.Key, to placement.Member, bucket placement.Bucket, marks []brick.Mark) ([]brick.Mark, error) {
 	dst := make([]brick.Mark, 0, 256)
 	for {
-		got, err := page(from, dst[:0])
+		got, err := l.store.MarksSince(ver, l.id, to, bucket, from, dst[:0])
 		if err != nil {
 			return nil, err
 		}
@@ -338,7 +336,7 @@ func (l *linkMember) receiveSyncPoint(from placement.Member, m *wire.Message) {
 	}
 	l.lock()
 	defer l.unlockAndRun()
-	if l.broken || l.startsOver() { // it may lack an earlier list of missing blocks
+	if l.broken || l.startsOver() || l.listRefused { // it may lack an earlier list of missing blocks
 		return
 	}
 	l.parse(m, &msg)
