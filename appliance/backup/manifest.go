@@ -54,6 +54,12 @@ type Backup struct {
 // ShortID returns enough of the ID to name the backup in a command.
 func (b Backup) ShortID() string { return b.ID[:min(len(b.ID), 12)] }
 
+// InterimSnapshot returns the name of the snapshot that the backup becomes while a later one of its chain is being restored.
+func (b Backup) InterimSnapshot() string { return "backup-" + b.ShortID() }
+
+// IsInterimSnapshot reports whether InterimSnapshot may return a name.
+var IsInterimSnapshot = regexp.MustCompile(`^backup-[0-9a-f]{12}$`).MatchString
+
 // String names the backup as commands accept it, such as "data@0123456789ab".
 func (b Backup) String() string { return b.Disk + "@" + b.ShortID() }
 

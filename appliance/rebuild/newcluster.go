@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"petal/appliance/api"
+	"petal/appliance/backup"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
 	"petal/cluster/phrase"
@@ -21,6 +22,7 @@ type newCluster struct {
 	space        api.Space
 	byName, byID map[string]api.Disk
 	markers      map[string]api.Snapshot // by the name of the disk
+	interim      map[string]api.Snapshot // by the ID of the disk; see findInterim
 	stores       []api.BackupStore
 	policies     []api.Policy
 	attempts     []api.LoginAttempt
@@ -62,13 +64,37 @@ func examine(ctx context.Context, node *api.Client) (*newCluster, error) {
 	for _, x := range markers {
 		c.markers[x.Disk] = x
 	}
-	return c, cmp.Or(errs[:]...)
+	if err := cmp.Or(errs[:]...); err != nil {
+		return nil, err
+	}
+	return c, c.findInterim(ctx, node)
+}
+
+// findInterim finds the disks that seem finished, but have the snapshot of a backup that is not the last of its restore. That is the only
+// trace of a temporary disk that was renamed under petal 0.4, which sets no label.
+func (c *newCluster) findInterim(ctx context.Context, node *api.Client) error {
+	c.interim = map[string]api.Snapshot{}
+	for _, d := range c.byID {
+		if d.Snapshots == 0 || !c.isDone(d) {
+			continue
+		}
+		all, err := node.Snapshots(ctx, d.Name)
+		if err != nil && !api.IsKind(err, api.NotFound) {
+			return err
+		}
+		for _, x := range all {
+			if backup.IsInterimSnapshot(x.Name) && x.Labels["received"] != "" {
+				c.interim[d.ID] = x
+			}
+		}
+	}
+	return nil
 }
 
 // isDone reports whether a disk that exists needs no further step of a restore.
 func (c *newCluster) isDone(d api.Disk) bool {
 	_, marked := c.markers[d.Name]
-	return !marked && !disks.IsRestoring(d.Name) && d.Labels[disks.UnfinishedKey] == ""
+	return !marked && c.interim[d.ID].Name == "" && !disks.IsRestoring(d.Name) && d.Labels[disks.UnfinishedKey] == ""
 }
 
 func (c *newCluster) hasOrigin(origin string) bool {

@@ -108,15 +108,20 @@ func TestNameTakenInLargeRequest(t *testing.T) {
 func TestRenamedTemporaryDisk(t *testing.T) {
 	testenv.PastLoss(t)
 	unfinished := map[string]string{disks.UnfinishedKey: "restore"}
+	received := func(contents string) []api.Snapshot {
+		return []api.Snapshot{{Name: "backup-0123456789ab", Contents: contents, Labels: map[string]string{"received": contents}}}
+	}
 	node := api.NewHandlerClient(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var answer any
 		switch r.URL.RequestURI() {
 		case "/v1/status":
 			answer = api.Status{Cluster: api.Cluster{Release: change.Release}}
 		case "/v1/disks":
-			answer = []api.Disk{{Name: "db", ID: "1", Labels: unfinished}, {Name: "log", ID: "2", Snapshots: 1}}
+			answer = []api.Disk{{Name: "db", ID: "1", Labels: unfinished}, {Name: "log", ID: "2", Snapshots: 1}, {Name: "old", ID: "3", Snapshots: 1}}
 		case "/v1/snapshots?disk=log": // the name proves nothing
-			answer = []api.Snapshot{{Disk: "log", Name: "backup-0123456789ab", Labels: map[string]string{"received": "last"}}}
+			answer = received("last")
+		case "/v1/snapshots?disk=old": // petal 0.4 has renamed it
+			answer = received("first")
 		}
 		json.NewEncoder(w).Encode(answer)
 	}), "token", "127.0.0.1:1")
@@ -125,7 +130,7 @@ func TestRenamedTemporaryDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := &Plan{config: Config{Temporary: func(string, backup.Backup) string { return "" }}, here: here}
-	for name, want := range map[string]State{"db": Refused, "log": Untouched} {
+	for name, want := range map[string]State{"db": Refused, "log": Untouched, "old": Refused} {
 		m := &member{DiskReport: &DiskReport{Name: name, State: Planned}, as: api.RestoredDisk{ID: here.byName[name].ID},
 			backup: backup.Backup{Contents: "last"}}
 		m.as.Labels = maps.Clone(unfinished) // the old cluster's label says nothing about this restore

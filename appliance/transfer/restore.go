@@ -235,7 +235,7 @@ func (r *Restore) snapshotOf(b backup.Backup) string {
 	if name := cmp.Or(r.Snapshot, b.Snapshot); b.ID == r.last().ID && disks.CheckSnapshotName(name) == nil {
 		return name
 	}
-	return "backup-" + b.ShortID()
+	return b.InterimSnapshot()
 }
 
 // send sends one backup to a disk, from the offset that an earlier attempt has reached.
