@@ -93,8 +93,9 @@ func plan(s *meta.State, rooms []placement.Room) []want {
 		at, g := s.LinkBricks(id), s.GMap(id.GMap)
 		h := placement.Holding{Link: id, Copies: g.Copies, Head: at[l.Head], Home: g.Home, Class: g.Classes.Copies}
 		h.Barred = barredFrom(s, &l)
+		waiting := awaitingRelease(s, &l)
 		for m := range l.Members() {
-			if !awaitingRelease(s, &l).Has(m) {
+			if !waiting.Has(m) {
 				h.Have = append(h.Have, placement.Copy{Brick: at[m], Whole: l.Whole().Has(m)})
 			}
 		}
@@ -399,9 +400,9 @@ func (v *Situation) nextMember(l *layout.Link, wanted []placement.Brick) (a add,
 
 // needs returns why a link has to change its members.
 func needs(s *meta.State, l *layout.Link, now int64) (why need) {
-	staying := 0
+	staying, waiting := 0, awaitingRelease(s, l)
 	for m, id := range l.Members() {
-		if node := s.Node(id); node != nil && !abandoned(s, node, now) && !onFailedBrick(s, l, m, now) && !awaitingRelease(s, l).Has(m) {
+		if node := s.Node(id); node != nil && !abandoned(s, node, now) && !onFailedBrick(s, l, m, now) && !waiting.Has(m) {
 			staying++
 		}
 	}
