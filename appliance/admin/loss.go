@@ -48,6 +48,9 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 		}
 		out.Nodes = append(out.Nodes, s.NameOf(id))
 	}
+	if err := checkUpgraded(s, "a copy of lost data cannot be given up"); err != nil && releases {
+		return out, err
+	}
 	given := append(slices.Clone(bricks), s.KeptBricks(kept)...)
 	out.GivenUp = append([]string{}, s.BrickNames(given)...)
 	out.Losses = append(append([]string{}, s.ForecastLoss(bricks)...), s.ForecastRisks(bricks, given)...)
@@ -152,7 +155,7 @@ const salvageWait = 20 * time.Second
 // salvage clears the loss of a disk after filling its lost blocks from the kept copies. If that takes long, it continues
 // in the background.
 func (a diskService) salvage(ctx context.Context, d *disks.Disk, force bool) error {
-	if err := checkSalvageable(a.node.State(), d); err != nil {
+	if err := checkUpgraded(a.node.State(), fmt.Sprintf("the lost blocks of disk %q cannot be filled", d.Name)); err != nil {
 		return err
 	}
 	earlier, listed := a.node.State().Events(), lostOutsideGaps(a.node.State(), d)
@@ -201,10 +204,11 @@ func (a diskService) checkFilled(ctx context.Context, d *disks.Disk, runs []disk
 	return nil
 }
 
-// checkSalvageable refuses a salvage during an upgrade, because older nodes cannot record that blocks stay lost.
-func checkSalvageable(s *meta.State, d *disks.Disk) error {
+// checkUpgraded refuses to use or release a kept copy during an upgrade. Older nodes cannot record that blocks stay lost, and would
+// release a copy whose drive has just returned.
+func checkUpgraded(s *meta.State, refusal string) error {
 	if err := s.CheckSupported(change.LastingRepairs); err != nil {
-		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the lost blocks of disk %q cannot be filled during an upgrade: %v", d.Name, err),
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("%s during an upgrade: %v", refusal, err),
 			Advice: "finish the upgrade, and repeat this command; the older copy is kept meanwhile; remove a node that will never return"}
 	}
 	return nil

@@ -69,9 +69,9 @@ func TestSalvageResult(t *testing.T) {
 	_, err := salvage(s, true)
 	wantWords(t, []string{fmt.Sprint(err)}, `some blocks of disk "data" stay lost`, "zeros or older data")
 
-	if err := checkSalvageable(s, s.Disk("data")); err != nil {
+	if err := checkUpgraded(s, "no"); err != nil {
 		t.Error(err)
 	}
-	err = checkSalvageable(metatest.AtRelease(s, 5), s.Disk("data"))
+	err = checkUpgraded(metatest.AtRelease(s, 5), "no")
 	wantWords(t, []string{fmt.Sprint(err)}, "during an upgrade", "upgrade n1 and n2 and n3 first")
 }

@@ -164,6 +164,8 @@ func TestReleaseSparesReturnedCopy(t *testing.T) {
 	s := With(t, withBrickIDs(t), DiskOf("data", 1, "stripe"), giveUpKeeping(3), DownSince(1, 3))
 	release := meta.Command(s.ReleaseIfUnchanged(s.Kept()))
 	Refused(t, withReturned(t, s, false), release, change.ErrStale, "returned")
+	old := AtRelease(s, 5)
+	Refused(t, old, meta.Command(old.ReleaseIfUnchanged(old.Kept())), change.ErrInvalid, "upgrade")
 	if left := With(t, s, release).Kept(); len(left) > 0 {
 		t.Errorf("%d copies that are away were not released", len(left))
 	}

@@ -81,13 +81,11 @@ func ReleaseKept(copies []KeptCopy) *metapb.UpdateKept {
 }
 
 // ReleaseIfUnchanged is like ReleaseKept, but spares the copies whose bricks return or go away before the command is applied.
-// During an upgrade it spares none, because older nodes would not.
+// The command needs change.LastingRepairs.
 func (s *Layout) ReleaseIfUnchanged(copies []KeptCopy) *metapb.UpdateKept {
 	first := ReleaseKept(copies)
-	if s.Supports(change.LastingRepairs) {
-		for i, c := range append([]*metapb.UpdateKept{first}, first.More...) {
-			c.IfAway = new(s.Away(copies[i]))
-		}
+	for i, c := range append([]*metapb.UpdateKept{first}, first.More...) {
+		c.IfAway = new(s.Away(copies[i]))
 	}
 	return first
 }
