@@ -71,7 +71,7 @@ soak: $(if $(value ONLY),,long) ## after make long, run the searches, the fuzzer
 	@$(RUN) -soaktime $(SOAKTIME) soak
 
 fuzz: ## run the part of make soak that fuzzes, for SOAKTIME=1h in all
-	@$(RUN) -soaktime $(SOAKTIME) $(if $(value ONLY),,-only '\.Fuzz') soak
+	@$(RUN) -soaktime $(SOAKTIME) -needs Fuzz soak
 
 trial: ## run the part of make long that installs the packages on fresh machines
 	@$(RUN) -needs Packages long

@@ -49,6 +49,9 @@ func (t *test) isFuzz() bool { return strings.HasPrefix(t.name, "Fuzz") }
 // propertyTest stands in test.uses for package rapid, which gets a fresh seed only in make soak.
 const propertyTest = "rapid"
 
+// fuzzTest stands in test.uses for the fuzzing engine.
+const fuzzTest = "Fuzz"
+
 // belongsTo reports whether a target includes the test. make ci follows make test, and has only what that leaves out.
 func (t *test) belongsTo(target testenv.Level) bool {
 	switch target {
@@ -178,7 +181,7 @@ func (s *suite) read(files []string) ([]*test, error) {
 	for _, t := range tests {
 		t.follow(t.name, declared, map[string]bool{})
 		if t.isFuzz() {
-			t.shares = 1
+			t.shares, t.uses[fuzzTest] = 1, true
 		}
 		if t.shares <= 0 && (t.uses["Search"] || t.uses["Soak"]) {
 			return nil, fmt.Errorf("%s would never search: call testenv.Search in the test itself, with a positive number", t.id())

@@ -109,7 +109,7 @@ func (r *runner) arguments(j job, search time.Duration) []string {
 		hung = 6*time.Hour + search
 	}
 	// One package more than processors, because tests also wait.
-	args := []string{"go", "-C", first.module, "test", "-json", "-vet=off", "-timeout=" + hung.String(), "-p=" + strconv.Itoa(runtime.NumCPU()+1)}
+	args := []string{"go", "-C", first.module, "test", "-json", "-vet=off", "-timeout=" + hung.String(), "-p=" + strconv.Itoa(runtime.GOMAXPROCS(0)+1)}
 	// Package rapid reads its seed before go test begins to note the variables on which a result depends.
 	if r.uncached || r.level == testenv.LevelSoak || os.Getenv("RAPID_SEED") != "" {
 		args = append(args, "-count=1")

@@ -54,7 +54,7 @@ var checksOf = map[testenv.Level][]check{
 
 func main() {
 	if err := command(); errors.Is(err, errFailed) {
-		os.Exit(1) // the counts remain the last line
+		os.Exit(1) // the counts have said it
 	} else if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
@@ -64,21 +64,21 @@ func main() {
 func command() (err error) {
 	o := options{modules: []string{".", "appliance/csi"}, build: []string{"make", "-s", "build"}, only: regexp.MustCompile(""), out: os.Stdout}
 	flag.TextVar(o.only, "only", o.only, "run the tests whose ids match this `pattern`; an id is PACKAGE.TEST, or race:PACKAGE.TEST")
-	flag.StringVar((*string)(&o.needs), "needs", "", "run the tests that need this `tool`")
+	flag.StringVar((*string)(&o.needs), "needs", "", "run the tests that need this `tool`, or the fuzzers if it is "+fuzzTest)
 	flag.BoolVar(&o.strict, "strict", false, "fail if a tool is missing")
 	flag.BoolVar(&o.uncached, "uncached", false, "also run the tests that have passed on the same source")
 	flag.DurationVar(&o.soakTime, "soaktime", time.Hour, "the time that the tests of soak share")
-	flag.IntVar(&o.waiters, "waiters", min(2*runtime.NumCPU(), 8), "how many tests of real processes run at a time")
 	depsOnly := flag.Bool("deps", false, "only install the tools")
 	flag.Parse()
 	o.level = testenv.Level(flag.Arg(0))
-	if flag.NArg() != 1 || o.waiters < 1 || !slices.Contains(testenv.Levels, o.level) {
+	if flag.NArg() != 1 || !slices.Contains(testenv.Levels, o.level) {
 		return errors.New("usage: go run ./tools/test [FLAGS] test|ci|long|soak; -help lists the flags")
 	}
+	o.waiters = min(2*runtime.GOMAXPROCS(0), 8)
 	if !hasNamespaces() {
 		o.waiters = 1 // without network namespaces, the tests would compete for ports
 	}
-	if o.logs, err = filepath.Abs("bin/test"); err != nil {
+	if o.logs, err = filepath.Abs(filepath.Join("bin/test", string(o.level))); err != nil {
 		return err
 	}
 	if o.level == testenv.LevelTest {

@@ -173,7 +173,7 @@ func (r *runner) soak(ctx context.Context, tests []*test) {
 	for _, t := range tests {
 		left := time.Until(end)
 		if t.shares > 0 {
-			left = left / time.Duration(shares) * time.Duration(t.shares)
+			left = max(left/time.Duration(shares)*time.Duration(t.shares), min(left, time.Second))
 			shares -= t.shares
 		} else if shares > 0 {
 			left -= r.soakTime * 3 / 4
