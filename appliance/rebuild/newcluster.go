@@ -70,12 +70,12 @@ func examine(ctx context.Context, node *api.Client) (*newCluster, error) {
 	return c, c.findInterim(ctx, node)
 }
 
-// findInterim finds the disks that seem finished, but have the snapshot of a backup that is not the last of its restore. That is the only
+// findInterim finds the disks that have an ordinary name, but also the snapshot of a backup that is not the last of its restore. That is the only
 // trace of a temporary disk that was renamed under petal 0.4, which sets no label.
 func (c *newCluster) findInterim(ctx context.Context, node *api.Client) error {
 	c.interim = map[string]api.Snapshot{}
 	for _, d := range c.byID {
-		if d.Snapshots == 0 || !c.isDone(d) {
+		if d.Snapshots == 0 || c.isInProgress(d) {
 			continue
 		}
 		all, err := node.Snapshots(ctx, d.Name)
@@ -92,9 +92,22 @@ func (c *newCluster) findInterim(ctx context.Context, node *api.Client) error {
 }
 
 // isDone reports whether a disk that exists needs no further step of a restore.
-func (c *newCluster) isDone(d api.Disk) bool {
+func (c *newCluster) isDone(d api.Disk) bool { return !c.isInProgress(d) && len(c.stepsToKeep(d)) == 0 }
+
+func (c *newCluster) isInProgress(d api.Disk) bool {
 	_, marked := c.markers[d.Name]
-	return !marked && c.interim[d.ID].Name == "" && !disks.IsRestoring(d.Name) && d.Labels[disks.UnfinishedKey] == ""
+	return marked || disks.IsRestoring(d.Name)
+}
+
+// stepsToKeep returns how an administrator declares a disk finished that was renamed during its restore. For other disks it returns nothing.
+func (c *newCluster) stepsToKeep(d api.Disk) (steps []string) {
+	if d.Labels[disks.UnfinishedKey] != "" {
+		steps = append(steps, "run `petal disk set "+d.Name+" --unlabel "+disks.UnfinishedKey+"`")
+	}
+	if x, ok := c.interim[d.ID]; ok {
+		steps = append(steps, "delete only its snapshot "+x.Name)
+	}
+	return steps
 }
 
 func (c *newCluster) hasOrigin(origin string) bool {

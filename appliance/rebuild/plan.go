@@ -366,6 +366,7 @@ func (p *Plan) place(m *member) {
 	}
 	arrived := exists && (byID.Name == m.Name || byID.Name == m.as.Name) && m.State == Planned && p.here.markers[byID.Name].Contents == m.backup.Contents
 	foreign := exists && !arrived && byID.Name != p.config.Temporary(m.as.Name, m.backup)
+	keep := p.here.stepsToKeep(byID)
 	switch byName, named := p.here.byName[m.Name]; {
 	case m.State == NoBackup && !exists:
 		p.explainNoBackup(m)
@@ -377,10 +378,9 @@ func (p *Plan) place(m *member) {
 			m.note("it is named %s in this cluster", byID.Name)
 		}
 	case m.State == Failed:
-	case byID.Labels[disks.UnfinishedKey] != "":
-		m.fail(Refused, refuseUnfinished(byID, "run `petal disk set "+byID.Name+" --unlabel "+disks.UnfinishedKey+"`"))
-	case p.here.interim[byID.ID].Name != "":
-		m.fail(Refused, refuseUnfinished(byID, "delete only its snapshot "+p.here.interim[byID.ID].Name))
+	case len(keep) > 0:
+		m.fail(Refused, refuse(api.Exists, "if no host has used it, delete that disk with --snapshots, also from the trash; to keep its data as it is, "+
+			phrase.And(keep), "it got the name %s before its restore was complete, so it may lack data", byID.Name))
 	case foreign && len(byID.Exports) > 0:
 		m.fail(Refused, refuse(api.Exists, "keep it; to mark it as finished, give it its final name and delete only its snapshot "+Marker,
 			"an unfinished run has restored it as %s, which is exported, so hosts may have written to it", byID.Name))
@@ -412,11 +412,6 @@ func (p *Plan) place(m *member) {
 			m.note("it cannot be exported: target %s was offered only by %s, which this cluster lacks", t.Name, phrase.Named("node", t.Nodes))
 		}
 	}
-}
-
-func refuseUnfinished(d api.Disk, howToKeep string) error {
-	return refuse(api.Exists, "if no host has used it, delete that disk with --snapshots, also from the trash; to keep its data as it is, "+howToKeep,
-		"it got the name %s before its restore was complete, so it may lack data", d.Name)
 }
 
 func (p *Plan) explainNoBackup(m *member) {
