@@ -260,7 +260,7 @@ func (b *Brick) eraseLink(x *erasure, p *pendingRecord) error {
 		}
 	}
 	b.usageMu.Unlock()
-	for _, prefix := range []byte{keyMissing, keyMarks, keyProgress} {
+	for _, prefix := range []byte{keyMissing, keyMarks, keyVoidMarks, keyProgress} {
 		lo, hi := linkBounds(prefix, link)
 		if err := x.batch.DeleteRange(lo, hi, nil); err != nil {
 			return err

@@ -44,6 +44,7 @@ func (b *Brick) journalOwn(h header, then func(error), destaged pieceFunc) {
 			p := b.newControlRecord(&h)
 			p.onDestaged = destaged
 			b.applyOwn(&h)
+			b.progress.applyVoid(&h)
 			p.state.Store(stateSettled | stateCommitted)
 			b.order.setState(p, stateDurable, r.LSN)
 		default: // such a record needs no destage
@@ -85,10 +86,6 @@ func (b *Brick) applyOwn(h *header) {
 		b.order.setSyncPoint(b.progress.get(h.Link, h.Bucket), h.stamp())
 	case h.Type == typeHistory:
 		b.order.joinHistory(b.progress.get(h.Link, h.Bucket), h.stamp(), h.Target)
-	case h.Type == typeDropMarks:
-		for s := h.Excluded; s != 0; s = s.Without(s.First()) {
-			b.progress.voidBefore(memberKey{h.Link, s.First()}, h.Ver)
-		}
 	case h.Type == typeDiscard && h.Key.Family == 0:
 		b.resetProgress(h.Link)
 	}

@@ -36,18 +36,14 @@ func (b *Brick) MarksSince(ver uint64, link LinkID, m placement.Member, bucket p
 
 // DropMarks erases the member's marks from link versions below ver. These marks are obsolete if the member is
 // in sync under ver, because the member then keeps its own list of missing blocks. Marks of version ver or
-// higher are kept, even if they were made before this call. done is called as in AddMarks.
+// higher are kept, even if they were made before this call. Later marks below ver are void too, until the link is discarded.
+// done is called as in AddMarks.
 func (b *Brick) DropMarks(link LinkID, m placement.Member, ver uint64, done func(error)) {
 	h := header{Type: typeDropMarks, Link: link, Ver: ver, Excluded: placement.Members(0).With(m)}
 	b.appendOwn(h, func(err error) {
 		b.kickDestage()
 		done(err)
 	})
-}
-
-// MarksDroppedBelow returns the highest version that DropMarks was given for a member. Marks of lower versions are void, even new ones.
-func (b *Brick) MarksDroppedBelow(link LinkID, m placement.Member) uint64 {
-	return b.progress.voidAt(memberKey{link, m})
 }
 
 // MarkCount returns the number of chunks with marks for a member. The result may be too high until all
@@ -105,7 +101,7 @@ func (b *Brick) destageDropMarks(p *pendingRecord) error {
 				b.destager.unmarking = map[memberKey]unmarking{}
 			}
 			b.destager.unmarking[space] = unmarking{void, from}
-			defer b.DropMarks(space.link, space.member, void, func(error) {})
+			defer b.DropMarks(space.link, space.member, 0, func(error) {}) // voids nothing more, even if a Discard precedes it
 		} else if err != nil {
 			return err
 		}

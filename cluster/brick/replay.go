@@ -460,9 +460,7 @@ func (b *Brick) restoreRecord(r *loggedRecord, known journal.LSN, rec *Recovery)
 		b.discards.begin(h)
 		p := b.newControlRecord(h)
 		p.setLSN(r.lsn, r.origin)
-		if p.typ == typeDropMarks {
-			b.applyOwn(h)
-		}
+		b.progress.applyVoid(h)
 		p.state.Store(stateReady)
 		*b.order.at(r.lsn) = p
 		return nil

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"syscall"
@@ -195,6 +196,20 @@ func (x *progressTable) removeStale(p *pendingRecord) {
 	all[len(all)-1], p.staleAt = nil, 0
 	p.progress.staleRecords = all[:len(all)-1]
 	x.countPending(p, -1)
+}
+
+// applyVoid applies the effect of a control record on which marks are void. The record is durable, and not in the map yet.
+func (x *progressTable) applyVoid(h *header) {
+	switch {
+	case h.Type == typeDropMarks:
+		for s := h.Excluded; s != 0; s = s.Without(s.First()) {
+			x.voidBefore(memberKey{h.Link, s.First()}, h.Ver)
+		}
+	case h.Type == typeDiscard && h.Key.Family == 0: // the link's next member may be given marks of any version
+		x.mu.Lock()
+		maps.DeleteFunc(x.voidMarks, func(s memberKey, _ uint64) bool { return s.link == h.Link })
+		x.mu.Unlock()
+	}
 }
 
 // voidBefore invalidates the member's marks from link versions below ver.

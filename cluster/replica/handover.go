@@ -132,7 +132,6 @@ func (l *linkMember) receiveHistory(from placement.Member, m *wire.Message) {
 		return
 	}
 	delete(l.keepBlocks, m.Bucket) // the history is the first message of a sync point, so any older list is obsolete
-	l.listRefused = false
 	l.store.AddHistory(l.id, m.Bucket, h)
 }
 

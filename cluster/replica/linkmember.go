@@ -87,7 +87,6 @@ type linkMember struct {
 	failingRepairs map[placement.Key]failingRepair
 	syncStamps     map[syncStamp]func()              // the stamps that are being stored, and what follows each
 	keepBlocks     map[placement.Bucket][]brick.Mark // for each bucket, the blocks that its next sync point must not mark as missing
-	listRefused    bool                              // the sync point that is arriving has a list that the brick cannot store; see receiveOpeningList
 
 	now        time.Duration // time of the current step
 	trace      waits.Trace   // of the record or the acknowledgement that has caused the current step; valid if it has a brick

@@ -216,21 +216,6 @@ func TestListReachesFourthMember(t *testing.T) {
 	w.want(w.head(w.chunk), w.chunk, 0, pattern(2, bs))
 }
 
-// TestListThatCannotBeStored checks that a member whose brick would take a list for void rejoins only when the head has copied its blocks.
-func TestListThatCannotBeStored(t *testing.T) {
-	testenv.PastLoss(t)
-	testenv.SlowRace(t)
-	w := newFourMembers(t)
-	third := w.nodes[2]
-	third.start()
-	third.brick.DropMarks(link10, 2, w.link(link10).config.Ver, func(error) {})
-	if w.run(3 * time.Second); w.link(link10).config.InSync.Has(2) {
-		t.Fatal("the member has rejoined without the list")
-	}
-	w.copying = true
-	w.until("the member rejoins", 30*time.Second, func() bool { return w.link(link10).config.InSync.Has(2) })
-}
-
 // TestListCarriesEarlierVersions checks the history of a member that gets a list in place of records of two versions, all of which are
 // in doubt on the sender. If the history lacked the first version's end, a member that returns with that record would seem to have diverged.
 func TestListCarriesEarlierVersions(t *testing.T) {

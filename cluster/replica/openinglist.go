@@ -55,17 +55,17 @@ func (l *linkMember) appendOpeningList(marks []brick.Mark, e *link.Effect) ([]br
 	return l.marksSince(versions[0], placement.Key{}, l.self, e.Bucket, marks)
 }
 
-// sendOpeningList sends these marks for the receiver to store. It sends each chunk once, with its latest version. The mutex is not held.
+// sendOpeningList sends these marks for the receiver to store. It begins with the latest version, and omits what it has sent. The mutex is not held.
 func (l *linkMember) sendOpeningList(e *link.Effect) bool {
-	sent := map[placement.Key]bool{}
+	sent := map[placement.Key]placement.Mask{}
 	for _, ver := range slices.Backward(l.lackedLists(e)) {
 		marks, err := l.marksSince(ver, placement.Key{}, l.self, e.Bucket, nil)
-		marks = slices.DeleteFunc(marks, func(m brick.Mark) bool { return sent[m.Key] })
+		marks = slices.DeleteFunc(marks, func(m brick.Mark) bool { return m.Mask&^sent[m.Key] == 0 })
 		if err != nil || !l.sendParts(e, codeList, binary.LittleEndian.AppendUint64(nil, ver), marks) {
 			return false
 		}
 		for _, m := range marks {
-			sent[m.Key] = true
+			sent[m.Key] |= m.Mask
 		}
 	}
 	return true
@@ -80,8 +80,6 @@ func (l *linkMember) receiveOpeningList(from placement.Member, m *wire.Message) 
 		return
 	}
 	ver := binary.LittleEndian.Uint64(m.Body)
-	// A brick whose earlier copy of the link was erased may have dropped later marks. It then waits until the sender has no list.
-	l.listRefused = l.listRefused || ver < l.store.MarksDroppedBelow(l.id, l.self)
 	l.store.AddMarks(l.id, placement.Members(0).With(l.self), marks, ver, func(error) {}) // an error fails the sync point too
 }
 

@@ -336,7 +336,7 @@ func (l *linkMember) receiveSyncPoint(from placement.Member, m *wire.Message) {
 	}
 	l.lock()
 	defer l.unlockAndRun()
-	if l.broken || l.startsOver() || l.listRefused { // it may lack an earlier list of missing blocks
+	if l.broken || l.startsOver() { // it may lack an earlier list of missing blocks
 		return
 	}
 	l.parse(m, &msg)

@@ -46,7 +46,6 @@ type Store interface {
 	BucketProgress(placement.LinkID, func(placement.Bucket, brick.Progress))
 	AddMarks(link placement.LinkID, members placement.Members, marks []brick.Mark, ver uint64, done func(error))
 	MarksSince(ver uint64, link placement.LinkID, m placement.Member, b placement.Bucket, from placement.Key, dst []brick.Mark) ([]brick.Mark, error)
-	MarksDroppedBelow(link placement.LinkID, m placement.Member) uint64
 	DropMarks(link placement.LinkID, m placement.Member, ver uint64, done func(error))
 	MarkCount(placement.LinkID, placement.Member) int64
 	AddMissing(link placement.LinkID, b placement.Bucket, marks []brick.Mark, last placement.Stamp, done func(error))
