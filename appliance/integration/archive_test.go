@@ -29,7 +29,7 @@ func (f *fire) archive(files []string) {
 // The disk "idle" then gets its newest backup archived.
 func TestArchivedBackups(t *testing.T) {
 	testenv.Long(t)
-	old, next := startDemo(t, t.TempDir(), "--nodes", "1", "--size", "1MiB"), startDemo(t, t.TempDir(), "--nodes", "1", "--size", "1MiB")
+	old, next := startDemo(t, t.TempDir(), "--size", "1MiB"), startDemo(t, t.TempDir(), "--size", "1MiB")
 	f := newFire(t, old)
 	next.dropDemoDisk()
 	wants := func(status int, words string, args ...string) {

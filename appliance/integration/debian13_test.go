@@ -104,7 +104,7 @@ END`)
 func TestClonedHosts(t *testing.T) {
 	testenv.Long(t)
 	root := needDebian13(t)
-	d := startDemo(t, t.TempDir(), "--nodes", "1", "--size", "16MiB")
+	d := startDemo(t, t.TempDir(), "--size", "16MiB")
 	a, b := startGuest(t, root, 1), startGuest(t, root, 2)
 	reported := func() (message string) {
 		conditions := d.status().Conditions

@@ -137,7 +137,7 @@ func TestKernelHome(t *testing.T) {
 // TestHomeUsage checks that a node which holds no part of a disk with a home reports the space of the disk and its snapshot.
 func TestHomeUsage(t *testing.T) {
 	testenv.Long(t)
-	d := startCluster(t, t.TempDir(), "--size", "16MiB")
+	d := startCluster(t, t.TempDir(), "--size", "16MiB", "--set", longLeases)
 	d.awaitHealthy()
 	d.well("disk", "create", "data", "--size", "16MiB", "--home", "n2")
 	d.well("bench", d.urlOf("data", 1), "--fill", "--read", "100", "--time", "10ms")

@@ -32,7 +32,7 @@ var bootSector = []byte{
 func TestIPXE(t *testing.T) {
 	testenv.Long(t)
 	qemu, dir := testenv.Need(t, testenv.IPXE), t.TempDir()
-	d := startDemo(t, t.TempDir(), "--nodes", "1", "--size", "1MiB")
+	d := startDemo(t, t.TempDir(), "--size", "1MiB")
 	d.well("disk", "import", "--format", "raw", fileWith(t, string(bootSector)+strings.Repeat("\x00", 8<<20-len(bootSector))), "web-boot")
 	d.well("host", "add", "web", "--system", "linux", "--initiator", "iqn.2026-11.com.example:web", "--disk", "web-boot")
 	host, err := d.client().Hosts().Script(t.Context(), "web")

@@ -70,7 +70,7 @@ func TestPolicyCoversProxmox(t *testing.T) {
 func TestPolicyWithManyDisks(t *testing.T) {
 	testenv.Long(t)
 	const count = 2000
-	d, v := startDemo(t, t.TempDir(), "--nodes", "1", "--size", "1MiB"), newVault(t, nil)
+	d, v := startDemo(t, t.TempDir(), "--size", "1MiB"), newVault(t, nil)
 	ctx, c := t.Context(), d.client()
 	d.well(v.add("offsite")...)
 	d.inParallel(count, func(i int) error {
