@@ -325,6 +325,7 @@ func (b *Brick) markVoid(log []loggedRecord, settled journal.LSN, rec *Recovery)
 			r.void = true
 			continue
 		case h.Type.control():
+			r.void = r.void || h.Type == typeDropMarks && gone.links[h.Link] // the discard has ended its effect, but may not be replayed
 			gone.add(h)
 			continue
 		case void[r.origin] == placement.Full || gone.hasDiscarded(h.Key):
