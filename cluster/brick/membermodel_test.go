@@ -15,15 +15,16 @@ import (
 // order, from which the contents of chunks, the missing blocks and the marks are derived.
 type memberRig struct {
 	*rig
-	mu    sync.Mutex // guards the state that a crash captures
-	ops   []*memberOp
-	ver   uint64
-	seq   map[placement.Bucket]uint64 // of the newest record
-	drops map[placement.Member]uint64 // marks of lower versions are dropped
-	maybe map[placement.Member]uint64 // the same, including drops that may not be durable
-	kept  map[placement.Member]uint64 // drops at the time of the power failure
-	next  uint64                      // number of the next block's contents
-	stats memberStats
+	mu        sync.Mutex // guards the state that a crash captures
+	ops       []*memberOp
+	ver       uint64
+	seq       map[placement.Bucket]uint64 // of the newest record
+	drops     map[placement.Member]uint64 // marks of lower versions are dropped
+	maybe     map[placement.Member]uint64 // the same, including drops that may not be durable
+	kept      map[placement.Member]uint64 // drops at the time of the power failure
+	keptMaybe map[placement.Member]uint64 // maybe at that time
+	next      uint64                      // number of the next block's contents
+	stats     memberStats
 
 	leaving, left bool // the link is being discarded; the same at the time of the power failure
 }
@@ -72,7 +73,7 @@ func newMemberRig(seed uint64) *memberRig {
 		for _, o := range g.ops {
 			o.acked, o.abortAcked = o.done, o.aborted
 		}
-		g.kept, g.left = maps.Clone(g.drops), g.leaving
+		g.kept, g.keptMaybe, g.left = maps.Clone(g.drops), maps.Clone(g.maybe), g.leaving
 	}
 	g.after = func() { g.mu.Unlock() }
 	return g
@@ -322,7 +323,7 @@ func (g *memberRig) refill() error {
 // rewind forgets the completions that the test's goroutine saw after the power failed in one of Pebble's
 // goroutines. The test may have been inside a device call that came too late for the crashed drive.
 func (g *memberRig) rewind() {
-	g.drops, g.leaving = g.kept, g.left
+	g.drops, g.maybe, g.leaving = g.kept, g.keptMaybe, g.left
 	for _, o := range g.ops {
 		if !o.typ.ordered() {
 			o.done = o.acked
@@ -562,6 +563,8 @@ func (g *memberRig) leaveLink() error {
 		o.gone = true
 	}
 	g.leaving = false
+	clear(g.drops)
+	clear(g.maybe)
 	g.mu.Unlock()
 	g.stats.left++
 	g.ver++
