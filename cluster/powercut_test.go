@@ -16,6 +16,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
@@ -162,6 +163,9 @@ func (l *lives) comeAndGo() {
 		l.others++
 		name := fmt.Sprintf("other%d", l.others)
 		d, err := l.m.CreateDisk(context.Background(), DiskSpec{Name: name, Size: 1 << 30, BlockSize: 512})
+		if errors.Is(err, change.ErrInUse) && l.ops.Load() <= 0 {
+			return // the power has failed, and no disk is created on a failed brick
+		}
 		if err != nil {
 			l.t.Error(err)
 			return
