@@ -132,7 +132,7 @@ func TestTokenWriteUnderALimit(t *testing.T) {
 	testenv.PastLoss(t)
 	testenv.CI(t)
 	const size, blocks = 32 << 20, 32 << 20 / 512
-	d := startDemo(t, t.TempDir(), "--size", "64MiB")
+	d := startDemo(t, t.TempDir(), "--nodes", "1", "--size", "64MiB") // long leases would lengthen the copy timeout
 	o, data, got := offloader{d.disk(1), t}, make([]byte, size), make([]byte, size)
 	rand.Read(data)
 	retryTimeouts(t, func() error { return o.Write(t.Context(), 0, data) })
