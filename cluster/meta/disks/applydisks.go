@@ -71,7 +71,11 @@ func (n Edit) CreateDisk(c *metapb.CreateDisk, exported bool) error {
 }
 
 // checkInService refuses a new disk of which hosts could not use all parts. That remains for a clone, and if too few drives work.
+// The copy of a conversion may wait for its drives, because hosts use the original meanwhile.
 func (s *Catalog) checkInService(d *Disk, name string) error {
+	if d.Copy != nil && d.Copy.Replaces {
+		return nil
+	}
 	g := s.PlacementOf(d.Family)
 	out := s.OutFor(g, func(position uint32) bool {
 		return uint64(g.Chunks(d.Family, position)(0))*placement.ChunkSize < d.Size
