@@ -34,6 +34,7 @@ printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d
 chmod 755 /usr/sbin/policy-rc.d
 apt update
 apt install lintian rpmlint rpm iproute2 systemd-standalone-sysusers systemd-standalone-tmpfiles
+apt install gcc libc6-dev # guest.sh needs them on some processors
 
 step lintian, rpmlint
 lintian --fail-on error,warning "$deb" "$client_deb" >&2
