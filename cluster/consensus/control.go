@@ -20,7 +20,7 @@ const maxComplaints = 4096
 
 // Complain reports to the leader that this node has been unable to replicate to a member for Times.Complain.
 // The arguments "from" and "about" are members of the link at version ver. "from" is this node's member, which is
-// the head, and "about" is the member that the head cannot reach. If the two are equal, the complaint means that
+// usually the head, and "about" is the member that it cannot reach. If the two are equal, the complaint means that
 // this node's drive has failed and the node has stopped serving the link. The caller must repeat the complaint for
 // as long as it is true.
 func (g *Group) Complain(link placement.LinkID, ver uint64, from, about placement.Member) {

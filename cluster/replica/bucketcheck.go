@@ -11,8 +11,8 @@ import (
 	"petal/placement"
 )
 
-// bucketCheck reads buckets on the head before a returning member copies them in full. That member hides its own blocks, so it must
-// not have the only good copy of one. The check repairs what it can from the members in sync.
+// bucketCheck reads buckets before another member copies them in full. That member hides its own blocks, so it must
+// not have the only good copy of one. While the link is open, the check repairs what it can from the members in sync.
 //
 // A bucketCheck belongs to one version of the link. The member's mutex guards it.
 type bucketCheck struct {
@@ -32,8 +32,8 @@ type checkPass struct {
 	outage times.Outage // of the first unread chunk
 }
 
-// mayHide reports whether a member may copy the whole buckets of some sync points. If not, it either starts to read them, or it tells
-// the member to become a kept copy. The caller must try again later. The mutex is held.
+// mayHide reports whether a member may copy the whole buckets of some sync points. If not, it either starts to read them, or it keeps
+// the member from hiding its copy. The caller must try again later. The mutex is held.
 func (l *linkMember) mayHide(member placement.Member, whole ...link.Effect) bool {
 	if len(whole) == 0 || l.m.Config().Blank.Has(member) || !change.DivergedCopies.In(l.s.view.Load().release) {
 		return true
@@ -45,7 +45,7 @@ func (l *linkMember) mayHide(member placement.Member, whole ...link.Effect) bool
 	var unchecked brick.BucketSet
 	for _, e := range whole {
 		if x.damaged.Has(e.Bucket) {
-			l.keepInstead(member)
+			l.spare(member)
 			return false
 		}
 		if !x.sound.Has(e.Bucket) {
@@ -61,6 +61,17 @@ func (l *linkMember) mayHide(member placement.Member, whole ...link.Effect) bool
 		x.advance()
 	}
 	return false
+}
+
+// spare keeps a member from hiding a block that is damaged here. A member that is returning becomes a kept copy. While the link opens, this
+// member complains instead. It is incomplete, so the controller excludes it, and the other keeps serving its blocks. The mutex is held.
+func (l *linkMember) spare(member placement.Member) {
+	if l.m.State() != link.Opening {
+		l.keepInstead(member)
+		return
+	}
+	p := Proposal{Kind: Complain, Link: l.id, Member: member, By: l.self, Ver: l.ver}
+	l.afterUnlock = append(l.afterUnlock, func() { l.s.c.Propose(p) })
 }
 
 // current reports whether the link still has the version of the check. The mutex is held.
@@ -133,6 +144,10 @@ func (x *bucketCheck) examine(ops []*brick.ReadOp) {
 		switch bad, err := op.Bad(); {
 		case err != nil: // the brick has failed, or its map is unreadable
 			x.repeatLater()
+			return
+		case bad != 0 && l.m.State() == link.Opening: // no member can supply blocks yet
+			x.damaged.Add(p.unread[0].Bucket)
+			x.pass = nil
 			return
 		case bad != 0:
 			r := &repair{l: l, key: p.unread[0].Key, bad: bad, ver: x.ver}

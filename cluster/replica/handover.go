@@ -36,7 +36,7 @@ func (l *linkMember) handOver(e *link.Effect, rest unsent) bool {
 		var err error
 		marks, early := rest[out.First()]
 		if !early {
-			marks, err = l.marksAfter(placement.Key{}, out.First(), e.Bucket, nil)
+			marks, err = l.marksSince(0, placement.Key{}, out.First(), e.Bucket, nil)
 		}
 		if err != nil || !l.sendParts(e, codeMarks, []byte{byte(placement.Members(0).With(out.First()))}, marks) {
 			return false
@@ -151,16 +151,10 @@ func (l *linkMember) checkDiverged(head brick.History, b placement.Bucket) {
 	l.diverged = &Proposal{Kind: Diverged, Link: l.id, Member: l.self, By: l.self, Ver: l.ver, Lost: !unopened}
 }
 
-// sendKeep sends a member a list of the blocks of a bucket that are missing here. The receiver must keep its
-// own data for these blocks, because it cannot copy them from this member.
-func (l *linkMember) sendKeep(e *link.Effect, marks []brick.Mark) bool {
-	return l.sendParts(e, codeKeep, nil, marks)
-}
-
 // keepMax limits the marks in keepBlocks for one bucket. Each takes 32 bytes.
 const keepMax = 1 << 20
 
-// receiveKeep handles the message from sendKeep.
+// receiveKeep handles a list of blocks that the sender is missing. This member keeps its own data for them, because it cannot copy them.
 func (l *linkMember) receiveKeep(from placement.Member, m *wire.Message) {
 	marks, ok := parseMarks(m, 0)
 	l.lock()

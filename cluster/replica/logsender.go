@@ -194,27 +194,35 @@ func (x *logSender) release() {
 // (R11). The worker calls it.
 func (x *logSender) sendSyncPoint() {
 	l := x.l
+	marks, err := l.appendOpeningList(nil, &x.e)
+	l.lock()
+	known := l.store.history.since(l.id.GMap, x.e.Bucket, x.e.Prev, x.e.Stamp, func(*committedRecord) {})
+	// The receiver of a list that is passed on has lost nothing, so it may have the only good copy of a block.
+	checking := !known && len(marks) > 0 && x.valid() && !l.mayHide(x.e.Member, x.e)
+	l.unlockAndRun()
+	if checking {
+		l.s.c.Clock.AfterFunc(hidePause, func() { l.worker.add(x.sendSyncPoint) })
+		return
+	}
 	defer x.release()
-	marks := make([]brick.Mark, 0, len(x.recs))
+	if err != nil {
+		return
+	}
+	if known {
+		marks = nil
+	}
 	for _, r := range x.recs {
 		marks = append(marks, changedBy(&brick.Record{Key: r.key, Child: r.child, Bucket: x.e.Bucket, Mask: r.mask})...)
 	}
-	l.lock()
-	known := l.store.history.since(l.id.GMap, x.e.Bucket, x.e.Prev, x.e.Stamp, func(*committedRecord) {})
-	l.unlockAndRun()
 	var keep []brick.Mark
 	if !known {
-		var err error
-		if marks, err = l.appendOpeningList(marks, &x.e); err != nil {
-			return
-		}
 		if marks, keep, err = l.allBlocks(x.e.Bucket, false, marks); err != nil {
 			return
 		}
 	}
 	e := x.e
 	e.Session, e.Common = 0, e.Prev
-	if x.current() && l.handOver(&e, nil) && l.sendKeep(&e, keep) {
+	if x.current() && l.handOver(&e, nil) && l.sendParts(&e, codeKeep, nil, keep) {
 		l.sendMarks(&e, marks, !known)
 	}
 }

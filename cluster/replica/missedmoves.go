@@ -50,7 +50,7 @@ func notesMove(m brick.Mark) bool { return m.Key.Family > placement.MaxFamily }
 
 // missedMoves returns the moves of a bucket that a member has missed, unless their merges have ended. It may block on the drive.
 func (l *linkMember) missedMoves(of placement.Member, bucket placement.Bucket) (moves []missedMove, err error) {
-	notes, err := l.marksAfter(placement.Key{Family: placement.MaxFamily + 1}, of, bucket, nil)
+	notes, err := l.marksSince(0, placement.Key{Family: placement.MaxFamily + 1}, of, bucket, nil)
 	for i := 1; i < len(notes); i++ {
 		child, parent := notes[i-1].Key, notes[i].Key
 		x := missedMove{parent, child.Node, notes[i].Mask}

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -151,6 +152,47 @@ func TestListIsPassedOn(t *testing.T) {
 			if w.run(time.Second); head.brick.MarkCount(link10, 0) > 0 {
 				t.Error("the head still stores the list")
 			}
+		})
+	}
+}
+
+// TestListSparesTheOnlyGoodCopy lets a member pass a list on while an older block of that bucket is damaged there and on the list's source.
+// The third member must not hide its good copy, and the link must open, whichever of the two is the head.
+func TestListSparesTheOnlyGoodCopy(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.SlowRace(t)
+	for _, head := range []placement.Member{0, 2} {
+		t.Run(fmt.Sprint("head ", head), func(t *testing.T) {
+			w := newWorld(t, 9, 3, placement.Mirror3)
+			w.release = uint32(change.Release)
+			w.apply()
+			w.opened()
+			old, data := w.chunkOf(0, 0)+100*placement.Buckets, pattern(77, bs)
+			w.ok(w.write(w.nodes[0], old, 0, data))
+			w.run(100 * time.Millisecond)
+			for _, n := range w.nodes {
+				n.destage()
+			}
+			w.failWithOneAhead()
+			w.drop = nil
+			for _, n := range w.nodes {
+				n.start()
+			}
+			w.nodes[0].corrupt(t, data)
+			w.nodes[1].corrupt(t, data)
+			w.until("the first member has the list", 10*time.Second, func() bool { return w.link(link10).filling.Has(0) })
+			l := w.link(link10)
+			l.config.Head = head
+			l.config.Ver++
+			w.apply()
+			w.run(time.Second)
+			if slices.Contains(w.asked, Proposal{Kind: Complain, Link: link10, Member: 2, By: 0, Ver: l.config.Ver}) {
+				w.excludeMembers(l, l.filling) // the controller chooses the member that is incomplete
+				w.apply()
+			}
+			w.opened()
+			w.run(time.Second)
+			w.want(w.head(old), old, 0, data)
 		})
 	}
 }

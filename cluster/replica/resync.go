@@ -129,7 +129,7 @@ func (l *linkMember) finishSyncPoint(e *link.Effect, marks, spared []brick.Mark,
 		marks, err = l.appendOpeningList(marks, e)
 	}
 	if err == nil && how != scopeRecent {
-		marks, err = l.marksAfter(placement.Key{}, e.Member, e.Bucket, marks)
+		marks, err = l.marksSince(0, placement.Key{}, e.Member, e.Bucket, marks)
 	}
 	if marks = slices.DeleteFunc(marks, notesMove); err == nil && how > scopeMarked {
 		marks, keep, err = l.allBlocks(e.Bucket, how == scopeAll, marks)
@@ -144,19 +144,15 @@ func (l *linkMember) finishSyncPoint(e *link.Effect, marks, spared []brick.Mark,
 	}
 	l.recordJoin(e.Ver, func() {
 		l.worker.addNext(func() { // the join would time out if it made no progress while further buckets are listed
-			if l.stillJoining(e) && l.handOver(e, rest) && l.sendKeep(e, keep) && l.sendMarks(e, marks, how > scopeMarked) {
+			if l.stillJoining(e) && l.handOver(e, rest) && l.sendParts(e, codeKeep, nil, keep) && l.sendMarks(e, marks, how > scopeMarked) {
 				l.postEvent(link.Event{Kind: link.EventSyncPointSent, Member: e.Member, Bucket: e.Bucket, Session: e.Session})
 			}
 		})
 	})
 }
 
-// marksAfter appends the brick's marks for one member and bucket to marks. It begins after a key, or at the start if the key is zero.
-func (l *linkMember) marksAfter(from placement.Key, to placement.Member, bucket placement.Bucket, marks []brick.Mark) ([]brick.Mark, error) {
-	return l.marksSince(0, from, to, bucket, marks)
-}
-
-// marksSince is like marksAfter, but omits the chunks that were last marked under a link version below ver.
+// marksSince appends the brick's marks for one member and bucket to marks. It omits the chunks that were last marked under a link
+// version below ver. It begins after a key, or at the start if the key is zero.
 func (l *linkMember) marksSince(ver uint64, from placement.Key, to placement.Member, bucket placement.Bucket, marks []brick.Mark) ([]brick.Mark, error) {
 	dst := make([]brick.Mark, 0, 256)
 	for {

@@ -130,7 +130,7 @@ const (
 	// member has.
 	Filled
 	// Complain reports that the head has been unable to replicate to Member for Times.Complain
-	// (docs/internals/protocol.md, Exclusion). If Member is the proposer, its drive has failed.
+	// (docs/internals/protocol.md, Exclusion), or that the proposer must not (see spare). If Member is the proposer, its drive has failed.
 	Complain
 	// Reopen requests a new link version, for example because this node's lease has expired and the node has
 	// obtained a new one (R5).
