@@ -103,6 +103,10 @@ func (r *Replacement) command(s *meta.State, join *metapb.Join) *metapb.Command 
 // to done the data that the replacement gives up.
 func (r *Replacement) propose(b *base, join *metapb.Join, until time.Duration, done func(*meta.State, disks.Forecast, error)) {
 	cmd := r.command(b.State(), join)
+	if err := b.State().CheckKeepsCopies(cmd.GetReplaceNode()); err != nil {
+		done(nil, nil, err)
+		return
+	}
 	lost := b.State().ForecastReplacement(cmd.GetReplaceNode())
 	b.ProposeAsync(cmd, func(s *meta.State, err error) {
 		if errors.Is(err, change.ErrNotYet) && b.env.Clock.Now() < until {

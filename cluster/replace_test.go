@@ -12,6 +12,7 @@ import (
 	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
+	"petal/cluster/meta/layout"
 	"petal/cluster/phrase"
 	"petal/cluster/volume/volumetest"
 	"petal/journal/vfs"
@@ -186,6 +187,22 @@ func TestReplaceRefusals(t *testing.T) {
 		x.nodes[1].disk = older
 		x.reinstall(1, false)
 		x.refused(x.replace(1, 0, "n2"), change.ErrInUse, "use --replace n3")
+	})
+}
+
+// TestReplaceSparesGivenUpCopy checks that empty drives do not take the place of a node that may still repair a loss, until its copy is given up.
+func TestReplaceSparesGivenUpCopy(t *testing.T) {
+	testenv.PastLoss(t)
+	virtual(t, func(t *testing.T) {
+		x := newReplaceTest(t, 3, "stripe", unchanged)
+		first := x.nodes[0]
+		x.kill(2)
+		eventually(t, first.Node, func(s *meta.State) bool { return len(s.AwaitedBricks()) > 0 })
+		x.must(first.Submit(t.Context(), layout.AcceptLoss(first.State().AwaitedBricks())))
+		x.reinstall(2, true)
+		x.refused(x.replace(2, 0, "n3"), change.ErrInUse, "--away-copies n3")
+		x.must(first.Submit(t.Context(), layout.ReleaseKept(first.State().Needed())))
+		x.must(x.replace(2, 0, "n3"))
 	})
 }
 

@@ -84,6 +84,7 @@ func (x *twoDrives) contents() string {
 }
 
 // TestClearLossAwaitsGivenUpDrive checks that only the return of a drive, or a command that gives up its copy, lets a loss be cleared.
+// The latter needs force.
 func TestClearLossAwaitsGivenUpDrive(t *testing.T) {
 	testenv.PastLoss(t)
 	testenv.CI(t)
@@ -101,8 +102,9 @@ func TestClearLossAwaitsGivenUpDrive(t *testing.T) {
 				given, err := x.api.AcceptLoss(t.Context(), api.AcceptLoss{Nodes: []string{"n1"}, AwayCopies: true})
 				succeeds(t)(nil, err)
 				wantWords(t, given.Losses, "could fill lost blocks of disk")
+				x.refusesToClear(false, "no drive keeps a copy", "--clear-loss --force`")
 			}
-			succeeds(t)(nil, x.clearLoss(false))
+			succeeds(t)(nil, x.clearLoss(!returns))
 			if got := x.contents(); x.node.State().Disk("data").Gaps != nil || returns && got != "100% of the first contents" {
 				t.Errorf("the disk has the gaps %v, and hosts read %s", x.node.State().Disk("data").Gaps, got)
 			}
@@ -132,6 +134,26 @@ func TestClearLossRefusesRevertedDrive(t *testing.T) {
 	if d := x.node.State().Disk("data"); d.Gaps != nil {
 		t.Errorf("the disk still has the gaps %v", d.Gaps)
 	}
+}
+
+// TestGivenUpDriveStaysUntilReleased checks that a drive which may still repair a loss is neither removed nor replaced, until its copy is given up.
+func TestGivenUpDriveStaysUntilReleased(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
+	x := newTwoDrives(t)
+	x.giveUpSecond()
+	drive, ctx := filepath.Join(x.dir, "b"), t.Context()
+	second, _ := x.node.State().Node(x.node.Self()).BrickAt(drive)
+	_, replaced := x.api.ReplaceBrick(ctx, api.BrickReplacement{Old: drive, New: filepath.Join(x.dir, "c")})
+	for _, err := range []error{replaced, x.api.RemoveBrick(ctx, "n1", second.Number), x.api.RemoveNode(ctx, "n1")} {
+		refusal, ok := err.(*api.Error)
+		if !ok || len(x.node.State().Needed()) == 0 {
+			t.Fatalf("the copy was given up; error: %v", err)
+		}
+		wantWords(t, []string{refusal.Message + refusal.Advice}, "disk data", drive, "--away-copies n1`")
+	}
+	succeeds(t)(x.api.AcceptLoss(ctx, api.AcceptLoss{Nodes: []string{"n1"}, AwayCopies: true}))
+	succeeds(t)(nil, x.api.RemoveBrick(ctx, "n1", second.Number))
 }
 
 // TestCopiesAreGivenUpByKind checks that a request for a copy in service spares one that is away, and that a late or repeated request

@@ -234,7 +234,8 @@ func (a *core) defaultTarget(disk string) string {
 }
 
 func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChange) (api.Disk, error) {
-	d := a.node.State().Disk(name)
+	s := a.node.State()
+	d := s.Disk(name)
 	if d == nil {
 		return api.Disk{}, apierr.NoDisk(name)
 	}
@@ -243,7 +244,7 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 			Why:    "this node cannot reach a majority of the voters, so it accepts no changes",
 			Advice: "see `petal status --cluster`; a majority of the voters must be up and reachable"})
 	}
-	if err := checkClearable(a.node.State(), d, c); err != nil {
+	if err := checkClearable(s, d, c); err != nil {
 		return api.Disk{}, err
 	}
 	if c.Size != nil && *c.Size < d.Size && c.Shrink && !c.Force {
@@ -264,7 +265,7 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 		return api.Disk{}, err
 	}
 	markTransfer(a.node.State(), d, c, &change)
-	if c.ClearLoss && len(a.node.State().NeededBy(d)) > 0 {
+	if c.ClearLoss && len(s.NeededBy(d)) > 0 {
 		if err := a.salvage(ctx, d, c.Force); err != nil {
 			return api.Disk{}, err
 		}

@@ -20,7 +20,6 @@ import (
 	"petal/cluster/meta/plans"
 	"petal/cluster/phrase"
 	"petal/cluster/snapshot"
-	"petal/placement"
 )
 
 // locks sets and describes the locks of snapshots. Package meta enforces them.
@@ -192,14 +191,6 @@ func checkMayLoseData(ctx context.Context, s *meta.State) error {
 	}
 	return &api.Error{Kind: api.Forbidden, Message: "an access token cannot give up data that locked snapshots of " + phrase.Named("disk", disks) + " may need",
 		Advice: "bring the missing nodes or drives back; if they are permanently lost, run this command as root on a node"}
-}
-
-// checkMayRemove applies checkMayLoseData to the removal of the selected bricks, if one of them keeps a copy of lost data.
-func checkMayRemove(ctx context.Context, s *meta.State, selected func(placement.Brick) bool) error {
-	if !slices.ContainsFunc(s.KeptBricks(s.Needed()), selected) {
-		return nil
-	}
-	return checkMayLoseData(ctx, s)
 }
 
 // checkMayAddNode refuses a request for a join token if it comes with an access token and the cluster uses locks. A node

@@ -22,8 +22,13 @@ import (
 // keep, or the copies that are away. The request must say which. Otherwise a request that is repeated, early or late would
 // erase what can repair the loss.
 func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedLoss, error) {
-	s := a.node.State()
 	releases := in.OlderCopies || in.AwayCopies
+	if releases { // a drive that has returned before the request must not count as away
+		if err := a.node.Sync(ctx); err != nil {
+			return api.AcceptedLoss{}, apierr.From(err)
+		}
+	}
+	s := a.node.State()
 	if releases && len(in.Nodes) == 0 {
 		return api.AcceptedLoss{}, &api.Error{Kind: api.Invalid, Message: "no node is named whose copies of lost data are to be given up",
 			Advice: "`petal status --cluster` shows the drives that keep such copies"}
@@ -48,8 +53,10 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 		}
 		out.Nodes = append(out.Nodes, s.NameOf(id))
 	}
-	if err := checkUpgraded(s, "a copy of lost data cannot be given up"); err != nil && releases {
-		return out, err
+	if in.OlderCopies { // copies that are away cannot wait, because their node may have to be removed before the upgrade can end
+		if err := checkUpgraded(s, "an older copy of lost data cannot be given up"); err != nil {
+			return out, err
+		}
 	}
 	given := append(slices.Clone(bricks), s.KeptBricks(kept)...)
 	out.GivenUp = append([]string{}, s.BrickNames(given)...)
@@ -93,6 +100,14 @@ func nothingToGiveUp(s *meta.State, node placement.NodeID, in api.AcceptLoss) er
 	return refusal
 }
 
+// checkDispensable refuses to remove or replace the selected bricks while one of them keeps a copy of lost data.
+func (a *core) checkDispensable(ctx context.Context, selected func(placement.Brick) bool) error {
+	if err := a.node.Sync(ctx); err != nil { // another node may just have given the brick up
+		return apierr.From(err)
+	}
+	return apierr.From(a.node.State().CheckDispensable(selected))
+}
+
 // nodesToGiveUp resolves node names. It also accepts the name of a node that is no longer a member, if the
 // cluster is still waiting for that node's data. If no names are given, it returns every node that has data
 // for which the cluster is waiting.
@@ -120,7 +135,7 @@ func nodesToGiveUp(s *meta.State, names []string) (ids []placement.NodeID, _ err
 }
 
 // checkClearable refuses to clear a loss without a salvage while a drive that can repair it is away. The cluster state does not refuse that
-// during an upgrade.
+// during an upgrade. Without force, it refuses to uncover blocks that no copy can fill.
 //
 // It also refuses a request that only clears a disk's loss, if the disk has lost blocks and the request would have no
 // effect. Blocks that were lost individually, as in a received disk, stay unreadable until a host overwrites them.
@@ -129,6 +144,9 @@ func checkClearable(s *meta.State, d *disks.Disk, c api.DiskChange) error {
 		return nil
 	}
 	if err := s.CheckNoneAway(d); err != nil {
+		return apierr.From(err)
+	}
+	if err := s.CheckFillable(d); err != nil && !c.Force {
 		return apierr.From(err)
 	}
 	if c != (api.DiskChange{ClearLoss: true, Force: c.Force}) || d.Loss != (disks.Loss{}) {
@@ -204,8 +222,7 @@ func (a diskService) checkFilled(ctx context.Context, d *disks.Disk, runs []disk
 	return nil
 }
 
-// checkUpgraded refuses to use or release a kept copy during an upgrade. Older nodes cannot record that blocks stay lost, and would
-// release a copy whose drive has just returned.
+// checkUpgraded refuses to use or release a copy in service during an upgrade. Older nodes cannot record that blocks stay lost.
 func checkUpgraded(s *meta.State, refusal string) error {
 	if err := s.CheckSupported(change.LastingRepairs); err != nil {
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("%s during an upgrade: %v", refusal, err),

@@ -39,16 +39,40 @@ func clearLossWithoutEffect(t *testing.T) {
 	}
 }
 
-// TestSalvageResult checks that a salvage which leaves blocks lost fails, unless they wait for a drive that may return.
-func TestSalvageResult(t *testing.T) {
-	testenv.PastLoss(t)
+// twoGivenUp returns a cluster whose striped disk "data" has lost the parts on n2 and n3. Both nodes keep their copies, and are in service.
+func twoGivenUp(t *testing.T) *meta.State {
 	s := metatest.ClusterOf(t, 3)
 	for _, node := range s.Nodes() {
 		node.SetBrick(layout.Brick{ID: meta.ID{byte(node.ID)}})
 	}
 	giveUp := meta.Command(layout.AcceptLoss([]placement.Brick{{Server: 2}, {Server: 3}}))
 	giveUp.Keeps, giveUp.GetAcceptLoss().Over = true, []uint32{2, 3}
-	s = metatest.With(t, s, metatest.DiskOf("data", 1, "stripe"), giveUp)
+	return metatest.With(t, s, metatest.DiskOf("data", 1, "stripe"), giveUp)
+}
+
+// TestReleaseCancelsSalvage gives up a copy that is away while another fills the disk. The end of that salvage must not uncover the rest of the gap.
+func TestReleaseCancelsSalvage(t *testing.T) {
+	testenv.PastLoss(t)
+	s := metatest.With(t, twoGivenUp(t), metatest.DownSince(1, 3))
+	id := s.Disk("data").ID
+	s = metatest.With(t, s, meta.Command(&metapb.Salvage{Disk: id[:]}))
+	away := selectCopies(s, 3, api.AcceptLoss{AwayCopies: true})
+	if metatest.AtRelease(s, 5).ReleaseIfUnchanged(away).IfAway != nil {
+		t.Error("nodes of petal 0.4 would apply the release differently")
+	}
+	s = metatest.With(t, s, meta.Command(s.ReleaseIfUnchanged(away)))
+	for _, k := range s.Kept() {
+		s = metatest.With(t, s, meta.Command(k.Salvaged(id)))
+	}
+	if s.Disk("data").Gaps.In(away[0].Link.Position) == nil {
+		t.Error("hosts read the lost blocks of n3 without an error")
+	}
+}
+
+// TestSalvageResult checks that a salvage which leaves blocks lost fails, unless they wait for a drive that may return.
+func TestSalvageResult(t *testing.T) {
+	testenv.PastLoss(t)
+	s := twoGivenUp(t)
 	id := s.Disk("data").ID
 	salvage := func(s *meta.State, incomplete bool) (lost bool, _ error) {
 		earlier, needed := s.Events(), s.NeededBy(s.Disk("data"))

@@ -203,7 +203,7 @@ func (a moves) RemoveBrick(ctx context.Context, node string, brick uint32) error
 	if err != nil {
 		return err
 	}
-	if err := checkMayRemove(ctx, a.node.State(), func(b placement.Brick) bool { return b.Server == member.ID && b.Number == brick }); err != nil {
+	if err := a.checkDispensable(ctx, func(b placement.Brick) bool { return b.Server == member.ID && b.Number == brick }); err != nil {
 		return err
 	}
 	_, err = a.node.Propose(ctx, a.node.State().RemoveBrickCommand(member, brick))
@@ -229,13 +229,13 @@ func (a moves) ReplaceBrick(ctx context.Context, r api.BrickReplacement) (out ap
 	return out, nil
 }
 
-// checkMayReplace refuses a token's replacement of a brick, if it could give up data of a locked snapshot.
+// checkMayReplace refuses a replacement that would give up a copy of lost data unasked, or data of a locked snapshot for a token.
 func (a moves) checkMayReplace(ctx context.Context, r api.BrickReplacement) error {
 	s := a.node.State()
 	if r.AcceptLoss {
 		return checkMayLoseData(ctx, s)
 	}
-	return checkMayRemove(ctx, s, func(b placement.Brick) bool {
+	return a.checkDispensable(ctx, func(b placement.Brick) bool {
 		return b.Server == a.node.Self() && s.Node(b.Server).Brick(b.Number).Path == r.Old
 	})
 }

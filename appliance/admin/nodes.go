@@ -125,7 +125,7 @@ func (a nodes) RemoveNode(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	if err := checkMayRemove(ctx, a.node.State(), func(b placement.Brick) bool { return b.Server == member.ID }); err != nil {
+	if err := a.checkDispensable(ctx, func(b placement.Brick) bool { return b.Server == member.ID }); err != nil {
 		return err
 	}
 	if err := a.commit(ctx, a.node.Submit(ctx, &metapb.Leave{Name: member.Name}), "node removed", "name", member.Name); err != nil {

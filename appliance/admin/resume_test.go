@@ -160,7 +160,7 @@ var mishaps = map[string]func(t *testing.T, a *core, d *disks.Disk){
 	"loss": loseLastWrites,
 	"cleared loss": func(t *testing.T, a *core, d *disks.Disk) {
 		loseLastWrites(t, a, d)
-		succeeds(t)(a.api.ChangeDisk(t.Context(), d.Name, api.DiskChange{ClearLoss: true}))
+		succeeds(t)(a.api.ChangeDisk(t.Context(), d.Name, api.DiskChange{ClearLoss: true, Force: true}))
 	},
 	"resize": func(t *testing.T, a *core, d *disks.Disk) {
 		succeeds(t)(a.api.ChangeDisk(t.Context(), d.Name, api.DiskChange{Size: new(uint64(mib)), Shrink: true}))
@@ -344,7 +344,7 @@ func TestRestoreAfterLostDrive(t *testing.T) {
 	a = open("a")
 	must(nil, a.node.Submit(ctx, layout.AcceptLoss(a.node.State().AwaitedBricks())))
 	must(a.api.AcceptLoss(ctx, api.AcceptLoss{Nodes: []string{"n1"}, AwayCopies: true}))
-	must(a.api.ChangeDisk(ctx, temporaryDisks(a)[0].Name, api.DiskChange{ClearLoss: true}))
+	must(a.api.ChangeDisk(ctx, temporaryDisks(a)[0].Name, api.DiskChange{ClearLoss: true, Force: true}))
 	must((&transfer.Restore{Chain: chain, Disk: api.RestoredDisk{Name: "new"}}).Run(ctx, a.api))
 	x.check(t, a, "new")
 }

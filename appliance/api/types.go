@@ -162,13 +162,13 @@ type DiskChange struct {
 	Name      *string `json:"name,omitempty" scope:"disk" doc:"a new name; the disk keeps its identity, LUNs and targets"`
 	Size      *uint64 `json:"size,omitempty" doc:"bytes"`
 	Shrink    bool    `json:"shrink,omitempty" doc:"allow a smaller size; the data beyond it is lost"`
-	Force     bool    `json:"force,omitempty" doc:"shrink it even if initiators use it; with clear_loss, use an older copy even if it may have overwritten or discarded data"`
+	Force     bool    `json:"force,omitempty" doc:"shrink it even if initiators use it; with clear_loss, let hosts read zeros, or overwritten or discarded data, in the lost blocks"`
 	WriteBack *bool   `json:"write_back,omitempty"`
 	ReadOnly  *bool   `json:"read_only,omitempty"`
 	Scheme    *string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"converted in the background; see copied_to"`
 	Home      *string `json:"home,omitempty" scope:"-" doc:"the name of a node, auto, follow or none; converted in the background; see copied_to"`
 	Flatten   bool    `json:"flatten,omitempty" doc:"make a clone independent of its origin, in the background"`
-	ClearLoss bool    `json:"clear_loss,omitempty" doc:"stop reporting lost data; hosts then read zeros or older data in the lost blocks, without an error"`
+	ClearLoss bool    `json:"clear_loss,omitempty" doc:"fill lost blocks from a drive that has returned, and stop reporting the loss"`
 
 	Class       *string `json:"class,omitempty" scope:"-" doc:"class of the bricks for its data; converted in the background; see copied_to"`
 	SealedClass *string `json:"sealed_class,omitempty" scope:"-" doc:"for a disk with parity, the class to which sealing moves the data; converted in the background"`

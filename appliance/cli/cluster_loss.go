@@ -26,9 +26,10 @@ The command first shows what will be lost, and asks for confirmation. Scripts ne
 Afterwards everything else is rebuilt, and drains and removals can complete. Hosts get an
 I/O error when they read a lost block, until they overwrite or discard it. The status
 lists the lost ranges. If an outdated copy of these blocks remains, hosts
-cannot read it until you run "petal disk set DISK --clear-loss".
+cannot read it until you run "petal disk set DISK --clear-loss --force".
 
-That command is refused while a drive that was given up may return with the lost blocks.
+While a drive that was given up may return with the lost blocks, that command is refused,
+and so is the removal or replacement of the drive or its node.
 --away-copies gives up the copy on such a drive too, and spares a drive that has returned.
 --older-copies gives up only the older copies on drives that are in service.`,
 	flags: nodeFlags(

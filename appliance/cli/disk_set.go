@@ -29,8 +29,8 @@ var diskSetCommand = spec{
 		labelFlag(),
 		unlabelFlag(),
 		noWaitFlag,
-		&cli.BoolFlag{Name: "clear-loss", Usage: "stop reporting lost data; hosts then read zeros or older data in the lost blocks, without an error"},
-		&cli.BoolFlag{Name: "force", Usage: "with --clear-loss, use an older copy even if it may have data that was overwritten or discarded"},
+		&cli.BoolFlag{Name: "clear-loss", Usage: "fill lost blocks from a drive that has returned, and stop reporting the loss"},
+		&cli.BoolFlag{Name: "force", Usage: "with --clear-loss, let hosts read zeros, or data that was overwritten or discarded, in the lost blocks"},
 	}, limitFlags()...)...),
 	run: runDiskSet,
 }

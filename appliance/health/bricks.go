@@ -40,6 +40,8 @@ func brickFixes(s *meta.State, brick api.Subject) []api.Fix {
 		return []api.Fix{restart, remove, replace}
 	case b.JournalFailed:
 		return journalFixes(s, brick, placement.Brick{Server: node.ID, Number: b.Number})
+	case slices.Contains(s.AwayBricks(s.Needed()), placement.Brick{Server: node.ID, Number: b.Number}):
+		return []api.Fix{restart, giveUpAway(s, placement.Brick{Server: node.ID, Number: b.Number}, "the drive can be removed or replaced")}
 	case len(s.PartsOn(node.ID, b.Number))+len(s.WantedOn(placement.Brick{Server: node.ID, Number: b.Number})) > 0 || len(s.AllDisks()) == 0:
 	case len(node.AllBricks()) > 1: // the brick's data was given up or rebuilt elsewhere, so a restart would bring nothing back
 		replace.Description = "or replace its drive"

@@ -59,7 +59,11 @@ func linksOn(s *meta.State, copies []layout.KeptCopy, brick placement.Brick) (li
 // useOlderData returns the fix that lets hosts read what is left in place of a disk's lost blocks.
 func useOlderData(s *meta.State, d *disks.Disk) api.Fix {
 	command, needed := "petal disk set "+d.Name+" --clear-loss", s.NeededBy(d)
-	who := phrase.And(s.BrickNames(s.KeptBricks(needed)))
+	who, uncovers := phrase.And(s.BrickNames(s.KeptBricks(needed))), s.Uncovers(d)
+	inexact := len(s.Inexact(d)) > 0
+	if uncovers || inexact {
+		command += " --force"
+	}
 	switch {
 	case len(needed) == 0:
 		return lossyFix("or let hosts read zeros or older data there, without an error", command)
@@ -71,9 +75,12 @@ func useOlderData(s *meta.State, d *disks.Disk) api.Fix {
 		return fix("or take the replica over, and then clear its loss to use the older copy on "+who, "")
 	case d.ReadOnly:
 		return look("or make the disk writable, and then fill its lost blocks from the older copy on "+who, command)
-	case len(s.Inexact(d)) > 0:
+	case uncovers:
+		return lossyFix("or fill lost blocks of disk "+d.Name+" from the older copy on "+who+
+			", and let hosts read zeros or older data in the others, without an error", command)
+	case inexact:
 		return lossyFix("or fill the lost blocks of disk "+d.Name+" from the outdated copy on "+who+
-			"; hosts may then read data that was overwritten or discarded", command+" --force")
+			"; hosts may then read data that was overwritten or discarded", command)
 	}
 	return lossyFix("or fill the lost blocks of disk "+d.Name+" from the older copy on "+who+"; hosts then read that data, which may be out of date", command)
 }
@@ -84,8 +91,12 @@ func awaitOrGiveUp(s *meta.State, d *disks.Disk) []api.Fix {
 	if len(away) == 0 {
 		return nil
 	}
-	who := s.BrickNames(away)[0]
-	return []api.Fix{fix("or bring "+who+" back into service, to fill the lost blocks from its copy", ""),
-		lossyFix("or, if "+who+" will never return, give up that copy, so that the loss can be cleared",
-			"petal cluster accept-loss --away-copies "+s.NameOf(away[0].Server))}
+	return []api.Fix{fix("or bring "+s.BrickNames(away)[0]+" back into service, to fill the lost blocks from its copy", ""),
+		giveUpAway(s, away[0], "the loss can be cleared")}
+}
+
+// giveUpAway returns the fix that gives up the copy of lost data on a brick that is away.
+func giveUpAway(s *meta.State, away placement.Brick, purpose string) api.Fix {
+	return lossyFix("or, if "+s.BrickNames([]placement.Brick{away})[0]+" will never return, give up its copy of lost data, so that "+purpose,
+		"petal cluster accept-loss --away-copies "+s.NameOf(away.Server))
 }

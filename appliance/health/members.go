@@ -27,7 +27,7 @@ func Members(s *meta.State, f Facts) (out []api.Condition) {
 		case node.Leaving || node.Incarnation == 0:
 		case !node.Down.IsZero():
 			c := viewBrick(s, placement.Brick{Server: node.ID}).outage(false, false)
-			if node.Draining && len(s.PartsOf(node.ID)) == 0 && !slices.ContainsFunc(s.Wanted(), func(k layout.KeptCopy) bool { return k.Node == node.ID }) {
+			if node.Draining && len(s.PartsOf(node.ID)) == 0 && !slices.ContainsFunc(s.Needed(), func(k layout.KeptCopy) bool { return k.Node == node.ID }) {
 				c.Fixes = slices.Insert(c.Fixes, 1, fix(node.Name+" is drained and holds no data; if it will not return, remove it",
 					"petal node remove "+phrase.ShellWord(node.Name)))
 			}

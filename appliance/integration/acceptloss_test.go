@@ -117,6 +117,8 @@ func TestAcceptLoss(t *testing.T) {
 	d.refuses(1, 1, []string{"nothing was changed", "--yes"}, command...)
 	d.well(append(command, "--yes")...)
 	d.well("node", "drain", "n3", "--wait")
+	d.refuses(1, 5, []string{"may still return", "--away-copies n3"}, "node", "remove", "n3")
+	d.well("cluster", "accept-loss", "--away-copies", "n3", "--yes")
 	d.well("node", "remove", "n3")
 	l.flows()
 

@@ -118,7 +118,7 @@ func TestBackupOfLostBlocks(t *testing.T) {
 		return len(slices.DeleteFunc(s.status(t).Lost, func(x api.LostData) bool { return x.Disk == "data" || x.Snapshot != "" })) == 3
 	})
 
-	s.want(0, "", "disk", "set", "data", "--clear-loss")
+	s.want(0, "", "disk", "set", "data", "--clear-loss", "--force")
 	s.want(0, "full", "backup", "now", "data")
 	if s.want(0, "ok", "backup", "show"); !bytes.Equal(s.vault.image("data"), s.export(t, "data")) {
 		t.Error("the backup differs from the disk")
@@ -142,7 +142,7 @@ func TestClearedLoss(t *testing.T) {
 			if !silently {
 				s.want(0, "", "cluster", "accept-loss", "--away-copies", s.status(t).Node, "--yes")
 			}
-			s.want(0, "", "disk", "set", "data", "--clear-loss")
+			s.want(0, "", "disk", "set", "data", "--clear-loss", "--force")
 			s.want(0, "", "snapshot", "create", "data", "--name", "after")
 			now := s.export(t, "data")
 			if bytes.Equal(now, s.contents) {
@@ -210,7 +210,7 @@ func TestDataLostTravels(t *testing.T) {
 		t.Errorf("the replica lacks its last whole snapshot: %v", err)
 	}
 
-	s.want(0, "", "disk", "set", "data", "--clear-loss")
+	s.want(0, "", "disk", "set", "data", "--clear-loss", "--force")
 	s.want(0, "", "replicate", "now", "data")
 	if replica.wants(t, 0, "healthy", "disk", "show", "data"); !bytes.Equal(replica.export(t, "data"), s.export(t, "data")) {
 		t.Error("the replica differs from the disk")

@@ -344,7 +344,7 @@ func (m *meddler) clearTemporary(*image) error {
 	err := m.ask("disk list", &all)
 	for _, d := range all {
 		if d.Part || strings.Contains(d.Name, ".restore-") {
-			err = cmp.Or(err, m.attempt("disk set %s --clear-loss", d.Name))
+			err = cmp.Or(err, m.attempt("disk set %s --clear-loss --force", d.Name))
 		}
 	}
 	return err

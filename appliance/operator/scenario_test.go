@@ -86,7 +86,7 @@ var scenarios = []scenario{
 		s.Petal("cluster accept-loss --yes n3")
 		s.Await("ranges-lost")
 		s.Fix("petal cluster accept-loss --away-copies n3")
-		s.Fix("petal disk set b --clear-loss")
+		s.Fix("petal disk set b --clear-loss --force")
 	}},
 	{"maintenance", 3, "mirror", nil, func(s *Script, _ *simWorld) {
 		s.Petal("node maintenance n3 on")

@@ -12,7 +12,11 @@ import (
 
 // openBrick registers a brick of a running node. If the brick was replaced or restored, disks may lose data.
 func (n edit) openBrick(c *metapb.OpenBrick) error {
-	x, err := n.layout().BeginOpenBrick(c, n.KeptBricks(n.Wanted()))
+	wanted := n.Needed()
+	if !n.Supports(change.LastingRepairs) {
+		wanted = n.Wanted()
+	}
+	x, err := n.layout().BeginOpenBrick(c, n.KeptBricks(wanted))
 	if err != nil {
 		return err
 	}

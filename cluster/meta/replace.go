@@ -114,6 +114,20 @@ func (s *State) ForecastReplacement(c *metapb.ReplaceNode) disks.Forecast {
 	return s.forecastBricks(node, slices.Concat(replacedBricks(pairs), missing))
 }
 
+// CheckKeepsCopies refuses the command c if it would put an empty brick in the place of one that can repair a loss, and does not accept a
+// loss. The proposer must call it, because older nodes apply the command without this check.
+func (s *State) CheckKeepsCopies(c *metapb.ReplaceNode) error {
+	node := s.NodeToReplace(c)
+	if node == nil || c.AcceptLoss {
+		return nil
+	}
+	pairs, _, _ := matchBricks(node, c) // the command reports that error
+	return s.CheckDispensable(func(b placement.Brick) bool {
+		emptied := func(a adoption) bool { return a.old.Number == b.Number && ID(a.found.Id) != a.old.ID }
+		return b.Server == node.ID && slices.ContainsFunc(pairs, emptied)
+	})
+}
+
 // replacedBricks returns the bricks whose successors are empty or out of date.
 func replacedBricks(pairs []adoption) (replaced []layout.Brick) {
 	for _, a := range pairs {

@@ -115,6 +115,25 @@ func (s *Catalog) Inexact(d *Disk) []layout.KeptCopy {
 	return slices.DeleteFunc(inexact, s.waitsForReturn)
 }
 
+// Uncovers reports whether a disk has a gap that no kept copy can fill. If its loss is cleared, hosts read zeros or older data there.
+func (s *Catalog) Uncovers(d *Disk) bool {
+	var kept placement.Positions
+	for _, k := range s.CanRepair(d) {
+		kept.Add(k.Link.Position)
+	}
+	return d.Gaps.Lost().without(kept) != nil
+}
+
+// CheckFillable refuses to clear the loss of a disk if Uncovers is true. The error is of kind ErrInvalid.
+func (s *Catalog) CheckFillable(d *Disk) error {
+	if !s.Uncovers(d) {
+		return nil
+	}
+	return change.Refuse(change.ErrInvalid, DiskThing(d.Name),
+		"no drive keeps a copy of some of its lost blocks, so hosts could read zeros there, or data that was overwritten or discarded",
+		"overwrite or discard the ranges that `petal status` lists, or accept such data with `petal disk set "+d.Name+" --clear-loss --force`")
+}
+
 // AwayBricks returns the sorted bricks of those copies that are away.
 func (s *Catalog) AwayBricks(copies []layout.KeptCopy) []placement.Brick {
 	return s.KeptBricks(slices.DeleteFunc(slices.Clone(copies), func(k layout.KeptCopy) bool { return !s.Away(k) }))
@@ -127,6 +146,31 @@ func (s *Catalog) CheckNoneAway(d *Disk) error {
 		return nil
 	}
 	return s.refuseForAway(DiskThing(d.Name), "it has lost blocks; ", "repeat the command", away)
+}
+
+// CheckDispensable refuses to remove the selected bricks, or to replace them by empty ones, while one of them keeps a copy that can
+// repair a loss. The error is of kind ErrInUse.
+func (s *Catalog) CheckDispensable(selected func(placement.Brick) bool) error {
+	copies := slices.DeleteFunc(s.Needed(), func(k layout.KeptCopy) bool {
+		at, _ := s.KeptAt(k)
+		return !selected(at)
+	})
+	if len(copies) == 0 {
+		return nil
+	}
+	const repair = "fill them with `petal disk set DISK --clear-loss`"
+	why := "blocks of " + phrase.Named("disk", s.DiskNamesOn(linksOfCopies(copies))) + " are lost; "
+	if away := s.AwayBricks(copies); len(away) > 0 {
+		return s.refuseForAway("", why, repair, away)
+	}
+	who, giveUp := s.BrickNames(s.KeptBricks(copies))[0], "`petal cluster accept-loss "
+	if s.KeptReadable(copies[0]) {
+		giveUp += "--older-copies "
+	} else {
+		who += ", which is out of service,"
+	}
+	return change.Refuse(change.ErrInUse, "", why+who+" keeps an older copy of them",
+		"first "+repair+"; if you do not need that copy, give it up with "+giveUp+s.NameOf(copies[0].Node)+"`")
 }
 
 // refuseForAway returns the refusal of a command after which some bricks could no longer repair lost blocks.
@@ -174,12 +218,12 @@ func (s *Catalog) CheckConvertible(d *Disk) error {
 	const why = "it has lost ranges, and a conversion would erase the older data that may be left there"
 	if s.hidesData(d.Family, d.Gaps) {
 		return change.Refuse(change.ErrInUse, DiskThing(d.Name), why,
-			"first overwrite the ranges that `petal status` lists, or accept that data with `petal disk set "+d.Name+" --clear-loss`")
+			"first overwrite the ranges that `petal status` lists, or accept that data with `petal disk set "+d.Name+" --clear-loss --force`")
 	}
 	for x := range s.EachSnapshot(d.ID) {
 		if !x.Internal() && s.hidesData(x.Family, x.Gaps) {
 			return change.Refuse(change.ErrInUse, SnapshotThing(d.Name, x.Name), why,
-				"first delete the snapshot; to keep that data, clone it before, and run `petal disk set CLONE --clear-loss`")
+				"first delete the snapshot; to keep that data, clone it before, and run `petal disk set CLONE --clear-loss --force`")
 		}
 	}
 	return nil
@@ -255,8 +299,11 @@ func (n Edit) salvageDisk(c *metapb.Salvage) error {
 	return nil
 }
 
-// approve records which copies a request for a salvage includes. Without force, it refuses inexact ones.
+// approve records which copies a request for a salvage includes. Without force, it refuses inexact ones, and gaps without a copy.
 func (n Edit) approve(d *Disk, needed []layout.KeptCopy, force bool) error {
+	if err := n.CheckFillable(d); err != nil && !force {
+		return err
+	}
 	if inexact := n.Inexact(d); len(inexact) > 0 && !force {
 		who := phrase.And(n.BrickNames(n.KeptBricks(inexact)))
 		return change.Refuse(change.ErrInvalid, DiskThing(d.Name),
@@ -467,6 +514,8 @@ func (n Edit) CancelOutdatedSalvages(old *Catalog) {
 			n.reportCanceled(n.layout().CancelSalvages(id), "the disk was rolled back or converted")
 		case n.families.Get(d.Family).Losses != old.families.Get(d.Family).Losses:
 			n.reportCanceled(n.layout().CancelSalvages(id), "more data was lost")
+		case n.Supports(change.LastingRepairs) && n.Uncovers(d) && !old.Uncovers(was):
+			n.ReportInterrupted(n.layout().CancelSalvages(id))
 		}
 	}
 }

@@ -81,9 +81,12 @@ func ReleaseKept(copies []KeptCopy) *metapb.UpdateKept {
 }
 
 // ReleaseIfUnchanged is like ReleaseKept, but spares the copies whose bricks return or go away before the command is applied.
-// The command needs change.LastingRepairs.
+// Without change.LastingRepairs, the result is as if the command had been applied before that.
 func (s *Layout) ReleaseIfUnchanged(copies []KeptCopy) *metapb.UpdateKept {
 	first := ReleaseKept(copies)
+	if !s.Supports(change.LastingRepairs) {
+		return first
+	}
 	for i, c := range append([]*metapb.UpdateKept{first}, first.More...) {
 		c.IfAway = new(s.Away(copies[i]))
 	}
