@@ -112,6 +112,7 @@ type DiskChange struct {
 	WriteBack *bool
 	ReadOnly  *bool
 	ClearLoss bool // clears the record that the disk has lost data
+	IfNoGaps  bool // refuses the change if the disk has lost ranges, which ClearLoss would uncover; ignored during an upgrade
 	Limits    *LimitsChange
 	ByMap     *bool   // allows offloaded copies to be stored as references (see disks.Reference)
 	Sender    *string // see disks.Disk.Sender
@@ -156,6 +157,7 @@ func (n *Node) UpdateDisk(ctx context.Context, name string, c DiskChange) (*disk
 	if n.State().Supports(change.ProvenTransfers) {
 		cmd.IfReceived = c.IfReceived
 	}
+	cmd.IfNoGaps = c.IfNoGaps && n.State().Supports(change.LastingRepairs)
 	if before != nil && c.Size != nil {
 		cmd.IfSize = &before.Size // otherwise the disk could shrink meanwhile, and then grow over untrimmed data
 	}

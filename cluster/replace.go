@@ -103,18 +103,19 @@ func (r *Replacement) command(s *meta.State, join *metapb.Join) *metapb.Command 
 // to done the data that the replacement gives up.
 func (r *Replacement) propose(b *base, join *metapb.Join, until time.Duration, done func(*meta.State, disks.Forecast, error)) {
 	cmd := r.command(b.State(), join)
-	if err := b.State().CheckKeepsCopies(cmd.GetReplaceNode()); err != nil {
-		done(nil, nil, err)
-		return
-	}
 	lost := b.State().ForecastReplacement(cmd.GetReplaceNode())
-	b.ProposeAsync(cmd, func(s *meta.State, err error) {
+	finish := func(s *meta.State, err error) {
 		if errors.Is(err, change.ErrNotYet) && b.env.Clock.Now() < until {
 			b.retry(err, func() { r.propose(b, join, until, done) })
 			return
 		}
 		done(s, lost, err)
-	})
+	}
+	if err := b.State().CheckKeepsCopies(cmd.GetReplaceNode()); err != nil {
+		finish(nil, err)
+		return
+	}
+	b.ProposeAsync(cmd, finish)
 }
 
 // Save durably prepares the machine for its first start, after the cluster has accepted the replacement. opt and

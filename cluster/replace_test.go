@@ -200,7 +200,7 @@ func TestReplaceSparesGivenUpCopy(t *testing.T) {
 		eventually(t, first.Node, func(s *meta.State) bool { return len(s.AwaitedBricks()) > 0 })
 		x.must(first.Submit(t.Context(), layout.AcceptLoss(first.State().AwaitedBricks())))
 		x.reinstall(2, true)
-		x.refused(x.replace(2, 0, "n3"), change.ErrInUse, "--away-copies n3")
+		x.refused(x.replace(2, 0, "n3"), change.ErrOld, "a copy of lost data")
 		x.must(first.Submit(t.Context(), layout.ReleaseKept(first.State().Needed())))
 		x.must(x.replace(2, 0, "n3"))
 	})

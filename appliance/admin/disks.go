@@ -271,6 +271,7 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 		}
 		change.ClearLoss = false
 	}
+	change.IfNoGaps = change.ClearLoss && !c.Force
 	before := a.node.State()
 	if c.Size != nil && *c.Size < d.Size && c.Shrink {
 		if err := a.api.trash.keepBeforeShrink(ctx, d, *c.Size); err != nil {

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/appliance/transfer"
@@ -22,13 +24,8 @@ import (
 // keep, or the copies that are away. The request must say which. Otherwise a request that is repeated, early or late would
 // erase what can repair the loss.
 func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedLoss, error) {
-	releases := in.OlderCopies || in.AwayCopies
-	if releases { // a drive that has returned before the request must not count as away
-		if err := a.node.Sync(ctx); err != nil {
-			return api.AcceptedLoss{}, apierr.From(err)
-		}
-	}
 	s := a.node.State()
+	releases := in.OlderCopies || in.AwayCopies
 	if releases && len(in.Nodes) == 0 {
 		return api.AcceptedLoss{}, &api.Error{Kind: api.Invalid, Message: "no node is named whose copies of lost data are to be given up",
 			Advice: "`petal status --cluster` shows the drives that keep such copies"}
@@ -53,23 +50,40 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 		}
 		out.Nodes = append(out.Nodes, s.NameOf(id))
 	}
-	if in.OlderCopies { // copies that are away cannot wait, because their node may have to be removed before the upgrade can end
-		if err := checkUpgraded(s, "an older copy of lost data cannot be given up"); err != nil {
+	cmds, removals := []proto.Message{layout.AcceptLoss(bricks)}, disks.Forecast{}
+	if releases {
+		if cmds, removals, err = planRelease(s, out.Nodes, kept); err != nil {
 			return out, err
 		}
 	}
 	given := append(slices.Clone(bricks), s.KeptBricks(kept)...)
 	out.GivenUp = append([]string{}, s.BrickNames(given)...)
-	out.Losses = append(append([]string{}, s.ForecastLoss(bricks)...), s.ForecastRisks(bricks, given)...)
+	out.Losses = append([]string{}, slices.Concat(s.ForecastLoss(bricks), s.ForecastRisks(bricks, given), removals)...)
 	if in.DryRun || len(given) == 0 {
 		return out, nil
 	}
-	if err = checkMayLoseData(ctx, s); err == nil && releases {
-		err = a.node.Submit(ctx, s.ReleaseIfUnchanged(kept))
-	} else if err == nil {
-		err = a.node.Submit(ctx, layout.AcceptLoss(bricks))
+	err = checkMayLoseData(ctx, s)
+	for i := 0; i < len(cmds) && err == nil; i++ {
+		err = a.node.Submit(ctx, cmds[i])
 	}
 	return out, a.commit(ctx, err, "loss accepted", "nodes", out.Nodes)
+}
+
+// planRelease returns the commands that give up some copies on the named nodes, and what else they cost. During an upgrade, it accepts
+// only nodes that are down, and removes them. The upgrade could not end with them, and a removal is refused if the node has just returned.
+func planRelease(s *meta.State, nodes []string, copies []layout.KeptCopy) (cmds []proto.Message, removals disks.Forecast, _ error) {
+	err := checkUpgraded(s, "a copy of lost data cannot be given up")
+	if err == nil {
+		return []proto.Message{s.ReleaseIfUnchanged(copies)}, nil, nil
+	}
+	for _, name := range nodes {
+		if s.NodeByName(name).Down.IsZero() {
+			return nil, nil, err
+		}
+		cmds = append(cmds, &metapb.Leave{Name: name})
+		removals = append(removals, "node "+name+" itself, because only its removal gives up its copies during an upgrade")
+	}
+	return cmds, removals, nil
 }
 
 // selectCopies returns the copies of lost data on a node that are of the kinds which a request names.
@@ -100,7 +114,7 @@ func nothingToGiveUp(s *meta.State, node placement.NodeID, in api.AcceptLoss) er
 	return refusal
 }
 
-// checkDispensable refuses to remove or replace the selected bricks while one of them keeps a copy of lost data.
+// checkDispensable refuses to remove or replace the selected bricks while one of them may return with lost data.
 func (a *core) checkDispensable(ctx context.Context, selected func(placement.Brick) bool) error {
 	if err := a.node.Sync(ctx); err != nil { // another node may just have given the brick up
 		return apierr.From(err)
@@ -222,17 +236,18 @@ func (a diskService) checkFilled(ctx context.Context, d *disks.Disk, runs []disk
 	return nil
 }
 
-// checkUpgraded refuses to use or release a copy in service during an upgrade. Older nodes cannot record that blocks stay lost.
+// checkUpgraded refuses to use or release a kept copy during an upgrade. Older nodes cannot record that blocks stay lost, and would
+// release a copy whose drive has just returned.
 func checkUpgraded(s *meta.State, refusal string) error {
 	if err := s.CheckSupported(change.LastingRepairs); err != nil {
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("%s during an upgrade: %v", refusal, err),
-			Advice: "finish the upgrade, and repeat this command; the older copy is kept meanwhile; remove a node that will never return"}
+			Advice: "finish the upgrade, and repeat this command; the older copy is kept meanwhile; --away-copies removes a node that is down for good"}
 	}
 	return nil
 }
 
 // salvageCaveat states what a salvage cannot guarantee, however it ends.
-const salvageCaveat = "the filled blocks lack later writes, and blocks that no drive has kept read as zeros or older data: check the data on a host"
+const salvageCaveat = "the filled blocks lack later writes, and after --force some may read as zeros or older data: check the data on a host"
 
 // salvageResult tells the caller how the salvage of a disk has ended. The last argument has the events from before it began.
 func salvageResult(ctx context.Context, s *meta.State, disk meta.ID, earlier []*change.Event) error {
@@ -250,7 +265,7 @@ func salvageResult(ctx context.Context, s *meta.State, disk meta.ID, earlier []*
 		return &api.Error{Kind: api.Invalid,
 			Message: fmt.Sprintf("some blocks of disk %q stay lost, because no older copy can supply them; elsewhere, %s", d.Name, salvageCaveat),
 			Advice: "on a host, overwrite the lost ranges that `petal status` and `petal status events` name, and repeat this command; " +
-				"if too much stays lost, give up the older copy with `petal cluster accept-loss --older-copies NODE` before you repeat it"}
+				"if too much stays lost, give up the older copy with `petal cluster accept-loss --older-copies NODE`, and repeat it with --force"}
 	case len(away) > 0 && (logged(disks.PartlySalvaged) || d.Loss == disks.Loss{}):
 		api.Warn(ctx, fmt.Sprintf("other blocks of disk %s stay lost, because %s may still return with them; repeat this command after it has "+
 			"returned, or after `petal cluster accept-loss --away-copies %s`", d.Name, phrase.And(s.BrickNames(away)), s.NameOf(away[0].Server)))

@@ -7,6 +7,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
@@ -57,15 +58,30 @@ func TestReleaseCancelsSalvage(t *testing.T) {
 	id := s.Disk("data").ID
 	s = metatest.With(t, s, meta.Command(&metapb.Salvage{Disk: id[:]}))
 	away := selectCopies(s, 3, api.AcceptLoss{AwayCopies: true})
-	if metatest.AtRelease(s, 5).ReleaseIfUnchanged(away).IfAway != nil {
-		t.Error("nodes of petal 0.4 would apply the release differently")
-	}
 	s = metatest.With(t, s, meta.Command(s.ReleaseIfUnchanged(away)))
 	for _, k := range s.Kept() {
 		s = metatest.With(t, s, meta.Command(k.Salvaged(id)))
 	}
 	if s.Disk("data").Gaps.In(away[0].Link.Position) == nil {
 		t.Error("hosts read the lost blocks of n3 without an error")
+	}
+}
+
+// TestReleaseDuringUpgrade checks that only a node that is down gives up its copies then, by a command that fails if the node has returned.
+func TestReleaseDuringUpgrade(t *testing.T) {
+	testenv.PastLoss(t)
+	up := metatest.AtRelease(twoGivenUp(t), 5)
+	down := metatest.With(t, up, metatest.DownSince(1, 3))
+	away := selectCopies(down, 3, api.AcceptLoss{AwayCopies: true})
+	_, _, err := planRelease(up, []string{"n3"}, away)
+	wantWords(t, []string{fmt.Sprint(err)}, "during an upgrade")
+
+	cmds, removals, err := planRelease(down, []string{"n3"}, away)
+	succeeds(t)(nil, err)
+	wantWords(t, removals, "node n3 itself")
+	metatest.Refused(t, up, meta.Command(cmds[0]), change.ErrInUse, "keeps an older copy")
+	if left := metatest.With(t, down, meta.Command(cmds[0])).Node(3); left != nil && !left.Leaving {
+		t.Error("the node stays, so the upgrade cannot end")
 	}
 }
 

@@ -168,7 +168,7 @@ type DiskChange struct {
 	Scheme    *string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"converted in the background; see copied_to"`
 	Home      *string `json:"home,omitempty" scope:"-" doc:"the name of a node, auto, follow or none; converted in the background; see copied_to"`
 	Flatten   bool    `json:"flatten,omitempty" doc:"make a clone independent of its origin, in the background"`
-	ClearLoss bool    `json:"clear_loss,omitempty" doc:"fill lost blocks from a drive that has returned, and stop reporting the loss"`
+	ClearLoss bool    `json:"clear_loss,omitempty" doc:"fill lost blocks from a drive that has returned, and stop reporting the loss; blocks that a recovery has not found then read as zeros"`
 
 	Class       *string `json:"class,omitempty" scope:"-" doc:"class of the bricks for its data; converted in the background; see copied_to"`
 	SealedClass *string `json:"sealed_class,omitempty" scope:"-" doc:"for a disk with parity, the class to which sealing moves the data; converted in the background"`

@@ -78,7 +78,7 @@ func releaseOfFields(msg proto.Message) uint32 {
 	case *metapb.UpdateDisk:
 		in3 = c.Rename != "" || c.Limits != nil || c.ByMap != nil
 		in4 = len(c.Labels)+len(c.RemoveLabels) > 0 || c.Sender != nil
-		in6 = c.IfReceived != ""
+		in6 = c.IfReceived != "" || c.IfNoGaps
 	case *metapb.UnmapLun:
 		in6 = len(c.Disk) > 0
 	case *metapb.Access:

@@ -79,7 +79,7 @@ func (s *State) checkRemovable(v *layout.Node, thing string) error {
 	advice := fmt.Sprintf("`petal node drain %s --wait` moves its data to the other nodes; then remove the node", v.Name)
 	if awaited := s.AwaitedBricks(); s.Supports(change.ExactLoss) && slices.ContainsFunc(awaited, func(b placement.Brick) bool { return b.Server == v.ID }) {
 		advice = fmt.Sprintf("the node may have the only good copy of some data, so bring it back and drain it; if its drives are lost too, "+
-			"run `petal cluster accept-loss %s`, and then remove the node", v.Name)
+			"first run `petal cluster accept-loss %s`", v.Name)
 	}
 	if len(last) > 0 {
 		why = fmt.Sprintf("it has the last copy of some data (%d of its %d links), "+

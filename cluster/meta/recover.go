@@ -101,6 +101,7 @@ func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, 
 	n.layout().RecoverLinks(&s.Layout, stays, r.Versions)
 	n.layout().RecoverNodes(self, r.Incarnation, r.Replace)
 	n.disks().DropAllFreed()
+	n.disks().CancelOutdatedSalvages(&s.Catalog)
 	n.followPolicies(s)
 	n.Log("loss.recovered", change.AboutNode(self), "%s recovered the cluster from the state of node %s (change %d, term %d); %s",
 		change.UserText(r.Who), n.NameOf(self), s.index, s.term, lost)

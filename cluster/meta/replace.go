@@ -122,10 +122,18 @@ func (s *State) CheckKeepsCopies(c *metapb.ReplaceNode) error {
 		return nil
 	}
 	pairs, _, _ := matchBricks(node, c) // the command reports that error
-	return s.CheckDispensable(func(b placement.Brick) bool {
+	copies := s.NeededOn(func(b placement.Brick) bool {
 		emptied := func(a adoption) bool { return a.old.Number == b.Number && ID(a.found.Id) != a.old.ID }
 		return b.Server == node.ID && slices.ContainsFunc(pairs, emptied)
 	})
+	switch {
+	case len(copies) == 0:
+		return nil
+	case node.Down.IsZero():
+		return change.Refuse(change.ErrNotYet, "node "+node.Name, "it is up", "check the name; to move a node to another machine, stop it first")
+	}
+	return change.Refuse(change.ErrOld, "", "a copy of lost data is on "+phrase.And(s.BrickNames(s.KeptBricks(copies)))+", and this machine does not have it",
+		adviceOriginalDrive)
 }
 
 // replacedBricks returns the bricks whose successors are empty or out of date.
@@ -192,6 +200,7 @@ func onlyCopyError(node *layout.Node, lacked []layout.Brick, lost disks.Forecast
 	names := conv.Map(lacked, func(b layout.Brick) string { return layout.BrickThing(node, &b) })
 	return change.Refuse(change.ErrOld, "", fmt.Sprintf("the only current copy of some data is on %s, and this machine does not have it, or has an "+
 		"older copy of it; this would be lost: %s", phrase.Or(names), lost),
-		"attach the original drive and repeat the command; if that drive is permanently lost, add --accept-loss, "+
-			"or first run `petal cluster accept-loss` on a node that is up")
+		adviceOriginalDrive)
 }
+
+const adviceOriginalDrive = "attach the original drive and repeat the command; if that drive is permanently lost, add --accept-loss"

@@ -64,7 +64,7 @@ func (l *linkMember) mayHide(member placement.Member, whole ...link.Effect) bool
 }
 
 // spare keeps a member from hiding a block that is damaged here. A member that is returning becomes a kept copy. While the link opens, this
-// member complains instead. It is incomplete, so the controller excludes it, and the other keeps serving its blocks. The mutex is held.
+// member complains instead. The controller then excludes one of the two, normally this one because it is incomplete. The mutex is held.
 func (l *linkMember) spare(member placement.Member) {
 	if l.m.State() != link.Opening {
 		l.keepInstead(member)
@@ -146,6 +146,7 @@ func (x *bucketCheck) examine(ops []*brick.ReadOp) {
 			x.repeatLater()
 			return
 		case bad != 0 && l.m.State() == link.Opening: // no member can supply blocks yet
+			l.s.c.Log.Warn("a block is damaged here, so the link will open without this node or another one", "link", l.id)
 			x.damaged.Add(p.unread[0].Bucket)
 			x.pass = nil
 			return

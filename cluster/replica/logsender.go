@@ -194,22 +194,21 @@ func (x *logSender) release() {
 // (R11). The worker calls it.
 func (x *logSender) sendSyncPoint() {
 	l := x.l
-	marks, err := l.appendOpeningList(nil, &x.e)
 	l.lock()
 	known := l.store.history.since(l.id.GMap, x.e.Bucket, x.e.Prev, x.e.Stamp, func(*committedRecord) {})
-	// The receiver of a list that is passed on has lost nothing, so it may have the only good copy of a block.
-	checking := !known && len(marks) > 0 && x.valid() && !l.mayHide(x.e.Member, x.e)
 	l.unlockAndRun()
-	if checking {
+	var marks []brick.Mark
+	var err error
+	if !known {
+		marks, err = l.appendOpeningList(nil, &x.e)
+	}
+	if len(marks) > 0 && x.awaitsCheck() {
 		l.s.c.Clock.AfterFunc(hidePause, func() { l.worker.add(x.sendSyncPoint) })
 		return
 	}
 	defer x.release()
 	if err != nil {
 		return
-	}
-	if known {
-		marks = nil
 	}
 	for _, r := range x.recs {
 		marks = append(marks, changedBy(&brick.Record{Key: r.key, Child: r.child, Bucket: x.e.Bucket, Mask: r.mask})...)
@@ -225,4 +224,11 @@ func (x *logSender) sendSyncPoint() {
 	if x.current() && l.handOver(&e, nil) && l.sendParts(&e, codeKeep, nil, keep) {
 		l.sendMarks(&e, marks, !known)
 	}
+}
+
+// awaitsCheck reports whether a list cannot be passed on yet. Its receiver has lost nothing, so it may have the only good copy of a block.
+func (x *logSender) awaitsCheck() bool {
+	x.l.lock()
+	defer x.l.unlockAndRun()
+	return x.valid() && !x.l.mayHide(x.e.Member, x.e)
 }

@@ -169,7 +169,7 @@ var diskRows = []row{
 		done:  "The sealing of {disk} has begun."},
 	{name: "clear-loss", route: changeDisk, label: "Clear the loss", title: "Stop reporting the lost data of {disk}", when: "health.lost_links",
 		command: "petal disk set {disk} --clear-loss", fixed: map[string]string{"clear_loss": "yes"}, confirm: "{disk}",
-		about: "Lost blocks are filled from a drive that has returned. Check the data on a host afterwards.", done: "The loss of {disk} was cleared."},
+		about: "Lost blocks are filled from a drive that has returned. Blocks that a recovery has not found then read as zeros. Check the data on a host afterwards.", done: "The loss of {disk} was cleared."},
 	{name: "force-clear-loss", route: changeDisk, label: "Serve older data", title: "Serve older data in the lost blocks of {disk}", when: never,
 		command: "petal disk set {disk} --clear-loss --force", fixed: map[string]string{"clear_loss": "yes", "force": "yes"}, confirm: "{disk}",
 		about: "Hosts may then read zeros, or data that was overwritten or discarded, without an error.", done: "The loss of {disk} was cleared."},

@@ -156,6 +156,9 @@ func (n Edit) updateDisk(c *metapb.UpdateDisk) error {
 			return err
 		}
 	}
+	if c.IfNoGaps && d.Gaps.Lost() != nil {
+		return change.Refuse(change.ErrStale, DiskThing(d.Name), "it has just lost data", "see `petal status`")
+	}
 	if c.Size != nil {
 		if err := CheckSize(*c.Size, d.BlockSize); err != nil {
 			return err

@@ -76,16 +76,15 @@ func TestSecondRoundSparesInexactCopy(t *testing.T) {
 	}
 	s = With(t, s, meta.Command(layout.ReleaseKept(s.NeededBy(s.Disk("data"))[:1]))) // the end of this gap starts the second round
 
-	for _, force := range []bool{false, true} { // force covers only the copies that were in service
-		for _, reverted := range []bool{false, true} {
-			after, used := finishSalvage(t, withReturned(t, With(t, s, salvageCmd(s, force)), reverted))
-			if lost := after.Disk("data").Loss != (disks.Loss{}); used == reverted || lost != reverted {
-				t.Errorf("force: %t, reverted: %t: the copy was used: %t; the loss stays: %t", force, reverted, used, lost)
-			}
-			after, used = finishSalvage(t, With(t, after, salvageCmd(after, true)))
-			if loss := after.Disk("data").Loss; !used || loss != (disks.Loss{}) {
-				t.Errorf("a further request with force has used the copy: %t; the loss is %+v", used, loss)
-			}
+	Refused(t, s, salvageCmd(s, false), change.ErrInvalid, "no drive keeps a copy", "--clear-loss --force")
+	for _, reverted := range []bool{false, true} { // force covers only the copies that were in service
+		after, used := finishSalvage(t, withReturned(t, With(t, s, salvageCmd(s, true)), reverted))
+		if lost := after.Disk("data").Loss != (disks.Loss{}); used == reverted || lost != reverted {
+			t.Errorf("reverted: %t: the copy was used: %t; the loss stays: %t", reverted, used, lost)
+		}
+		after, used = finishSalvage(t, With(t, after, salvageCmd(after, true)))
+		if loss := after.Disk("data").Loss; !used || loss != (disks.Loss{}) {
+			t.Errorf("a further request has used the copy: %t; the loss is %+v", used, loss)
 		}
 	}
 }
@@ -94,7 +93,7 @@ func TestSecondRoundSparesInexactCopy(t *testing.T) {
 func TestSecondRoundSparesRevertedCopy(t *testing.T) {
 	testenv.PastLoss(t)
 	s := With(t, referringStripe(t), giveUpKeeping(2, 3))
-	s = With(t, s, meta.Command(layout.ReleaseKept(s.Kept()[:1])), salvageCmd(s, false))
+	s = With(t, s, meta.Command(layout.ReleaseKept(s.Kept()[:1])), salvageCmd(s, true))
 	for _, k := range slices.DeleteFunc(s.Kept(), func(k layout.KeptCopy) bool { return k.Node != 3 }) {
 		done := meta.Command(k.Salvaged(s.Disk("data").ID))
 		s = With(t, s, done, done) // for the gap, and for the source

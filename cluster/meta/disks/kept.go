@@ -148,29 +148,24 @@ func (s *Catalog) CheckNoneAway(d *Disk) error {
 	return s.refuseForAway(DiskThing(d.Name), "it has lost blocks; ", "repeat the command", away)
 }
 
-// CheckDispensable refuses to remove the selected bricks, or to replace them by empty ones, while one of them keeps a copy that can
-// repair a loss. The error is of kind ErrInUse.
-func (s *Catalog) CheckDispensable(selected func(placement.Brick) bool) error {
-	copies := slices.DeleteFunc(s.Needed(), func(k layout.KeptCopy) bool {
+// NeededOn returns the copies of Needed that are on the selected bricks.
+func (s *Catalog) NeededOn(selected func(placement.Brick) bool) []layout.KeptCopy {
+	return slices.DeleteFunc(s.Needed(), func(k layout.KeptCopy) bool {
 		at, _ := s.KeptAt(k)
 		return !selected(at)
 	})
-	if len(copies) == 0 {
+}
+
+// CheckDispensable refuses to remove or replace the selected bricks while one of them is away with a copy that can repair a loss. The
+// commands themselves protect only the copies that were not given up. The error is of kind ErrInUse.
+func (s *Catalog) CheckDispensable(selected func(placement.Brick) bool) error {
+	copies := s.NeededOn(selected)
+	away := s.AwayBricks(copies)
+	if len(away) == 0 {
 		return nil
 	}
-	const repair = "fill them with `petal disk set DISK --clear-loss`"
 	why := "blocks of " + phrase.Named("disk", s.DiskNamesOn(linksOfCopies(copies))) + " are lost; "
-	if away := s.AwayBricks(copies); len(away) > 0 {
-		return s.refuseForAway("", why, repair, away)
-	}
-	who, giveUp := s.BrickNames(s.KeptBricks(copies))[0], "`petal cluster accept-loss "
-	if s.KeptReadable(copies[0]) {
-		giveUp += "--older-copies "
-	} else {
-		who += ", which is out of service,"
-	}
-	return change.Refuse(change.ErrInUse, "", why+who+" keeps an older copy of them",
-		"first "+repair+"; if you do not need that copy, give it up with "+giveUp+s.NameOf(copies[0].Node)+"`")
+	return s.refuseForAway("", why, "fill them with `petal disk set DISK --clear-loss`", away)
 }
 
 // refuseForAway returns the refusal of a command after which some bricks could no longer repair lost blocks.

@@ -153,7 +153,11 @@ func TestLossAwaitsCopyThatIsAway(t *testing.T) {
 			Refused(t, s, clearLoss, change.ErrInUse, "node n3")
 
 			away := slices.DeleteFunc(s.Kept(), func(k layout.KeptCopy) bool { return k.Node != 3 })
-			With(t, s, meta.Command(layout.ReleaseKept(away)), clearLoss)
+			s = With(t, s, meta.Command(layout.ReleaseKept(away)))
+			With(t, s, clearLoss)
+			if clearLoss.GetUpdateDisk().IfNoGaps = true; d.Gaps != nil {
+				Refused(t, s, clearLoss, change.ErrStale, "lost data")
+			}
 		})
 	}
 }

@@ -81,12 +81,9 @@ func ReleaseKept(copies []KeptCopy) *metapb.UpdateKept {
 }
 
 // ReleaseIfUnchanged is like ReleaseKept, but spares the copies whose bricks return or go away before the command is applied.
-// Without change.LastingRepairs, the result is as if the command had been applied before that.
+// The command needs change.LastingRepairs.
 func (s *Layout) ReleaseIfUnchanged(copies []KeptCopy) *metapb.UpdateKept {
 	first := ReleaseKept(copies)
-	if !s.Supports(change.LastingRepairs) {
-		return first
-	}
 	for i, c := range append([]*metapb.UpdateKept{first}, first.More...) {
 		c.IfAway = new(s.Away(copies[i]))
 	}

@@ -17644,6 +17644,7 @@ type UpdateDisk struct {
 	Labels        []string               `protobuf:"bytes,490,rep,name=labels,proto3" json:"labels,omitempty"`                                 // "key=value"; replace the labels with the same keys
 	RemoveLabels  []string               `protobuf:"bytes,491,rep,name=remove_labels,json=removeLabels,proto3" json:"remove_labels,omitempty"` // keys
 	IfReceived    string                 `protobuf:"bytes,1130,opt,name=if_received,json=ifReceived,proto3" json:"if_received,omitempty"`      // refuse the command unless the disk has received these contents, and is not stale; since petal 0.5
+	IfNoGaps      bool                   `protobuf:"varint,1131,opt,name=if_no_gaps,json=ifNoGaps,proto3" json:"if_no_gaps,omitempty"`         // refuse the command if the disk has lost ranges; since petal 0.5
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -17774,6 +17775,13 @@ func (x *UpdateDisk) GetIfReceived() string {
 		return x.IfReceived
 	}
 	return ""
+}
+
+func (x *UpdateDisk) GetIfNoGaps() bool {
+	if x != nil {
+		return x.IfNoGaps
+	}
+	return false
 }
 
 type DeleteDisk struct {
@@ -21523,7 +21531,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05round\x18\x04 \x01(\rR\x05round\"8\n" +
 	"\x0eDeleteSnapshot\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"\x89\x04\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\xa8\x04\n" +
 	"\n" +
 	"UpdateDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
@@ -21542,7 +21550,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06labels\x18\xea\x03 \x03(\tR\x06labels\x12$\n" +
 	"\rremove_labels\x18\xeb\x03 \x03(\tR\fremoveLabels\x12 \n" +
 	"\vif_received\x18\xea\b \x01(\tR\n" +
-	"ifReceivedB\a\n" +
+	"ifReceived\x12\x1d\n" +
+	"\n" +
+	"if_no_gaps\x18\xeb\b \x01(\bR\bifNoGapsB\a\n" +
 	"\x05_sizeB\r\n" +
 	"\v_write_backB\f\n" +
 	"\n" +
