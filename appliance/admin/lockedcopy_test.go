@@ -12,31 +12,30 @@ import (
 func TestTokenCannotRemoveCopyOfLockedSnapshot(t *testing.T) {
 	testenv.PastLoss(t)
 	testenv.CI(t)
-	for _, name := range []string{"node remove", "drive remove", "drive replace"} {
-		t.Run(name, func(t *testing.T) {
-			x := newTwoDrives(t)
-			ctx := t.Context()
-			must := succeeds(t)
-			must(x.api.CreateSnapshots(ctx, api.NewSnapshots{Disks: []string{"data"}, Name: "locked"}))
-			must(x.api.LockSnapshot(ctx, "data", "locked", api.Lock{For: 3600}))
-			x.giveUpSecond()
-			token := remoteClient(t, x.core, api.NewAccess{Name: "boss", Role: api.Admin})
-			drive := filepath.Join(x.dir, "b")
+	x := newTwoDrives(t)
+	ctx := t.Context()
+	must := succeeds(t)
+	must(x.api.CreateSnapshots(ctx, api.NewSnapshots{Disks: []string{"data"}, Name: "locked"}))
+	must(x.api.LockSnapshot(ctx, "data", "locked", api.Lock{For: 3600}))
+	x.giveUpSecond()
+	token := remoteClient(t, x.core, api.NewAccess{Name: "boss", Role: api.Admin})
+	drive, release := filepath.Join(x.dir, "b"), api.AcceptLoss{Nodes: []string{"n1"}, AwayCopies: true}
 
-			var err error
-			switch name {
-			case "node remove":
-				err = token.RemoveNode(ctx, "n1")
-			case "drive remove":
-				err = token.RemoveBrick(ctx, "n1", 1)
-			case "drive replace":
-				_, err = token.ReplaceBrick(ctx, api.BrickReplacement{Old: drive, New: drive})
-			}
-			left := len(x.node.State().Needed())
-			if refusal, ok := err.(*api.Error); !ok || refusal.Kind != api.Forbidden || left == 0 {
-				t.Fatalf("%d copies are left; error: %v", left, err)
-			}
-			must(nil, x.api.RemoveBrick(ctx, "n1", 1))
-		})
+	refused := func(kind api.Kind, err error) {
+		t.Helper()
+		if left := len(x.node.State().Needed()); !api.IsKind(err, kind) || left == 0 {
+			t.Fatalf("%d copies are left; error: %v", left, err)
+		}
 	}
+	refused(api.InUse, token.RemoveNode(ctx, "n1"))
+	refused(api.InUse, token.RemoveBrick(ctx, "n1", 1))
+	_, err := token.ReplaceBrick(ctx, api.BrickReplacement{Old: drive, New: drive})
+	refused(api.InUse, err)
+	_, err = token.ReplaceBrick(ctx, api.BrickReplacement{Old: drive, New: drive, AcceptLoss: true})
+	refused(api.Forbidden, err)
+	_, err = token.AcceptLoss(ctx, release)
+	refused(api.Forbidden, err)
+
+	must(x.api.AcceptLoss(ctx, release))
+	must(nil, x.api.RemoveBrick(ctx, "n1", 1))
 }
