@@ -23,7 +23,7 @@ these nodes or drives return, their data is at most an older copy of lost blocks
 
 The command first shows what will be lost, and asks for confirmation. Scripts need --yes.
 
-Afterwards everything else is rebuilt, and drains and removals can complete. Hosts get an
+Afterwards everything else is rebuilt, and drains can complete. Hosts get an
 I/O error when they read a lost block, until they overwrite or discard it. The status
 lists the lost ranges. If an outdated copy of these blocks remains, hosts
 cannot read it until you run "petal disk set DISK --clear-loss --force".

@@ -29,7 +29,8 @@ var diskSetCommand = spec{
 		labelFlag(),
 		unlabelFlag(),
 		noWaitFlag,
-		&cli.BoolFlag{Name: "clear-loss", Usage: "fill lost blocks from a drive that has returned, and stop reporting the loss; blocks that a recovery has not found then read as zeros"},
+		&cli.BoolFlag{Name: "clear-loss", Usage: "fill lost blocks from a drive that has returned, and stop reporting the loss; " +
+			"blocks that a recovery has not found then read as zeros"},
 		&cli.BoolFlag{Name: "force", Usage: "with --clear-loss, let hosts read zeros, or data that was overwritten or discarded, in the lost blocks"},
 	}, limitFlags()...)...),
 	run: runDiskSet,
