@@ -13,6 +13,7 @@ import (
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/metatest"
 	"petal/placement"
 	"petal/tools/testenv"
 )
@@ -81,7 +82,11 @@ func TestClearLossAwaitsReturn(t *testing.T) {
 		}
 		giveUp := meta.Command(layout.AcceptLoss([]placement.Brick{{Server: 2}}))
 		s.AskToKeep(giveUp)
-		expect(agree(giveUp), true)
+		s = agree(giveUp)
+		expect(s, true)
+		if text := fmt.Sprint(Members(metatest.With(t, s, metatest.DownSince(1, 2)), Facts{})); !strings.Contains(text, "--replace n2 --accept-loss") {
+			t.Errorf("no replacement of the node would succeed: %s", text)
+		}
 		expect(agree(meta.Command(&metapb.ReplaceBrick{Node: 2, Incarnation: 1, Path: "/new"})), false)
 	})
 }

@@ -26,8 +26,12 @@ func Members(s *meta.State, f Facts) (out []api.Condition) {
 		switch {
 		case node.Leaving || node.Incarnation == 0:
 		case !node.Down.IsZero():
-			c := viewBrick(s, placement.Brick{Server: node.ID}).outage(false, false)
-			if node.Draining && len(s.PartsOf(node.ID)) == 0 && !slices.ContainsFunc(s.Needed(), func(k layout.KeptCopy) bool { return k.Node == node.ID }) {
+			view := viewBrick(s, placement.Brick{Server: node.ID})
+			c, kept := view.outage(false, false), s.NeededOn(func(b placement.Brick) bool { return b.Server == node.ID })
+			if slices.ContainsFunc(kept, s.Away) {
+				c.Fixes = append(c.Fixes, view.replaceLossily())
+			}
+			if node.Draining && len(s.PartsOf(node.ID)) == 0 && len(kept) == 0 {
 				c.Fixes = slices.Insert(c.Fixes, 1, fix(node.Name+" is drained and holds no data; if it will not return, remove it",
 					"petal node remove "+phrase.ShellWord(node.Name)))
 			}
@@ -174,6 +178,14 @@ func (m memberView) outage(source, spare bool) api.Condition {
 func (m memberView) replaceFix() api.Fix {
 	return api.Fix{Command: m.replace, Needs: api.NeedsMachine, Replaces: m.name, Description: "if " + m.name + " or its system drive is lost, " +
 		"replace it with a new or reinstalled machine, and attach any remaining drives of " + m.name + " there" + OnNewMachine}
+}
+
+// replaceLossily is replaceFix for a machine that lacks a drive with a copy of lost data. The node's other drives can still repair their parts.
+func (m memberView) replaceLossily() api.Fix {
+	x := m.replaceFix()
+	x.Description = "if drives of " + m.name + " are lost too, replace it with the remaining ones, and give up only the copies on the others" + OnNewMachine
+	x.Command, x.LosesData = x.Command+" --accept-loss", true
+	return x
 }
 
 func startNode(name string) api.Fix {

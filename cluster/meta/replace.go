@@ -132,8 +132,8 @@ func (s *State) CheckKeepsCopies(c *metapb.ReplaceNode) error {
 	case node.Down.IsZero():
 		return change.Refuse(change.ErrNotYet, "node "+node.Name, "it is up", "check the name; to move a node to another machine, stop it first")
 	}
-	return change.Refuse(change.ErrOld, "", "a copy of lost data is on "+phrase.And(s.BrickNames(s.KeptBricks(copies)))+", and this machine does not have it",
-		adviceOriginalDrive)
+	names := conv.Map(s.KeptBricks(copies), func(b placement.Brick) string { return layout.BrickThing(node, new(node.Brick(b.Number))) })
+	return change.Refuse(change.ErrOld, "", "a copy of lost data is on "+phrase.And(names)+", and this machine does not have it", adviceOriginalDrive)
 }
 
 // replacedBricks returns the bricks whose successors are empty or out of date.
