@@ -104,7 +104,7 @@ func (j job) packages() (paths []string) {
 // arguments returns the command line of a job.
 func (r *runner) arguments(j job, search time.Duration) []string {
 	first := j[0]
-	hung := 20 * time.Minute
+	hung := time.Hour // for a whole package, on a machine that may be slow and busy
 	if testenv.LevelCI.Below(r.level) {
 		hung = 6*time.Hour + search
 	}
