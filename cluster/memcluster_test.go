@@ -169,7 +169,12 @@ func (c *memCluster) start(i int) {
 
 func (c *memCluster) leased(i int) {
 	c.t.Helper()
-	n := c.nodes[i].Node
+	awaitLease(c.t, c.nodes[i].Node)
+}
+
+// awaitLease waits until a node holds a lease.
+func awaitLease(t testing.TB, n *Node) {
+	t.Helper()
 	told := make(chan struct{}, 1)
 	n.OnLease(func(bool) {
 		select {
@@ -182,7 +187,7 @@ func (c *memCluster) leased(i int) {
 		select {
 		case <-told:
 		case <-limit:
-			c.t.Fatalf("node %d gets no lease: started %t, failed %v, %+v", i+1, n.Started(), n.Failed(), n.RaftStatus())
+			t.Fatalf("node %s gets no lease: started %t, failed %v, %+v", n.opt.Name, n.Started(), n.Failed(), n.RaftStatus())
 		}
 	}
 }

@@ -87,6 +87,7 @@ func (m *memoryNode) volume(name string, size uint64, blockSize int, writeBack b
 		}
 	}
 	if d.WriteBack != writeBack {
+		awaitLease(m.t, m.Node) // the change flushes the disk, which fails just after a start
 		if _, err := m.UpdateDisk(context.Background(), name, DiskChange{WriteBack: &writeBack}); err != nil {
 			m.t.Fatal(err)
 		}
