@@ -160,7 +160,7 @@ var mishaps = map[string]func(t *testing.T, a *core, d *disks.Disk){
 	"loss": loseLastWrites,
 	"cleared loss": func(t *testing.T, a *core, d *disks.Disk) {
 		loseLastWrites(t, a, d)
-		succeeds(t)(a.api.ChangeDisk(t.Context(), d.Name, api.DiskChange{ClearLoss: true, Force: true}))
+		succeeds(t)(a.api.ChangeDisk(t.Context(), d.Name, api.DiskChange{ClearLoss: true}))
 	},
 	"resize": func(t *testing.T, a *core, d *disks.Disk) {
 		succeeds(t)(a.api.ChangeDisk(t.Context(), d.Name, api.DiskChange{Size: new(uint64(mib)), Shrink: true}))

@@ -112,7 +112,10 @@ func TestBackupOfLostBlocks(t *testing.T) {
 	s.want(0, "", "snapshot", "create", "data", "--name", "lossy")
 	s.want(6, "lacks the data that data@lossy has lost", "snapshot", "clone", "data@lossy", "clone")
 	s.want(5, "may still return", "disk", "copy", "data", "copy")
-	s.want(0, "", "drive", "remove", s.status(t).Node, s.second)
+	name := s.status(t).Node
+	s.want(5, "may still return", "drive", "remove", name, s.second)
+	s.want(0, "", "cluster", "accept-loss", "--away-copies", name, "--yes")
+	s.want(0, "", "drive", "remove", name, s.second)
 	s.want(6, "unreadable blocks", "disk", "copy", "data", "copy")
 	eventually(t, healLimit, "the status lists the lost blocks of all three, without a scrub", func() bool {
 		return len(slices.DeleteFunc(s.status(t).Lost, func(x api.LostData) bool { return x.Disk == "data" || x.Snapshot != "" })) == 3
@@ -142,7 +145,7 @@ func TestClearedLoss(t *testing.T) {
 			if !silently {
 				s.want(0, "", "cluster", "accept-loss", "--away-copies", s.status(t).Node, "--yes")
 			}
-			s.want(0, "", "disk", "set", "data", "--clear-loss", "--force")
+			s.want(0, "", "disk", "set", "data", "--clear-loss", fmt.Sprint("--force=", !silently))
 			s.want(0, "", "snapshot", "create", "data", "--name", "after")
 			now := s.export(t, "data")
 			if bytes.Equal(now, s.contents) {
@@ -210,7 +213,7 @@ func TestDataLostTravels(t *testing.T) {
 		t.Errorf("the replica lacks its last whole snapshot: %v", err)
 	}
 
-	s.want(0, "", "disk", "set", "data", "--clear-loss", "--force")
+	s.want(0, "", "disk", "set", "data", "--clear-loss")
 	s.want(0, "", "replicate", "now", "data")
 	if replica.wants(t, 0, "healthy", "disk", "show", "data"); !bytes.Equal(replica.export(t, "data"), s.export(t, "data")) {
 		t.Error("the replica differs from the disk")

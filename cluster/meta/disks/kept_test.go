@@ -224,3 +224,25 @@ func TestClearedLossIsNotListed(t *testing.T) {
 		}
 	}
 }
+
+// TestRecoveryCancelsSalvage checks that a salvage does not end a gap whose copy was on a node that a recovery has removed.
+func TestRecoveryCancelsSalvage(t *testing.T) {
+	testenv.PastLoss(t)
+	s := With(t, withBrickIDs(t), DiskOf("data", 1, "stripe"), giveUpKeeping(2, 3))
+	s = With(t, s, meta.Command(&metapb.Salvage{Disk: s.Disk("data").ID[:]}))
+	n, _, err := s.Recover(1, s, meta.Recovery{Keep: []placement.NodeID{2}})
+	if err != nil || len(s.SalvagingDisks()) != 1 || len(n.SalvagingDisks()) > 0 {
+		t.Errorf("the salvage was not running, or continues; error: %v", err)
+	}
+}
+
+// TestEmptyDriveInPlaceOfKeptCopy starts a node that was given up with an empty directory in place of its brick.
+func TestEmptyDriveInPlaceOfKeptCopy(t *testing.T) {
+	testenv.PastLoss(t)
+	s := With(t, withBrickIDs(t), DiskOf("data", 1, "stripe"), giveUpKeeping(3))
+	node, id := s.Node(3), meta.ID{9}
+	node.SetBrick(layout.Brick{ID: node.Brick(0).ID, Path: "/srv/drive"})
+	node.BricksFollow = true
+	open := &metapb.OpenBrick{Node: 3, Incarnation: node.Incarnation, Id: id[:], Path: "/srv/drive"}
+	Refused(t, s, meta.Command(open), change.ErrNotFound, "no longer contains the brick")
+}
