@@ -65,7 +65,7 @@ func (s *Catalog) ForecastLoss(bricks []placement.Brick) (out Forecast) {
 // ForecastRisks returns what ForecastLoss leaves out: the data whose other copies are all out of service once some bricks are
 // given up, and the needed kept copies on the bricks in the last argument.
 func (s *Catalog) ForecastRisks(bricks, keeping []placement.Brick) (out Forecast) {
-	var links, kept []placement.LinkID
+	var links []placement.LinkID
 	var away []placement.Brick
 	for _, id := range s.Links() {
 		l := s.LinkInfo(id)
@@ -77,12 +77,8 @@ func (s *Catalog) ForecastRisks(bricks, keeping []placement.Brick) (out Forecast
 		out = append(out, fmt.Sprintf("parts of %s, unless %s returns: the only other copies are out of service too",
 			phrase.Named("disk", disks), phrase.And(s.BrickNames(layout.SortedBricks(away)))))
 	}
-	for _, k := range s.Needed() {
-		if at, _ := s.KeptAt(k); slices.Contains(keeping, at) {
-			kept = append(kept, k.Link)
-		}
-	}
-	if disks := s.DiskNamesOn(kept); len(disks) > 0 {
+	kept := s.NeededOn(func(b placement.Brick) bool { return slices.Contains(keeping, b) })
+	if disks := s.DiskNamesOn(linksOfCopies(kept)); len(disks) > 0 {
 		out = append(out, "the older copy from which `petal disk set --clear-loss` could fill lost blocks of "+phrase.Named("disk", disks))
 	}
 	return out

@@ -254,13 +254,9 @@ func (s *Catalog) Wanted() []layout.KeptCopy {
 }
 
 // WantedOn returns the links of which a brick has a copy that Wanted lists.
-func (s *Catalog) WantedOn(b placement.Brick) (links []placement.LinkID) {
-	for _, k := range s.Wanted() {
-		if at, _ := s.KeptAt(k); at == b {
-			links = append(links, k.Link)
-		}
-	}
-	return links
+func (s *Catalog) WantedOn(b placement.Brick) []placement.LinkID {
+	copies := s.NeededOn(func(at placement.Brick) bool { return at == b })
+	return linksOfCopies(slices.DeleteFunc(copies, s.Away))
 }
 
 // OutOfService returns the sorted bricks of a node that hold data, or a wanted kept copy, and do not serve it.
