@@ -214,7 +214,7 @@ func (r *Recovery) inspect(opt *Options, self placement.NodeID, keep []string, b
 	for _, d := range s.AllDisks() {
 		r.Disks = append(r.Disks, outlook(s, d, left, absent))
 	}
-	r.change.Now, r.change.NewID = r.env.Wall(), r.env.newID
+	r.change.Now, r.change.NewID, r.change.Expelled = r.env.Wall(), r.env.newID, r.Expelled != ""
 	var err error
 	r.Salvage, err = r.survivor.Salvage(r.change)
 	return err

@@ -125,3 +125,28 @@ func recoverServesNoOlderCopyUnasked(t *testing.T) {
 		t.Error("the disk does not hold the data of the older copy")
 	}
 }
+
+// TestRecoverMarksBypassedDisks loses the voter of two nodes after it has taken a write alone. The other node was off, and believes
+// that its copy is current.
+func TestRecoverMarksBypassedDisks(t *testing.T) {
+	testenv.PastLoss(t)
+	virtual(t, func(t *testing.T) {
+		c := newMemCluster(t, 2, 1)
+		if _, err := c.nodes[0].CreateDisk(t.Context(), DiskSpec{Name: "data", Size: 4 << 20, BlockSize: 4096}); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, c.nodes[1].Node, func(s *meta.State) bool { return s.Disk("data") != nil })
+		c.kill(1)
+		if err := <-volumetest.Write(c.volume(0, "data"), 0, volumetest.Pattern(2, 4096), false); err != nil {
+			t.Fatal(err)
+		}
+		c.kill(0)
+		if r := c.recoverFrom(1); !slices.Equal(r.Salvage.Bypassed, []string{"data"}) {
+			t.Errorf("the recovery announces %+v", r.Salvage)
+		}
+		c.start(1)
+		if d := c.nodes[1].State().Disk("data"); d.LostSince.IsZero() || !d.LastWrites {
+			t.Errorf("the disk has the loss %+v", d.Loss)
+		}
+	})
+}

@@ -36,7 +36,7 @@ type Health struct {
 	DataLost   bool       `json:"data_lost,omitempty" doc:"the disk has permanently lost data, of any kind and in any state; the conditions say what"`
 	LostLinks  int        `json:"lost_links,omitempty" doc:"links that have permanently lost data; hosts read zeros or older data there"`
 	LostSince  *time.Time `json:"lost_since,omitempty"`
-	LastWrites bool       `json:"last_writes,omitempty" doc:"the loss is that of a journal: at most its writes are missing, and perhaps none"`
+	LastWrites bool       `json:"last_writes,omitempty" doc:"the loss is that of a journal or of most nodes: at most the last writes are missing, and perhaps none"`
 
 	Conditions []Condition `json:"conditions,omitempty" doc:"state, why and fix are derived from these"`
 }

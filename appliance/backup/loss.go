@@ -17,7 +17,7 @@ type Loss struct {
 	Bytes uint64 `json:"bytes,omitempty"`
 	// Since is as in stream.Loss: from this time on, unknown ranges hold zeros or older data.
 	Since time.Time `json:"since,omitzero"`
-	// LastWrites is as in stream.Loss: at most the writes that were in a journal are missing.
+	// LastWrites is as in stream.Loss: at most the last writes are missing.
 	LastWrites bool `json:"last_writes,omitempty"`
 }
 
@@ -28,7 +28,7 @@ func (l Loss) Any() bool { return l.Bytes > 0 || !l.Since.IsZero() }
 func (l Loss) String() string {
 	var parts []string
 	if l.LastWrites {
-		parts = append(parts, "the backup may lack the last writes before the loss of a journal, which was accepted at "+l.Since.Local().Format(time.DateTime))
+		parts = append(parts, "the backup may lack the last writes before a loss that was accepted at "+l.Since.Local().Format(time.DateTime))
 	} else if !l.Since.IsZero() {
 		parts = append(parts, "the disk lost writes at "+l.Since.Local().Format(time.DateTime)+", and the backup has zeros or older data in their place")
 	}

@@ -127,7 +127,7 @@ func lostWrites(h stream.Header) string {
 		return ""
 	}
 	if h.Loss.LastWrites {
-		return fmt.Sprintf("disk %s may lack the last writes before the loss of a journal, which was accepted at %s",
+		return fmt.Sprintf("disk %s may lack the last writes before a loss that was accepted at %s",
 			h.Disk, h.LostSince().Local().Format(time.DateTime))
 	}
 	return fmt.Sprintf("disk %s lost writes at %s, and has zeros or older data in their place", h.Disk, h.LostSince().Local().Format(time.DateTime))

@@ -171,11 +171,12 @@ func (a assessment) withLoss(s *meta.State, d *disks.Disk) assessment {
 	return a
 }
 
-// lastWritesLost returns the condition of a disk whose only copy was on a brick that has lost records of its journal.
+// lastWritesLost returns the condition of a disk that may lack its last writes (disks.Loss.LastWrites).
 func lastWritesLost(s *meta.State, d *disks.Disk) api.Condition {
 	return dataLost.of(subjectOf(s, disks.AboutDisk(d)),
-		fmt.Sprintf("disk %q may lack the last writes before the loss of a journal, which was accepted at %s: "+
-			"only blocks that were written, moved or merged in the last minutes before that brick stopped can have their earlier contents",
+		fmt.Sprintf("disk %q may lack the last writes before a loss that was accepted at %s: "+
+			"after the loss of a journal, the blocks that were written, moved or merged in the last minutes; "+
+			"after `petal cluster recover`, whatever the lost nodes wrote without the others",
 			d.Name, localTime(d.LostSince)),
 		look("find the blocks that were left half written, which the status then lists", "petal cluster scrub now"),
 		api.Fix{Description: "on a host, check the file system (fsck, chkdsk) and the latest data of its applications, " +

@@ -245,7 +245,7 @@ func (c *checker) checkLoss() {
 	var parts []string
 	next := "see how to check that"
 	if len(doubtful) > 0 {
-		parts = append(parts, "the last writes to "+phrase.Named("disk", doubtful)+" before the loss of a journal may be missing")
+		parts = append(parts, "the last writes to "+phrase.Named("disk", doubtful)+" before the loss of a journal or of most nodes may be missing")
 	}
 	if len(lost) > 0 {
 		parts = slices.Insert(parts, 0, "data of "+phrase.Named("disk", lost)+" is permanently lost: hosts read zeros or older data in its place")

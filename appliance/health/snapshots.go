@@ -237,7 +237,7 @@ func (all snapshotSet) condition(j Disks, d *disks.Disk, state string) api.Condi
 	case slices.ContainsFunc(all, func(x *disks.Snapshot) bool { return x.LostSince.IsZero() }):
 		return snapshotLost.of(subject, which+because, append(fixes, all.deletion(j.s, ifUnneeded)...)...)
 	case !slices.ContainsFunc(all, func(x *disks.Snapshot) bool { return !x.LastWrites }):
-		return snapshotLost.of(subject, which+" may lack the last writes before the loss of a journal; to check that, clone "+
+		return snapshotLost.of(subject, which+" may lack the last writes before the loss of a journal or of most nodes; to check that, clone "+
 			phrase.Pick(len(all), "it", "them")+" and check the file system of the clone", all.deletion(j.s, ifUnneeded)...)
 	}
 	return snapshotLost.of(subject, which+phrase.Pick(len(all), " has", " have")+" permanently lost data; a clone or a rollback would lack the same data",

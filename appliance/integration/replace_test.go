@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/appliance/health"
 	"petal/cluster/brick"
 	"petal/journal/vfs"
 	"petal/tools/testenv"
@@ -298,6 +299,11 @@ func TestReplaceInPair(t *testing.T) {
 		return b
 	}
 	n[0] = replace(n[0].reinstalled())
+	if list := s.want(n[1].petal("disk", "list"), ""); strings.Count(list, health.WordLastWrites) != 2 {
+		t.Errorf("both disks must be marked:\n%s", list)
+	}
+	s.want(n[1].petal("disk", "set", "mirrored", "--clear-loss"), "")
+	s.want(n[1].petal("disk", "set", "striped", "--clear-loss"), "")
 	n[1].awaitHealthy(1)
 	striped(n[0])
 	if !testenv.Full() {

@@ -83,6 +83,8 @@ func PlanRecovery(ctx context.Context, conf *config.Config, keep, replace []stri
 		}
 		if slices.Contains(r.Salvage.Outdated, d.Disk) && left.Left != "gone" {
 			left.Left, left.Text = "older", "may lack recent writes, because the recovered state predates a snapshot or copy of it; it will be marked DATA LOST"
+		} else if slices.Contains(r.Salvage.Bypassed, d.Disk) && left.Left != "gone" {
+			left.Text += "; it lacks its last writes if the lost nodes continued alone, so it will be marked for a check"
 		}
 		p.Disks, p.Next = append(p.Disks, left), append(p.Next, next...)
 	}

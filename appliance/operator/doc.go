@@ -12,7 +12,8 @@
 //   - the cluster is not healthy, every fix has been tried, and nothing has improved since;
 //   - a printed command is not valid;
 //   - a block is lost although a good copy of it survived the failures (see oracle);
-//   - a host reads wrong data instead of an error, unless the operator has asked for older data.
+//   - a host reads wrong data instead of an error, unless the operator has asked for older data. After a recovery, a disk
+//     may also lack the writes that only the lost nodes had, if the status says so.
 //
 // In the plans of NewLossPlan, an administrator goes on working between a loss and its repair; see Meddling. The same
 // rules apply, so whatever a returning drive holds must come back.

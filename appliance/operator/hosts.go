@@ -73,11 +73,13 @@ type image struct {
 	scheme string // at the time of the failures
 	blocks [diskBlocks]content
 	busy   [diskBlocks / chunkBlocks]bool // a command for the chunk is in flight
+
+	bypassed bool // after `petal cluster recover`, the status has reported that the disk may lack its last writes
 }
 
 // copyAs returns an image with the same contents and another name.
 func (x *image) copyAs(name string) *image {
-	return &image{name: name, scheme: x.scheme, blocks: x.blocks}
+	return &image{name: name, scheme: x.scheme, blocks: x.blocks, bypassed: x.bypassed}
 }
 
 // misread is a block that a host could not read, or read with wrong content.
@@ -108,6 +110,7 @@ type load struct {
 	rng      *rand.Rand
 	disks    []*image
 	last     version
+	former   map[version]content // what the block held when each version was written
 	paused   bool
 	inFlight int
 	asked    bool // see misread
@@ -154,7 +157,12 @@ func (l *load) tick() {
 // write writes new versions to n blocks.
 func (l *load) write(d *image, block, n int, done func(error)) {
 	data, first := make([]byte, n*BlockSize), version(0)
-	l.locked(func() { first, l.last = l.last+1, l.last+version(n) })
+	l.locked(func() {
+		first, l.last = l.last+1, l.last+version(n)
+		for i := range n {
+			l.former[first+version(i)] = d.blocks[block+i]
+		}
+	})
 	for i := range n {
 		(first + version(i)).fill(data[i*BlockSize:])
 	}
@@ -168,6 +176,15 @@ func (l *load) write(d *image, block, n int, done func(error)) {
 			}
 		})
 		done(err)
+	})
+}
+
+// replaced reports whether a block had the version old before it got the content c, and still had it after the write of version since.
+func (l *load) replaced(c content, old, since version) bool {
+	return slices.ContainsFunc(c, func(v version) bool {
+		var former content
+		l.locked(func() { former = l.former[v] })
+		return v > since && (slices.Contains(former, old) || l.replaced(former, old, since))
 	})
 }
 

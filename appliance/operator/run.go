@@ -56,7 +56,8 @@ type run struct {
 
 // Run carries out a plan. The error describes the first promise that petal has broken.
 func Run(w World, p Plan, t Timeouts, logf func(string, ...any)) (Outcome, error) {
-	r := &run{World: w, plan: p, load: load{spacing: p.spacing, hosts: w, now: w.Now, rng: rand.New(rand.NewPCG(p.Seed, 1)), paused: true}}
+	r := &run{World: w, plan: p, load: load{spacing: p.spacing, hosts: w, now: w.Now, rng: rand.New(rand.NewPCG(p.Seed, 1)), paused: true,
+		former: map[version]content{}}}
 	r.operator = Operator{Site: w, Timeouts: t, Before: r.before, Codes: map[string]bool{}, runs: map[string][]view{},
 		Logf: func(format string, args ...any) { logf("%7.2f "+format, append([]any{w.Now().Seconds()}, args...)...) }}
 	logf("%v", p)
@@ -296,6 +297,9 @@ var olderData = []string{"petal cluster link force", "--clear-loss", "petal node
 // before prepares for a fix. If the fix will overwrite lost blocks or delete a snapshot, before first
 // verifies the affected disks or snapshots, while the evidence still exists.
 func (r *run) before(c api.Condition, f api.Fix) error {
+	if cleansUp(f) {
+		r.noteBypassed()
+	}
 	if cleansUp(f) && r.filler { // the disk named "filler" has no backup to restore from
 		if _, err := r.petal("disk delete filler --force"); err != nil {
 			return err
@@ -328,6 +332,18 @@ func (r *run) before(c api.Condition, f api.Fix) error {
 		r.load.locked(func() { r.load.asked = true })
 	}
 	return nil
+}
+
+// noteBypassed records which disks the status reports after the operator has recovered the cluster.
+func (r *run) noteBypassed() {
+	if !slices.ContainsFunc(r.operator.Fixes, func(f api.Fix) bool { return strings.Contains(f.Command, "petal cluster recover") }) {
+		return
+	}
+	for _, c := range r.operator.look(false).conditions {
+		for _, d := range r.load.disks {
+			d.bypassed = d.bypassed || c.Code == "data-lost" && c.Subject.Name == d.name && strings.Contains(c.Message, "last writes")
+		}
+	}
 }
 
 // forget drops the snapshots that a command deletes, and returns them.

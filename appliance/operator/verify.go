@@ -195,13 +195,15 @@ func (r *run) readAll(want *image) (all []misread, err error) {
 }
 
 // excuse checks whether a misread block is acceptable. It returns an error if the block had to survive. It
-// also returns an error if the host received wrong data, unless the operator had asked for older data.
+// also returns an error if the host received wrong data, unless the operator had asked for older data, or the block
+// lacks only writes from the time of the failures, in a disk that a recovery has reported.
 func (r *run) excuse(m misread) error {
 	switch must, err := r.oracle.mustSurvive(m); {
 	case err != nil:
 		return err
 	case must:
 		return r.oracle.needlessLoss(m)
+	case m.err == nil && m.image.bypassed && r.load.replaced(m.want, m.got, r.oracle.beforeFirst):
 	case m.err == nil && !m.asked:
 		return fmt.Errorf("a lost block does not read as MEDIUM ERROR: %v", m)
 	}

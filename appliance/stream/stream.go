@@ -71,7 +71,7 @@ type Header struct {
 type Loss struct {
 	// Since is when the disk lost writes. The stream has zeros or older data in their place, in ranges that nobody knows.
 	Since time.Time `json:"since,omitzero"`
-	// LastWrites means that this loss is that of a journal: at most its writes are missing, and perhaps none.
+	// LastWrites means that at most the last writes before that time are missing, and perhaps none.
 	LastWrites bool `json:"last_writes,omitempty"`
 	// Unreadable means that the snapshot may have unreadable blocks. This stream or an earlier one marks them (Extent.Lost).
 	Unreadable bool `json:"unreadable,omitempty"`

@@ -462,7 +462,7 @@ func (in *receiving) reportLoss(ctx context.Context, d, part *disks.Disk) error 
 	}
 	text := fmt.Sprintf("disk %s has received a snapshot that had lost data: hosts read zeros or older data there, without an error", d.Name)
 	if part.LastWrites {
-		text = fmt.Sprintf("disk %s has received a snapshot that may lack the last writes before the loss of a journal", d.Name)
+		text = fmt.Sprintf("disk %s has received a snapshot that may lack the last writes before the loss of a journal or of most nodes", d.Name)
 	}
 	_, err := in.Node.Propose(ctx, change.Note(disks.LossReceived, disks.AboutDisk(d), text))
 	return apierr.From(err)

@@ -187,7 +187,7 @@ func (a *alarm) addDisks(unwell []api.Unwell) {
 		a.say(bad, "Data is permanently lost: "+phrase.Some(lost)+".")
 	}
 	if len(doubtful) > 0 {
-		a.say(bad, "The last writes before the loss of a journal may be missing: "+phrase.Some(doubtful)+".")
+		a.say(bad, "The last writes before the loss of a journal or of most nodes may be missing: "+phrase.Some(doubtful)+".")
 	}
 	if names := inState[api.DiskUnavailable]; len(names) > 0 {
 		a.say(bad, "Partly or completely unavailable: "+phrase.Some(names)+".")

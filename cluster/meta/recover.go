@@ -45,6 +45,8 @@ type Recovery struct {
 	Replace []placement.NodeID
 	Who     string // the user who runs the recovery, for the event log
 	Now     time.Time
+	// Expelled is set if another node has reported that the cluster has continued without the survivor.
+	Expelled bool
 	// Incarnation, Versions, Index and Holdings are the numbers that the survivor's bricks have recorded
 	// (R14). The recovered state must not assign them again, even if it was restored from a backup.
 	Incarnation uint64
@@ -83,6 +85,9 @@ func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, 
 	if err != nil {
 		return nil, salvage, err
 	}
+	if r.Expelled || s.Majority(s.lostIn(self, r)) {
+		salvage.Bypassed = n.disks().MarkBypassed()
+	}
 	for _, id := range inferred {
 		if !slices.ContainsFunc(n.Families(), func(f *disks.Family) bool { return f.GMap == id }) {
 			n.layout().DropGMap(id)
@@ -106,6 +111,16 @@ func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, 
 	n.Log("loss.recovered", change.AboutNode(self), "%s recovered the cluster from the state of node %s (change %d, term %d); %s",
 		change.UserText(r.Who), n.NameOf(self), s.index, s.term, lost)
 	return n.State, salvage, nil
+}
+
+// lostIn returns the nodes that are lost in a recovery from node self, including those that will be replaced.
+func (s *State) lostIn(self placement.NodeID, r Recovery) (lost []placement.NodeID) {
+	for _, v := range s.Nodes() {
+		if v.ID != self && !slices.Contains(r.Keep, v.ID) {
+			lost = append(lost, v.ID)
+		}
+	}
+	return lost
 }
 
 // loseNodes removes all nodes for which the given function returns false, and returns a text that names them.

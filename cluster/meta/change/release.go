@@ -91,7 +91,7 @@ const (
 	SavedSettings    Feature = 5 // the settings are saved in backup stores, and targets can be recreated from them
 	ExpiryPauses     Feature = 5 // a backup plan can pause the deletion of expired backups
 	KeptCopies       Feature = 5 // a copy that is replaced in its brick's absence is kept until it is certainly not needed
-	LastWrites       Feature = 5 // the record of a loss tells whether only the writes in a journal are missing
+	LastWrites       Feature = 5 // the record of a loss tells whether at most the last writes are missing
 	Checkpoints      Feature = 5 // a node answers which records a brick would keep without its journal
 	FencedChanges    Feature = 5 // a node answers when its hosts' older commands can no longer take effect
 	PassedFlushes    Feature = 5 // a node passes a flush to the node that caches the disk's writes

@@ -15,7 +15,7 @@ import (
 type Loss struct {
 	Lost       placement.Positions // links in which reads succeed but may return old data, so hosts cannot detect the loss
 	LostSince  time.Time           // zero unless reads may return old data
-	LastWrites bool                // Lost lacks at most the writes that were in a journal, and perhaps nothing
+	LastWrites bool                // Lost lacks at most its last writes, such as those in a journal, and perhaps nothing
 	Gaps       *Gaps               // parts in which reads fail
 }
 

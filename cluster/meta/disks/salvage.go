@@ -73,11 +73,11 @@ func (s *Catalog) Unknown(h Holdings) map[placement.Family][]placement.Epoch {
 	return unknown
 }
 
-// Salvage lists, by name, the disks that a recovery has changed or created for data that its state did not
-// describe.
+// Salvage lists, by name, the disks that a recovery has changed or created.
 type Salvage struct {
-	Outdated []string // may lack writes, and are marked as having lost data
-	Found    []string // created from that data
+	Bypassed []string // may lack writes that only the lost nodes have; see Edit.MarkBypassed
+	Outdated []string // may lack writes that the state does not describe, and are marked as having lost data
+	Found    []string // created from those writes
 	Partial  []string // those of Found that lack some of the data, because no placement fits all of it
 	Grown    []string // enlarged, because there is data beyond their end
 }
@@ -165,6 +165,27 @@ func (n Edit) lossEverywhere(family placement.Family) Loss {
 		loss.Lost.Add(l.Position)
 	}
 	return loss
+}
+
+// MarkBypassed records that the disks may lack their last writes, and returns their names. That is so if the lost nodes may have
+// continued alone, because a node that is off or cut off does not learn that it was excluded.
+//
+// It spares what hosts cannot take for the latest data: snapshots, replicas, the trash, and the copies of conversions.
+func (n Edit) MarkBypassed() (names []string) {
+	if !n.Supports(change.LossRecords) { // an older node would not record the loss
+		return nil
+	}
+	for _, old := range n.Disks() {
+		if old.Replica || old.Copy != nil && old.Copy.Replaces {
+			continue
+		}
+		d, loss := *old, n.lossEverywhere(old.Family)
+		d.Lost, d.LostSince = loss.Lost, cmp.Or(old.LostSince, loss.LostSince)
+		d.LastWrites = n.Supports(change.LastWrites) && (old.LastWrites || old.LostSince.IsZero())
+		n.disks.Set(d.ID, &d)
+		names = append(names, d.Name)
+	}
+	return names
 }
 
 // adopt creates a disk from the unknown epochs of a family, and returns its name. Each epoch becomes the

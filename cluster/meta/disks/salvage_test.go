@@ -12,6 +12,7 @@ import (
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/internal/conv"
+	"petal/cluster/meta/layout"
 	"petal/cluster/meta/metapb"
 	. "petal/cluster/meta/metatest"
 	"petal/placement"
@@ -244,5 +245,31 @@ func TestFoundDiskWithHome(t *testing.T) {
 	}
 	if holders := n.Holders(n.PlacementOf(f).ID); !slices.Equal(holders, []placement.NodeID{1}) {
 		t.Errorf("the disk is found on the nodes %v", holders)
+	}
+}
+
+// TestBypassedDisks checks in which recoveries of three voters the disks are marked, and that their snapshots are not.
+func TestBypassedDisks(t *testing.T) {
+	testenv.PastLoss(t)
+	s := With(t, ClusterOf(t, 3), DiskOf("data", 1, "mirror"))
+	s = With(t, s, CutOf(s, "data", 1, &metapb.CutDisk{Snapshot: "one"})...)
+	SetConf(s, layout.Conf{Voters: []placement.NodeID{1, 2, 3}})
+	for name, c := range map[string]struct {
+		recovery meta.Recovery
+		marked   bool
+	}{
+		"two are lost":     {meta.Recovery{}, true},
+		"two are replaced": {meta.Recovery{Replace: []placement.NodeID{2, 3}}, true},
+		"one is lost":      {meta.Recovery{Keep: []placement.NodeID{2}}, false},
+		"expelled":         {meta.Recovery{Keep: []placement.NodeID{2}, Expelled: true}, true},
+	} {
+		n, _, err := s.Recover(1, s, c.recovery)
+		if err != nil {
+			t.Fatal(err)
+		}
+		d := n.Disk("data")
+		if d.LastWrites != c.marked || !n.Snapshot(d.ID, "one").LostSince.IsZero() {
+			t.Errorf("%s: the disk has the loss %+v, and its snapshot %+v", name, d.Loss, n.Snapshot(d.ID, "one").Loss)
+		}
 	}
 }

@@ -7564,7 +7564,7 @@ type Disk struct {
 	Sender        string                 `protobuf:"bytes,400,opt,name=sender,proto3" json:"sender,omitempty"`                            // name of the token with the role replica that may update it
 	OtherRules    bool                   `protobuf:"varint,401,opt,name=other_rules,json=otherRules,proto3" json:"other_rules,omitempty"` // the sender's latest stream had other access rules, which were not stored
 	Labels        []string               `protobuf:"bytes,490,rep,name=labels,proto3" json:"labels,omitempty"`                            // "key=value", sorted
-	LastWrites    bool                   `protobuf:"varint,740,opt,name=last_writes,json=lastWrites,proto3" json:"last_writes,omitempty"` // the lost links lack at most the writes that were in a journal
+	LastWrites    bool                   `protobuf:"varint,740,opt,name=last_writes,json=lastWrites,proto3" json:"last_writes,omitempty"` // the lost links lack at most their last writes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
