@@ -19,6 +19,7 @@ import (
 // storage holds a node's open bricks and the services that use them. It is immutable.
 type storage struct {
 	bricks  []openBrick // sorted by number; may be empty
+	removed []openBrick // no longer in use, and about to be closed
 	replica *replica.Server
 	shards  *shard.Service
 	keeper  *keeper.Keeper
@@ -153,6 +154,10 @@ func (n *Node) openAdded(fresh []*configuredBrick) {
 	})
 }
 
+func withoutBrick(list []openBrick, b openBrick) []openBrick {
+	return slices.DeleteFunc(slices.Clone(list), func(o openBrick) bool { return o.conf == b.conf })
+}
+
 // closeRemoved closes a brick that was removed from the cluster state, once the data of its links has been
 // discarded.
 func (n *Node) closeRemoved(b openBrick) {
@@ -162,7 +167,8 @@ func (n *Node) closeRemoved(b openBrick) {
 	n.bricks.markClosing(b.conf)
 	n.applying.Lock()
 	st := *n.storage.Load()
-	st.bricks = slices.DeleteFunc(slices.Clone(st.bricks), func(o openBrick) bool { return o.conf == b.conf })
+	st.bricks = withoutBrick(st.bricks, b)
+	st.removed = append(slices.Clip(st.removed), b)
 	n.storage.Store(&st)
 	st.replica.Remove(b.number)
 	n.applying.Unlock()
@@ -171,6 +177,11 @@ func (n *Node) closeRemoved(b openBrick) {
 	// the brick.
 	n.env.Clock.AfterFunc(n.times.Current().Admission, func() {
 		n.run(func() {
+			n.applying.Lock()
+			st := *n.storage.Load()
+			st.removed = withoutBrick(st.removed, b)
+			n.storage.Store(&st)
+			n.applying.Unlock()
 			// Clear the link versions, so that the brick is treated as new if it is added again. The superblock of a
 			// failed brick cannot be updated. In that case the error is only logged.
 			marks := b.UpdateSuper(func(s *brick.Super) error { clear(s.Links); return nil })

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"petal/cluster/meta"
@@ -86,7 +87,7 @@ func (n *Node) Abandon() {
 	if s := n.storage.Load(); s != nil {
 		s.replica.Close()
 		s.shards.Close()
-		for _, b := range s.bricks {
+		for _, b := range slices.Concat(s.bricks, s.removed) {
 			b.Kill()
 		}
 	}
@@ -112,7 +113,7 @@ func (n *Node) release() error {
 		n.coord.Close()
 	}
 	if st != nil {
-		err = errors.Join(err, n.bricks.closeAll(st.bricks))
+		err = errors.Join(err, n.bricks.closeAll(slices.Concat(st.bricks, st.removed)))
 	}
 	if n.jobs != nil {
 		n.jobs.Close()

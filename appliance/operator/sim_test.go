@@ -84,7 +84,7 @@ func TestSeeds(t *testing.T) {
 func TestLossSeeds(t *testing.T) {
 	testenv.PastLoss(t)
 	testenv.CI(t)
-	runSeeds(t, NewLossPlan, 1, 5, 27, 116, 243, 20032, 20140, 700156, 700292, 1140280)
+	runSeeds(t, NewLossPlan, 1, 5, 27, 116, 243, 20032, 20140, 700156, 700292, 1140280, 1250289)
 }
 
 func runSeeds(t *testing.T, newPlan func(uint64, []Kind) Plan, seeds ...uint64) {
