@@ -62,7 +62,7 @@ func serve(t testing.TB, handler http.Handler, prepare func(*Server) error) *Ser
 	s.Endpoint = front.URL
 	var err error
 	s.Client, err = minio.New(direct.Listener.Addr().String(), &minio.Options{Creds: credentials.NewStaticV4(AccessKey, SecretKey, ""),
-		Region: "us-east-1", Transport: direct.Client().Transport, MaxRetries: 1})
+		Region: "us-east-1", Transport: direct.Client().Transport, MaxRetries: 4}) // S3 asks clients to repeat a request after status 500
 	if err == nil {
 		err = prepare(s)
 	}
