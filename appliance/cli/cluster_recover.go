@@ -33,7 +33,7 @@ The lost nodes must stay off permanently. If both parts of a cluster served disk
 would miss the other's writes. The command is refused while a lost node responds. If a
 lost node returns later, the cluster rejects it, and it serves no disks.
 
-The lost nodes may have served hosts without the remaining ones, so the disks are marked
+If the lost nodes could have served hosts without the remaining ones, the disks are marked
 as possibly lacking their last writes. Check each, and run "petal disk set --clear-loss".
 
 Lost nodes are removed, and their drives cannot be used again. To keep a lost node as a

@@ -46,10 +46,11 @@ func mayBeUnreadable(s *meta.State, x *disks.Snapshot) bool {
 
 // followsLoss reports whether the snapshot x is whole, although its disk has lost data since the snapshot base was taken.
 // A loss marks all existing snapshots, and clearing it does not change them. In a replica, only the labels show it.
+// A recovery marks no snapshots, but a replica may have later ones, which the lost nodes have sent.
 func followsLoss(s *meta.State, base, x *disks.Snapshot) bool {
 	lacksData := func(x *disks.Snapshot) bool { return !x.LostSince.IsZero() || mayBeUnreadable(s, x) }
 	labelled := func(y *disks.Snapshot) bool { return y.Created.After(base.Created) && hasLossLabel(y) }
-	return !lacksData(x) && (lacksData(base) || slices.ContainsFunc(s.Snapshots(x.Disk), labelled))
+	return !lacksData(x) && (lacksData(base) || s.RecoveredAfter(base.Created) || slices.ContainsFunc(s.Snapshots(x.Disk), labelled))
 }
 
 // confirmLoss returns an error if the snapshot has lost writes since it was opened. Reads have then returned zeros or

@@ -3,8 +3,12 @@ package transfer
 import (
 	"slices"
 	"testing"
+	"time"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/layout"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/meta/metatest"
 	"petal/cluster/volume"
 	"petal/placement"
 	"petal/tools/testenv"
@@ -30,5 +34,22 @@ func TestScrubConfirms(t *testing.T) {
 		if got := scrubConfirms(last, family, bad); got != c.want {
 			t.Errorf("%s: confirmed is %v", name, got)
 		}
+	}
+}
+
+// TestRecoveryCountsAsLoss checks that the first stream after a recovery makes the replica keep its last snapshot, although none is marked.
+func TestRecoveryCountsAsLoss(t *testing.T) {
+	testenv.PastLoss(t)
+	s := metatest.With(t, metatest.ClusterOf(t, 2), metatest.DiskOf("data", 1, "mirror"))
+	s = metatest.With(t, s, metatest.CutOf(s, "data", 1, &metapb.CutDisk{Snapshot: "base"})...)
+	base := s.Snapshot(s.Disk("data").ID, "base")
+	recovered, _, err := s.Recover(2, s, meta.Recovery{Now: time.Now()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	later := *base
+	later.Created = time.Now().Add(time.Hour)
+	if !followsLoss(recovered, base, &later) || followsLoss(s, base, &later) || followsLoss(recovered, &later, &later) {
+		t.Error("only a stream whose base precedes the recovery follows a loss")
 	}
 }

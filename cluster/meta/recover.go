@@ -37,6 +37,11 @@ type Recovered struct {
 	Time        time.Time
 }
 
+// RecoveredAfter reports whether the cluster has been recovered since a time.
+func (s *State) RecoveredAfter(t time.Time) bool {
+	return slices.ContainsFunc(s.recovered, func(r Recovered) bool { return r.Time.After(t) })
+}
+
 // Recovery holds the parameters of State.Recover.
 type Recovery struct {
 	Keep []placement.NodeID // other survivors, which remain members
@@ -106,7 +111,7 @@ func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, 
 	n.layout().RecoverLinks(&s.Layout, stays, r.Versions)
 	n.layout().RecoverNodes(self, r.Incarnation, r.Replace)
 	n.disks().DropAllFreed()
-	n.disks().CancelOutdatedSalvages(&s.Catalog)
+	n.disks().CancelAllSalvages()
 	n.followPolicies(s)
 	n.Log("loss.recovered", change.AboutNode(self), "%s recovered the cluster from the state of node %s (change %d, term %d); %s",
 		change.UserText(r.Who), n.NameOf(self), s.index, s.term, lost)

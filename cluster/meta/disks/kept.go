@@ -494,6 +494,11 @@ func (n Edit) reportCanceled(disks layout.Interrupted, why string) {
 	}
 }
 
+// CancelAllSalvages cancels the salvages in a recovery. Their ends would also clear the losses that the recovery has recorded.
+func (n Edit) CancelAllSalvages() {
+	n.reportCanceled(n.layout().CancelSalvages(n.SalvagingDisks()...), "the cluster was recovered")
+}
+
 // CancelOutdatedSalvages cancels the salvages whose disks have other contents or other losses than in the state before a
 // command. The blocks that were filled so far would not justify clearing the loss.
 func (n Edit) CancelOutdatedSalvages(old *Catalog) {

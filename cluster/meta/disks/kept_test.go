@@ -225,14 +225,16 @@ func TestClearedLossIsNotListed(t *testing.T) {
 	}
 }
 
-// TestRecoveryCancelsSalvage checks that a salvage does not end a gap whose copy was on a node that a recovery has removed.
+// TestRecoveryCancelsSalvage checks that a salvage neither ends a gap whose copy a recovery has removed, nor clears the recovery's mark.
 func TestRecoveryCancelsSalvage(t *testing.T) {
 	testenv.PastLoss(t)
 	s := With(t, withBrickIDs(t), DiskOf("data", 1, "stripe"), giveUpKeeping(2, 3))
 	s = With(t, s, meta.Command(&metapb.Salvage{Disk: s.Disk("data").ID[:]}))
-	n, _, err := s.Recover(1, s, meta.Recovery{Keep: []placement.NodeID{2}})
-	if err != nil || len(s.SalvagingDisks()) != 1 || len(n.SalvagingDisks()) > 0 {
-		t.Errorf("the salvage was not running, or continues; error: %v", err)
+	for _, keep := range [][]placement.NodeID{{2}, {2, 3}} {
+		n, _, err := s.Recover(1, s, meta.Recovery{Keep: keep, Expelled: true})
+		if err != nil || len(s.SalvagingDisks()) != 1 || len(n.SalvagingDisks()) > 0 {
+			t.Errorf("with the nodes %v, the salvage was not running, or continues; error: %v", keep, err)
+		}
 	}
 }
 
