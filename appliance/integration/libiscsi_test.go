@@ -36,18 +36,20 @@ func libiscsiJobs() []load.Job {
 	return jobs
 }
 
-// withEachJob runs a job in one session of a program, and checks that the node sees no second login.
-func withEachJob(t *testing.T, runJob func(t *testing.T, d *demo, j load.Job, length time.Duration)) {
+// withEachJob runs a job in one session of a program, and checks that the node sees no second login. The jobs share the time until a deadline.
+func withEachJob(t *testing.T, until time.Time, runJob func(t *testing.T, d *demo, j load.Job, length time.Duration)) {
 	d := startDemo(t, t.TempDir(), "--size", fmt.Sprint(libiscsiDiskSize))
 	logins := func() int { return strings.Count(d.log(), "session started") }
-	for _, j := range libiscsiJobs() {
+	jobs := libiscsiJobs()
+	share := time.Until(until) / time.Duration(len(jobs))
+	for _, j := range jobs {
 		t.Run(strings.ReplaceAll(j.Describe(), "/", ":"), func(t *testing.T) {
 			short := 100 * time.Millisecond
 			if j.BlockSize > 256<<10 && j.ReadPercent < 100 { // only these writes need an R2T
 				short = 2 * time.Second
 			}
 			before := logins()
-			runJob(t, d, j, testenv.Scale(short, time.Minute))
+			runJob(t, d, j, max(testenv.Scale(short, 10*short), share))
 			if n := logins() - before; n != 1 {
 				t.Errorf("%d logins", n)
 			}
@@ -60,7 +62,7 @@ func withEachJob(t *testing.T, runJob func(t *testing.T, d *demo, j load.Job, le
 func TestFioStaysLoggedIn(t *testing.T) {
 	testenv.Long(t)
 	fio := testenv.Need(t, testenv.Fio)
-	withEachJob(t, func(t *testing.T, d *demo, j load.Job, length time.Duration) {
+	withEachJob(t, testenv.Search(t, 10), func(t *testing.T, d *demo, j load.Job, length time.Duration) {
 		pattern := "randrw"
 		if j.Sequential {
 			pattern = "rw"
@@ -76,7 +78,7 @@ func TestFioStaysLoggedIn(t *testing.T) {
 func TestQEMUStaysLoggedIn(t *testing.T) {
 	testenv.Long(t)
 	testenv.Need(t, testenv.QEMU)
-	withEachJob(t, func(t *testing.T, d *demo, j load.Job, length time.Duration) {
+	withEachJob(t, testenv.Search(t, 10), func(t *testing.T, d *demo, j load.Job, length time.Duration) {
 		var out strings.Builder
 		commands, feed, err := os.Pipe()
 		if err != nil {

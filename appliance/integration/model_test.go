@@ -224,17 +224,18 @@ type modelRun struct {
 	log        strings.Builder
 }
 
-// TestModel runs one fixed seed, in full with more phases and steps. In make soak it runs fresh seeds. With
-// -seed it runs that seed only, and prints each step immediately.
+// TestModel runs one fixed seed. In make soak it runs fresh seeds, with more phases and steps. With
+// -seed it runs that seed only, and prints each step immediately; PETAL_LEVEL=long then selects the longer form.
 func TestModel(t *testing.T) {
 	testenv.CI(t)
 	testenv.Need(t, testenv.QEMU)
 	seed := cmp.Or(*soakSeed, modelSeed)
+	soak := testenv.Soaking() || testenv.Full() && *soakSeed != 0
 	for until := testenv.Search(t, 40); ; {
 		if *soakSeed == 0 && testenv.Soaking() {
 			seed = uint64(time.Now().UnixNano())
 		}
-		passed := t.Run(fmt.Sprint("seed-", seed), func(t *testing.T) { runModel(t, seed, testenv.Full()) })
+		passed := t.Run(fmt.Sprint("seed-", seed), func(t *testing.T) { runModel(t, seed, soak) })
 		if !passed || *soakSeed != 0 || time.Now().After(until) {
 			return
 		}
@@ -247,8 +248,12 @@ func runModel(t *testing.T, seed uint64, soak bool) {
 	defer func() {
 		m.killAll()
 		if t.Failed() {
+			level := testenv.LevelCI
+			if soak {
+				level = testenv.LevelLong
+			}
 			t.Logf("the steps:\n%sTo repeat them: PETAL_LEVEL=%s go test ./appliance/integration -v -timeout 0 -run 'TestModel$' -args -seed %d",
-				&m.log, testenv.Scale(testenv.LevelCI, testenv.LevelLong), seed)
+				&m.log, level, seed)
 		}
 	}()
 	m.startSites()

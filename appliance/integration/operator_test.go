@@ -26,7 +26,7 @@ func operate(t *testing.T, p operator.Plan) operator.Outcome {
 // failures, and loses nothing that could be saved. See package operator.
 func TestOperator(t *testing.T) {
 	testenv.Long(t)
-	start, count := cmp.Or(*soakSeed, operatorSeed), testenv.Scale[uint64](1, 6)
+	start, count := cmp.Or(*soakSeed, operatorSeed), testenv.Scale[uint64](1, 2)
 	if *soakSeed == 0 && testenv.Soaking() {
 		start = uint64(time.Now().Unix())
 	}

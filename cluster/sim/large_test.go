@@ -14,11 +14,12 @@ import (
 )
 
 // TestLarge measures the overhead of a cluster: its idle traffic, and the times to create a disk and to
-// recover from a node's death. In full, it uses 100 nodes and 10,000 disks.
+// recover from a node's death. In make soak, it uses 100 nodes and 10,000 disks.
 func TestLarge(t *testing.T) {
 	testenv.CI(t)
-	servers, disks := 12, 100
-	if testenv.Full() {
+	testenv.Timed(t)
+	servers, disks := testenv.Scale(12, 30), testenv.Scale(100, 1000)
+	if testenv.Soaking() {
 		servers, disks = 100, 10_000
 		defer debug.SetGCPercent(debug.SetGCPercent(100)) // its nodes take gigabytes
 	}

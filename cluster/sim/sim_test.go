@@ -84,7 +84,7 @@ func chosen(t *testing.T) (f Faults) {
 // seeds that have all workloads.
 func TestFreshSeeds(t *testing.T) {
 	length := cmp.Or(*timeFlag, time.Until(testenv.Search(t, 80)))
-	first, least := cmp.Or(*firstFlag, 9100000), testenv.Scale(2, 30)
+	first, least := cmp.Or(*firstFlag, 9100000), testenv.Scale(2, 12)
 	if length > 0 {
 		first, least = cmp.Or(*firstFlag, uint64(time.Now().UnixMicro())), 1
 	}

@@ -53,6 +53,7 @@ const propertyTest = "rapid"
 const fuzzTest = "Fuzz"
 
 // belongsTo reports whether a target includes the test. make ci follows make test, and has only what that leaves out.
+// Under the race detector, the tests that are too slow for make test take an hour, so only make soak runs them that way.
 func (t *test) belongsTo(target testenv.Level) bool {
 	switch target {
 	case testenv.LevelTest:
@@ -63,9 +64,12 @@ func (t *test) belongsTo(target testenv.Level) bool {
 		}
 		return !target.Below(t.level) && (t.module != "." || t.waitsForCI())
 	case testenv.LevelSoak:
-		return !t.race && (t.shares > 0 || t.uses["Timed"] || t.uses[propertyTest])
+		if t.race {
+			return t.level != testenv.LevelTest && t.level != testenv.LevelSoak
+		}
+		return t.shares > 0 || t.uses["Timed"] || t.uses[propertyTest]
 	}
-	return true
+	return !t.race || t.level == testenv.LevelTest
 }
 
 // waitsForCI reports whether make test may leave the test, or a part of it, to make ci.

@@ -122,7 +122,7 @@ func (r *runner) arguments(j job, search time.Duration) []string {
 	switch {
 	case search > 0 && first.isFuzz():
 		args = append(args, "-run=^$", "-fuzz="+j.pattern(), "-fuzztime="+search.String())
-	case first.processes || search > 0 || r.only.String() != "" || r.needs != "" || r.level == testenv.LevelCI && !first.race:
+	case first.processes || search > 0 || r.only.String() != "" || r.needs != "" || first.race || r.level == testenv.LevelCI:
 		args = append(args, "-run="+j.pattern())
 	}
 	return append(args, j.packages()...)
@@ -146,8 +146,11 @@ func (r *runner) environment(j job, search time.Duration) []string {
 	var env []string
 	if j[0].race {
 		env = []string{"CGO_ENABLED=1", "GORACE=atexit_sleep_ms=0"}
-		if level == testenv.LevelCI { // the detector would make the slower tests take minutes
+		switch level {
+		case testenv.LevelCI: // the detector would make the slower tests take minutes
 			level = testenv.LevelTest
+		case testenv.LevelSoak: // and it would break their time limits
+			level = testenv.LevelLong
 		}
 	}
 	if r.level != testenv.LevelSoak && os.Getenv("RAPID_SEED") == "" {

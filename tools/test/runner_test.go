@@ -146,11 +146,14 @@ func TestRaceIsFound(t *testing.T) {
 	p := newProject(t, map[string]string{"a": `
 		func race() { n, done := 0, make(chan int); go func() { n++; done <- 0 }(); n++; <-done }
 		func TestRaces(t *testing.T) { race() }
-		func TestSlow(t *testing.T) { testenv.SlowRace(t); t.Fail() }`})
+		func TestSlow(t *testing.T) { testenv.SlowRace(t); t.Fail() }
+		func TestSlower(t *testing.T) { if testenv.CI(t); !testenv.Soaking() { race() } }`})
 	p.level, p.only = testenv.LevelCI, regexp.MustCompile("^race:")
 	p.want(false, `FAIL race:a.TestRaces\n=+\nWARNING: DATA RACE`, "0 passed, 1 failed, 1 skipped")
 	p.level = testenv.LevelLong
 	p.want(false, "0 passed, 2 failed")
+	p.level = testenv.LevelSoak
+	p.want(false, "FAIL race:a.TestSlower", "0 passed, 1 failed")
 }
 
 func TestSoakSharesItsTime(t *testing.T) {

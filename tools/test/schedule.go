@@ -39,17 +39,22 @@ func (r *runner) stages(ctx context.Context, tests []*test) error {
 		r.check(ctx, c)
 	}
 	if r.level == testenv.LevelSoak {
-		r.soak(ctx, tests)
+		r.runModules(ctx, only(tests, func(t *test) bool { return t.race }))
+		r.soak(ctx, only(tests, func(t *test) bool { return !t.race }))
 		return nil
 	}
-	for _, module := range r.modules {
-		for _, race := range []bool{false, true} {
-			j := job(only(tests, func(t *test) bool { return t.module == module && t.race == race && !t.processes }))
-			r.runUnits(ctx, j)
-		}
-	}
+	r.runModules(ctx, only(tests, func(t *test) bool { return !t.processes }))
 	r.runProcesses(ctx, only(tests, func(t *test) bool { return t.processes }))
 	return nil
+}
+
+// runModules runs the tests that compute, first without the race detector and then with it.
+func (r *runner) runModules(ctx context.Context, tests []*test) {
+	for _, module := range r.modules {
+		for _, race := range []bool{false, true} {
+			r.runUnits(ctx, only(tests, func(t *test) bool { return t.module == module && t.race == race }))
+		}
+	}
 }
 
 // runUnits runs the tests that compute, of one module and one build.
