@@ -104,15 +104,21 @@ func (c *absentHosts) resume() {
 	}
 }
 
-// count returns the number of hosts for each target.
-func (c *absentHosts) count() map[string]int {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+// countByTarget returns the number of hosts for each target.
+func countByTarget(hosts []login.Nexus) map[string]int {
 	count := map[string]int{}
-	for h := range c.hosts {
+	for _, h := range hosts {
 		count[h.Target]++
 	}
 	return count
+}
+
+// shutsOut reports whether the access list of a host's target omits that host.
+func shutsOut(s *Server, host login.Nexus) bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	t := s.targets[host.Target]
+	return t != nil && t.acl != nil && !t.acl[host.Initiator]
 }
 
 // drain asks the host to log out, and waits until the session has ended. The host keeps its disks mounted, and logs in again.
@@ -131,15 +137,20 @@ func hostFound(s *Server, host login.Nexus) {
 
 // LostHosts returns, for each target, the number of hosts whose last session on this server ended without a
 // logout of their own accord. Targets without such hosts are omitted. Config.Hosts keeps the numbers across restarts.
-func (s *Server) LostHosts() map[string]int { return s.lostHosts.count() }
+func (s *Server) LostHosts() map[string]int { return countByTarget(s.lostHosts.all()) }
+
+// ShutOutHosts counts those of the LostHosts that cannot return, because the access list omits them.
+func (s *Server) ShutOutHosts() map[string]int {
+	return countByTarget(slices.DeleteFunc(s.lostHosts.all(), func(h login.Nexus) bool { return !shutsOut(s, h) }))
+}
 
 // ExpectedHosts is like LostHosts, but counts only sessions that ended within ReconnectWithin. It includes the hosts that have logged out
-// at the server's request, those that it has redirected when they returned, and a host whose login is held.
+// at the server's request, those that it has redirected when they returned, and a host whose login is held. It omits those that are shut out.
 // After New or Suspend, that time begins again when a portal opens. ExpectedHosts is safe for concurrent use.
 func (s *Server) ExpectedHosts() map[string]int {
 	held := s.sessions.all(func(e *entry) bool { return e.target != "" && !e.begun.Load() })
 	s.expectedHosts.expire(time.Now())
-	count := s.expectedHosts.count()
+	count := countByTarget(slices.DeleteFunc(s.expectedHosts.all(), func(h login.Nexus) bool { return shutsOut(s, h) }))
 	for _, e := range held {
 		count[e.target] = max(count[e.target], 1) // it may be in the set too
 	}

@@ -88,7 +88,7 @@ func TestReturningHostIsExpected(t *testing.T) {
 func TestMovedHostIsExpected(t *testing.T) {
 	testenv.PastLoss(t)
 	c, _ := sentAway(t, 2, forever)
-	if got := c.at[1].server.expectedHosts.count(); got[testTarget] != 1 {
+	if got := countByTarget(c.at[1].server.expectedHosts.all()); got[testTarget] != 1 {
 		t.Errorf("the expected hosts are %v", got)
 	}
 }

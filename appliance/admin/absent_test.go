@@ -29,9 +29,13 @@ func TestLUNOfAbsentHost(t *testing.T) {
 			lun   uint16
 		}{
 			{"none", nil, 0},
+			{"shut out", map[string]int{export.Lost.Key(copyTarget): 1, export.ShutOut.Key(copyTarget): 1}, 1},
 			{"lost", map[string]int{export.Lost.Key(copyTarget): 1}, 1},
 			{"moving", map[string]int{export.Expected.Key(copyTarget): 1}, 1},
 		} {
+			if name == "delete the disk" && (c.host == "lost" || c.host == "moving") {
+				continue // TestAbsentHost checks the refusal
+			}
 			t.Run(name+"/"+c.host, func(t *testing.T) {
 				x := newExportedCopy(t)
 				x.sessions(func() map[string]int { return c.count })
@@ -59,13 +63,16 @@ func TestRestoreAtLUNInUse(t *testing.T) {
 	must(nil, x.api.RestoreAccess(ctx, saved))
 }
 
-// TestHostsOfDeadNodeAreExpected checks that the hosts of a dead node are expected only if its death is recent.
-func TestHostsOfDeadNodeAreExpected(t *testing.T) {
+// TestHostsOfDeadNode checks that only a deletion goes on beside a dead node, once its death is not recent, and that it sets the LUNs aside.
+func TestHostsOfDeadNode(t *testing.T) {
 	testenv.PastLoss(t)
 	for _, recent := range []bool{false, true} {
-		err := absentHosts{unknownAt: []string{"n2"}, failingOver: recent}.checkNoneExpected(&disks.Disk{Name: "data"})
-		if api.IsKind(err, api.InUse) != recent {
-			t.Errorf("recent death: %v, error: %v", recent, err)
+		absent := absentHosts{unknownAt: []string{"n2"}, failingOver: recent}
+		for _, deletion := range []bool{false, true} {
+			err := absent.check(&disks.Disk{Name: "data"}, "", deletion)
+			if api.IsKind(err, api.InUse) != (recent || !deletion) || !absent.mayReturn() {
+				t.Errorf("recent death: %v, deletion: %v, error: %v", recent, deletion, err)
+			}
 		}
 	}
 }

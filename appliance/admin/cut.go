@@ -1,10 +1,8 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"petal/appliance/api"
@@ -47,28 +45,19 @@ func (a *core) cutDisksIf(ctx context.Context, disks []cluster.CutDisk, labels [
 	}
 }
 
-// rollBack performs a cut that replaces the contents of disk d. Without force, it fails if a host is logged in. It checks that while reads
-// and writes wait, so a host that logs in later never sees the former contents. The caller must have called checkAbandoned,
+// rollBack performs a cut that replaces the contents of disk d. Without force, it fails if a host may use the disk. It checks that while reads
+// and writes wait, so a host that logs in later never sees the former contents. The caller must have called checkMayRollBack,
 // or the hosts of a disk that was already in use would wait needlessly.
 func (a *core) rollBack(ctx context.Context, d *disks.Disk, cut cluster.CutDisk, force bool) error {
 	var check func() error
-	var absent absentHosts
 	if !force {
-		check = func() (err error) {
-			if len(a.node.State().Exports(d.ID)) > 0 { // otherwise a silent node need not delay the cut
-				absent, err = a.checkDiskUnused(ctx, d, harmOfRollback)
+		check = func() error {
+			if len(a.node.State().Exports(d.ID)) == 0 { // a silent node need not delay the cut
+				return nil
 			}
-			return cmp.Or(err, absent.checkNoneExpected(d))
+			return a.checkMayRollBack(ctx, d)
 		}
 	}
-	if _, err := a.cutDisksIf(ctx, []cluster.CutDisk{cut}, nil, check); err != nil {
-		return err
-	}
-	advice := fmt.Sprintf("restart that host or remove its access, and then roll back to %s@%s", d.Name, cut.BackTo)
-	if absent.lost { // this is no reason to refuse, because a rollback often follows the crash of a host
-		api.Warn(ctx, fmt.Sprintf("a host has left disk %s without logging out; if it still has the disk mounted, "+
-			"it will damage the file system when it reconnects; %s", d.Name, advice))
-	}
-	absent.warnUnknown(ctx, advice)
-	return nil
+	_, err := a.cutDisksIf(ctx, []cluster.CutDisk{cut}, nil, check)
+	return err
 }

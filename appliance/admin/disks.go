@@ -248,7 +248,7 @@ func (a diskService) ChangeDisk(ctx context.Context, name string, c api.DiskChan
 		return api.Disk{}, err
 	}
 	if c.Size != nil && *c.Size < d.Size && c.Shrink && !c.Force {
-		if _, err := a.checkDiskUnused(ctx, d, harmOfRemoval); err != nil {
+		if _, err := a.checkReleased(ctx, d, harmOfRemoval, false); err != nil {
 			return api.Disk{}, err
 		}
 	}
@@ -338,11 +338,10 @@ func (a diskService) DeleteDisk(ctx context.Context, name string, o api.DeleteDi
 	}
 	inUse := o.Force
 	if !o.Force {
-		absent, err := a.checkDiskUnused(ctx, d, harmOfRemoval)
+		absent, err := a.checkReleased(ctx, d, harmOfRemoval, true)
 		if err != nil {
 			return err
 		}
-		absent.warnUnknown(ctx, adviceAfterRemoval)
 		inUse = absent.mayReturn()
 	}
 	if err := a.cancelMove(ctx, d); err != nil {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -112,7 +111,7 @@ func (x *exportedCopy) refusesLate(operation func() (api.Disk, error), count map
 		return nil
 	})
 	_, err := operation()
-	if refusal, ok := errors.AsType[*api.Error](err); !ok || refusal.Code != api.HasSessions || holds != 1 || x.disk().Held {
+	if refusal, ok := errors.AsType[*api.Error](err); !ok || refusal.Kind != api.InUse || holds != 1 || x.disk().Held {
 		x.t.Errorf("the error is %v after %d holds; the disk is still held: %t", err, holds, x.disk().Held)
 	}
 	x.sessions(func() map[string]int { return nil })
@@ -128,39 +127,38 @@ func TestLoginDuringRollback(t *testing.T) {
 	x.want(1)
 }
 
-func TestRollbackWarnsOfLostHost(t *testing.T) {
-	x := newExportedCopy(t)
-	for lost := range 2 {
-		x.sessions(func() map[string]int { return map[string]int{export.Lost.Key(copyTarget): lost} })
-		if succeeds(t)(x.rollBackTo("one")); strings.Contains(x.warnings, "without logging out") != (lost > 0) {
-			t.Errorf("with %d lost hosts, the warnings are %q", lost, x.warnings)
-		}
-	}
-}
-
-// TestReconnectingHost checks that a disk keeps its contents if a host is away for a moment, and not if it stays away.
-func TestReconnectingHost(t *testing.T) {
+// TestAbsentHost checks that nothing replaces, cuts or deletes the contents of a disk that a host without a session may have mounted.
+func TestAbsentHost(t *testing.T) {
 	testenv.PastLoss(t)
-	testenv.SlowRace(t)
-	x := newExportedCopy(t)
-	expected := map[string]int{export.Lost.Key(copyTarget): 1, export.Expected.Key(copyTarget): 1}
-	back, gone := map[string]int{copyTarget: 1}, map[string]int{export.Lost.Key(copyTarget): 1}
-	for i, operation := range []func() (api.Disk, error){x.receive, func() (api.Disk, error) { return x.rollBackTo("one") }} {
-		run := func(counts ...map[string]int) string { // the last count stays
-			asked := 0
-			x.sessions(func() map[string]int { asked++; return counts[min(asked, len(counts))-1] })
+	x, ctx := newExportedCopy(t), t.Context()
+	lost := map[string]int{export.Lost.Key(copyTarget): 1}
+	expected := map[string]int{export.Expected.Key(copyTarget): 1}
+	shutOut := map[string]int{export.Lost.Key(copyTarget): 1, export.ShutOut.Key(copyTarget): 1}
+	rollBack := func() (api.Disk, error) { return x.rollBackTo("one") }
+	shrink := func() (api.Disk, error) {
+		return x.client.ChangeDisk(ctx, "copy", api.DiskChange{Size: new(uint64(1 << 19)), Shrink: true})
+	}
+	remove := func() (api.Disk, error) {
+		return api.Disk{}, x.client.DeleteDisk(ctx, "copy", api.DeleteDisk{Snapshots: true})
+	}
+	for i, operation := range []func() (api.Disk, error){x.receive, rollBack, shrink, remove} {
+		before := *x.disk()
+		for _, count := range []map[string]int{lost, expected} {
+			x.sessions(func() map[string]int { return count })
 			_, err := operation()
-			return fmt.Sprint(err)
+			if refusal, ok := errors.AsType[*api.Error](err); !ok || refusal.Code != api.HostAbsent {
+				t.Fatalf("operation %d beside %v: %v", i, count, err)
+			}
+			if i < 2 { // a host that comes and goes after the first check has seen the former contents
+				x.refusesLate(operation, count)
+			}
 		}
-		if got := run(expected, expected, expected, back); !strings.Contains(got, "in use by 1 session") {
-			t.Errorf("operation %d beside a host that returns: %s", i, got)
+		if d := x.disk(); d.Size != before.Size {
+			t.Errorf("the refused operation %d has changed the size", i)
 		}
-		x.refusesLate(operation, expected)
-		x.want(byte(1 + i))
-		if got := run(expected, gone); got != "<nil>" || !strings.Contains(x.warnings, "roll back to copy@"+[]string{"two", "one"}[i]) {
-			t.Errorf("operation %d beside a host that stays away: %s, with the warnings %q", i, got, x.warnings)
-		}
-		x.want(byte(2 - i))
+		x.want([]byte{1, 2, 1, 1}[i])
+		x.sessions(func() map[string]int { return shutOut })
+		succeeds(t)(operation())
 	}
 }
 

@@ -127,7 +127,7 @@ func New(c Config) *Service {
 		status{k}, targets{k}, tokens{k}, transfers{k}, trash{k}, users{k}, k.notifier, restores{}}
 	k.api.restores = newRestores(k)
 	k.receiver = &transfer.Receiver{Node: c.Node, Log: c.Log, Publish: k.publish, Cut: k.cutDisks, RollBack: k.rollBack,
-		WithSnapshot: k.withSnapshot, Layout: k.layout, Home: resolveHome, DeleteDisk: k.api.DeleteDisk, CheckUnused: k.checkAbandoned,
+		WithSnapshot: k.withSnapshot, Layout: k.layout, Home: resolveHome, DeleteDisk: k.api.DeleteDisk, CheckUnused: k.checkMayRollBack,
 		CheckRoom: k.checkRoom, NoteFilled: k.noteFilled}
 	query.DriveSpeeds.Answer(c.Node.Queries(), k.watch.answerSpeeds)
 	query.Jobs.Answer(c.Node.Queries(), status{k}.answerJobs)

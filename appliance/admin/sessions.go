@@ -1,13 +1,11 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"petal/appliance/api"
 	"petal/appliance/apierr"
@@ -72,22 +70,16 @@ const (
 // absentHosts describes the hosts that have no session, but may return and resend their pending writes.
 type absentHosts struct {
 	lost        bool     // one has not logged out
+	lostAt      []string // the nodes that know such a host, and would admit it again
 	expectedAt  []string // the nodes that expect one back; see target.Server.ExpectedHosts
 	unknownAt   []string // the nodes that are down, and so cannot tell
 	failingOver bool     // one of those nodes has only just gone down, so its hosts may be about to log in at another
 }
 
-// warnUnknown warns if a node could not report its absent hosts. The argument says what to do about such a host.
-func (h absentHosts) warnUnknown(ctx context.Context, advice string) {
-	if len(h.unknownAt) > 0 {
-		api.Warn(ctx, "the hosts of nodes that are down were not checked ("+phrase.And(h.unknownAt)+"); if such a host has not logged out, "+advice)
-	}
+// mayReturn reports whether the LUNs of these hosts must not be given to other disks.
+func (absent absentHosts) mayReturn() bool {
+	return absent.lost || len(absent.expectedAt)+len(absent.unknownAt) > 0
 }
-
-const adviceAfterRemoval = "log it out before you export another disk under the target name that it knows, because it may resend its writes"
-
-// mayReturn reports whether such a host is known. Assuming one at each node that is down would take LUN 0 from every recreated disk.
-func (h absentHosts) mayReturn() bool { return h.lost || len(h.expectedAt) > 0 }
 
 // checkUnused returns an error if initiators are logged in to certain targets, at any node. The last argument
 // is a function that selects those targets. checkUnused calls it after the nodes have answered, with the
@@ -105,11 +97,17 @@ func (a *core) checkUnused(ctx context.Context, thing, harm string, targets func
 	list := targets(s)
 	for _, member := range s.Nodes() {
 		at, answered := count.At[member.ID]
-		has := func(kind export.Absence) bool {
-			return slices.ContainsFunc(list, func(name string) bool { return at[kind.Key(name)] > 0 })
+		hosts := func(kind export.Absence) (n int) {
+			for _, name := range list {
+				n += at[kind.Key(name)]
+			}
+			return n
 		}
-		absent.lost = absent.lost || has(export.Lost)
-		if has(export.Expected) {
+		absent.lost = absent.lost || hosts(export.Lost) > 0
+		if hosts(export.Lost) > hosts(export.ShutOut) {
+			absent.lostAt = append(absent.lostAt, member.Name)
+		}
+		if hosts(export.Expected) > 0 {
 			absent.expectedAt = append(absent.expectedAt, member.Name)
 		}
 		if !answered && len(list) > 0 && member.Kind != layout.Witness && !member.Down.IsZero() {
@@ -126,42 +124,42 @@ func (a *core) checkDiskUnused(ctx context.Context, d *disks.Disk, harm string) 
 	})
 }
 
-// checkAbandoned is checkDiskUnused before a rollback. It waits for hosts that have just lost their connection or their node, and fails if one returns.
-func (a *core) checkAbandoned(ctx context.Context, d *disks.Disk) error {
-	var end time.Time // set after the first check, which lasts until a node that has just died is down
-	for {
-		overdue := !end.IsZero() && time.Now().After(end)
-		absent, err := a.checkDiskUnused(ctx, d, harmOfRollback)
-		if err != nil {
-			return err
-		}
-		// The wait is overdue if a host has come and gone between two checks, if its portals are closed, or if another node has gone down.
-		if err := absent.checkNoneExpected(d); err == nil || overdue {
-			return err
-		}
-		end = cmp.Or(end, time.Now().Add(target.ReconnectWithin+time.Second))
-		select {
-		case <-time.After(target.ReconnectWithin / 60):
-		case <-ctx.Done():
-			return apierr.From(ctx.Err())
-		}
+// checkReleased precedes a rollback, a shrink or a deletion. It fails if a host is logged in to the disk, or may still have it mounted.
+func (a *core) checkReleased(ctx context.Context, d *disks.Disk, harm string, deletion bool) (absentHosts, error) {
+	absent, err := a.checkDiskUnused(ctx, d, harm)
+	if err != nil {
+		return absent, err
 	}
+	return absent, absent.check(d, harm, deletion)
 }
 
-// checkNoneExpected returns an error if a host of disk d is expected back, or may be on its way to another node.
-func (h absentHosts) checkNoneExpected(d *disks.Disk) error {
+// check returns an error if one of the hosts may have disk d mounted. A deletion need not wait for a node that is down once its hosts
+// have had the time to reach another, because the caller sets the LUNs aside, which keeps them out.
+func (absent absentHosts) check(d *disks.Disk, harm string, deletion bool) error {
+	var why, advice string
 	switch {
-	case h.failingOver:
-		return &api.Error{Kind: api.InUse, Code: api.NodeSilent,
-			Message: fmt.Sprintf("disk %q: a node has just gone down, and its hosts may be about to log in at another one", d.Name),
-			Advice:  "try again, or use --force: " + harmOfRollback}
-	case len(h.expectedAt) == 0:
+	case len(absent.expectedAt) > 0:
+		why = "in use by a host that has just lost its connection to " + phrase.And(absent.expectedAt) + ", or that finds the portals there closed"
+		advice = "check `petal status`, and unmount the disk and log the host out first"
+	case len(absent.lostAt) > 0:
+		why = "a host has left " + phrase.And(absent.lostAt) + " without logging out, and may still have the disk mounted"
+		advice = "reconnect that host and log it out; or make sure that it is switched off or has restarted"
+	case absent.failingOver:
+		why, advice = "a node has just gone down, and its hosts may be about to log in at another one", "try again"
+	case len(absent.unknownAt) > 0 && !deletion:
+		why = "a host may have it mounted through a node that is down (" + phrase.And(absent.unknownAt) + ")"
+		advice = "bring that node back; or make sure that no host has the disk mounted"
+	default:
 		return nil
 	}
-	return &api.Error{Kind: api.InUse, Code: api.HasSessions,
-		Message: fmt.Sprintf("disk %q: in use by a host that has just lost its connection to %s, or that finds the portals there closed",
-			d.Name, phrase.And(h.expectedAt)),
-		Advice: "check `petal status`, and unmount the disk and log the host out first, or use --force: " + harmOfRollback}
+	return &api.Error{Kind: api.InUse, Code: api.HostAbsent, Message: fmt.Sprintf("disk %q: %s", d.Name, why),
+		Advice: advice + "; --force skips this check: " + harm}
+}
+
+// checkMayRollBack is checkReleased for a rollback.
+func (a *core) checkMayRollBack(ctx context.Context, d *disks.Disk) error {
+	_, err := a.checkReleased(ctx, d, harmOfRollback, false)
+	return err
 }
 
 // inUse returns an error if the targets have sessions, or if a node has not answered.

@@ -209,7 +209,7 @@ func (a snapshots) RollBack(ctx context.Context, disk string, r api.Rollback) (a
 	}
 	ctx = meta.BindNames(ctx, d)
 	x := state.Snapshot(d.ID, r.Snapshot)
-	if x != nil { // another one may take its name during the wait for hosts
+	if x != nil { // another one may take its name while the hosts are checked
 		ctx = meta.BindSnapshot(ctx, d, x)
 	}
 	err := state.CheckCut(d, r.KeepAs, r.Snapshot)
@@ -220,7 +220,7 @@ func (a snapshots) RollBack(ctx context.Context, disk string, r api.Rollback) (a
 		return api.Disk{}, apierr.From(err)
 	}
 	if !r.Force {
-		if err := a.checkAbandoned(ctx, d); err != nil {
+		if err := a.checkMayRollBack(ctx, d); err != nil {
 			return api.Disk{}, err
 		}
 	}

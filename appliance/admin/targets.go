@@ -113,9 +113,6 @@ func (a targets) checkTargetUnused(ctx context.Context, name string, force bool)
 		return t, force, err
 	}
 	absent, err := a.checkUnused(ctx, fmt.Sprintf("target %q", name), harmOfRemoval, func(*meta.State) []string { return []string{name} })
-	if err == nil && len(t.LUNs) > 0 {
-		absent.warnUnknown(ctx, adviceAfterRemoval)
-	}
 	return t, absent.mayReturn(), err
 }
 

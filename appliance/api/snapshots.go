@@ -113,8 +113,7 @@ func (c *Client) DeleteSnapshot(ctx context.Context, disk, name string) error {
 	return c.call(ctx, "DELETE", snapshotPath(disk, name), nil, nil)
 }
 
-// RollBack restores a disk to a snapshot. It refuses a disk that sessions use, unless r.Force is set. Without r.Force, it also
-// waits for up to 15 s for a host that has just lost its connection.
+// RollBack restores a disk to a snapshot. Unless r.Force is set, it refuses a disk that a host may have mounted.
 func (c *Client) RollBack(ctx context.Context, disk string, r Rollback) (Disk, error) {
 	return get[Disk](ctx, c, "POST", diskPath(disk)+"/rollback", r)
 }

@@ -162,8 +162,8 @@ Otherwise this cannot be undone. The target that was created for the disk is del
 unless it is also used for something else. Clones of the disk are not affected. A disk
 that has snapshots is deleted only with --snapshots, unless policies have taken them all.
 
-The command is refused while initiators are logged in to the disk at any node. It is also
-refused if a node does not respond and is not yet marked down. With --force, the disk is
+The command is refused while a host is logged in to the disk or has left without a logout,
+and while a node does not respond and is not yet marked down. With --force, the disk is
 deleted anyway, and these initiators get I/O errors. If you later create a disk with the
 same name, it gets a different LUN, so that those hosts cannot mistake it for the old disk.`,
 	flags: nodeFlags(

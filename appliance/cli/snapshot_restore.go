@@ -60,12 +60,12 @@ var snapshotRollbackCommand = spec{
 unless --keep-as saves them in another snapshot, or the trash is on. All snapshots remain,
 including later ones. At a terminal the command asks for confirmation.
 
-First unmount the disk on its hosts and log them out. While a host is logged in at any
-node, the command is refused without --force. A host that has the disk mounted still
-caches parts of the newer contents, and would corrupt the file system.`,
+Without --force, the command is refused while a host is logged in, has left without a logout,
+or may use a node that is down. A host that has the disk mounted still caches parts of the
+newer contents, and would corrupt the file system.`,
 	flags: nodeFlags(
 		&cli.StringFlag{Name: "keep-as", Usage: "save the current contents as the snapshot DISK@`NAME`"},
-		&cli.BoolFlag{Name: "force", Usage: "roll back even while hosts are logged in to the disk"},
+		&cli.BoolFlag{Name: "force", Usage: "roll back even if a host may have the disk mounted"},
 		&cli.BoolFlag{Name: "yes", Usage: "do not ask"},
 	),
 	run: runSnapshotRollback,

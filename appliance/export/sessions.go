@@ -24,6 +24,7 @@ type Absence string
 const (
 	Lost     Absence = "!"  // see target.Server.LostHosts
 	Expected Absence = "!!" // see target.Server.ExpectedHosts
+	ShutOut  Absence = "!-" // see target.Server.ShutOutHosts
 )
 
 // Key returns the key of a target's entry. Nodes exchange no key that is longer than a target's name, so the longest names may share one.
@@ -42,6 +43,7 @@ func (a Absence) addTo(count, hosts map[string]int) {
 
 // SessionCounts counts this node's sessions by target. Discovery sessions have the empty name.
 func (e *Exporter) SessionCounts() map[string]int {
+	shutOut := e.server.ShutOutHosts() // first, so that it counts no host that the others lack
 	count, lost, expected := map[string]int{}, e.server.LostHosts(), e.server.ExpectedHosts()
 	for _, s := range e.server.Sessions() {
 		count[s.Target]++
@@ -50,6 +52,7 @@ func (e *Exporter) SessionCounts() map[string]int {
 	maps.Copy(lost, e.server.LostHosts())
 	Expected.addTo(count, expected)
 	Lost.addTo(count, lost)
+	ShutOut.addTo(count, shutOut)
 	return count
 }
 

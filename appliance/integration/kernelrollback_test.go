@@ -34,7 +34,7 @@ func endSession(t *testing.T, d *demo, g *guest) {
 func refusesRollback(t *testing.T, d *demo, g *guest) {
 	t.Helper()
 	g.must(t, `{ sleep 5; back; } & outage=$!`)
-	if o := d.petal("snapshot", "rollback", "demo@early", "--yes"); !strings.Contains(o.stderr, "in use by 1 session") {
+	if o := d.petal("snapshot", "rollback", "demo@early", "--yes"); o.status == 0 || !strings.Contains(o.stderr, "in use by") {
 		t.Errorf("the rollback is not refused: %+v", o)
 	}
 	g.must(t, `wait $outage && wait $writing && umount /run/fs && e2fsck -fn /dev/demo &&
@@ -49,7 +49,7 @@ func TestRollbackDuringOutage(t *testing.T) {
 	refusesRollback(t, d, g)
 }
 
-// TestRollbackAfterLossOfQuorum keeps the host's portal closed for longer than a rollback waits for a host.
+// TestRollbackAfterLossOfQuorum keeps the host's portal closed for longer than a host is expected back.
 func TestRollbackAfterLossOfQuorum(t *testing.T) {
 	testenv.PastLoss(t)
 	testenv.CI(t)
@@ -68,28 +68,19 @@ func TestRollbackAfterLossOfQuorum(t *testing.T) {
 	refusesRollback(t, d, g)
 }
 
-// TestHostReturnsAfterRollback lets a host stay away until the disk is rolled back, and then resend its writes.
-// The command must warn of that, also beside a node that is down, and its advice must restore every byte.
-func TestHostReturnsAfterRollback(t *testing.T) {
-	testenv.Long(t)
+// TestRollbackAfterLongOutage lets a host stay away for longer than it is expected back.
+func TestRollbackAfterLongOutage(t *testing.T) {
+	testenv.PastLoss(t)
+	testenv.CI(t)
 	d, g := startAbsentHost(t)
-	contents := func(name string) string { return d.well("disk", "export", name, "-") }
-	early := contents("demo@early")
 	endSession(t, d, g)
-	d.play("kill", 4)
-	eventually(t, healLimit, "n4 is missed", func() bool { return d.health(1).State == "degraded" })
-	o := d.besideDeadNode("snapshot rollback demo@early --yes")
-	for _, want := range []string{"without logging out", "were not checked (n4)", "roll back to demo@early"} {
-		if o.status != 0 || !strings.Contains(o.stderr, want) {
-			t.Errorf("the rollback does not warn with %q: %+v", want, o)
+	eventually(t, healLimit, "n2 no longer expects the host", func() bool {
+		o := d.petal("snapshot", "rollback", "demo@early", "--yes")
+		if o.status == 0 {
+			t.Fatal("the disk was rolled back")
 		}
-	}
-	g.must(t, "back && wait $writing && umount /run/fs && logout")
-	if contents("demo") == early {
-		t.Fatal("the host has not resent its writes")
-	}
+		return strings.Contains(o.stderr, "without logging out")
+	})
+	g.must(t, `back && wait $writing && umount /run/fs && e2fsck -fn /dev/demo && logout`)
 	d.well("snapshot", "rollback", "demo@early", "--yes")
-	if contents("demo") != early {
-		t.Error("the second rollback has not restored the snapshot's contents")
-	}
 }

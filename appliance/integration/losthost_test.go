@@ -24,7 +24,7 @@ func TestLostHostSurvivesRestart(t *testing.T) {
 			return strings.Contains(string(text), hostName(disk)) == has
 		})
 	}
-	for _, disk := range []string{"data", "forced"} {
+	for _, disk := range []string{"data", "forced", "early"} {
 		d.well("disk", "create", disk, "--size", "64MiB")
 		awaitLogin(t, d.urlOf(disk, 2))
 		host, err := initiator.Dial(t.Context(), initiator.URL{Host: d.portal(2), Target: "iqn.2026-11.petal:" + disk}, initiator.Options{Name: hostName(disk)})
@@ -37,37 +37,43 @@ func TestLostHostSurvivesRestart(t *testing.T) {
 	killed := time.Now()
 	d.play("kill", 2)
 	d.well("disk", "delete", "forced", "--force")
-	d.well("disk", "create", "idle", "--size", "64MiB")
-	d.well("snapshot", "create", "idle@one")
-	for _, command := range []string{
-		"snapshot rollback idle@one --yes", "disk delete idle --snapshots",
-		"target rename iqn.2026-11.petal:demo iqn.2026-11.petal:other", "target unmap iqn.2026-11.petal:other 0",
-	} {
-		if o := d.besideDeadNode(command); o.status != 0 || !strings.Contains(o.stderr, "were not checked (n2)") {
-			t.Errorf("%s has status %d, and does not warn of the hosts of n2:\n%s", command, o.status, o.stderr)
-		}
-		if took := time.Since(killed); took < target.ReconnectWithin {
-			t.Fatalf("%s has left the hosts of n2 only %v to reach another node", command, took)
+	wantOtherLUN := func(disk string) {
+		d.well("disk", "create", disk, "--size", "64MiB")
+		export, err := d.client().Target(t.Context(), "iqn.2026-11.petal:"+disk)
+		if err != nil || len(export.LUNs) != 1 || export.LUNs[0].Number == 0 {
+			t.Errorf("the new disk %s is exported as %+v (%v)", disk, export.LUNs, err)
 		}
 	}
+	d.well("snapshot", "create", "early@one")
+	for _, command := range []string{"snapshot rollback early@one --yes", "disk resize early 32MiB --shrink"} {
+		if o := d.besideDeadNode(command); o.status == 0 || !strings.Contains(o.stderr, "a node that is down (n2)") {
+			t.Errorf("%s has status %d beside the hosts of n2:\n%s", command, o.status, o.stderr)
+		}
+	}
+	if took := time.Since(killed); took < target.ReconnectWithin {
+		t.Fatalf("the hosts of n2 have had only %v to reach another node", took)
+	}
+	d.well("disk", "delete", "early", "--snapshots")
+	wantOtherLUN("early")
 	d.play("start", 2)
 	d.awaitHealthy()
-	d.well("disk", "delete", "data")
-	d.well("disk", "create", "data", "--size", "64MiB")
-	export, err := d.client().Target(t.Context(), "iqn.2026-11.petal:data")
-	if err != nil || len(export.LUNs) != 1 || export.LUNs[0].Number == 0 {
-		t.Errorf("the new disk is exported as %+v (%v)", export.LUNs, err)
+	if o := d.petal("disk", "delete", "data"); o.status == 0 {
+		t.Fatal("the disk of a host that has not logged out was deleted")
 	}
+	d.well("target", "unmap", "iqn.2026-11.petal:data", "0")
+	d.well("disk", "delete", "data")
+	wantOtherLUN("data")
 	awaitRecord("data", false)
 	awaitRecord("forced", false)
 }
 
-// besideDeadNode runs a command that asks all nodes for their sessions. It repeats the command until a dead node is known to be down.
+// besideDeadNode runs a command that asks all nodes for their sessions. It repeats the command until a dead node
+// is known to be down, and its hosts have had the time to reach another.
 func (d *demo) besideDeadNode(command string) (o outcome) {
 	d.t.Helper()
 	eventually(d.t, healLimit, "the node is known to be down", func() bool {
 		o = d.petal(strings.Fields(command)...)
-		return !strings.Contains(o.stderr, "did not answer")
+		return !strings.Contains(o.stderr, "did not answer") && !strings.Contains(o.stderr, "has just gone down")
 	})
 	return o
 }

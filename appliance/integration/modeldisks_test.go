@@ -381,26 +381,14 @@ func opRollbackKeeping(m *modelRun) bool {
 	return true
 }
 
-// opRefuseRollbackInUse accepts the rollback only if the host's session was interrupted, which happens when a
-// node stalls.
+// opRefuseRollbackInUse expects the refusal even if a stalled node has interrupted the session.
 func opRefuseRollbackInUse(m *modelRun) bool {
 	x := m.pickSnapshot((*shadowSnapshot).mayGoBack)
 	if x == nil {
 		return false
 	}
-	d, interruptions := x.disk, m.interruptions.Load()
-	m.verify(d) // so the host is logged in
-	_, refusal, _ := m.try(d.site, "snapshot", "rollback", x.String(), "--yes")
-	if refusal != nil && refusal.Kind == api.InUse {
-		return true
-	}
-	m.await("the host notices that it was not logged in to "+d.name, func() error {
-		if refusal != nil || m.interruptions.Load() == interruptions {
-			return fmt.Errorf("the refusal of the rollback is %#v", refusal)
-		}
-		return nil
-	})
-	d.goBackTo(x)
+	m.verify(x.disk) // so the host is logged in
+	m.refused(api.InUse, x.disk.site, "snapshot", "rollback", x.String(), "--yes")
 	return true
 }
 

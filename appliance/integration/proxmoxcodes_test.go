@@ -22,7 +22,7 @@ func TestProxmoxCodes(t *testing.T) {
 		my ($done, $views) = ([0, '[]', ''], [0, '[{"name":"pve-view.1"}]', '']);
 		my $storage = Petal::Storage->new({ 'petal-nodes' => '127.0.0.1', 'petal-prefix' => 'pve-' }, token => 'none');
 
-		@answers = ($note->('not_attached'), $refusal->('has_sessions'), $refusal->('node_silent'), $done);
+		@answers = ($note->('not_attached'), $refusal->('has_sessions'), $refusal->('node_silent'), $refusal->('host_absent'), $done);
 		$storage->remove_disk('pve-a');
 		is_deeply([@answers, @warnings], []);
 

@@ -35,7 +35,7 @@ type Receiver struct {
 	RollBack func(ctx context.Context, d *disks.Disk, cut cluster.CutDisk, force bool) error
 	// WithSnapshot calls use with a temporary snapshot of a disk.
 	WithSnapshot func(ctx context.Context, disk, purpose string, use func(snapshot string) error) error
-	// CheckUnused fails if a host is logged in to the disk. It may wait for one that is reconnecting.
+	// CheckUnused fails if a host may still have the disk mounted.
 	CheckUnused func(context.Context, *disks.Disk) error
 	// CheckRoom fails if a stream certainly does not fit, or if its last attempt has failed with as much room as there is now.
 	CheckRoom func(context.Context, Demand) error

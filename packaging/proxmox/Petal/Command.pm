@@ -63,6 +63,11 @@ sub run {
         my ($kind, $message, $code) = ($error->@{qw(kind message)}, $error->{code} // '');
         return undef if grep { $_ eq $kind } ($options{accept} // [])->@*;
         return undef if $lost && $options{done} && $kind =~ /^(exists|not_found)$/ && $options{done}->();
+        # Proxmox VE knows that no guest uses the volume, so a host that has left without a logout has crashed or was fenced.
+        if ($code eq 'host_absent' && !grep { $_ eq '--force' } @$arguments) {
+            $arguments = [@$arguments, '--force'];
+            next;
+        }
         if (!$options{once} && now() + 1 < $end) {
             next if $kind =~ /^(killed|unreachable)$/ && !$lost++;
             my $passing = $kind eq 'unavailable' || $code eq 'has_sessions' || $code eq 'node_silent';
