@@ -4,31 +4,26 @@ import (
 	"context"
 	"fmt"
 
+	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
 )
 
-// Account is a CHAP account with its secrets in plain text.
-type Account struct {
-	User, Secret             string
-	MutualUser, MutualSecret string
-}
-
 // SetCHAP sets the account of a target, or of discovery if target is empty. The zero Account removes it.
 // Secrets are stored encrypted. The caller must check their lengths.
-func (x *Targets) SetCHAP(ctx context.Context, target string, a Account) error {
+func (x *Targets) SetCHAP(ctx context.Context, target string, a grant.Account) error {
 	return x.Submit(ctx, &metapb.SetChap{Target: target, Chap: x.ring.encryptCHAP(target, "", a)})
 }
 
 // SetCHAPUser is like SetCHAP, but sets the account of one initiator or group. It refuses to remove the last
 // account of a target.
-func (x *Targets) SetCHAPUser(ctx context.Context, target, who string, a Account) error {
+func (x *Targets) SetCHAPUser(ctx context.Context, target, who string, a grant.Account) error {
 	return x.Submit(ctx, &metapb.SetChapUser{Target: target, User: &metapb.ChapUser{Who: who, Chap: x.ring.encryptCHAP(target, who, a)}})
 }
 
-func (k *keyring) encryptCHAP(target, who string, a Account) *metapb.Chap {
-	if a == (Account{}) {
+func (k *keyring) encryptCHAP(target, who string, a grant.Account) *metapb.Chap {
+	if a == (grant.Account{}) {
 		return nil
 	}
 	c := &metapb.Chap{User: a.User, EncryptedSecret: k.encrypt(chapOwner(target, who, false), []byte(a.Secret))}
@@ -39,14 +34,14 @@ func (k *keyring) encryptCHAP(target, who string, a Account) *metapb.Chap {
 }
 
 // DecryptCHAP returns the account of a target, or of discovery if target is empty.
-func (x *Targets) DecryptCHAP(target string, c exports.CHAP) (Account, error) {
+func (x *Targets) DecryptCHAP(target string, c exports.CHAP) (grant.Account, error) {
 	return x.DecryptCHAPUser(target, exports.CHAPUser{CHAP: c})
 }
 
 // DecryptCHAPUser returns the account of one initiator or group.
-func (x *Targets) DecryptCHAPUser(target string, u exports.CHAPUser) (Account, error) {
+func (x *Targets) DecryptCHAPUser(target string, u exports.CHAPUser) (grant.Account, error) {
 	if !u.Enabled() {
-		return Account{}, nil
+		return grant.Account{}, nil
 	}
 	secret, err := x.ring.decrypt(chapOwner(target, u.Who, false), u.Secret)
 	var mutual []byte
@@ -54,9 +49,9 @@ func (x *Targets) DecryptCHAPUser(target string, u exports.CHAPUser) (Account, e
 		mutual, err = x.ring.decrypt(chapOwner(target, u.Who, true), u.MutualSecret)
 	}
 	if err != nil {
-		return Account{}, fmt.Errorf("%w; put %s back, or set the secret of CHAP user %q again with `petal target chap`", err, keyFile, u.User)
+		return grant.Account{}, fmt.Errorf("%w; put %s back, or set the secret of CHAP user %q again with `petal target chap`", err, keyFile, u.User)
 	}
-	return Account{u.User, string(secret), u.MutualUser, string(mutual)}, nil
+	return grant.Account{User: u.User, Secret: string(secret), MutualUser: u.MutualUser, MutualSecret: string(mutual)}, nil
 }
 
 // chapOwner returns the owner name with which a CHAP secret is encrypted (see meta.Cipher). A space separates the

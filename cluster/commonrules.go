@@ -5,14 +5,15 @@ import (
 	"net/netip"
 	"slices"
 
+	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/exports"
 )
 
-// NarrowedBy returns rules that admit only the hosts which both g and the earlier rules admit, or nil if it finds none.
+// Narrowed returns rules that admit only the hosts which both g and the earlier rules admit, or nil if it finds none.
 // The CHAP secrets of g replace the earlier ones.
-func (g *Guard) NarrowedBy(s *meta.State, earlier *Guard) *Guard {
-	out := &Guard{Initiators: g.Initiators, Accounts: maps.Clone(g.Accounts)}
+func Narrowed(s *meta.State, g, earlier *grant.Rules) *grant.Rules {
+	out := &grant.Rules{Initiators: g.Initiators, Accounts: maps.Clone(g.Accounts)}
 	if len(earlier.Initiators) > 0 {
 		out.Initiators = s.Admitted(&exports.Target{ACL: g.Initiators}, earlier.Initiators)
 	}
@@ -21,7 +22,7 @@ func (g *Guard) NarrowedBy(s *meta.State, earlier *Guard) *Guard {
 		out.Accounts = earlier.Accounts
 	case len(earlier.Accounts) == 0, hadDefault && len(earlier.Initiators) > 0: // the accounts did not select the hosts
 	default:
-		maps.DeleteFunc(out.Accounts, func(who string, account Account) bool {
+		maps.DeleteFunc(out.Accounts, func(who string, account grant.Account) bool {
 			old, had := earlier.Accounts[who]
 			return !had || who == "" && account != old // other hosts may know the new secret
 		})
@@ -32,8 +33,8 @@ func (g *Guard) NarrowedBy(s *meta.State, earlier *Guard) *Guard {
 	out.Nodes = commonLimits(g.Nodes, earlier.Nodes, slices.Contains)
 	out.PortalGroups = commonLimits(g.PortalGroups, earlier.PortalGroups, slices.Contains)
 
-	before := earlier.sizes()
-	for i, size := range out.sizes() {
+	before := countRules(earlier)
+	for i, size := range countRules(out) {
 		if size == 0 && before[i] > 0 { // an empty list would admit everybody
 			return nil
 		}
@@ -44,8 +45,8 @@ func (g *Guard) NarrowedBy(s *meta.State, earlier *Guard) *Guard {
 	return out
 }
 
-// sizes returns the number of rules of each kind.
-func (g *Guard) sizes() []int {
+// countRules returns the number of rules of each kind.
+func countRules(g *grant.Rules) []int {
 	return []int{len(g.Initiators), len(g.Accounts), len(g.Subnets), len(g.Nodes), len(g.PortalGroups)}
 }
 

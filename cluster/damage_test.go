@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"petal/cluster/brick"
+	"petal/cluster/grant"
 	"petal/cluster/phrase"
 	"petal/cluster/slab"
 	"petal/cluster/volume/volumetest"
@@ -116,7 +117,7 @@ func newDamageRig(t *testing.T) *damageRig {
 	}
 	open()
 	testDisk(t, n, "data", damageSize)
-	if err := n.Targets.SetCHAP(t.Context(), "", Account{User: "u", Secret: "a secret of 12"}); err != nil {
+	if err := n.Targets.SetCHAP(t.Context(), "", grant.Account{User: "u", Secret: "a secret of 12"}); err != nil {
 		t.Fatal(err)
 	}
 	write(1000, 16, 16)

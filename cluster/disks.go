@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
@@ -46,7 +47,7 @@ type DiskSpec struct {
 	//   - An existing target must already have the guard's accounts and subnets. The guard's initiators
 	//     become the mask of the LUN.
 	//   - Without a target, the rules are stored with the disk.
-	Guard *Guard
+	Guard *grant.Rules
 
 	Replica bool   // the disk is the replica of a disk in another cluster, and changes only through NextOfReplica
 	Sender  string // see disks.Disk.Sender

@@ -4,26 +4,15 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 
+	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
-	"petal/placement"
 )
-
-// Guard holds the access rules that a new disk inherits. It is exports.Guard with decrypted secrets.
-type Guard struct {
-	Initiators   []string           // initiators and groups; empty means all
-	Accounts     map[string]Account // by initiator or group; the key "" holds the account for all other initiators
-	Subnets      []netip.Prefix     // empty means all
-	Nodes        []placement.NodeID // nodes that offer the disk; empty means all
-	PortalGroups []uint16           // portal groups that offer the disk; empty means all
-	Closed       bool               // no initiator has access, or the rules are unknown; an export under this guard is refused
-}
 
 // storedOwner takes the place of the target name when the secrets of a disk without a target are encrypted.
 const storedOwner = "guard"
@@ -36,7 +25,7 @@ const storedOwner = "guard"
 // first target, and adds the initiators of each target that has the same accounts, subnets and portals. It
 // lists the remaining targets in skipped. The result therefore never admits more initiators than the disk's
 // own targets do.
-func (x *Targets) GuardOf(s *meta.State, d *disks.Disk) (g *Guard, skipped []string, err error) {
+func (x *Targets) GuardOf(s *meta.State, d *disks.Disk) (g *grant.Rules, skipped []string, err error) {
 	for _, stored := range s.Guards(d.ID) {
 		next, err := x.decryptGuard(stored)
 		switch {
@@ -45,7 +34,7 @@ func (x *Targets) GuardOf(s *meta.State, d *disks.Disk) (g *Guard, skipped []str
 		case g == nil || g.Closed:
 			g = next
 		case next.Closed:
-		case !g.sameLogin(next) || len(g.Initiators)+len(next.Initiators) > exports.MaxACL:
+		case !g.SameLogin(next) || len(g.Initiators)+len(next.Initiators) > exports.MaxACL:
 			skipped = append(skipped, stored.Name)
 		case len(g.Initiators) == 0 || len(next.Initiators) == 0:
 			g.Initiators = nil
@@ -54,30 +43,19 @@ func (x *Targets) GuardOf(s *meta.State, d *disks.Disk) (g *Guard, skipped []str
 		}
 	}
 	if g == nil && (d.Replica || disks.IsPart(d.Name)) {
-		g = &Guard{Closed: true}
+		g = &grant.Rules{Closed: true}
 	}
 	return g, skipped, nil
-}
-
-// sameLogin reports whether two guards differ at most in their initiators.
-func (g *Guard) sameLogin(o *Guard) bool {
-	return maps.Equal(g.Accounts, o.Accounts) && sameSet(g.Subnets, o.Subnets) && sameSet(g.Nodes, o.Nodes) && sameSet(g.PortalGroups, o.PortalGroups)
-}
-
-func sameSet[T comparable](a, b []T) bool { return subset(a, b) && subset(b, a) }
-
-func subset[T comparable](a, of []T) bool {
-	return !slices.ContainsFunc(a, func(x T) bool { return !slices.Contains(of, x) })
 }
 
 // Portable returns the rules in a form that means the same in another cluster: groups are replaced by
 // their members, and nodes and portal groups are left out. It returns nil if no rule is left, or if g is
 // nil. The result is Closed if the groups are empty, or have more members than a target can list.
-func (g *Guard) Portable(s *meta.State) *Guard {
+func Portable(s *meta.State, g *grant.Rules) *grant.Rules {
 	if g == nil || !g.Closed && len(g.Initiators)+len(g.Accounts)+len(g.Subnets) == 0 {
 		return nil
 	}
-	out := &Guard{Initiators: s.Initiators(g.Initiators...), Accounts: map[string]Account{}, Subnets: g.Subnets}
+	out := &grant.Rules{Initiators: s.Initiators(g.Initiators...), Accounts: map[string]grant.Account{}, Subnets: g.Subnets}
 	for _, who := range slices.Sorted(maps.Keys(g.Accounts)) {
 		if !exports.IsGroupName(who) {
 			out.Accounts[who] = g.Accounts[who] // an initiator's own account takes precedence
@@ -91,21 +69,13 @@ func (g *Guard) Portable(s *meta.State) *Guard {
 	}
 	emptied := len(g.Initiators) > 0 && len(out.Initiators) == 0 || len(g.Accounts) > 0 && len(out.Accounts) == 0
 	if g.Closed || emptied || len(out.Initiators) > exports.MaxACL || len(out.Accounts) > exports.MaxUsers {
-		return &Guard{Closed: true}
+		return &grant.Rules{Closed: true}
 	}
 	return out
 }
 
-// Equal reports whether two guards have the same rules. Either may be nil.
-func (g *Guard) Equal(o *Guard) bool {
-	if g == nil || o == nil {
-		return g == o
-	}
-	return g.Closed == o.Closed && sameSet(g.Initiators, o.Initiators) && g.sameLogin(o)
-}
-
-func (x *Targets) decryptGuard(g *exports.Guard) (*Guard, error) {
-	out := &Guard{Initiators: g.ACL, Accounts: map[string]Account{}, Subnets: g.Subnets, Nodes: g.Nodes, PortalGroups: g.PortalGroups, Closed: g.Closed}
+func (x *Targets) decryptGuard(g *exports.Guard) (*grant.Rules, error) {
+	out := &grant.Rules{Initiators: g.ACL, Accounts: map[string]grant.Account{}, Subnets: g.Subnets, Nodes: g.Nodes, PortalGroups: g.PortalGroups, Closed: g.Closed}
 	for _, u := range append([]exports.CHAPUser{{CHAP: g.CHAP}}, g.Users...) {
 		account, err := x.DecryptCHAPUser(g.Name, u)
 		if err != nil {
@@ -119,7 +89,7 @@ func (x *Targets) decryptGuard(g *exports.Guard) (*Guard, error) {
 }
 
 // encryptGuard encodes a guard for a command, with its secrets encrypted for a target.
-func (x *Targets) encryptGuard(g *Guard, target string) *metapb.Guard {
+func (x *Targets) encryptGuard(g *grant.Rules, target string) *metapb.Guard {
 	rules := exports.Target{Name: target, ACL: g.Initiators, Subnets: g.Subnets, Nodes: g.Nodes, PortalGroups: g.PortalGroups}
 	p := (&exports.Guard{Target: rules, Closed: g.Closed}).Encode(nil)
 	for _, who := range slices.Sorted(maps.Keys(g.Accounts)) {
@@ -134,7 +104,7 @@ func (x *Targets) encryptGuard(g *Guard, target string) *metapb.Guard {
 
 // StoreGuard sets the access rules of a disk that is in no target. It does nothing until all nodes support
 // change.Guards.
-func (x *Targets) StoreGuard(ctx context.Context, disk meta.ID, g *Guard) error {
+func (x *Targets) StoreGuard(ctx context.Context, disk meta.ID, g *grant.Rules) error {
 	if !x.State().Supports(change.Guards) {
 		return nil
 	}
@@ -144,7 +114,7 @@ func (x *Targets) StoreGuard(ctx context.Context, disk meta.ID, g *Guard) error 
 }
 
 // ExportGuarded is like ExportDisk, for a disk that inherits access rules. See DiskSpec.Guard.
-func (x *Targets) ExportGuarded(ctx context.Context, target, disk string, lun *uint16, g *Guard) (uint16, error) {
+func (x *Targets) ExportGuarded(ctx context.Context, target, disk string, lun *uint16, g *grant.Rules) (uint16, error) {
 	cmd, err := x.guardedExport(target, g)
 	if err != nil {
 		return 0, err
@@ -154,13 +124,13 @@ func (x *Targets) ExportGuarded(ctx context.Context, target, disk string, lun *u
 }
 
 // CheckGuarded returns the reason why ExportGuarded would refuse a target for these rules, or nil.
-func (x *Targets) CheckGuarded(target string, g *Guard) error {
+func (x *Targets) CheckGuarded(target string, g *grant.Rules) error {
 	_, err := x.guardedExport(target, g)
 	return err
 }
 
 // inherit adds access rules to the command that creates a disk.
-func (x *Targets) inherit(cmd *metapb.CreateDisk, g *Guard) error {
+func (x *Targets) inherit(cmd *metapb.CreateDisk, g *grant.Rules) error {
 	known := x.State().Supports(change.Guards)
 	if cmd.Target == "" {
 		if known {
@@ -178,7 +148,7 @@ func (x *Targets) inherit(cmd *metapb.CreateDisk, g *Guard) error {
 // guardedExport returns the command that maps a disk to a target under the rules of a guard. The caller must
 // add the disk's name. A new target receives the rules. An existing target must already have the guard's
 // accounts and subnets, and the guard's initiators become the mask of the LUN.
-func (x *Targets) guardedExport(target string, g *Guard) (*metapb.MapLun, error) {
+func (x *Targets) guardedExport(target string, g *grant.Rules) (*metapb.MapLun, error) {
 	s, cmd := x.State(), &metapb.MapLun{Target: target}
 	conflict := func(why string) error {
 		return &change.Error{Kind: change.ErrInvalid, Thing: fmt.Sprintf("target %q", target), Why: why,
@@ -188,7 +158,7 @@ func (x *Targets) guardedExport(target string, g *Guard) (*metapb.MapLun, error)
 	switch {
 	case g.Closed:
 		return nil, conflict("the new disk cannot inherit the access rules of its source disk, because those rules are unknown or admit no initiator")
-	case !s.Supports(change.Guards) && t == nil && !g.sameLogin(&Guard{}):
+	case !s.Supports(change.Guards) && t == nil && !g.SameLogin(&grant.Rules{}):
 		return nil, &change.Error{Kind: change.ErrInvalid, Why: "a disk can inherit CHAP accounts, subnets and portals only when all nodes are upgraded",
 			Advice: "finish the upgrade (`petal status --cluster` shows how far it is), or give --allow or --no-export"}
 	case !s.Supports(change.Guards) && t == nil: // older nodes support no guards, but an access list is enough here
@@ -204,12 +174,12 @@ func (x *Targets) guardedExport(target string, g *Guard) (*metapb.MapLun, error)
 		return nil, err
 	case len(g.Accounts) > 0 && !maps.Equal(g.Accounts, has.Accounts):
 		return nil, conflict("it does not have the CHAP accounts that protect the source disk")
-	case len(g.Subnets) > 0 && (len(has.Subnets) == 0 || !subset(has.Subnets, g.Subnets)):
+	case !grant.Within(has.Subnets, g.Subnets):
 		return nil, conflict("it admits hosts from subnets that have no access to the source disk")
 	case len(s.Initiators(g.Initiators...)) > 0 && len(s.Admitted(t, g.Initiators)) == 0:
 		return nil, conflict("it admits none of the initiators that may use the source disk")
 	}
-	if !sameSet(g.Initiators, t.ACL) {
+	if !grant.SameSet(g.Initiators, t.ACL) {
 		cmd.Mask = g.Initiators
 	}
 	return cmd, nil

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"testing"
 
+	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
@@ -25,9 +26,10 @@ func storedGuard(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	shared, own := Account{User: "shared", Secret: "secret of the group"}, Account{"own", "secret of a", "target", "secret of the target"}
+	shared, own := grant.Account{User: "shared", Secret: "secret of the group"}, grant.Account{User: "own", Secret: "secret of a"}
+	own.MutualUser, own.MutualSecret = "target", "secret of the target"
 	subnets := []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
-	want := &Guard{Initiators: []string{"hosts"}, Accounts: map[string]Account{"hosts": shared, a: own}, Subnets: subnets, PortalGroups: []uint16{2}}
+	want := &grant.Rules{Initiators: []string{"hosts"}, Accounts: map[string]grant.Account{"hosts": shared, a: own}, Subnets: subnets, PortalGroups: []uint16{2}}
 	if err := n.Targets.StoreGuard(t.Context(), d.ID, want); err != nil {
 		t.Fatal(err)
 	}
@@ -48,15 +50,15 @@ func storedGuard(t *testing.T) {
 		t.Errorf("under the new key: %+v, %v", got, err)
 	}
 
-	for _, g := range []*Guard{want, {Accounts: map[string]Account{"hosts": shared}}} {
-		if got := g.Portable(n.State()); !got.Closed {
+	for _, g := range []*grant.Rules{want, {Accounts: map[string]grant.Account{"hosts": shared}}} {
+		if got := Portable(n.State(), g); !got.Closed {
 			t.Errorf("a group without members becomes %+v", got)
 		}
 	}
 	if err := n.Submit(t.Context(), &metapb.ChangeGroup{Name: "hosts", Add: []string{a, b}}); err != nil {
 		t.Fatal(err)
 	}
-	if got := want.Portable(n.State()); !got.Equal(&Guard{Initiators: []string{a, b}, Accounts: map[string]Account{a: own, b: shared}, Subnets: subnets}) {
+	if got := Portable(n.State(), want); !got.Equal(&grant.Rules{Initiators: []string{a, b}, Accounts: map[string]grant.Account{a: own, b: shared}, Subnets: subnets}) {
 		t.Errorf("in another cluster: %+v", got)
 	}
 	var many []string
@@ -66,7 +68,7 @@ func storedGuard(t *testing.T) {
 	if err := n.Submit(t.Context(), &metapb.ChangeGroup{Name: "hosts", Add: many}); err != nil {
 		t.Fatal(err)
 	}
-	if got := want.Portable(n.State()); !got.Closed {
+	if got := Portable(n.State(), want); !got.Closed {
 		t.Errorf("%d accounts are more than a target can have", len(got.Accounts))
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"petal/cluster/brick"
+	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
@@ -110,7 +111,7 @@ func TestNodeRestart(t *testing.T) {
 		data[i] = byte(rand.Uint32())
 	}
 	writeAt(t, v, 12345*512, data)
-	if err := n.Targets.SetCHAP(t.Context(), "", Account{User: "u", Secret: "a secret of 12"}); err != nil {
+	if err := n.Targets.SetCHAP(t.Context(), "", grant.Account{User: "u", Secret: "a secret of 12"}); err != nil {
 		t.Fatal(err)
 	}
 	if err := n.Reservations(d.ID).Store(t.Context(), []byte("held"), 0, false); err != nil {

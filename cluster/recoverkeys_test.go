@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"testing"
 
+	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/logins"
@@ -36,8 +37,8 @@ func TestRecoverKeys(t *testing.T) {
 			n, err := Open(options())
 			must(err)
 			d := testDisk(t, n, "data", 1<<20)
-			must(n.Targets.SetCHAP(ctx, target, Account{User: "u", Secret: secret}))
-			must(n.Targets.SetCHAP(ctx, "", Account{User: "u", Secret: secret}))
+			must(n.Targets.SetCHAP(ctx, target, grant.Account{User: "u", Secret: secret}))
+			must(n.Targets.SetCHAP(ctx, "", grant.Account{User: "u", Secret: secret}))
 			must(n.SetReplication(ctx, plans.Replication{Disks: []meta.ID{d.ID}, Names: []string{"data"}, To: []string{"127.0.0.1:1"}, Keep: 1}, token))
 			store := &plans.BackupStore{Name: "s", URL: "/b", Recipients: []string{"age1"}, Secrets: n.Trust.EncryptStoreSecrets([]byte(token))}
 			must(n.Submit(ctx, store.Command(nil)))

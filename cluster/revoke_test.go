@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/logins"
 	"petal/cluster/meta/metapb"
@@ -23,7 +24,7 @@ func revoke(t *testing.T, n *Node) {
 	ctx := t.Context()
 	if n.State().Target(revokedTarget) == nil {
 		err := errors.Join(n.Submit(ctx, &metapb.CreateTarget{Name: revokedTarget}),
-			n.Targets.SetCHAP(ctx, revokedTarget, Account{User: "u", Secret: "secret of the host"}))
+			n.Targets.SetCHAP(ctx, revokedTarget, grant.Account{User: "u", Secret: "secret of the host"}))
 		if err != nil {
 			t.Fatal(err)
 		}

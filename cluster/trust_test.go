@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/logins"
@@ -39,12 +40,12 @@ func TestRemovedNodeKnowsNothing(t *testing.T) {
 		if err := one.Submit(ctx, &metapb.CreateTarget{Name: target}); err != nil {
 			t.Fatal(err)
 		}
-		if err := one.Targets.SetCHAP(ctx, target, Account{User: "u", Secret: "secret of " + target}); err != nil {
+		if err := one.Targets.SetCHAP(ctx, target, grant.Account{User: "u", Secret: "secret of " + target}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	account(before)
-	mutual := Account{"h", "secret of the host", "t", "secret of the target"}
+	mutual := grant.Account{"h", "secret of the host", "t", "secret of the target"}
 	if err := errors.Join(one.Targets.SetCHAPUser(ctx, before, "iqn.2026-11.host:a", mutual), one.Targets.SetCHAP(ctx, "", mutual)); err != nil {
 		t.Fatal(err)
 	}

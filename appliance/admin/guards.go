@@ -11,6 +11,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/cluster"
+	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/exports"
@@ -36,7 +37,7 @@ func checkOpen(open, noExport bool, initiators []string) error {
 
 // inherits returns the access rules that the new disk gets from its source. Normally the result is g, which
 // holds the rules of the source. If the request lists initiators or opens the disk to all, the result is nil.
-func (w exportRequest) inherits(g *cluster.Guard) *cluster.Guard {
+func (w exportRequest) inherits(g *grant.Rules) *grant.Rules {
 	if w.open || len(w.initiators) > 0 {
 		return nil
 	}
@@ -45,7 +46,7 @@ func (w exportRequest) inherits(g *cluster.Guard) *cluster.Guard {
 
 // warnNotInherited names the protection that a new disk lacks because the initiators in its request have replaced the
 // rules of its source. Either set of rules may be nil.
-func warnNotInherited(ctx context.Context, disk string, initiators []string, source, rules *cluster.Guard) {
+func warnNotInherited(ctx context.Context, disk string, initiators []string, source, rules *grant.Rules) {
 	if source == nil || len(initiators) == 0 {
 		return
 	}
@@ -65,7 +66,7 @@ func warnNotInherited(ctx context.Context, disk string, initiators []string, sou
 // inheritGuard gives a clone or a copy the access rules of its source. If the rules admit nobody
 // (Guard.Closed), it removes the default target from spec, so that the disk is not exported.
 // It returns the rules of the source if the disk is to be exported.
-func inheritGuard(ctx context.Context, node *cluster.Node, spec *cluster.DiskSpec, d api.NewDisk) (*cluster.Guard, error) {
+func inheritGuard(ctx context.Context, node *cluster.Node, spec *cluster.DiskSpec, d api.NewDisk) (*grant.Rules, error) {
 	if err := checkOpen(d.Open, d.NoExport, d.Initiators); err != nil || spec.FromDisk == "" {
 		return nil, err
 	}
@@ -95,7 +96,7 @@ func inheritGuard(ctx context.Context, node *cluster.Node, spec *cluster.DiskSpe
 // exportDisk maps a disk that was received or taken over to a target, unless it is in a target already. g
 // holds the access rules of the disk's source, and may be nil. If the disk inherits rules that admit nobody,
 // exportDisk skips the mapping, unless w names a target.
-func (a *core) exportDisk(ctx context.Context, name string, w exportRequest, g *cluster.Guard) error {
+func (a *core) exportDisk(ctx context.Context, name string, w exportRequest, g *grant.Rules) error {
 	state := a.node.State()
 	d := state.Disk(name)
 	if d == nil || len(state.Exports(d.ID)) > 0 {
@@ -127,7 +128,7 @@ func (a *core) exportDisk(ctx context.Context, name string, w exportRequest, g *
 }
 
 // warnInherited reports the access rules that a new disk has inherited. g may be nil.
-func warnInherited(ctx context.Context, disk string, g *cluster.Guard) {
+func warnInherited(ctx context.Context, disk string, g *grant.Rules) {
 	switch {
 	case g == nil:
 	case g.Closed:
@@ -138,7 +139,7 @@ func warnInherited(ctx context.Context, disk string, g *cluster.Guard) {
 }
 
 // describeGuard describes access rules without their secrets.
-func describeGuard(g *cluster.Guard) string {
+func describeGuard(g *grant.Rules) string {
 	if g.Closed {
 		return "no initiator"
 	}

@@ -9,7 +9,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/api/server"
 	"petal/appliance/apierr"
-	"petal/cluster"
+	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/exports"
@@ -54,33 +54,33 @@ func covered(s *meta.State, names, hosts []string) bool {
 }
 
 // accountsOfHost returns the accounts that petal has created for a host, at the targets where the host has disks.
-func (a admission) accountsOfHost(s *meta.State, host string) (out []cluster.Account) {
+func (a admission) accountsOfHost(s *meta.State, host string) (out []grant.Account) {
 	for _, x := range s.LUNsOfHost(host) {
 		old, err := a.node.Targets.DecryptCHAPUser(x.Target.Name, x.Target.Account(host))
 		if err == nil && old.User == host && len(old.Secret) <= secretLength {
-			out = append(out, cluster.Account{User: old.User, Secret: old.Secret})
+			out = append(out, grant.Account{User: old.User, Secret: old.Secret})
 		}
 	}
 	return out
 }
 
 // hostAccount returns the account for a target that a host gets. A host keeps one secret for all its targets.
-func (a admission) hostAccount(s *meta.State, host string) cluster.Account {
+func (a admission) hostAccount(s *meta.State, host string) grant.Account {
 	if have := a.accountsOfHost(s, host); len(have) > 0 {
 		return have[0]
 	}
-	return cluster.Account{User: host, Secret: newSecret()}
+	return grant.Account{User: host, Secret: newSecret()}
 }
 
 // withPresentSecrets returns g with the secrets that its hosts have now. Stored rules would otherwise bring back a
 // secret that `petal host set --renew-chap` has replaced.
-func (a admission) withPresentSecrets(s *meta.State, g cluster.Guard) *cluster.Guard {
+func (a admission) withPresentSecrets(s *meta.State, g grant.Rules) *grant.Rules {
 	g.Accounts = maps.Clone(g.Accounts)
 	for who, account := range g.Accounts {
 		if account.User != who || len(account.Secret) > secretLength || s.HostNamed(who) == nil {
 			continue
 		}
-		if have := a.accountsOfHost(s, who); len(have) > 0 && !slices.Contains(have, cluster.Account{User: who, Secret: account.Secret}) {
+		if have := a.accountsOfHost(s, who); len(have) > 0 && !slices.Contains(have, grant.Account{User: who, Secret: account.Secret}) {
 			account.Secret = have[0].Secret
 			g.Accounts[who] = account
 		}
@@ -91,8 +91,8 @@ func (a admission) withPresentSecrets(s *meta.State, g cluster.Guard) *cluster.G
 // protectHosts returns the rules for exporting a disk through a target. g holds the rules that the disk inherits. If g is
 // nil, the disk is for the given initiators, and the result is nil unless they are hosts. If the target exists,
 // protectHosts adds the hosts' accounts to it instead.
-func (a admission) protectHosts(ctx context.Context, target string, initiators []string, g *cluster.Guard) (*cluster.Guard, error) {
-	s, rules := a.node.State(), cluster.Guard{Initiators: initiators}
+func (a admission) protectHosts(ctx context.Context, target string, initiators []string, g *grant.Rules) (*grant.Rules, error) {
+	s, rules := a.node.State(), grant.Rules{Initiators: initiators}
 	if g != nil {
 		rules = *g
 	}
@@ -104,7 +104,7 @@ func (a admission) protectHosts(ctx context.Context, target string, initiators [
 	case len(rules.Accounts) > 0:
 		return a.withPresentSecrets(s, rules), nil
 	}
-	rules.Initiators, rules.Accounts = a.asHosts(ctx, s, rules.Initiators), map[string]cluster.Account{}
+	rules.Initiators, rules.Accounts = a.asHosts(ctx, s, rules.Initiators), map[string]grant.Account{}
 	hosts := slices.DeleteFunc(slices.Clone(rules.Initiators), func(name string) bool { return s.HostNamed(name) == nil })
 	if len(hosts) == 0 || len(hosts) > exports.MaxUsers || !covered(s, rules.Initiators, hosts) {
 		return g, nil
@@ -137,7 +137,7 @@ func (a admission) admitHosts(ctx context.Context, t, next *exports.Target, othe
 	if len(hosts) == 0 || !t.NeedsCHAP() && (len(others) > 0 || !covered(s, next.Named(), hosts)) {
 		return nil
 	}
-	accounts := map[string]cluster.Account{}
+	accounts := map[string]grant.Account{}
 	for _, host := range hosts {
 		accounts[host] = a.hostAccount(s, host)
 	}
@@ -146,7 +146,7 @@ func (a admission) admitHosts(ctx context.Context, t, next *exports.Target, othe
 }
 
 // addAccounts sets accounts of a target, by owner. The key "" stands for the target's own account.
-func (a admission) addAccounts(ctx context.Context, t *exports.Target, accounts map[string]cluster.Account) (err error) {
+func (a admission) addAccounts(ctx context.Context, t *exports.Target, accounts map[string]grant.Account) (err error) {
 	for _, who := range slices.Sorted(maps.Keys(accounts)) {
 		if who == "" {
 			err = a.node.Targets.SetCHAP(ctx, t.Name, accounts[who])
@@ -214,7 +214,7 @@ func (a admission) warnAboutLogins(ctx context.Context, old *exports.Target) {
 	if t == nil || !t.NeedsCHAP() {
 		return
 	}
-	accounts := func(t *exports.Target, initiator string) (out []cluster.Account) {
+	accounts := func(t *exports.Target, initiator string) (out []grant.Account) {
 		for _, u := range s.AccountsOf(t, initiator) {
 			account, _ := a.node.Targets.DecryptCHAPUser(t.Name, u) // an unreadable account differs from every new one
 			out = append(out, account)
@@ -229,8 +229,8 @@ func (a admission) warnAboutLogins(ctx context.Context, old *exports.Target) {
 	slices.Sort(names)
 	names = slices.DeleteFunc(slices.Compact(names), func(name string) bool {
 		was, is := accounts(old, name), accounts(t, name)
-		return len(was) > 0 && every(was, func(x cluster.Account) bool { // a host that does not verify the target can still log in
-			return slices.Contains(is, x) || x.MutualUser == "" && slices.ContainsFunc(is, func(y cluster.Account) bool {
+		return len(was) > 0 && every(was, func(x grant.Account) bool { // a host that does not verify the target can still log in
+			return slices.Contains(is, x) || x.MutualUser == "" && slices.ContainsFunc(is, func(y grant.Account) bool {
 				return y.User == x.User && y.Secret == x.Secret
 			})
 		})

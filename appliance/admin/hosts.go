@@ -12,7 +12,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/api/server"
 	"petal/appliance/apierr"
-	"petal/cluster"
+	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/exports"
@@ -135,7 +135,7 @@ func (a hosts) gifts(ctx context.Context, s *meta.State, cmd *metapb.ChangeHost,
 
 // renewIdleAccounts replaces a host's secret at the targets where the host has an account but no disk, for example because the
 // disk is in the trash. The old secret would otherwise be valid again once the host gets a disk there.
-func (a hosts) renewIdleAccounts(ctx context.Context, s *meta.State, host string, account cluster.Account) error {
+func (a hosts) renewIdleAccounts(ctx context.Context, s *meta.State, host string, account grant.Account) error {
 	held := s.LUNsOfHost(host)
 	for _, t := range s.TargetsNaming(host) {
 		if !t.Account(host).Enabled() || slices.ContainsFunc(held, func(x exports.HostLUN) bool { return x.Target.Name == t.Name }) {
@@ -154,9 +154,9 @@ func (a hosts) renewIdleAccounts(ctx context.Context, s *meta.State, host string
 const secretLength = 16
 
 // accountFor returns the account for the targets that a command gives to a host.
-func (a hosts) accountFor(s *meta.State, cmd *metapb.ChangeHost) cluster.Account {
+func (a hosts) accountFor(s *meta.State, cmd *metapb.ChangeHost) grant.Account {
 	if cmd.NewSecret {
-		return cluster.Account{User: cmd.Name, Secret: newSecret()}
+		return grant.Account{User: cmd.Name, Secret: newSecret()}
 	}
 	return a.admit.hostAccount(s, cmd.Name)
 }

@@ -13,6 +13,7 @@ import (
 	"petal/appliance/health"
 	"petal/appliance/transfer"
 	"petal/cluster"
+	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
@@ -329,7 +330,7 @@ func (a replications) exportTakenOver(ctx context.Context, d *disks.Disk, t api.
 	s := a.node.State()
 	g, _, err := a.node.Targets.GuardOf(s, d)
 	if err == nil && len(s.Guards(d.ID)) == 0 {
-		g = &cluster.Guard{Closed: true}
+		g = &grant.Rules{Closed: true}
 		err = a.node.Targets.StoreGuard(ctx, d.ID, g) // store the rules now, so that clones inherit them even if the disk stays unexported
 	}
 	if a.warnOneCopy(ctx, d.Name); err != nil || t.NoExport {

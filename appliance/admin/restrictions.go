@@ -12,6 +12,7 @@ import (
 	"petal/appliance/config"
 	"petal/appliance/export"
 	"petal/cluster"
+	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/exports"
@@ -181,7 +182,7 @@ func (a targets) SetCHAP(ctx context.Context, name string, account api.CHAPAccou
 	if err := a.completeAccount(&account, name, exports.CHAPUser{CHAP: old.CHAP}); err != nil {
 		return api.Target{}, err
 	}
-	t, err := a.afterAccessChange(ctx, name, "chap", a.node.Targets.SetCHAP(ctx, name, cluster.Account(account)))
+	t, err := a.afterAccessChange(ctx, name, "chap", a.node.Targets.SetCHAP(ctx, name, grant.Account(account)))
 	if warnOnlyUsers(ctx, t); err == nil {
 		a.reportDroppedMutual(ctx, change.AboutName("target", name), "the CHAP account of "+name, old.CHAP, account)
 		a.admit.warnAboutLogins(ctx, old)
@@ -209,7 +210,7 @@ func (a targets) SetDiscoveryCHAP(ctx context.Context, account api.CHAPAccount) 
 	if err := a.completeAccount(&account, "", exports.CHAPUser{CHAP: old}); err != nil {
 		return err
 	}
-	err := a.commit(ctx, a.node.Targets.SetCHAP(ctx, "", cluster.Account(account)), "discovery chap changed")
+	err := a.commit(ctx, a.node.Targets.SetCHAP(ctx, "", grant.Account(account)), "discovery chap changed")
 	if err == nil {
 		a.reportDroppedMutual(ctx, change.About{}, "the CHAP account of discovery", old, account)
 	}
@@ -271,7 +272,7 @@ func (a targets) SetCHAPUser(ctx context.Context, name, who string, account api.
 	if err := a.completeAccount(&account, name, old.Account(list[0])); err != nil {
 		return api.Target{}, err
 	}
-	t, err := a.afterChange(ctx, name, "chap for "+list[0], a.node.Targets.SetCHAPUser(ctx, name, list[0], cluster.Account(account)))
+	t, err := a.afterChange(ctx, name, "chap for "+list[0], a.node.Targets.SetCHAPUser(ctx, name, list[0], grant.Account(account)))
 	if len(t.Users) == 1 {
 		warnOnlyUsers(ctx, t)
 	}

@@ -9,7 +9,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/apierr"
-	"petal/cluster"
+	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/exports"
 	"petal/cluster/meta/metapb"
@@ -102,7 +102,7 @@ func (a targets) restoreLUN(ctx context.Context, target string, l api.LUN) error
 }
 
 // checkWithin returns an error if a target admits a login that the saved rules refuse.
-func (a targets) checkWithin(t *exports.Target, saved *cluster.Guard) error {
+func (a targets) checkWithin(t *exports.Target, saved *grant.Rules) error {
 	has, err := a.node.Targets.RulesOf(t)
 	if err != nil || has.Within(saved) {
 		return err
@@ -125,18 +125,18 @@ func (a targets) restoreGuard(ctx context.Context, s *meta.State, x api.SavedGua
 }
 
 // rulesOf checks saved rules, and converts them. It leaves out the nodes that the cluster lacks.
-func rulesOf(s *meta.State, x api.SavedRules) (*cluster.Guard, error) {
+func rulesOf(s *meta.State, x api.SavedRules) (*grant.Rules, error) {
 	subnets, errSubnets := parseList(&x.Subnets, parseSubnet)
 	groups, errGroups := parseList(&x.PortalGroups, checkPortalGroup)
 	if err := cmp.Or(errSubnets, errGroups); err != nil {
 		return nil, err
 	}
-	g := &cluster.Guard{Initiators: x.Initiators, Accounts: map[string]cluster.Account{}, Subnets: *subnets, PortalGroups: *groups}
+	g := &grant.Rules{Initiators: x.Initiators, Accounts: map[string]grant.Account{}, Subnets: *subnets, PortalGroups: *groups}
 	for _, u := range x.Accounts {
 		if err := checkAccount(u.CHAPAccount); err != nil {
 			return nil, err
 		}
-		g.Accounts[u.For] = cluster.Account(u.CHAPAccount)
+		g.Accounts[u.For] = grant.Account(u.CHAPAccount)
 	}
 	for _, name := range x.Nodes {
 		if id, err := offeringNode(s, name); err == nil {
@@ -147,7 +147,7 @@ func rulesOf(s *meta.State, x api.SavedRules) (*cluster.Guard, error) {
 }
 
 // savedRules is the inverse of rulesOf.
-func savedRules(s *meta.State, g *cluster.Guard) api.SavedRules {
+func savedRules(s *meta.State, g *grant.Rules) api.SavedRules {
 	out := api.SavedRules{Initiators: g.Initiators, Subnets: subnetTexts(g.Subnets), PortalGroups: g.PortalGroups}
 	for _, who := range slices.Sorted(maps.Keys(g.Accounts)) {
 		out.Accounts = append(out.Accounts, api.SavedAccount{For: who, CHAPAccount: api.CHAPAccount(g.Accounts[who])})

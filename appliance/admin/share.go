@@ -11,6 +11,7 @@ import (
 	"petal/appliance/apierr"
 	"petal/appliance/export"
 	"petal/cluster"
+	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/exports"
@@ -146,9 +147,9 @@ func (a shares) exportOnlyTo(ctx context.Context, s *meta.State, d *disks.Disk, 
 }
 
 // exportInNewTarget creates a target for a disk and the given hosts. stored may be nil.
-func (a shares) exportInNewTarget(ctx context.Context, s *meta.State, d *disks.Disk, name string, hosts []string, stored *cluster.Guard) (err error) {
+func (a shares) exportInNewTarget(ctx context.Context, s *meta.State, d *disks.Disk, name string, hosts []string, stored *grant.Rules) (err error) {
 	if stored != nil {
-		stored = &cluster.Guard{Initiators: hosts, Accounts: stored.Accounts, Subnets: stored.Subnets}
+		stored = &grant.Rules{Initiators: hosts, Accounts: stored.Accounts, Subnets: stored.Subnets}
 	}
 	// Programs find their own entry in the list by its initiator name, so such names are not replaced by those of hosts.
 	if slices.Equal(a.admit.asHosts(ctx, s, hosts), hosts) {

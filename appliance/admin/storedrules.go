@@ -9,6 +9,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/cluster"
+	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/exports"
@@ -20,7 +21,7 @@ import (
 
 // rulesToApply returns the stored access rules of a disk, without the groups that no longer exist. It returns nil if the
 // disk has none, or is in a target.
-func (a admission) rulesToApply(s *meta.State, d *disks.Disk) (*cluster.Guard, error) {
+func (a admission) rulesToApply(s *meta.State, d *disks.Disk) (*grant.Rules, error) {
 	if len(s.Exports(d.ID)) > 0 || len(s.Guards(d.ID)) == 0 || d.Replica {
 		return nil, nil
 	}
@@ -30,7 +31,7 @@ func (a admission) rulesToApply(s *meta.State, d *disks.Disk) (*cluster.Guard, e
 	}
 	g, gone := a.withPresentSecrets(s, *stored), func(name string) bool { return s.CheckGroups([]string{name}) != nil }
 	g.Initiators = slices.DeleteFunc(slices.Clone(g.Initiators), gone)
-	maps.DeleteFunc(g.Accounts, func(who string, _ cluster.Account) bool { return gone(who) })
+	maps.DeleteFunc(g.Accounts, func(who string, _ grant.Account) bool { return gone(who) })
 	g.Closed = g.Closed || len(g.Initiators) == 0 && len(stored.Initiators) > 0 || len(g.Accounts) == 0 && len(stored.Accounts) > 0
 	return g, nil
 }
@@ -38,7 +39,7 @@ func (a admission) rulesToApply(s *meta.State, d *disks.Disk) (*cluster.Guard, e
 const adviceOpen = "to export it under the target's rules alone, run `petal target map` with --open"
 
 // meantFor reports whether the rules g, which may be nil, admit all the given initiators and groups.
-func meantFor(s *meta.State, g *cluster.Guard, names []string) bool {
+func meantFor(s *meta.State, g *grant.Rules, names []string) bool {
 	return g != nil && !g.Closed && (len(g.Initiators) == 0 || containsAll(s.Initiators(g.Initiators...), s.Initiators(names...)))
 }
 
@@ -76,13 +77,13 @@ func (a admission) applyStoredRules(ctx context.Context, t *exports.Target, d *d
 
 // applyLoginRules gives a target the accounts, subnets and portals of the rules g, unless it has its own rules of that kind.
 // These rules concern all its LUNs, so applyLoginRules refuses a target that lacks accounts or subnets and has disks.
-func (a admission) applyLoginRules(ctx context.Context, t *exports.Target, d *disks.Disk, g *cluster.Guard) error {
+func (a admission) applyLoginRules(ctx context.Context, t *exports.Target, d *disks.Disk, g *grant.Rules) error {
 	s := a.node.State()
 	var lacks []string
 	var limits cluster.TargetLimits
 	accounts := maps.Clone(g.Accounts)
 	if t.NeedsCHAP() { // add only the accounts that change nothing for the other LUNs
-		maps.DeleteFunc(accounts, func(who string, _ cluster.Account) bool {
+		maps.DeleteFunc(accounts, func(who string, _ grant.Account) bool {
 			return who == "" || t.CHAP.Enabled() || t.Account(who).Enabled() || s.Reaches(t, who, t.LUNs)
 		})
 	} else if len(accounts) > 0 {

@@ -16,6 +16,7 @@ import (
 	"petal/appliance/stream"
 	"petal/appliance/transfer"
 	"petal/cluster"
+	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
@@ -131,7 +132,7 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 
 // receiveFromSender is Receive for a token with the role replica. The stream may add a snapshot to a replica. It
 // changes the access rules of an existing replica only if the token's settings allow that.
-func (a transfers) receiveFromSender(ctx context.Context, name, sender string, ask api.Receive, g *cluster.Guard, s *stream.Reader) (api.Disk, error) {
+func (a transfers) receiveFromSender(ctx context.Context, name, sender string, ask api.Receive, g *grant.Rules, s *stream.Reader) (api.Disk, error) {
 	allowed := api.Receive{Replica: true, Scheme: ask.Scheme, Class: ask.Class, SealedClass: ask.SealedClass, Keep: ask.Keep, Needs: ask.Needs}
 	if !reflect.DeepEqual(ask, allowed) || s.Header.Snapshot == "" {
 		return api.Disk{}, &api.Error{Kind: api.Forbidden, Message: "a token with the role replica can only send snapshots to replicas",
@@ -171,7 +172,7 @@ func (a transfers) requestedExport(ctx context.Context, ask api.Receive) (w expo
 }
 
 // storedGuard returns the stored access rules of a disk, or nil if it has none.
-func (a transfers) storedGuard(disk string) *cluster.Guard {
+func (a transfers) storedGuard(disk string) *grant.Rules {
 	s := a.node.State()
 	d := s.Disk(disk)
 	if d == nil || len(s.Guards(d.ID)) == 0 {
@@ -181,7 +182,7 @@ func (a transfers) storedGuard(disk string) *cluster.Guard {
 	// The secrets in the rules are unreadable. Return rules that admit nobody instead of failing, because a
 	// request with --allow or --open does not need the secrets.
 	if err != nil {
-		return &cluster.Guard{Closed: true}
+		return &grant.Rules{Closed: true}
 	}
 	return g
 }
@@ -189,7 +190,7 @@ func (a transfers) storedGuard(disk string) *cluster.Guard {
 // guardOfStream returns the access rules for the disk that a stream creates, or nil. If the stream was made
 // from a snapshot in this cluster, the result is the rules of that snapshot's disk, including its CHAP
 // accounts, provided that mayUseSource is true.
-func guardOfStream(node *cluster.Node, h stream.Header, mayUseSource bool) (*cluster.Guard, error) {
+func guardOfStream(node *cluster.Node, h stream.Header, mayUseSource bool) (*grant.Rules, error) {
 	x, s := h.Access, node.State()
 	if d := s.Disk(h.Disk); d != nil && mayUseSource {
 		if snap := s.Snapshot(d.ID, h.Snapshot); snap != nil && meta.UUID(snap.AsDisk().ID) == h.ID && !d.Replica {
@@ -201,19 +202,15 @@ func guardOfStream(node *cluster.Node, h stream.Header, mayUseSource bool) (*clu
 	if x == nil {
 		return nil, nil
 	}
-	g := &cluster.Guard{Initiators: x.Initiators, Subnets: x.Subnets, Accounts: map[string]cluster.Account{}, Closed: x.Closed}
-	for who, account := range x.Accounts {
-		g.Accounts[who] = cluster.Account(account)
-	}
 	if !validAccess(x) {
 		return nil, &api.Error{Kind: api.Invalid, Message: "the stream has invalid access rules", Advice: "create the stream again with `petal snapshot send`"}
 	}
-	return g, nil
+	return x, nil
 }
 
 // validAccess reports whether the access rules in a stream are valid. It makes the same checks as the
 // commands that set such rules for a target.
-func validAccess(x *stream.Access) bool {
+func validAccess(x *grant.Rules) bool {
 	if len(x.Initiators) > exports.MaxACL || len(x.Accounts) > exports.MaxUsers+1 || len(x.Subnets) > exports.MaxSubnets {
 		return false
 	}
@@ -237,7 +234,7 @@ func validAccess(x *stream.Access) bool {
 
 // storeGuard updates the access rules of an unexported disk that has received a stream. If the stream has no
 // rules, the disk keeps its old ones, so that it never becomes less restricted than its source once was.
-func storeGuard(ctx context.Context, node *cluster.Node, disk string, g *cluster.Guard) error {
+func storeGuard(ctx context.Context, node *cluster.Node, disk string, g *grant.Rules) error {
 	d := withOtherGuard(node, disk, g)
 	if d == nil {
 		return nil
@@ -250,7 +247,7 @@ func storeGuard(ctx context.Context, node *cluster.Node, disk string, g *cluster
 
 // withOtherGuard returns the named disk if it is unexported and its access rules differ from g. It returns nil
 // otherwise, and if g is nil.
-func withOtherGuard(node *cluster.Node, disk string, g *cluster.Guard) *disks.Disk {
+func withOtherGuard(node *cluster.Node, disk string, g *grant.Rules) *disks.Disk {
 	s := node.State()
 	d := s.Disk(disk)
 	if g == nil || d == nil || len(s.Exports(d.ID)) > 0 {
@@ -258,7 +255,7 @@ func withOtherGuard(node *cluster.Node, disk string, g *cluster.Guard) *disks.Di
 	}
 	// Equivalent rules do not differ. If the disk was once an ordinary disk of this cluster, its old rules may name
 	// groups and portals. A stream cannot express those, so storing its rules would lose them.
-	if old, _, err := node.Targets.GuardOf(s, d); err == nil && len(s.Guards(d.ID)) > 0 && (old.Equal(g) || old.Portable(s).Equal(g)) {
+	if old, _, err := node.Targets.GuardOf(s, d); err == nil && len(s.Guards(d.ID)) > 0 && (old.Equal(g) || cluster.Portable(s, old).Equal(g)) {
 		return nil
 	}
 	return d

@@ -11,6 +11,7 @@ import (
 	"petal/appliance/apierr"
 	"petal/appliance/health"
 	"petal/cluster"
+	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/disks"
 	"petal/cluster/meta/metapb"
@@ -151,11 +152,11 @@ func (a trash) updateRules(ctx context.Context, s *meta.State, entry *disks.Disk
 		return nil
 	}
 	earlier, _, err := a.node.Targets.GuardOf(s, entry)
-	if earlier = cmp.Or(earlier, &cluster.Guard{}); err != nil || earlier.Closed { // such rules name no host that could be out of date
+	if earlier = cmp.Or(earlier, &grant.Rules{}); err != nil || earlier.Closed { // such rules name no host that could be out of date
 		return nil
 	}
 	if present, _, err := a.node.Targets.GuardOf(s, source); err == nil {
-		if both := present.NarrowedBy(s, earlier); both != nil {
+		if both := cluster.Narrowed(s, present, earlier); both != nil {
 			return a.node.Targets.StoreGuard(ctx, entry.ID, both)
 		}
 	}

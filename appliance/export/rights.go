@@ -3,7 +3,7 @@ package export
 import (
 	"slices"
 
-	"petal/cluster"
+	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/exports"
 	"petal/cluster/meta/layout"
@@ -77,6 +77,6 @@ func PortalsOf(s *meta.State, t *exports.Target) []string {
 	return out
 }
 
-func chapOf(a cluster.Account) target.CHAP {
+func chapOf(a grant.Account) target.CHAP {
 	return target.CHAP{User: a.User, Secret: a.Secret, MutualUser: a.MutualUser, MutualSecret: a.MutualSecret}
 }

@@ -14,6 +14,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/stream"
+	"petal/cluster/grant"
 	"petal/tools/testenv"
 )
 
@@ -160,7 +161,7 @@ func TestReplicaToken(t *testing.T) {
 	}
 	bad := func(id string, size uint64, created time.Time) io.Reader { // it reuses the name of the latest snapshot
 		return streamOf(t, stream.Header{Snapshot: before[1].Name, ID: id, Size: size, Since: before[0].Name, SinceID: before[0].Contents, Created: created,
-			Cut: fmt.Sprintf("%032x", id), Access: &stream.Access{Initiators: []string{"iqn.2026-11.host:b"}}}, bytes.Repeat([]byte{1}, 4096))
+			Cut: fmt.Sprintf("%032x", id), Access: &grant.Rules{Initiators: []string{"iqn.2026-11.host:b"}}}, bytes.Repeat([]byte{1}, 4096))
 	}
 	flood := api.Receive{Replica: true, Keep: 1}
 	for i, created := range []time.Time{time.Date(9999, 12, 31, 23, 0, 0, 0, time.FixedZone("", -12*3600)), time.Unix(1, 0), time.Now()} {

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/klauspost/compress/zstd"
+
+	"petal/cluster/grant"
 )
 
 // Version is the format version that Writer writes, and the newest that Reader accepts.
@@ -47,18 +49,18 @@ const (
 
 // Header describes the contents of a stream.
 type Header struct {
-	Disk      string    `json:"disk"`
-	Snapshot  string    `json:"snapshot"`
-	ID        string    `json:"id"` // uniquely identifies the snapshot's contents
-	Size      uint64    `json:"size"`
-	BlockSize int       `json:"block_size"`
-	Created   time.Time `json:"created"`            // when the snapshot was taken
-	Since     string    `json:"since,omitempty"`    // base snapshot of an incremental stream; empty for a full one
-	SinceID   string    `json:"since_id,omitempty"` // ID of the base snapshot
-	Cut       string    `json:"cut,omitempty"`      // shared by snapshots that were taken together
-	From      uint64    `json:"from,omitempty"`     // disk offset at which this stream resumes an interrupted one
-	Access    *Access   `json:"access,omitempty"`   // nil: the disk has no access rules
-	Loss      *Loss     `json:"loss,omitempty"`     // nil: the sender does not report losses, as with an import or petal 0.3
+	Disk      string       `json:"disk"`
+	Snapshot  string       `json:"snapshot"`
+	ID        string       `json:"id"` // uniquely identifies the snapshot's contents
+	Size      uint64       `json:"size"`
+	BlockSize int          `json:"block_size"`
+	Created   time.Time    `json:"created"`            // when the snapshot was taken
+	Since     string       `json:"since,omitempty"`    // base snapshot of an incremental stream; empty for a full one
+	SinceID   string       `json:"since_id,omitempty"` // ID of the base snapshot
+	Cut       string       `json:"cut,omitempty"`      // shared by snapshots that were taken together
+	From      uint64       `json:"from,omitempty"`     // disk offset at which this stream resumes an interrupted one
+	Access    *grant.Rules `json:"access,omitempty"`   // nil: the disk has no access rules
+	Loss      *Loss        `json:"loss,omitempty"`     // nil: the sender does not report losses, as with an import or petal 0.3
 
 	// Unsized means that the size of the disk was unknown when the stream began, so only the end frame records the
 	// size. The header that is passed to NewWriter must then have a Size of 0. Older versions of petal, which do not

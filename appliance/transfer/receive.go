@@ -15,6 +15,7 @@ import (
 	"petal/appliance/apierr"
 	"petal/appliance/stream"
 	"petal/cluster"
+	"petal/cluster/grant"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
 	"petal/cluster/meta/disks"
@@ -75,8 +76,8 @@ type receiving struct {
 	ask  api.Receive
 	id   meta.ID // ask.ID; zero if that is empty
 
-	guard  *cluster.Guard // access rules of the source, or nil
-	sender string         // name of the caller's token if that has the role replica; otherwise empty
+	guard  *grant.Rules // access rules of the source, or nil
+	sender string       // name of the caller's token if that has the role replica; otherwise empty
 }
 
 // completeName names the snapshot that marks a part as complete, if the stream supplies no snapshot name.
@@ -97,7 +98,7 @@ func OpenStream(from io.Reader) (*stream.Reader, error) {
 // access rules in guard, which may be nil, and is not exported. It returns the disk, which is then durable.
 //
 // If sender is not empty, it names a token with the role replica. The stream may then change only that token's disks.
-func (r *Receiver) Receive(ctx context.Context, name, sender string, ask api.Receive, guard *cluster.Guard, s *stream.Reader) (*disks.Disk, error) {
+func (r *Receiver) Receive(ctx context.Context, name, sender string, ask api.Receive, guard *grant.Rules, s *stream.Reader) (*disks.Disk, error) {
 	in := &receiving{Receiver: r, name: name, part: PartName(name, s.Header), h: s.Header, ask: ask, guard: guard, sender: sender}
 	in.disk = r.Node.State().Disk(name)
 	if err := in.receive(meta.BindNames(ctx, in.disk), s); err != nil {

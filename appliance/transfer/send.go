@@ -17,6 +17,7 @@ import (
 	"petal/appliance/health"
 	"petal/appliance/stream"
 	"petal/cluster"
+	"petal/cluster/grant"
 	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/change"
@@ -294,20 +295,16 @@ func retry(ctx context.Context, timeout time.Duration, do func() error) error {
 
 // accessOf returns the access rules of a disk for the header of a stream, or nil if it has none. If the disk requires
 // CHAP but the argument secrets is false, the rules admit nobody (Closed).
-func accessOf(node *cluster.Node, d *disks.Disk, secrets bool) *stream.Access {
+func accessOf(node *cluster.Node, d *disks.Disk, secrets bool) *grant.Rules {
 	s := node.State()
 	g, _, err := node.Targets.GuardOf(s, d)
-	switch g = g.Portable(s); {
+	switch g = cluster.Portable(s, g); {
 	case err != nil: // the data can be sent even if the secrets cannot be read
-		return &stream.Access{Closed: true}
+		return &grant.Rules{Closed: true}
 	case g == nil:
 		return nil
 	case len(g.Accounts) > 0 && !secrets:
-		return &stream.Access{Closed: true}
+		return &grant.Rules{Closed: true}
 	}
-	out := &stream.Access{Initiators: g.Initiators, Subnets: g.Subnets, Accounts: map[string]stream.Account{}, Closed: g.Closed}
-	for who, account := range g.Accounts {
-		out.Accounts[who] = stream.Account(account)
-	}
-	return out
+	return g
 }
